@@ -11,24 +11,24 @@ use std::time::SystemTime;
 use std::{fs, io};
 
 use serde_json::json;
+use skep_compose as stack;
+use skep_compose::parse;
+use skep_compose::text;
+use skep_compose::{Files, Options};
+use skep_docker as docker;
+use skep_kube::api as kube;
 use skep_kube::socket::Reader;
 use skep_kube::spdy::{Connection, Event};
 use skep_manager::state::service::cron::Timetable;
 use skep_manager::testing;
 use skep_proto::seal::{Key, sealed_with};
-use skep_proto::template::{self, Contents, Facts};
+use skep_proto::template::{self, Contents, TemplateContext};
 use skep_proto::token::JoinToken;
 use skep_proto::unlock::UnlockKey;
 use skep_worker::fuzzing::{checksummed, dns, image, unpack};
-use skep_compose::{Files, Options};
-use skep_docker as docker;
-use skep_kube::api as kube;
-use skep_compose::parse;
-use skep_compose as stack;
-use skep_compose::text;
 
 use crate::backup::{Header, Identity, Recipient};
-use crate::cli::service::reach::cp::archive::Target;
+use crate::cli::service::reach::cp::archive::UnpackTarget;
 use crate::format::{Column, Listing, Template};
 use crate::import::{System, import};
 
@@ -47,9 +47,9 @@ pub const DECODERS: &[Decoder] = &[
     ("format", format),
     ("image", image),
     ("import", manifests),
-    ("kube", kube::fuzzing::body),
-    ("kube-list", kube::fuzzing::selected),
-    ("kube-patch", kube::fuzzing::patched),
+    ("kube", kube::fuzzing::fuzz_create),
+    ("kube-list", kube::fuzzing::fuzz_selectors),
+    ("kube-patch", kube::fuzzing::fuzz_patch),
     ("seal", seal),
     ("spdy", spdy),
     ("template", templates),
@@ -72,8 +72,8 @@ fn archive(data: &[u8]) {
     let folder = outer.path().join("folder");
     let _ = std::fs::create_dir(&folder);
     for to in [folder, outer.path().join("name")] {
-        if let Ok(target) = Target::of(&to) {
-            let _ = target.take(data.as_slice());
+        if let Ok(target) = UnpackTarget::for_path(&to) {
+            let _ = target.extract(data.as_slice());
         }
     }
     let entries = std::fs::read_dir(outer.path()).into_iter().flatten();
@@ -163,12 +163,16 @@ fn flags(data: &[u8]) {
     let _ = (parse::file(text), parse::device(text), parse::mount(text));
     let _ = (parse::security_option(text), parse::swappiness(text));
     let _ = (parse::swap(text), parse::size(text), parse::cpus(text));
-    let _ = (parse::moment(text, 0), parse::until(text));
+    let _ = (parse::point_in_time(text, 0), parse::until_filter(text));
     let _ = (parse::attachment(text), parse::addresses(text));
     let _ = (parse::duration(text), parse::ratio(text), parse::env(text));
     let _ = (parse::key_value(text), parse::filter(text));
     let _ = (parse::host_entry(text), parse::host_removal(text));
-    let _ = (parse::ulimit(text), parse::port(text), parse::words(text));
+    let _ = (
+        parse::ulimit(text),
+        parse::port(text),
+        parse::shell_words(text),
+    );
     let _ = (parse::percent(text), parse::peak(text));
     let _ = (parse::prometheus(text), parse::strategy(text));
 }
@@ -282,15 +286,15 @@ fn templates(data: &[u8]) {
     {
         return;
     }
-    let facts = Facts {
+    let facts = TemplateContext {
         service_name: "web".to_owned(),
         service_labels: [("a".to_owned(), "b".to_owned())].into(),
         slot: "1".to_owned(),
-        ..Facts::default()
+        ..TemplateContext::default()
     };
     if template::check(text).is_ok() {
         match template::expand(text, &facts) {
-            Ok(expanded) if template::has_any(text) => assert!(expanded.len() <= 256 << 10),
+            Ok(expanded) if template::has_placeholder(text) => assert!(expanded.len() <= 256 << 10),
             Ok(expanded) => assert_eq!(expanded, text),
             Err(_) => {}
         }

@@ -8,6 +8,6 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    skep::daemon::small_pages();
+    skep::daemon::disable_huge_pages();
     skep::cli::main()
 }

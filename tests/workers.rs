@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use parking_lot::Mutex;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use skep_manager::control::execute;
 use skep_manager::dispatch::Dispatcher;
 use skep_manager::identity::{FoundOptions, IdentityOptions, IdentityService, found};

@@ -84,10 +84,10 @@ pub fn request(method: &str, path: &str, body: &str) -> Vec<u8> {
 fn take(stream: &mut impl BufRead, bytes: u64, into: &mut Vec<u8>) -> io::Result<()> {
     let taken = stream.take(bytes).read_to_end(into)?;
     if u64::try_from(taken) == Ok(bytes) {
-Ok(())
-} else {
-Err(io::ErrorKind::UnexpectedEof.into())
-}
+        Ok(())
+    } else {
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
 }
 
 /// Reads the response's head: status, body framing, and whether the connection is kept.

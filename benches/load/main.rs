@@ -140,10 +140,10 @@ fn services(args: &Args) -> io::Result<Vec<Value>> {
         name.is_some_and(|name| name.starts_with(&args.prefix))
     });
     if all.is_empty() {
-Err(io::Error::other("there is no service to ask about"))
-} else {
-Ok(all)
-}
+        Err(io::Error::other("there is no service to ask about"))
+    } else {
+        Ok(all)
+    }
 }
 
 fn create(name: &str, image: &str) -> Vec<u8> {

@@ -243,7 +243,7 @@ fn write_context(swarm: &Swarm, folder: &Path) {
         cert_pem: text(operator.cert_pem),
         key_pem: text(operator.key_pem),
     };
-    Contexts::at(folder).save(&bundle).unwrap();
+    Contexts::in_dir(folder).save(&bundle).unwrap();
 }
 
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {

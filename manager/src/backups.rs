@@ -57,14 +57,14 @@ pub trait Destination: Send + Sync + 'static {
 }
 
 /// Subject of a loop of backups, with its destination.
-pub(crate) enum Subject {
+pub(crate) enum BackupTarget {
     Swarm(Arc<dyn Destination>),
     Volumes(Arc<dyn VolumeDestination>),
 }
 
-impl Subject {
+impl BackupTarget {
     /// Returns when the next backup begins.
-    fn begins_at(&self, world: &World) -> Option<Nanos> {
+    fn next_start(&self, world: &World) -> Option<Nanos> {
         match self {
             Self::Swarm(_) => backup::begins_at(world.cluster()?),
             Self::Volumes(_) => planner::next(world).map(|(at, _)| at),
@@ -73,7 +73,7 @@ impl Subject {
 }
 
 /// A backup that is being written.
-struct Begun<'a> {
+struct RunningBackup<'a> {
     /// Name of its file; for a volume, with the directory.
     name: String,
     /// Its record, without the outcome.
@@ -82,14 +82,14 @@ struct Begun<'a> {
 }
 
 /// Connects the modules of this manager that a backup needs.
-pub(crate) struct Backups {
+pub(crate) struct BackupScheduler {
     pub node_id: String,
     pub follow: Arc<dyn Follow>,
     pub write: Arc<dyn Write>,
-    pub subject: Subject,
+    pub subject: BackupTarget,
 }
 
-impl Backups {
+impl BackupScheduler {
     /// Writes backups while this manager leads; ends with `shutdown`.
     pub async fn run(self, shutdown: CancellationToken) {
         let mut leadership = self.follow.leadership();
@@ -101,16 +101,16 @@ impl Backups {
                 led = (now.term, Instant::now());
             }
             let begins_at = if now.is_self {
-self.subject.begins_at(&self.follow.world())
-} else {
-None
-};
+                self.subject.next_start(&self.follow.world())
+            } else {
+                None
+            };
             let mut pause = begins_at.map_or(LOOK_MAX, |at| {
                 let left = at.saturating_sub(now_ns()).max(0);
                 Duration::from_nanos(left.unsigned_abs()).min(LOOK_MAX)
             });
             // The leader before may still run the command after its copy.
-            if matches!(self.subject, Subject::Volumes(_)) {
+            if matches!(self.subject, BackupTarget::Volumes(_)) {
                 pause = pause.max(HANDOVER.saturating_sub(led.1.elapsed()));
             }
             if pause.is_zero() {
@@ -133,7 +133,7 @@ None
             }
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                goes_on = plans_changed(&mut applied) => if !goes_on { return },
+                goes_on = wait_for_schedule_change(&mut applied) => if !goes_on { return },
                 changed = leadership.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(pause) => {}
             }
@@ -147,7 +147,7 @@ None
             .fresh_world(Instant::now() + WRITE_TIMEOUT)
             .await?;
         let now = now_ns();
-        let Some(begun) = self.begin(&world, term, now)? else {
+        let Some(begun) = self.start_due_backup(&world, term, now)? else {
             return Ok(());
         };
         drop(world);
@@ -159,7 +159,7 @@ None
                     at_ns: now,
                     name,
                     bytes,
-                    hint: short(&warning),
+                    hint: truncate_text(&warning),
                     ..BackupOutcome::default()
                 }
             }
@@ -167,7 +167,7 @@ None
                 tracing::warn!(%error, name, "scheduled backup failed");
                 BackupOutcome {
                     at_ns: now_ns(),
-                    error: short(&error.message),
+                    error: truncate_text(&error.message),
                     hint: error.hint,
                     ..BackupOutcome::default()
                 }
@@ -188,8 +188,13 @@ None
     }
 
     /// Begins the backup that is due; `None` if there is none.
-    fn begin(&self, world: &Arc<World>, term: u64, now: Nanos) -> Result<Option<Begun<'_>>> {
-        let begins_at = self.subject.begins_at(world);
+    fn start_due_backup(
+        &self,
+        world: &Arc<World>,
+        term: u64,
+        now: Nanos,
+    ) -> Result<Option<RunningBackup<'_>>> {
+        let begins_at = self.subject.next_start(world);
         let Some(cluster) = world
             .cluster()
             .filter(|_| begins_at.is_some_and(|at| at <= now))
@@ -197,10 +202,10 @@ None
             return Ok(None);
         };
         let destination = match &self.subject {
-            Subject::Swarm(destination) => destination,
-            Subject::Volumes(destination) => {
-                let due = volume_backups::due(world, now);
-                return Ok(due.map(|(copy, aliases, record)| Begun {
+            BackupTarget::Swarm(destination) => destination,
+            BackupTarget::Volumes(destination) => {
+                let due = volume_backups::next_due_backup(world, now);
+                return Ok(due.map(|(copy, aliases, record)| RunningBackup {
                     name: Path::new(&copy.schedule.directory)
                         .join(&copy.name)
                         .display()
@@ -218,14 +223,14 @@ None
             content: control::backup_parts(world.clone(), term, now)?.boxed(),
         };
         let written = tokio::time::timeout(TIMEOUT, destination.write(backup));
-        Ok(Some(Begun {
+        Ok(Some(RunningBackup {
             name,
             record: RecordBackup {
                 due_at_ns: cluster.backup.as_ref().map_or(0, |status| status.due_at_ns),
                 ..RecordBackup::default()
             },
             written: Box::pin(async move {
-                let bytes = written.await.unwrap_or_else(|_| Err(too_slow()))?;
+                let bytes = written.await.unwrap_or_else(|_| Err(timeout_error()))?;
                 let warning = String::new();
                 Ok(Written { bytes, warning })
             }),
@@ -234,7 +239,7 @@ None
 }
 
 /// Waits until the swarm's settings change, or a volume's backup is requested. Returns false at the end.
-async fn plans_changed(applied: &mut broadcast::Receiver<Arc<Applied>>) -> bool {
+async fn wait_for_schedule_change(applied: &mut broadcast::Receiver<Arc<Applied>>) -> bool {
     let matters = |changed: &Changed| match changed {
         Changed::Cluster(..) => true,
         Changed::Service(_, Some(service)) => {
@@ -255,11 +260,11 @@ async fn plans_changed(applied: &mut broadcast::Receiver<Arc<Applied>>) -> bool 
 }
 
 /// Returns as much of a text as the state keeps.
-fn short(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
-fn too_slow() -> Error {
+fn timeout_error() -> Error {
     let minutes = TIMEOUT.as_secs() / 60;
     Error::new(
         Code::Timeout,

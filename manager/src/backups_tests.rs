@@ -117,11 +117,11 @@ fn start(results: Vec<Result<u64>>) -> (Arc<Swarm>, Arc<Disk>, CancellationToken
         ..Disk::default()
     });
     let stop = CancellationToken::new();
-    let backups = Backups {
+    let backups = BackupScheduler {
         node_id: "n1".to_owned(),
         follow: swarm.clone(),
         write: swarm.clone(),
-        subject: Subject::Swarm(disk.clone()),
+        subject: BackupTarget::Swarm(disk.clone()),
     };
     tokio::spawn(backups.run(stop.clone()));
     (swarm, disk, stop)

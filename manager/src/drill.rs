@@ -45,7 +45,7 @@ impl control::EndManager for Drills {
                     .isolate(request.isolate_node_number, duration, caller)
                     .await;
             }
-            self.require_leading(request.term)?;
+            self.require_leader(request.term)?;
             let (begun, has_begun) = oneshot::channel();
             let mode = match request.mode() {
                 end_manager_request::Mode::Kill => EndMode::Kill,
@@ -70,7 +70,7 @@ impl control::EndManager for Drills {
 
 impl Drills {
     /// Fails unless this manager leads in `term`; 0: in any.
-    fn require_leading(&self, term: u64) -> Result<()> {
+    fn require_leader(&self, term: u64) -> Result<()> {
         let leadership = self.follow.leadership().borrow().clone();
         if leadership.is_self && (term == 0 || term == leadership.term) {
             return Ok(());
@@ -155,7 +155,7 @@ fn address_to_isolate(
     let mut tasks = world
         .tasks_on_node(node_id)
         .filter(|task| !task.is_terminal());
-    match tasks.find_map(|task| Some((task, risk(world, task)?))) {
+    match tasks.find_map(|task| Some((task, isolation_risk(world, task)?))) {
         Some((task, risk)) => refuse(
             format!("task {} on {name} {risk}", task.short_name()),
             "choose a host without such tasks",
@@ -171,7 +171,7 @@ fn address(node: &Node) -> Option<IpAddr> {
 }
 
 /// Returns why a task must not be given up while its container still runs.
-fn risk(world: &World, task: &Task) -> Option<&'static str> {
+fn isolation_risk(world: &World, task: &Task) -> Option<&'static str> {
     let service = world.service(&task.service_id)?;
     let spec = service
         .template(task.template_version)

@@ -7,12 +7,13 @@
 
 pub mod audit;
 pub mod backups;
+mod bootstrap;
 mod clock;
+mod compat;
 pub mod consensus;
 pub mod control;
 pub mod dispatch;
 pub mod drill;
-mod enter;
 mod https;
 pub mod identity;
 pub mod images;

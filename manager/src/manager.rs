@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::audit::AuditLog;
-use crate::backups::{Backups, Destination, Subject};
+use crate::backups::{BackupScheduler, BackupTarget, Destination};
 use crate::clock::now_ns;
 use crate::consensus::{self, Consensus};
 use crate::control::{self, ControlService};
@@ -39,7 +39,7 @@ use crate::seam::{Follow, Write};
 use crate::serve::serve;
 use crate::state::{Seed, World};
 use crate::volume_backups::VolumeDestination;
-use crate::{engine, enter};
+use crate::{bootstrap, engine};
 
 /// Timeout for calls in progress when a listener closes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -180,20 +180,24 @@ impl Manager {
             config.credentials.clone(),
             config.node_id.clone(),
         )
-        .recorded(audit);
+        .with_audit_log(audit);
         tokio::spawn(images.clone().follow_tags(write.clone(), shutdown.clone()));
-        tokio::spawn(control.tend_volumes());
+        tokio::spawn(control.run_volume_mover());
         tokio::spawn(finish_rotations(
             follow.clone(),
             write.clone(),
             shutdown.clone(),
         ));
-        tokio::spawn(keys::follow(
+        tokio::spawn(keys::follow_autolock(
             consensus.clone(),
             config.keys.clone(),
             shutdown.clone(),
         ));
-        tokio::spawn(roles::follow(consensus.clone(), write, shutdown.clone()));
+        tokio::spawn(roles::reconcile_membership(
+            consensus.clone(),
+            write,
+            shutdown.clone(),
+        ));
         let accepted = {
             let ours = Handle::current();
             let _threads = consensus.runtime().enter();
@@ -245,7 +249,7 @@ impl Manager {
             })),
             ..WriteRequest::default()
         };
-        enter::say(managers, &self.config.credentials, &request, deadline).await?;
+        bootstrap::write_via_any(managers, &self.config.credentials, &request, deadline).await?;
         let me = self.config.raft_id;
         let voter = |consensus: &Consensus| {
             let members = consensus.members();
@@ -275,14 +279,14 @@ impl Manager {
     /// Whether the Raft group has removed this manager although its node should be one, because it
     /// was demoted and promoted again before it noticed. Asks `managers`, because the group sends
     /// nothing to removed members.
-    pub async fn is_let_go(&self, managers: &[String]) -> Result<bool> {
+    pub async fn was_removed_from_raft(&self, managers: &[String]) -> Result<bool> {
         let (own, credentials) = (&self.config.node_id, &self.config.credentials);
         let others: Vec<String> = managers
             .iter()
             .filter(|addr| **addr != self.config.advertise_addr)
             .cloned()
             .collect();
-        let node = enter::look_up(&others, credentials, own, LOOK_UP_TIMEOUT).await?;
+        let node = bootstrap::fetch_node(&others, credentials, own, LOOK_UP_TIMEOUT).await?;
         let is_wanted = node
             .spec
             .as_ref()
@@ -298,16 +302,16 @@ impl Manager {
 
     /// Writes the swarm's scheduled backups to `destination` while this manager leads.
     pub fn back_up_to(&self, destination: Arc<dyn Destination>) {
-        self.back_up(Subject::Swarm(destination));
+        self.spawn_backups(BackupTarget::Swarm(destination));
     }
 
     /// Writes the scheduled backups of services' volumes to `destination` while this manager leads.
     pub fn back_up_volumes_to(&self, destination: Arc<dyn VolumeDestination>) {
-        self.back_up(Subject::Volumes(destination));
+        self.spawn_backups(BackupTarget::Volumes(destination));
     }
 
-    fn back_up(&self, subject: Subject) {
-        let backups = Backups {
+    fn spawn_backups(&self, subject: BackupTarget) {
+        let backups = BackupScheduler {
             node_id: self.config.node_id.clone(),
             follow: Arc::new(self.consensus.clone()),
             write: Arc::new(self.proposer.clone()),
@@ -365,8 +369,8 @@ impl Manager {
     /// Waits until this manager's consensus has stopped because of a failure, such as a full disk,
     /// and returns the reason. The caller then calls [`Manager::stop`], and [`Manager::start`] with
     /// backoff until it succeeds. Never returns after an orderly stop. Cancel-safe.
-    pub async fn failed(&self) -> Error {
-        self.consensus.failed().await
+    pub async fn wait_for_failure(&self) -> Error {
+        self.consensus.wait_for_failure().await
     }
 
     /// Whether the disk of a manager's folder is full or read-only, so that a start that failed may
@@ -399,9 +403,9 @@ impl Manager {
         info.level = world.level();
         info.newest_level = LEVEL;
         let mut levels = self.consensus.levels();
-        info.behind = level::behind(&world, &levels, LEVEL);
+        info.behind = level::outdated_managers(&world, &levels, LEVEL);
         levels.retain(|_, known| *known != 0);
-        let cut_off = level::behind(&world, &levels, world.level());
+        let cut_off = level::outdated_managers(&world, &levels, world.level());
         if !cut_off.is_empty() {
             info.warnings.push(format!(
                 "managers running an older version receive no swarm updates until they are \
@@ -409,7 +413,7 @@ impl Manager {
                 cut_off.join(", ")
             ));
         }
-        let outdated = skep_core::planner::outdated_state(&world);
+        let outdated = skep_core::planner::outdated_state_problem(&world);
         info.warnings
             .extend(outdated.map(|p| format!("{}; {}", p.what, p.notes.join("; "))));
         if leadership.leader.is_none() {
@@ -426,8 +430,10 @@ impl Manager {
                     .to_owned(),
             );
         }
-        info.warnings
-            .extend(roles::left_over(&world, &self.consensus.members()));
+        info.warnings.extend(roles::describe_stale_members(
+            &world,
+            &self.consensus.members(),
+        ));
         if let Some(error) = self.consensus.fatal().borrow().as_ref() {
             info.warnings
                 .push(format!("this manager cannot write to its disk: {error}"));
@@ -458,7 +464,7 @@ impl Manager {
     pub async fn leave(&self, force: bool, deadline: Instant) -> Result<()> {
         let voters = self.consensus.members().iter().filter(|m| m.voter).count();
         if !force {
-            return Err(Error::precondition(leaving(voters)).hint(
+            return Err(Error::precondition(leave_warning(voters)).hint(
                 "demote this node first (skep node demote), or use --force: the swarm's state on \
                  this node is then lost",
             ));
@@ -550,7 +556,7 @@ impl std::fmt::Debug for Manager {
     }
 }
 
-fn leaving(voters: usize) -> String {
+fn leave_warning(voters: usize) -> String {
     let left = voters.saturating_sub(1);
     let consequence = match voters {
         0 | 1 => "Removing the last manager erases all current state of the swarm.".to_owned(),

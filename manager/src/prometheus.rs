@@ -11,7 +11,7 @@ use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use skep_proto::host::connect;
-use skep_proto::objects::Filed;
+use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::PrometheusMeasure;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -33,22 +33,22 @@ pub struct Server {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Answer {
+struct QueryResponse {
     status: String,
     error: String,
-    data: Data,
+    data: QueryData,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Data {
+struct QueryData {
     result_type: String,
     result: serde_json::Value,
 }
 
 impl Server {
     /// Returns the server that a service's spec names, with its secret and its CA config.
-    pub fn of(world: &World, measure: &PrometheusMeasure) -> Result<Self, String> {
+    pub fn from_spec(world: &World, measure: &PrometheusMeasure) -> Result<Self, String> {
         let missing = |kind, name: &str| format!("Prometheus: {kind} {name} not found");
         let secret = match measure.secret.as_str() {
             "" => None,
@@ -78,14 +78,14 @@ impl Server {
 
     /// Returns the current value of `query`. An error names the server and the problem, for
     /// operators.
-    pub async fn ask(&self, query: &str) -> Result<f64, String> {
-        let answer = tokio::time::timeout(TIMEOUT, self.asked(query)).await;
+    pub async fn query(&self, query: &str) -> Result<f64, String> {
+        let answer = tokio::time::timeout(TIMEOUT, self.send_query(query)).await;
         let answer = answer.unwrap_or_else(|_| Err(format!("did not respond within {TIMEOUT:?}")));
         answer.map_err(|why| format!("Prometheus at {} {why}", self.url))
     }
 
-    async fn asked(&self, query: &str) -> Result<f64, String> {
-        let query: String = query.bytes().map(escaped).collect();
+    async fn send_query(&self, query: &str) -> Result<f64, String> {
+        let query: String = query.bytes().map(percent_encode).collect();
         let url = self.url.trim_end_matches('/');
         let uri = format!("{url}/api/v1/query?query={query}");
         let uri: Uri = uri.parse().map_err(|_| "is not a valid URL".to_owned())?;
@@ -98,20 +98,22 @@ impl Server {
         if let Some(value) = &self.authorization {
             request = request.header(AUTHORIZATION, value);
         }
-        let request = request.body(Empty::new()).map_err(|e| unreachable(&e))?;
+        let request = request
+            .body(Empty::new())
+            .map_err(|e| unreachable_message(&e))?;
         let stream = connect(&format!("{host}:{port}")).await;
         let host = host.trim_matches(['[', ']']);
-        let stream = stream.map_err(|error| unreachable(&error))?;
+        let stream = stream.map_err(|error| unreachable_message(&error))?;
         if is_https {
-let stream = https::begin(stream, host, self.authorities.as_deref()).await?;
-                exchange(stream, request).await
-} else {
-exchange(stream, request).await
-}
+            let stream = https::handshake(stream, host, self.authorities.as_deref()).await?;
+            exchange(stream, request).await
+        } else {
+            exchange(stream, request).await
+        }
     }
 }
 
-fn unreachable(error: &dyn std::fmt::Display) -> String {
+fn unreachable_message(error: &dyn std::fmt::Display) -> String {
     format!("cannot be reached: {error}")
 }
 
@@ -137,16 +139,16 @@ async fn exchange(
 ) -> Result<f64, String> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
-        .map_err(|error| unreachable(&error))?;
+        .map_err(|error| unreachable_message(&error))?;
     let exchange = async move {
         let response = sender.send_request(request).await;
-        let response = response.map_err(|error| unreachable(&error))?;
+        let response = response.map_err(|error| unreachable_message(&error))?;
         let status = response.status();
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
         let body = body
             .await
             .map_err(|error| format!("sent an incomplete response: {error}"))?;
-        read(status, &body.to_bytes())
+        parse_response(status, &body.to_bytes())
     };
     // Ignores the connection's own result, because `exchange` reports its errors, too.
     let (answer, _) = futures_util::future::join(exchange, connection).await;
@@ -154,7 +156,7 @@ async fn exchange(
 }
 
 /// Percent-encodes a byte of the query.
-pub(crate) fn escaped(byte: u8) -> String {
+pub(crate) fn percent_encode(byte: u8) -> String {
     match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
             char::from(byte).to_string()
@@ -163,14 +165,14 @@ pub(crate) fn escaped(byte: u8) -> String {
     }
 }
 
-fn read(status: StatusCode, body: &[u8]) -> Result<f64, String> {
+fn parse_response(status: StatusCode, body: &[u8]) -> Result<f64, String> {
     if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
         return Err(format!(
             "denied access ({status}): check the secret, and whether it is a token or a user's \
              password"
         ));
     }
-    let Ok(answer) = serde_json::from_slice::<Answer>(body) else {
+    let Ok(answer) = serde_json::from_slice::<QueryResponse>(body) else {
         return Err(format!(
             "sent an unexpected response ({status}): is it a Prometheus server?"
         ));
@@ -251,7 +253,7 @@ mod tests {
     async fn a_number_is_read() {
         let (addr, asked) = server(NUMBER, None).await;
         let server = open(&format!("http://{addr}"));
-        assert_eq!(server.ask("sum(hits{a=\"b\"})").await, Ok(42.5));
+        assert_eq!(server.query("sum(hits{a=\"b\"})").await, Ok(42.5));
         let asked = asked.await.unwrap();
         let line = "GET /api/v1/query?query=sum%28hits%7Ba%3D%22b%22%7D%29 HTTP/1.1";
         assert!(asked.starts_with(line), "{asked}");
@@ -271,7 +273,7 @@ mod tests {
                 authorization: Some(authorization(user, b"s3cret\n").unwrap()),
                 ..open(&format!("https://{addr}"))
             };
-            assert_eq!(server.ask("up").await, Ok(42.5));
+            assert_eq!(server.query("up").await, Ok(42.5));
             let asked = asked.await.unwrap();
             assert!(asked.contains(header), "{asked}");
         }
@@ -293,7 +295,7 @@ mod tests {
                 authorities: Some(if is_known { own } else { other }),
                 ..open(&format!("https://{addr}"))
             };
-            let answer = format!("{:?}", server.ask("up").await);
+            let answer = format!("{:?}", server.query("up").await);
             assert!(answer.contains(expected), "{answer}");
         }
     }
@@ -312,7 +314,7 @@ mod tests {
                 authorities: Some(if is_known { authority } else { other }),
                 ..open(&format!("https://{addr}"))
             };
-            let error = server.ask("up").await.unwrap_err();
+            let error = server.query("up").await.unwrap_err();
             assert!(
                 error.contains(why) && error.contains(&addr.to_string()),
                 "{error}"
@@ -320,7 +322,7 @@ mod tests {
         }
         let (addr, _asked) = server(NUMBER, None).await;
         let error = open(&format!("https://{addr}"))
-            .ask("up")
+            .query("up")
             .await
             .unwrap_err();
         assert!(
@@ -331,7 +333,7 @@ mod tests {
             authorities: Some(b"no PEM".to_vec()),
             ..open(&format!("https://{addr}"))
         };
-        let error = empty.ask("up").await.unwrap_err();
+        let error = empty.query("up").await.unwrap_err();
         assert!(
             error.contains("CA file") || error.contains("cannot be reached"),
             "{error}"
@@ -361,21 +363,24 @@ mod tests {
         ];
         for (body, why) in cases {
             let (addr, _asked) = server(body, None).await;
-            let error = open(&format!("http://{addr}")).ask("up").await.unwrap_err();
+            let error = open(&format!("http://{addr}"))
+                .query("up")
+                .await
+                .unwrap_err();
             assert!(
                 error.contains(why) && error.contains(&addr.to_string()),
                 "{error}"
             );
         }
         assert!(
-            read(StatusCode::UNAUTHORIZED, b"")
+            parse_response(StatusCode::UNAUTHORIZED, b"")
                 .unwrap_err()
                 .contains("secret")
         );
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", closed.local_addr().unwrap());
         drop(closed);
-        let error = open(&url).ask("up").await.unwrap_err();
+        let error = open(&url).query("up").await.unwrap_err();
         assert!(error.contains("cannot be reached"), "{error}");
     }
 }

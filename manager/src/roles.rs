@@ -36,7 +36,7 @@ enum Repair {
 }
 
 /// Repairs the Raft group's membership while this manager leads; ends with `shutdown`.
-pub(crate) async fn follow(
+pub(crate) async fn reconcile_membership(
     consensus: Consensus,
     write: Arc<dyn Write>,
     shutdown: CancellationToken,
@@ -48,10 +48,10 @@ pub(crate) async fn follow(
     loop {
         if leadership.borrow_and_update().is_self {
             let group = consensus.members();
-            let repairs = repairs(&consensus.world(), &group, consensus.raft_id());
+            let repairs = plan_repairs(&consensus.world(), &group, consensus.raft_id());
             failed.retain(|repair| repairs.contains(repair));
             for repair in repairs {
-                let Err(error) = act(&consensus, &*write, &repair).await else {
+                let Err(error) = apply_repair(&consensus, &*write, &repair).await else {
                     continue;
                 };
                 if failed.contains(&repair) {
@@ -90,14 +90,14 @@ pub(crate) async fn follow(
 }
 
 /// Compares the desired members, the actual members and the displayed status.
-fn repairs(world: &World, group: &[MemberStatus], own_raft_id: RaftId) -> Vec<Repair> {
+fn plan_repairs(world: &World, group: &[MemberStatus], own_raft_id: RaftId) -> Vec<Repair> {
     if world.cluster().is_none() {
         return Vec::new();
     }
     let mut repairs = Vec::new();
     let (mut moves, mut hand_over) = (Vec::new(), false);
     for member in group {
-        let node = world.node(&member.node_id).filter(|n| is_wanted(n));
+        let node = world.node(&member.node_id).filter(|n| should_be_member(n));
         match node.map(|n| n.manager.as_ref()) {
             Some(Some(shown)) if shown.raft_id == member.raft_id => {
                 if member.voter && shown.addr != member.addr {
@@ -125,7 +125,7 @@ fn repairs(world: &World, group: &[MemberStatus], own_raft_id: RaftId) -> Vec<Re
     for node in world.managers() {
         let Some(shown) = &node.manager else { continue };
         let entered = |m: &MemberStatus| m.raft_id == shown.raft_id && m.voter;
-        if is_wanted(node) && node.role() == Role::Manager {
+        if should_be_member(node) && node.role() == Role::Manager {
             if !group.iter().any(entered) {
                 let member = Member {
                     node_id: node.id().to_owned(),
@@ -133,7 +133,7 @@ fn repairs(world: &World, group: &[MemberStatus], own_raft_id: RaftId) -> Vec<Re
                 };
                 repairs.push(Repair::Add(shown.raft_id, member));
             }
-        } else if !is_wanted(node) && !group.iter().any(|m| m.node_id == node.id()) {
+        } else if !should_be_member(node) && !group.iter().any(|m| m.node_id == node.id()) {
             // Shown as a manager until the group has removed it, because only then does its
             // certificate become a worker's.
             repairs.push(Repair::Show(node.id().to_owned(), None));
@@ -150,7 +150,7 @@ fn repairs(world: &World, group: &[MemberStatus], own_raft_id: RaftId) -> Vec<Re
 
 /// Describes members that cannot return, each with the remedy. A host that lost its disk has joined
 /// again at the same address; its earlier member never answers and only counts against the quorum.
-pub(crate) fn left_over(world: &World, group: &[MemberStatus]) -> Vec<String> {
+pub(crate) fn describe_stale_members(world: &World, group: &[MemberStatus]) -> Vec<String> {
     let name = |id: &str| world.node(id).map_or("?", |node| node_name(node));
     group
         .iter()
@@ -173,13 +173,13 @@ pub(crate) fn left_over(world: &World, group: &[MemberStatus]) -> Vec<String> {
         .collect()
 }
 
-fn is_wanted(node: &Node) -> bool {
+fn should_be_member(node: &Node) -> bool {
     node.spec
         .as_ref()
         .is_some_and(|spec| spec.role() == Role::Manager)
 }
 
-async fn act(consensus: &Consensus, write: &dyn Write, repair: &Repair) -> Result<()> {
+async fn apply_repair(consensus: &Consensus, write: &dyn Write, repair: &Repair) -> Result<()> {
     let deadline = Instant::now() + REPAIR_TIMEOUT;
     match repair {
         Repair::HandOver => consensus.transfer_away(deadline).await,
@@ -269,7 +269,7 @@ mod tests {
             node("a", Role::Manager, Some(1)),
             node("b", Role::Worker, None),
         ]);
-        assert_eq!(repairs(&world, &[member("a", 1)], 1), []);
+        assert_eq!(plan_repairs(&world, &[member("a", 1)], 1), []);
     }
 
     #[test]
@@ -279,10 +279,10 @@ mod tests {
             node("b", Role::Worker, Some(2)),
         ]);
         let both = [member("a", 1), member("b", 2)];
-        assert_eq!(repairs(&world, &both, 1), [Repair::Remove(2)]);
-        assert_eq!(repairs(&world, &both, 2), [Repair::HandOver]);
+        assert_eq!(plan_repairs(&world, &both, 1), [Repair::Remove(2)]);
+        assert_eq!(plan_repairs(&world, &both, 2), [Repair::HandOver]);
         assert_eq!(
-            repairs(&world, &[member("a", 1)], 1),
+            plan_repairs(&world, &[member("a", 1)], 1),
             [Repair::Show("b".into(), None)]
         );
     }
@@ -291,7 +291,7 @@ mod tests {
     fn a_removed_node_leaves_the_group() {
         let world = world(vec![node("a", Role::Manager, Some(1))]);
         let both = [member("a", 1), member("gone", 2)];
-        assert_eq!(repairs(&world, &both, 1), [Repair::Remove(2)]);
+        assert_eq!(plan_repairs(&world, &both, 1), [Repair::Remove(2)]);
     }
 
     #[test]
@@ -306,7 +306,7 @@ mod tests {
             addr: "b:1".into(),
         };
         assert_eq!(
-            repairs(&world, &[member("a", 1)], 1),
+            plan_repairs(&world, &[member("a", 1)], 1),
             [Repair::Add(2, there)]
         );
     }
@@ -321,7 +321,7 @@ mod tests {
             addr: "b.example:1".into(),
         };
         let both = [member("a", 1), member("b", 2)];
-        assert_eq!(repairs(&world, &both, 1), [Repair::Add(2, there)]);
+        assert_eq!(plan_repairs(&world, &both, 1), [Repair::Add(2, there)]);
     }
 
     #[test]
@@ -339,7 +339,7 @@ mod tests {
         let a = at("a", 1, "a:1", true);
         let group = |old: bool, new: &str| {
             let old = at("old", 2, "b:1", old);
-            left_over(&world, &[a.clone(), old, at("new", 3, new, true)])
+            describe_stale_members(&world, &[a.clone(), old, at("new", 3, new, true)])
         };
         let said = group(false, "b:1").concat();
         for part in [
@@ -360,7 +360,7 @@ mod tests {
             node("a", Role::Manager, Some(1)),
             node("b", Role::Manager, Some(3)),
         ]);
-        let repairs = repairs(&world, &[member("a", 1), member("b", 2)], 1);
+        let repairs = plan_repairs(&world, &[member("a", 1), member("b", 2)], 1);
         assert_eq!(repairs.first(), Some(&Repair::Remove(2)));
         assert!(matches!(repairs.get(1), Some(Repair::Add(3, _))));
     }

@@ -72,7 +72,9 @@ pub trait Write: Send + Sync + 'static {
 }
 
 /// Waits until the cluster object may have changed. Returns false if the state is closed.
-pub(crate) async fn cluster_changed(applied: &mut broadcast::Receiver<Arc<Applied>>) -> bool {
+pub(crate) async fn wait_for_cluster_change(
+    applied: &mut broadcast::Receiver<Arc<Applied>>,
+) -> bool {
     let is_cluster = |changed: &Changed| matches!(changed, Changed::Cluster(..));
     loop {
         match applied.recv().await {
@@ -84,7 +86,10 @@ pub(crate) async fn cluster_changed(applied: &mut broadcast::Receiver<Arc<Applie
 }
 
 /// Waits until a leader other than that of `now` is known.
-pub(crate) async fn another_leads(leadership: &mut watch::Receiver<Leadership>, now: &Leadership) {
+pub(crate) async fn wait_for_new_leader(
+    leadership: &mut watch::Receiver<Leadership>,
+    now: &Leadership,
+) {
     let another =
         |next: &Leadership| next.is_self || (next.leader.is_some() && next.leader != now.leader);
     if leadership.wait_for(another).await.is_err() {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use skep_proto::access::AccessLayer;
-use skep_proto::transport::{Accepted, TlsConnection};
+use skep_proto::transport::{IncomingByRole, TlsConnection};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
@@ -41,7 +41,7 @@ const STRANGERS: Limits = Limits {
 /// Serves `accepted` until shutdown. Managers are served on `consensus`, the threads of consensus,
 /// so that ten thousand workers cannot delay a vote or a heartbeat.
 pub fn serve(
-    accepted: Accepted,
+    accepted: IncomingByRole,
     routes: &Routes,
     follow: Arc<dyn Follow>,
     consensus: &Handle,
@@ -55,7 +55,7 @@ pub fn serve(
         (&ours, STRANGERS, accepted.strangers),
     ]
     .map(|(threads, limits, incoming)| {
-        let served = one(
+        let served = serve_with_limits(
             limits,
             access.clone(),
             routes.clone(),
@@ -67,7 +67,7 @@ pub fn serve(
     .into()
 }
 
-async fn one(
+async fn serve_with_limits(
     limits: Limits,
     access: AccessLayer,
     routes: Routes,

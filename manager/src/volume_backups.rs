@@ -54,7 +54,10 @@ pub trait VolumeDestination: Send + Sync + 'static {
 }
 
 /// Returns the copy that is due, the aliases of its file, and its record without the outcome.
-pub(crate) fn due(world: &World, now: Nanos) -> Option<(VolumeCopy, Vec<String>, RecordBackup)> {
+pub(crate) fn next_due_backup(
+    world: &World,
+    now: Nanos,
+) -> Option<(VolumeCopy, Vec<String>, RecordBackup)> {
     let (_, of) = volume_backups::next(world).filter(|(at, _)| *at <= now)?;
     let cluster = world.cluster()?;
     let mut schedule = cluster.spec.as_ref()?.backup.clone()?;
@@ -63,7 +66,7 @@ pub(crate) fn due(world: &World, now: Nanos) -> Option<(VolumeCopy, Vec<String>,
     }
     let record = RecordBackup {
         due_at_ns: of.status.due_at_ns,
-        volume: Some(of.place()),
+        volume: Some(of.backup_slot()),
         ..RecordBackup::default()
     };
     let mut settings = of.settings.clone();
@@ -72,7 +75,7 @@ pub(crate) fn due(world: &World, now: Nanos) -> Option<(VolumeCopy, Vec<String>,
         (settings.before, settings.after) = Default::default();
     }
     let name = |owner: &String| volume_file_name(cluster.id(), owner, &of.volume, now);
-    let (owner, earlier) = of.series(world);
+    let (owner, earlier) = of.series_owners(world);
     let copy = VolumeCopy {
         schedule,
         name: name(&owner),
@@ -134,8 +137,9 @@ mod tests {
         task.status.get_or_insert_default().state = TaskState::Running.into();
         swarm.put(task);
         swarm.decide();
-        assert_eq!(due(&swarm.world, swarm.now), None);
-        let (copy, _, record) = due(&swarm.world, swarm.now + 3_600_000_000_000).unwrap();
+        assert_eq!(next_due_backup(&swarm.world, swarm.now), None);
+        let (copy, _, record) =
+            next_due_backup(&swarm.world, swarm.now + 3_600_000_000_000).unwrap();
         assert_eq!(
             (copy.node_id.as_str(), copy.volume.as_str()),
             (NODE, "data-1")

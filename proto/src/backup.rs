@@ -8,6 +8,7 @@
 
 use prost::Message;
 
+pub use crate::compat::backup::*;
 use crate::names::Words;
 use crate::v1::{BackupEnd, BackupEntry, BackupHead, BackupStatus, Kind, Object, backup_entry};
 use crate::{Error, Result};
@@ -26,34 +27,34 @@ const ENTRY_BYTES_MAX: u64 = 16 << 20;
 
 /// Returns the first line of a backup in the newest format.
 pub fn first_line() -> String {
-    first_line_of(FORMAT)
+    first_line_for_level(FORMAT)
 }
 
 /// Returns the first line of a backup of a state with this level.
-pub fn first_line_of(level: u32) -> String {
+pub fn first_line_for_level(level: u32) -> String {
     format!("skep backup {level} {}\n", env!("CARGO_PKG_VERSION"))
 }
 
 /// Encodes the head of a backup.
-pub fn head(head: BackupHead) -> Vec<u8> {
-    entry(String::new(), backup_entry::Entry::Head(head))
+pub fn encode_head(head: BackupHead) -> Vec<u8> {
+    encode_entry(String::new(), backup_entry::Entry::Head(head))
 }
 
 /// Encodes an object of the swarm for a backup.
-pub fn object(object: Object) -> Vec<u8> {
+pub fn encode_object(object: Object) -> Vec<u8> {
     let kind = object.kind().unwrap_or(Kind::Unspecified);
-    entry(kind.word().to_owned(), backup_entry::Entry::Object(object))
+    encode_entry(kind.word().to_owned(), backup_entry::Entry::Object(object))
 }
 
 /// Encodes the end of a backup with this many objects.
-pub fn end(objects: u64) -> Vec<u8> {
-    entry(
+pub fn encode_end(objects: u64) -> Vec<u8> {
+    encode_entry(
         String::new(),
         backup_entry::Entry::End(BackupEnd { objects }),
     )
 }
 
-fn entry(kind: String, entry: backup_entry::Entry) -> Vec<u8> {
+fn encode_entry(kind: String, entry: backup_entry::Entry) -> Vec<u8> {
     BackupEntry {
         kind,
         entry: Some(entry),
@@ -88,12 +89,12 @@ pub struct Decoder {
     bytes: Vec<u8>,
     /// Offset of the first byte that is not decoded yet.
     at: usize,
-    stage: Stage,
+    stage: DecodeStage,
     objects: u64,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum DecodeStage {
     #[default]
     Line,
     Head,
@@ -102,7 +103,7 @@ enum Stage {
 }
 
 impl Decoder {
-    /// Adds the next bytes. Call [`Self::item`] until it returns `None` before adding more.
+    /// Adds the next bytes. Call [`Self::next_item`] until it returns `None` before adding more.
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.drain(..self.at);
         self.at = 0;
@@ -110,43 +111,43 @@ impl Decoder {
     }
 
     /// Returns the next item of the backup; `None` if more bytes are needed, or at the end.
-    pub fn item(&mut self) -> Result<Option<Item>> {
-        if self.stage == Stage::Line && !self.line()? {
+    pub fn next_item(&mut self) -> Result<Option<Item>> {
+        if self.stage == DecodeStage::Line && !self.read_first_line()? {
             return Ok(None);
         }
         let rest = self.bytes.get(self.at..).unwrap_or_default();
-        if self.stage == Stage::Ended {
+        if self.stage == DecodeStage::Ended {
             return if rest.is_empty() {
                 Ok(None)
             } else {
-                Err(damaged("unexpected data after the end"))
+                Err(damaged_error("unexpected data after the end"))
             };
         }
-        let Some((start, end)) = delimited(rest)? else {
+        let Some((start, end)) = message_bounds(rest)? else {
             return Ok(None);
         };
         let message = rest.get(start..end).unwrap_or_default();
         let entry = BackupEntry::decode(message)
-            .map_err(|error| damaged(&format!("cannot read a record: {error}")))?;
+            .map_err(|error| damaged_error(&format!("cannot read a record: {error}")))?;
         self.at += end;
         match (self.stage, entry.entry) {
-            (Stage::Head, Some(backup_entry::Entry::Head(head))) => {
-                self.stage = Stage::Objects;
+            (DecodeStage::Head, Some(backup_entry::Entry::Head(head))) => {
+                self.stage = DecodeStage::Objects;
                 Ok(Some(Item::Head(head)))
             }
-            (Stage::Objects, Some(backup_entry::Entry::Object(object)))
+            (DecodeStage::Objects, Some(backup_entry::Entry::Object(object)))
                 if object.object.is_some() =>
             {
                 self.objects += 1;
                 Ok(Some(Item::Object(Box::new(object))))
             }
-            (Stage::Objects, Some(backup_entry::Entry::End(end)))
+            (DecodeStage::Objects, Some(backup_entry::Entry::End(end)))
                 if end.objects == self.objects =>
             {
-                self.stage = Stage::Ended;
-                self.item()
+                self.stage = DecodeStage::Ended;
+                self.next_item()
             }
-            (Stage::Objects, _) if !entry.kind.is_empty() => Err(Error::new(
+            (DecodeStage::Objects, _) if !entry.kind.is_empty() => Err(Error::new(
                 crate::Code::Unsupported,
                 format!(
                     "it contains an object of kind {:?}, which skep {} does not support",
@@ -155,35 +156,35 @@ impl Decoder {
                 ),
             )
             .hint("use the version of skep that wrote it, or a newer one")),
-            _ => Err(damaged("its records are out of order")),
+            _ => Err(damaged_error("its records are out of order")),
         }
     }
 
     /// Returns an error unless the backup is complete.
     pub fn finish(&self) -> Result<()> {
-        if self.stage == Stage::Ended && self.at == self.bytes.len() {
+        if self.stage == DecodeStage::Ended && self.at == self.bytes.len() {
             return Ok(());
         }
-        Err(damaged("its end is missing"))
+        Err(damaged_error("its end is missing"))
     }
 
     /// Reads the backup's first line. Returns false if it is not complete yet.
-    fn line(&mut self) -> Result<bool> {
+    fn read_first_line(&mut self) -> Result<bool> {
         let known = self.bytes.len().min(MARK.len());
         if self.bytes.get(..known) != MARK.get(..known) {
-            return Err(foreign());
+            return Err(not_a_backup_error());
         }
         let Some(end) = self.bytes.iter().position(|byte| *byte == b'\n') else {
             return if self.bytes.len() > LINE_BYTES_MAX {
-                Err(foreign())
+                Err(not_a_backup_error())
             } else {
                 Ok(false)
             };
         };
         let line = self.bytes.get(MARK.len()..end).unwrap_or_default();
         let line = String::from_utf8_lossy(line);
-        let (format, version) = line.split_once(' ').ok_or_else(foreign)?;
-        let format: u32 = format.parse().map_err(|_| foreign())?;
+        let (format, version) = line.split_once(' ').ok_or_else(not_a_backup_error)?;
+        let format: u32 = format.parse().map_err(|_| not_a_backup_error())?;
         if format > FORMAT {
             return Err(Error::new(
                 crate::Code::Unsupported,
@@ -196,22 +197,22 @@ impl Decoder {
             .hint(format!("install skep {version} or newer, then try again")));
         }
         self.at = end + 1;
-        self.stage = Stage::Head;
+        self.stage = DecodeStage::Head;
         Ok(true)
     }
 }
 
-fn foreign() -> Error {
+fn not_a_backup_error() -> Error {
     Error::precondition("it is not a swarm backup").hint("create one with skep swarm backup FILE")
 }
 
-fn damaged(what: &str) -> Error {
+fn damaged_error(what: &str) -> Error {
     Error::precondition(format!("it is damaged or incomplete: {what}"))
         .hint("use another backup, or copy this one again from its original location")
 }
 
 /// Returns start and end of the first message in `bytes`; `None` if it is not complete.
-fn delimited(bytes: &[u8]) -> Result<Option<(usize, usize)>> {
+fn message_bounds(bytes: &[u8]) -> Result<Option<(usize, usize)>> {
     let (mut length, mut start) = (0u64, 0);
     loop {
         let Some(byte) = bytes.get(start) else {
@@ -223,11 +224,11 @@ fn delimited(bytes: &[u8]) -> Result<Option<(usize, usize)>> {
             break;
         }
         if start > 4 {
-            return Err(damaged("invalid record length"));
+            return Err(damaged_error("invalid record length"));
         }
     }
     if length > ENTRY_BYTES_MAX {
-        return Err(damaged("invalid record length"));
+        return Err(damaged_error("invalid record length"));
     }
     let end = start + usize::try_from(length).unwrap_or(usize::MAX - start);
     Ok((end <= bytes.len()).then_some((start, end)))
@@ -253,13 +254,13 @@ mod tests {
     fn content() -> Vec<u8> {
         [
             first_line().into_bytes(),
-            head(BackupHead {
+            encode_head(BackupHead {
                 version: 12,
                 ..BackupHead::default()
             }),
-            object(service("a")),
-            object(service("b")),
-            end(2),
+            encode_object(service("a")),
+            encode_object(service("b")),
+            encode_end(2),
         ]
         .concat()
     }
@@ -268,7 +269,7 @@ mod tests {
         let (mut decoder, mut items) = (Decoder::default(), Vec::new());
         for piece in content.chunks(piece) {
             decoder.push(piece);
-            while let Some(item) = decoder.item()? {
+            while let Some(item) = decoder.next_item()? {
                 items.push(item);
             }
         }
@@ -299,9 +300,9 @@ mod tests {
         }
         let one_less = [
             first_line().into_bytes(),
-            head(BackupHead::default()),
-            object(service("a")),
-            end(2),
+            encode_head(BackupHead::default()),
+            encode_object(service("a")),
+            encode_end(2),
         ];
         assert!(read(&one_less.concat(), 50).is_err());
         assert!(read(&[content, vec![1]].concat(), 50).is_err());
@@ -320,7 +321,7 @@ mod tests {
         };
         let unknown = [
             first_line().into_bytes(),
-            head(BackupHead::default()),
+            encode_head(BackupHead::default()),
             role.encode_length_delimited_to_vec(),
         ];
         let refused = read(&unknown.concat(), 50).unwrap_err();

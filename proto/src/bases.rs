@@ -5,19 +5,19 @@ use crate::v1::{CompanionKind, ResourceRequirements, TaskSpec};
 /// Returns the CPU time that 100% stand for, in billionths of one CPU: the
 /// reservation, else the limit, else one CPU; and what is said of the task's sidecars.
 pub fn cpu_base(task: Option<&TaskSpec>) -> i64 {
-    let main = task.and_then(|task| cpus(task.resources.as_ref()));
+    let main = task.and_then(|task| container_cpus(task.resources.as_ref()));
     let main = main.unwrap_or(1_000_000_000);
-    sidecars(task, cpus).fold(main, i64::saturating_add)
+    sidecar_amounts(task, container_cpus).fold(main, i64::saturating_add)
 }
 
 /// Returns the memory that 100% stand for: the reservation, else the limit, of the task's main
 /// container and of its sidecars.
 pub fn memory_base(task: Option<&TaskSpec>) -> Option<i64> {
-    let main = memory(task?.resources.as_ref())?;
-    Some(sidecars(task, memory).fold(main, i64::saturating_add))
+    let main = container_memory(task?.resources.as_ref())?;
+    Some(sidecar_amounts(task, container_memory).fold(main, i64::saturating_add))
 }
 
-fn sidecars(
+fn sidecar_amounts(
     task: Option<&TaskSpec>,
     amount: fn(Option<&ResourceRequirements>) -> Option<i64>,
 ) -> impl Iterator<Item = i64> {
@@ -26,7 +26,7 @@ fn sidecars(
     sidecars.filter_map(move |companion| amount(companion.resources.as_ref()))
 }
 
-fn cpus(resources: Option<&ResourceRequirements>) -> Option<i64> {
+fn container_cpus(resources: Option<&ResourceRequirements>) -> Option<i64> {
     let limit = resources
         .and_then(|r| r.limits.as_ref())
         .map(|l| l.nano_cpus);
@@ -36,7 +36,7 @@ fn cpus(resources: Option<&ResourceRequirements>) -> Option<i64> {
     first_set([reserved, limit])
 }
 
-fn memory(resources: Option<&ResourceRequirements>) -> Option<i64> {
+fn container_memory(resources: Option<&ResourceRequirements>) -> Option<i64> {
     let limit = resources
         .and_then(|r| r.limits.as_ref())
         .map(|l| l.memory_bytes);

@@ -72,7 +72,7 @@ impl TaskSpec {
 
     /// Returns the resources that a node must have free for all containers of a task. Init
     /// containers are not added to the others, because they run before these.
-    pub fn reserved_by_all(&self) -> Resources {
+    pub fn total_reservations(&self) -> Resources {
         let of = |resources: Option<&ResourceRequirements>| {
             let reserved = resources.and_then(|r| r.reservations);
             reserved.unwrap_or_default()
@@ -143,7 +143,7 @@ mod tests {
             ],
             ..TaskSpec::default()
         };
-        let total = task.reserved_by_all();
+        let total = task.total_reservations();
         assert_eq!((total.nano_cpus, total.memory_bytes), (15, 500));
     }
 }

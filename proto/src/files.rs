@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+pub use crate::compat::files::*;
 use crate::v1::{
     Assignment, Assignments, ContainerSpec, File, FileReference, FileSpec, TaskSpec, TaskState,
 };
@@ -68,7 +69,7 @@ impl FileReference {
 }
 
 /// Returns the ids of an assignment's secrets and configs; none if the task has to stop.
-fn needed(assignment: &Assignment) -> BTreeSet<String> {
+fn needed_file_ids(assignment: &Assignment) -> BTreeSet<String> {
     if assignment.desired() > TaskState::Complete {
         return BTreeSet::new();
     }
@@ -82,28 +83,28 @@ fn needed(assignment: &Assignment) -> BTreeSet<String> {
 /// Reference counts of the secrets and configs that a worker holds in a session. Leader and
 /// worker both apply every [`Assignments`] here in the same order, and so reach the same state.
 #[derive(Debug, Default)]
-pub struct Holdings {
+pub struct FileRefCounts {
     /// Ids of secrets and configs, by task.
     tasks: BTreeMap<String, BTreeSet<String>>,
     /// Number of tasks that need each secret or config, by its id.
     users: BTreeMap<String, usize>,
 }
 
-impl Holdings {
+impl FileRefCounts {
     /// Returns the ids of the secrets and configs that must be sent before `change`.
-    pub fn lacks(&self, change: &Assignments) -> BTreeSet<String> {
-        let needed = change.put.iter().flat_map(needed);
+    pub fn missing_files(&self, change: &Assignments) -> BTreeSet<String> {
+        let needed = change.put.iter().flat_map(needed_file_ids);
         needed.filter(|id| !self.users.contains_key(id)).collect()
     }
 
     /// Applies `change`. Returns the ids of the secrets and
     /// configs that are no longer referenced, and so dropped.
-    pub fn told(&mut self, change: &Assignments) -> BTreeSet<String> {
+    pub fn apply_assignments(&mut self, change: &Assignments) -> BTreeSet<String> {
         let mut gone: Vec<BTreeSet<String>> = Vec::new();
         // Adds references before removing any, so that nothing still in use is dropped.
         let mut put = BTreeMap::new();
         for assignment in &change.put {
-            put.insert(assignment.task_id.clone(), needed(assignment));
+            put.insert(assignment.task_id.clone(), needed_file_ids(assignment));
         }
         for id in put.values().flatten() {
             *self.users.entry(id.clone()).or_default() += 1;
@@ -168,23 +169,26 @@ mod tests {
     #[test]
     fn a_file_is_sent_once_and_dropped_with_its_last_task() {
         let run = |task, files: &[&str]| assignment(task, TaskState::Running, files);
-        let mut held = Holdings::default();
+        let mut held = FileRefCounts::default();
         let first = change(true, vec![run("t1", &["a", "b"])], &[]);
-        assert_eq!(held.lacks(&first), ["a".into(), "b".into()].into());
-        assert!(held.told(&first).is_empty());
+        assert_eq!(held.missing_files(&first), ["a".into(), "b".into()].into());
+        assert!(held.apply_assignments(&first).is_empty());
         let second = change(false, vec![run("t2", &["b", "c"])], &[]);
-        assert_eq!(held.lacks(&second), ["c".into()].into());
-        held.told(&second);
+        assert_eq!(held.missing_files(&second), ["c".into()].into());
+        held.apply_assignments(&second);
         let ends = assignment("t2", TaskState::Shutdown, &["b", "c"]);
         assert_eq!(
-            held.told(&change(false, vec![ends], &[])),
+            held.apply_assignments(&change(false, vec![ends], &[])),
             ["c".into()].into()
         );
         assert_eq!(
-            held.told(&change(false, vec![run("t3", &["b"])], &["t1"])),
+            held.apply_assignments(&change(false, vec![run("t3", &["b"])], &["t1"])),
             ["a".into()].into()
         );
-        assert_eq!(held.told(&change(true, vec![], &[])), ["b".into()].into());
+        assert_eq!(
+            held.apply_assignments(&change(true, vec![], &[])),
+            ["b".into()].into()
+        );
         assert!(held.users.is_empty() && held.tasks.is_empty());
     }
 
@@ -195,18 +199,27 @@ mod tests {
             vec![assignment("t", TaskState::Complete, &["a"])],
             &[],
         );
-        assert_eq!(Holdings::default().lacks(&job), ["a".into()].into());
+        assert_eq!(
+            FileRefCounts::default().missing_files(&job),
+            ["a".into()].into()
+        );
     }
 
     #[test]
     fn a_task_that_is_told_again_keeps_its_files() {
         let run = |files: &[&str]| vec![assignment("t", TaskState::Running, files)];
-        let mut held = Holdings::default();
-        held.told(&change(true, run(&["a"]), &[]));
-        assert!(held.told(&change(false, run(&["a"]), &[])).is_empty());
-        assert!(held.told(&change(true, run(&["a"]), &[])).is_empty());
+        let mut held = FileRefCounts::default();
+        held.apply_assignments(&change(true, run(&["a"]), &[]));
+        assert!(
+            held.apply_assignments(&change(false, run(&["a"]), &[]))
+                .is_empty()
+        );
+        assert!(
+            held.apply_assignments(&change(true, run(&["a"]), &[]))
+                .is_empty()
+        );
         assert_eq!(
-            held.told(&change(false, run(&["b"]), &[])),
+            held.apply_assignments(&change(false, run(&["b"]), &[])),
             ["a".into()].into()
         );
     }

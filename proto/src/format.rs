@@ -10,6 +10,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+pub use crate::compat::format::*;
 use crate::{Error, Result};
 
 /// Name of the file in the folder.
@@ -106,7 +107,7 @@ impl Format {
 }
 
 /// Removes the name of the format. Idempotent.
-pub fn forget(folder: &Path) -> io::Result<()> {
+pub fn remove_marker(folder: &Path) -> io::Result<()> {
     match fs::remove_file(folder.join(FILE)) {
         Err(error) if error.kind() != NotFound => Err(error),
         _ => Ok(()),
@@ -226,8 +227,8 @@ mod tests {
         FIRST.open(folder.path()).unwrap();
         assert!(named(folder.path()).starts_with("skep test 1 "));
         assert!(folder.path().join("one").exists());
-        forget(folder.path()).unwrap();
-        forget(folder.path()).unwrap();
+        remove_marker(folder.path()).unwrap();
+        remove_marker(folder.path()).unwrap();
         assert_eq!(named(folder.path()), "");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::names::{
     KUBE_DEFAULT_SPACE, KUBE_LABEL, KUBE_NAME_LABEL, KUBE_SPACE_LABEL, STACK_LABEL,
 };
-use crate::objects::{Filed, Identified};
+use crate::objects::{Identified, SecretOrConfig};
 use crate::v1::{
     Cluster, Config, Network, PortRange, ResourceRequirements, Secret, Service, ServiceSpec,
     StackGrant, SwarmVolume,
@@ -213,7 +213,7 @@ impl Quota {
                 Self::Replicas => 1,
                 _ => self.per_container(spec).fold(0, i64::saturating_add),
             };
-            per_task.saturating_mul(most_tasks(spec, nodes))
+            per_task.saturating_mul(max_task_count(spec, nodes))
         });
         used.max().unwrap_or(0)
     }
@@ -225,7 +225,7 @@ impl Quota {
     }
 }
 
-fn most_tasks(spec: &ServiceSpec, nodes: usize) -> i64 {
+fn max_task_count(spec: &ServiceSpec, nodes: usize) -> i64 {
     let tasks = if spec.is_global() {
         u64::try_from(nodes).unwrap_or(u64::MAX)
     } else if spec.is_job() {

@@ -76,7 +76,7 @@ pub fn bytes(bytes: i64) -> String {
         size /= 1024.0;
         unit = next;
     }
-    format!("{}{unit}", significant(size, 4))
+    format!("{}{unit}", format_significant(size, 4))
 }
 
 /// Formats billionths of a CPU: `0.5` for 500000000.
@@ -91,7 +91,7 @@ pub fn cpus(nano: i64) -> String {
     }
 }
 
-fn significant(value: f64, digits: usize) -> String {
+fn format_significant(value: f64, digits: usize) -> String {
     let whole = format!("{:.0}", value.abs().trunc()).len();
     let text = format!("{value:.*}", digits.saturating_sub(whole));
     if text.contains('.') {

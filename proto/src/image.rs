@@ -1,5 +1,6 @@
 //! Resolved image references, and how they are written to a service's spec.
 
+pub use crate::compat::image::*;
 use crate::v1::{ContainerSpec, Placement, ResolvedImage, ServiceSpec, TaskSpec};
 
 /// Maximum length of an image reference, which fits a name of 255 characters, a tag of 128 and a
@@ -22,35 +23,35 @@ pub fn digest(reference: &str) -> Option<&str> {
 }
 
 /// Returns the reference with a tag, which is `latest` if it has none.
-fn tagged(name: &str) -> String {
+fn with_default_tag(name: &str) -> String {
     let last = name.rsplit('/').next().unwrap_or(name);
     if last.contains(':') {
-name.to_owned()
-} else {
-format!("{name}:latest")
-}
+        name.to_owned()
+    } else {
+        format!("{name}:latest")
+    }
 }
 
 /// Returns the image with its tag, whose digest in the registry may change. `None` if there is no
 /// tag beside the digest, or if the image came from a manager's engine instead of a registry.
 pub fn followed_tag(container: &ContainerSpec) -> Option<String> {
     match container.image.split_once('@') {
-        Some((name, _)) => Some(tagged(name)).filter(|tagged| tagged == name),
-        None if container.image_id.is_empty() => Some(tagged(&container.image)),
+        Some((name, _)) => Some(with_default_tag(name)).filter(|tagged| tagged == name),
+        None if container.image_id.is_empty() => Some(with_default_tag(&container.image)),
         None => None,
     }
 }
 
 /// Writes out the tag `latest` if the service follows its image's tag. The digest that is added to
 /// the image would otherwise stand alone.
-pub fn name_tag(spec: &mut ServiceSpec) {
+pub fn make_tag_explicit(spec: &mut ServiceSpec) {
     let container = spec.task.as_mut().and_then(|t| t.container.as_mut());
     if let Some(container) = container
         && spec.follow_image_ns > 0
         && !container.image.is_empty()
         && !container.image.contains('@')
     {
-        container.image = tagged(&container.image);
+        container.image = with_default_tag(&container.image);
     }
 }
 
@@ -61,7 +62,7 @@ impl ResolvedImage {
     }
 
     /// Whether `before` ran this image, pinned by any of its ids or its digest.
-    fn is_of(&self, before: &ContainerSpec) -> bool {
+    fn matches_container(&self, before: &ContainerSpec) -> bool {
         if !self.pinned.is_empty() {
             return self.pinned == before.image;
         }
@@ -78,7 +79,7 @@ impl ResolvedImage {
     /// Pins a task to the resolved image and its platforms. If the task ran the
     /// same image `before`, its old pin is kept, because managers with different
     /// engines have different ids for one image, and that must not replace tasks.
-    pub fn settle(self, task: &mut TaskSpec, before: Option<&TaskSpec>) {
+    pub fn pin_task(self, task: &mut TaskSpec, before: Option<&TaskSpec>) {
         if !self.is_known() {
             return;
         }
@@ -86,7 +87,9 @@ impl ResolvedImage {
         let name = |image: &str| image.split('@').next().unwrap_or(image).to_owned();
         let same = before.filter(|before| {
             let before = before.container.as_ref();
-            before.is_some_and(|b| name(&b.image) == name(&container.image) && self.is_of(b))
+            before.is_some_and(|b| {
+                name(&b.image) == name(&container.image) && self.matches_container(b)
+            })
         });
         if let Some(before) = same.and_then(|before| before.container.as_ref()) {
             container.image.clone_from(&before.image);
@@ -106,18 +109,18 @@ impl ResolvedImage {
         }
     }
 
-    /// Pins one container of a task, like [`Self::settle`]; an empty name is the main one. The
+    /// Pins one container of a task, like [`Self::pin_task`]; an empty name is the main one. The
     /// platforms of a companion narrow those of the main container, which is pinned first.
-    pub fn settle_container(self, name: &str, task: &mut TaskSpec, before: Option<&TaskSpec>) {
+    pub fn pin_container(self, name: &str, task: &mut TaskSpec, before: Option<&TaskSpec>) {
         if name.is_empty() {
-            return self.settle(task, before);
+            return self.pin_task(task, before);
         }
         let alone = |task: &TaskSpec| TaskSpec {
             container: task.container_named(name).cloned(),
             ..TaskSpec::default()
         };
         let mut own = alone(task);
-        self.settle(&mut own, before.map(alone).as_ref());
+        self.pin_task(&mut own, before.map(alone).as_ref());
         let mut companions = task.companions.iter_mut();
         if let Some(companion) = companions.find(|companion| companion.name == name) {
             companion.container = own.container;
@@ -184,10 +187,10 @@ mod tests {
             task: Some(task("web", "")),
             ..ServiceSpec::default()
         };
-        name_tag(&mut spec);
+        make_tag_explicit(&mut spec);
         assert_eq!(spec.container().unwrap().image, "web");
         spec.follow_image_ns = 1;
-        name_tag(&mut spec);
+        make_tag_explicit(&mut spec);
         assert_eq!(spec.container().unwrap().image, "web:latest");
     }
 
@@ -239,7 +242,7 @@ mod tests {
             (("web:1", "c1"), found("", "", &[]), ("web:1", "")),
         ] {
             let mut now = task("web:1", "");
-            found.settle(&mut now, Some(&task(before.0, before.1)));
+            found.pin_task(&mut now, Some(&task(before.0, before.1)));
             assert_eq!(now, task(after.0, after.1), "{before:?}");
         }
     }
@@ -262,14 +265,14 @@ mod tests {
             platforms: vec![platform("arm64")],
             ..found("", "c1", &[])
         };
-        here.settle(&mut now, Some(&on("amd64")));
+        here.pin_task(&mut now, Some(&on("amd64")));
         assert_eq!(now, on("arm64"));
         // The platforms are unknown, so the previous ones are kept.
         let mut now = task("web:1", "");
-        found("", "c1", &[]).settle(&mut now, Some(&on("amd64")));
+        found("", "c1", &[]).pin_task(&mut now, Some(&on("amd64")));
         assert_eq!(now, on("amd64"));
         // The previous platforms do not apply to another image.
-        found("", "c2", &[]).settle(&mut now, Some(&on("amd64")));
+        found("", "c2", &[]).pin_task(&mut now, Some(&on("amd64")));
         assert!(now.placement.unwrap().platforms.is_empty());
     }
 
@@ -295,7 +298,7 @@ mod tests {
             platforms: vec![platform("arm64")],
             ..found("proxy:1@d1", "p1", &[])
         };
-        found.settle_container("proxy", &mut now, None);
+        found.pin_container("proxy", &mut now, None);
         assert_eq!(now.container_named("proxy").unwrap().image, "proxy:1@d1");
         assert_eq!(now.container_named("").unwrap().image, "web:1");
         assert_eq!(now.placement.unwrap().platforms, [platform("arm64")]);

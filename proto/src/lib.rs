@@ -48,16 +48,15 @@ pub const LEVEL: u32 = 3;
 
 #[cfg(feature = "transport")]
 pub mod access;
-#[cfg(feature = "transport")]
-pub mod answer;
 pub mod backup;
 pub mod base36;
 pub mod bases;
 pub mod bech32;
 pub mod companions;
+mod compat;
 pub mod defaults;
-pub mod error;
 pub mod engine_socket;
+pub mod error;
 pub mod files;
 pub mod filters;
 pub mod format;
@@ -70,6 +69,8 @@ pub mod names;
 pub mod objects;
 #[cfg(feature = "transport")]
 pub mod registry;
+#[cfg(feature = "transport")]
+pub mod response_queue;
 pub mod seal;
 #[cfg(feature = "transport")]
 pub mod shares;
@@ -83,4 +84,6 @@ pub mod turns;
 pub mod unlock;
 pub mod volumes;
 
+#[cfg(feature = "transport")]
+pub use compat::root::*;
 pub use error::{Code, Error, Result};

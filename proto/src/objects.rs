@@ -1,5 +1,6 @@
 //! Accessors for objects. Absent messages read as their defaults, so that callers need not unwrap.
 
+pub use crate::compat::objects::*;
 use crate::names::STANDBY_LABEL;
 use crate::v1::{
     Availability, Cluster, Config, ContainerSpec, FileSpec, Kind, Meta, Network, NetworkAddress,
@@ -90,7 +91,7 @@ impl Task {
     }
 
     /// Returns the desired state once the task may start: COMPLETE for a job's task, else RUNNING.
-    pub fn goal(&self) -> TaskState {
+    pub fn target_state(&self) -> TaskState {
         if self.job_iteration == 0 {
             TaskState::Running
         } else {
@@ -105,7 +106,7 @@ impl Task {
     }
 
     /// Returns the addresses that are reserved for the task; none once it has ended.
-    pub fn held(&self) -> &[NetworkAddress] {
+    pub fn held_addresses(&self) -> &[NetworkAddress] {
         if self.addresses.is_empty() || self.is_terminal() {
             &[]
         } else {
@@ -142,7 +143,7 @@ impl Task {
 
 impl RestartHistory {
     /// Returns the number of consecutive failures that determines the restart backoff.
-    pub fn times(&self) -> u64 {
+    pub fn consecutive_failures(&self) -> u64 {
         match self.unstarted {
             0 => self.in_a_row,
             unstarted => unstarted,
@@ -215,7 +216,7 @@ impl Network {
 }
 
 /// Secret or config, to which services refer by name or id.
-pub trait Filed: Identified {
+pub trait SecretOrConfig: Identified {
     /// Returns the spec of the secret or config; the default if it has none.
     fn file(&self) -> &FileSpec;
 
@@ -230,7 +231,7 @@ pub trait Filed: Identified {
 
 macro_rules! filed {
     ($($type:ident),+) => {$(
-        impl Filed for $type {
+        impl SecretOrConfig for $type {
             fn file(&self) -> &FileSpec {
                 static NONE: std::sync::LazyLock<FileSpec> =
                     std::sync::LazyLock::new(FileSpec::default);

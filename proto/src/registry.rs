@@ -22,9 +22,9 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Fields of `~/.docker/config.json` that are read.
 #[derive(Debug, Default, Deserialize)]
-struct Config {
+struct DockerConfig {
     #[serde(default)]
-    auths: BTreeMap<String, Auth>,
+    auths: BTreeMap<String, RegistryAuth>,
     #[serde(default, rename = "credsStore")]
     store: String,
     #[serde(default, rename = "credHelpers")]
@@ -32,7 +32,7 @@ struct Config {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-struct Auth {
+struct RegistryAuth {
     #[serde(default)]
     auth: String,
     #[serde(default)]
@@ -46,7 +46,7 @@ struct Auth {
 /// Response of a credential helper.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Secret {
+struct HelperResponse {
     username: String,
     secret: String,
 }
@@ -54,7 +54,7 @@ struct Secret {
 /// Returns the credentials for the registry of `image` from the configuration at `path`, as the
 /// value of an `X-Registry-Auth` header. `None` if there are none.
 pub async fn credentials_for(path: &Path, image: &str) -> Result<Option<String>> {
-    credentials(&read(path)?, &registry(image)).await
+    credentials(&read_config(path)?, &registry(image)).await
 }
 
 /// Returns the key of the image's registry in the Docker client's configuration.
@@ -80,12 +80,12 @@ pub fn config_path() -> Option<PathBuf> {
         .map(|dir| dir.join("config.json"))
 }
 
-fn read(path: &Path) -> Result<Config> {
+fn read_config(path: &Path) -> Result<DockerConfig> {
     match std::fs::read_to_string(path) {
         Ok(text) => serde_json::from_str(&text).map_err(|e| {
             Error::invalid("--with-registry-auth", format!("{}: {e}", path.display()))
         }),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Config::default()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(DockerConfig::default()),
         Err(error) => Err(Error::invalid(
             "--with-registry-auth",
             format!("{}: {error}", path.display()),
@@ -94,25 +94,25 @@ fn read(path: &Path) -> Result<Config> {
 }
 
 /// Returns the credentials for a registry as the value of an `X-Registry-Auth` header.
-async fn credentials(config: &Config, registry: &str) -> Result<Option<String>> {
+async fn credentials(config: &DockerConfig, registry: &str) -> Result<Option<String>> {
     let helper = config.helpers.get(registry).unwrap_or(&config.store);
     let auth = if helper.is_empty() {
         config
             .auths
             .iter()
-            .find(|(key, _)| key.as_str() == registry || host(key) == host(registry))
+            .find(|(key, _)| key.as_str() == registry || url_host(key) == url_host(registry))
             .map(|(_, auth)| auth.clone())
     } else {
-        ask(helper, registry).await?
+        run_helper(helper, registry).await?
     };
     let Some(auth) = auth else {
         return Ok(None);
     };
-    header(auth, registry).map(Some)
+    encode_auth_header(auth, registry).map(Some)
 }
 
 /// Returns the host of a URL: `ghcr.io` for `https://ghcr.io/v2/`.
-fn host(address: &str) -> &str {
+fn url_host(address: &str) -> &str {
     let address = address
         .strip_prefix("https://")
         .or_else(|| address.strip_prefix("http://"))
@@ -120,7 +120,7 @@ fn host(address: &str) -> &str {
     address.split('/').next().unwrap_or(address)
 }
 
-fn header(mut auth: Auth, registry: &str) -> Result<String> {
+fn encode_auth_header(mut auth: RegistryAuth, registry: &str) -> Result<String> {
     if !auth.auth.is_empty() {
         let pair = STANDARD
             .decode(auth.auth.trim())
@@ -150,7 +150,7 @@ fn header(mut auth: Auth, registry: &str) -> Result<String> {
 }
 
 /// Runs a credential helper; `None` if it has no credentials for this registry.
-async fn ask(helper: &str, registry: &str) -> Result<Option<Auth>> {
+async fn run_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>> {
     let program = format!("docker-credential-{helper}");
     let failed = |why: String| Error::invalid("--with-registry-auth", format!("{program}: {why}"));
     let answer = async {
@@ -173,22 +173,22 @@ async fn ask(helper: &str, registry: &str) -> Result<Option<Auth>> {
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         return if said.contains("credentials not found") {
-Ok(None)
-} else {
-Err(failed(said))
-};
+            Ok(None)
+        } else {
+            Err(failed(said))
+        };
     }
-    let secret: Secret =
-        serde_json::from_slice(&output.stdout).map_err(|e| failed(format!("invalid response: {e}")))?;
+    let secret: HelperResponse = serde_json::from_slice(&output.stdout)
+        .map_err(|e| failed(format!("invalid response: {e}")))?;
     Ok(Some(match secret.username.as_str() {
-        "<token>" => Auth {
+        "<token>" => RegistryAuth {
             identitytoken: secret.secret,
-            ..Auth::default()
+            ..RegistryAuth::default()
         },
-        _ => Auth {
+        _ => RegistryAuth {
             username: secret.username,
             password: secret.secret,
-            ..Auth::default()
+            ..RegistryAuth::default()
         },
     }))
 }
@@ -213,7 +213,7 @@ mod tests {
 
     #[tokio::test]
     async fn credentials_become_the_header_that_engines_take() {
-        let config: Config = serde_json::from_value(json!({
+        let config: DockerConfig = serde_json::from_value(json!({
             "auths": {
                 "https://ghcr.io/v2/": { "auth": STANDARD.encode("me:pa:ss") },
                 "r.example": { "identitytoken": "tok" },
@@ -234,9 +234,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_helper_that_is_not_there_is_named() {
-        let config = Config {
+        let config = DockerConfig {
             store: "surely-not-installed".into(),
-            ..Config::default()
+            ..DockerConfig::default()
         };
         let error = credentials(&config, "ghcr.io").await.unwrap_err();
         assert!(

@@ -10,6 +10,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 
+pub use crate::compat::seal::*;
 use crate::{Error, Result};
 
 /// Length of a sealing key, in bytes.
@@ -35,9 +36,9 @@ pub struct Key {
 }
 
 /// Length of the derived key material.
-struct Length(usize);
+struct KeyLength(usize);
 
-impl KeyType for Length {
+impl KeyType for KeyLength {
     fn len(&self) -> usize {
         self.0
     }
@@ -72,9 +73,9 @@ impl Key {
         let derive = Salt::new(HKDF_SHA256, b"skep sealing key").extract(&secret);
         let mut id = KeyId::default();
         derive
-            .expand(&[b"id"], Length(ID_BYTES))
+            .expand(&[b"id"], KeyLength(ID_BYTES))
             .and_then(|okm| okm.fill(&mut id))
-            .map_err(|_| unusable())?;
+            .map_err(|_| invalid_key_error())?;
         Ok(Self { secret, id, derive })
     }
 
@@ -91,7 +92,9 @@ impl Key {
     /// Encrypts `content`. It can be decrypted only with the same `place`, which is authenticated.
     pub fn seal(&self, place: &[u8], content: &[u8]) -> Result<Vec<u8>> {
         let salt: [u8; SALT_BYTES] = random()?;
-        let key = self.own_key(&salt).ok_or_else(unusable)?;
+        let key = self
+            .derive_message_key(&salt)
+            .ok_or_else(invalid_key_error)?;
         let mut sealed = Vec::with_capacity(content.len() + OVERHEAD_BYTES);
         sealed.push(MARK);
         sealed.extend_from_slice(&self.id);
@@ -99,8 +102,8 @@ impl Key {
         sealed.extend_from_slice(content);
         let inside = sealed.get_mut(HEAD_BYTES..).unwrap_or_default();
         let tag = key
-            .seal_in_place_separate_tag(once(), Aad::from(place), inside)
-            .map_err(|_| unusable())?;
+            .seal_in_place_separate_tag(fixed_nonce(), Aad::from(place), inside)
+            .map_err(|_| invalid_key_error())?;
         sealed.extend_from_slice(tag.as_ref());
         Ok(sealed)
     }
@@ -111,10 +114,10 @@ impl Key {
             return None;
         }
         let (head, inside) = sealed.split_at_checked(HEAD_BYTES)?;
-        let key = self.own_key(head.last_chunk()?)?;
+        let key = self.derive_message_key(head.last_chunk()?)?;
         let mut content = inside.to_vec();
         let length = key
-            .open_in_place(once(), Aad::from(place), &mut content)
+            .open_in_place(fixed_nonce(), Aad::from(place), &mut content)
             .ok()?
             .len();
         content.truncate(length);
@@ -122,7 +125,7 @@ impl Key {
     }
 
     /// Derives the key for a single message.
-    fn own_key(&self, salt: &[u8; SALT_BYTES]) -> Option<LessSafeKey> {
+    fn derive_message_key(&self, salt: &[u8; SALT_BYTES]) -> Option<LessSafeKey> {
         let info: [&[u8]; 2] = [b"seal", salt];
         let okm = self.derive.expand(&info, &CHACHA20_POLY1305).ok()?;
         Some(LessSafeKey::new(UnboundKey::from(okm)))
@@ -130,11 +133,11 @@ impl Key {
 }
 
 /// Returns a constant nonce, because every derived key encrypts only one message.
-fn once() -> Nonce {
+fn fixed_nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; ring::aead::NONCE_LEN])
 }
 
-fn unusable() -> Error {
+fn invalid_key_error() -> Error {
     Error::internal("invalid sealing key")
 }
 
@@ -149,12 +152,12 @@ impl Eq for Key {}
 impl std::fmt::Debug for Key {
     /// Prints the id only, so that the secret stays out of logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Key({})", name(self.id))
+        write!(f, "Key({})", format_key_id(self.id))
     }
 }
 
 /// Formats a key id as eight hexadecimal digits.
-pub fn name(id: KeyId) -> String {
+pub fn format_key_id(id: KeyId) -> String {
     format!("{:08x}", u32::from_be_bytes(id))
 }
 
@@ -209,7 +212,10 @@ mod tests {
             b"c"
         );
         assert_ne!(key.id(), key.secret()[..4]);
-        assert_eq!(format!("{key:?}"), format!("Key({})", name(key.id())));
+        assert_eq!(
+            format!("{key:?}"),
+            format!("Key({})", format_key_id(key.id()))
+        );
     }
 
     #[test]

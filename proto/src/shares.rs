@@ -25,7 +25,7 @@ impl<K: Eq + Hash> Shares<K> {
     }
 
     /// Returns the semaphore of `key`.
-    pub fn of(&self, key: K) -> Arc<Semaphore> {
+    pub fn semaphore_for(&self, key: K) -> Arc<Semaphore> {
         let mut all = self.all.lock();
         if let Some(share) = all.get(&key).and_then(Weak::upgrade) {
             return share;
@@ -49,14 +49,14 @@ mod tests {
     #[test]
     fn each_key_has_its_own_share_and_unused_ones_are_forgotten() {
         let shares = Shares::new(1);
-        let taken = shares.of(1).try_acquire_owned().unwrap();
-        assert!(shares.of(1).try_acquire_owned().is_err());
+        let taken = shares.semaphore_for(1).try_acquire_owned().unwrap();
+        assert!(shares.semaphore_for(1).try_acquire_owned().is_err());
         for key in 2..10_000 {
-            assert!(shares.of(key).try_acquire_owned().is_ok());
+            assert!(shares.semaphore_for(key).try_acquire_owned().is_ok());
         }
         assert!(shares.all.lock().len() < 100);
-        assert!(shares.of(1).try_acquire_owned().is_err());
+        assert!(shares.semaphore_for(1).try_acquire_owned().is_err());
         drop(taken);
-        assert!(shares.of(1).try_acquire_owned().is_ok());
+        assert!(shares.semaphore_for(1).try_acquire_owned().is_ok());
     }
 }

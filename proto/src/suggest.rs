@@ -13,11 +13,11 @@ const TYPO_LEN_MIN: usize = 3;
 
 /// Returns the names that somebody who typed `typed` may have meant, as `shop_web or blog_web`: those
 /// that have it before or after a stack's `_`, or else differ from it by one typo.
-pub fn similar<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Option<String> {
+pub fn similar_names<'a>(typed: &str, names: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let typed = typed.as_bytes();
     let (mut scoped, mut mistyped) = (BTreeSet::new(), BTreeSet::new());
     for name in names {
-        if is_part(typed, name.as_bytes()) {
+        if is_name_part(typed, name.as_bytes()) {
             scoped.insert(name);
         } else if is_typo(typed, name.as_bytes()) {
             mistyped.insert(name);
@@ -35,7 +35,7 @@ impl Error {
     /// Replaces the hint by the `names` that resemble `typed`, if there are any.
     #[must_use]
     pub fn suggest<'a>(self, typed: &str, names: impl IntoIterator<Item = &'a str>) -> Self {
-        match similar(typed, names) {
+        match similar_names(typed, names) {
             Some(meant) => self.hint(format!("did you mean {meant}?")),
             None => self,
         }
@@ -43,7 +43,7 @@ impl Error {
 }
 
 /// Whether `name` is `STACK_part` or `part_NAME`.
-fn is_part(part: &[u8], name: &[u8]) -> bool {
+fn is_name_part(part: &[u8], name: &[u8]) -> bool {
     let is = |side: Option<&[u8]>| side.is_some_and(|side| side.eq_ignore_ascii_case(part));
     let mut separators = name.iter().enumerate().filter(|(_, byte)| **byte == b'_');
     separators.any(|(at, _)| is(name.get(..at)) || is(name.get(at + 1..)))
@@ -122,7 +122,7 @@ mod tests {
             ("mail", None),
             ("", None),
         ] {
-            assert_eq!(similar(typed, names).as_deref(), meant, "{typed}");
+            assert_eq!(similar_names(typed, names).as_deref(), meant, "{typed}");
         }
     }
 

@@ -16,6 +16,7 @@ use gtmpl_ng::{
     Context, ExecError, Func, FuncError, Limits, ParseError, StructuredError, Template, Value,
 };
 
+pub use crate::compat::template::*;
 pub use source::prepare;
 
 /// Maximum size of an expanded secret or config, bytes.
@@ -46,7 +47,7 @@ const FILE_FUNCTIONS: &[(&str, Func)] = &[
 
 /// Values for the placeholders in Go templates.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct TemplateContext {
     /// Value of `.Service.ID`.
     pub service_id: String,
     /// Value of `.Service.Name`.
@@ -83,7 +84,7 @@ pub trait Contents {
 /// Template error with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("template line {line}, column {column}: {message}")]
-pub struct Fault {
+pub struct TemplateError {
     /// Line of the error, from 1.
     pub line: usize,
     /// Column of the error, from 1.
@@ -93,26 +94,26 @@ pub struct Fault {
 }
 
 /// Whether the text may contain placeholders.
-pub fn has_any(text: &str) -> bool {
+pub fn has_placeholder(text: &str) -> bool {
     text.contains("{{")
 }
 
 /// Expands the Go template in a field of a spec.
-pub fn expand(text: &str, facts: &Facts) -> Result<String, Fault> {
-    if !has_any(text) {
+pub fn expand(text: &str, facts: &TemplateContext) -> Result<String, TemplateError> {
+    if !has_placeholder(text) {
         return Ok(text.to_owned());
     }
-    run(text, facts, &[("join", join)], limits(FIELD_BYTES_MAX))
+    render_strict(text, facts, &[("join", join)], limits(FIELD_BYTES_MAX))
 }
 
 /// Expands the Go template of a name. Managers do this for each task that they place, and have to get
 /// the same result every time.
-pub fn expand_name(text: &str, facts: &Facts) -> Result<String, Fault> {
-    if !has_any(text) {
+pub fn expand_name(text: &str, facts: &TemplateContext) -> Result<String, TemplateError> {
+    if !has_placeholder(text) {
         return Ok(text.to_owned());
     }
     if text.len() > NAME_TEMPLATE_BYTES_MAX {
-        return Err(Fault {
+        return Err(TemplateError {
             line: 1,
             column: 1,
             message: format!("it is longer than {NAME_TEMPLATE_BYTES_MAX} bytes"),
@@ -121,24 +122,25 @@ pub fn expand_name(text: &str, facts: &Facts) -> Result<String, Fault> {
     let mut limits = limits(NAME_BYTES_MAX);
     limits.total_iterations = Some(NAME_ROUNDS_MAX);
     limits.deadline = None;
-    run(text, facts, &[("join", join)], limits)
+    render_strict(text, facts, &[("join", join)], limits)
 }
 
 /// Expands the Go template in a secret's or a config's content.
 pub fn expand_file(
     data: &[u8],
-    facts: &Facts,
+    facts: &TemplateContext,
     contents: Rc<dyn Contents>,
-) -> Result<Vec<u8>, Fault> {
-    let text = std::str::from_utf8(data).map_err(|error| not_text(data, &error))?;
-    let reading = Reading::begin(contents);
-    let expanded = run(text, facts, FILE_FUNCTIONS, limits(EXPANDED_BYTES_MAX));
+) -> Result<Vec<u8>, TemplateError> {
+    let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
+    let reading = LookupGuard::begin(contents);
+    let expanded = render_strict(text, facts, FILE_FUNCTIONS, limits(EXPANDED_BYTES_MAX));
     match expanded {
         Ok(text) => Ok(text.into_bytes()),
         // The error message may quote a secret that a function received.
-        Err(fault) if reading.saw_secret() => Err(Fault {
-            message: "cannot expand the template (the reason is hidden because it may contain a secret)"
-                .to_owned(),
+        Err(fault) if reading.saw_secret() => Err(TemplateError {
+            message:
+                "cannot expand the template (the reason is hidden because it may contain a secret)"
+                    .to_owned(),
             ..fault
         }),
         Err(fault) => Err(fault),
@@ -147,8 +149,8 @@ pub fn expand_file(
 
 /// Validates the template of a field. Labels are not checked, since they are unknown until the task
 /// runs.
-pub fn check(text: &str) -> Result<(), Fault> {
-    if !has_any(text) {
+pub fn check(text: &str) -> Result<(), TemplateError> {
+    if !has_placeholder(text) {
         return Ok(());
     }
     validate(text, &[("join", join)], FIELD_BYTES_MAX)
@@ -156,23 +158,23 @@ pub fn check(text: &str) -> Result<(), Fault> {
 
 /// Validates the template of a secret's or a config's content. Labels, targets and variables are
 /// not checked, since they are unknown until the task runs.
-pub fn check_file(data: &[u8]) -> Result<(), Fault> {
-    let text = std::str::from_utf8(data).map_err(|error| not_text(data, &error))?;
-    let _reading = Reading::begin(Rc::new(Anything));
+pub fn check_file(data: &[u8]) -> Result<(), TemplateError> {
+    let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
+    let _reading = LookupGuard::begin(Rc::new(EmptyContents));
     validate(text, FILE_FUNCTIONS, EXPANDED_BYTES_MAX)
 }
 
 thread_local! {
-    /// End of the time for the validations during an [`Allowance`].
+    /// End of the time for the validations during an [`TimeBudget`].
     static ALLOWED_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// Guard: while it lives, all validations on its thread share the time limit of one, because a spec has
 /// thousands of fields.
 #[derive(Debug)]
-pub struct Allowance(());
+pub struct TimeBudget(());
 
-impl Allowance {
+impl TimeBudget {
     /// Begins to count the time.
     pub fn begin() -> Self {
         ALLOWED_UNTIL.set(Some(Instant::now() + TIME_MAX));
@@ -180,33 +182,33 @@ impl Allowance {
     }
 }
 
-impl Drop for Allowance {
+impl Drop for TimeBudget {
     fn drop(&mut self) {
         ALLOWED_UNTIL.set(None);
     }
 }
 
-fn validate(text: &str, functions: &[(&str, Func)], bytes_max: usize) -> Result<(), Fault> {
+fn validate(text: &str, functions: &[(&str, Func)], bytes_max: usize) -> Result<(), TemplateError> {
     let now = Instant::now();
     let until = ALLOWED_UNTIL.get().unwrap_or(now + TIME_MAX);
     let mut limits = limits(bytes_max);
     limits.total_iterations = Some(CHECKED_ROUNDS_MAX);
     limits.function_output = Some(CHECKED_RESULT_BYTES_MAX);
     limits.deadline = Some(until.saturating_duration_since(now));
-    let filled = fill(text, &Facts::sample(), functions, limits);
-    filled
-        .map(drop)
-        .map_err(|fault| if Instant::now() < until {
-fault
-} else {
-Fault {
+    let filled = render(text, &TemplateContext::sample(), functions, limits);
+    filled.map(drop).map_err(|fault| {
+        if Instant::now() < until {
+            fault
+        } else {
+            TemplateError {
                 message: "template expansion timed out".to_owned(),
                 ..fault
             }
-})
+        }
+    })
 }
 
-impl Facts {
+impl TemplateContext {
     /// Returns sample values for the validation of templates.
     fn sample() -> Self {
         let text = str::to_owned;
@@ -224,7 +226,7 @@ impl Facts {
         }
     }
 
-    fn index(&self) -> String {
+    fn task_index(&self) -> String {
         match self.slot.parse::<u64>() {
             Ok(slot) => slot.saturating_sub(1).to_string(),
             Err(_) => self.slot.clone(),
@@ -233,7 +235,7 @@ impl Facts {
 
     /// Converts the values for the template engine. Unknown fields of an object are errors, unknown
     /// keys of a map are not.
-    fn value(&self) -> Value {
+    fn to_value(&self) -> Value {
         let text = |text: &String| Value::String(text.clone());
         let object = |fields: Vec<(&str, Value)>| {
             let fields = fields.into_iter();
@@ -277,7 +279,7 @@ impl Facts {
                     ("ID", text(&self.task_id)),
                     ("Name", text(&self.task_name)),
                     ("Slot", text(&self.slot)),
-                    ("Index", Value::String(self.index())),
+                    ("Index", Value::String(self.task_index())),
                 ]),
             ),
         ])
@@ -294,40 +296,43 @@ fn limits(bytes_max: usize) -> Limits {
     limits
 }
 
-fn fill(
+fn render(
     text: &str,
-    facts: &Facts,
+    facts: &TemplateContext,
     functions: &[(&str, Func)],
     limits: Limits,
-) -> Result<String, Fault> {
+) -> Result<String, TemplateError> {
     let text = prepare(text)?;
     let mut template = Template::with_limits(limits);
     template.add_func("index", index);
     for (name, function) in functions {
         template.add_func(name, *function);
     }
-    template.parse(text).map_err(|error| parse_fault(&error))?;
     template
-        .render(&Context::from(facts.value()))
-        .map_err(|error| exec_fault(&error))
+        .parse(text)
+        .map_err(|error| from_parse_error(&error))?;
+    template
+        .render(&Context::from(facts.to_value()))
+        .map_err(|error| from_exec_error(&error))
 }
 
 /// Expands a template; fails if it reads a missing label as a field.
-fn run(
+fn render_strict(
     text: &str,
-    facts: &Facts,
+    facts: &TemplateContext,
     functions: &[(&str, Func)],
     limits: Limits,
-) -> Result<String, Fault> {
-    let filled = fill(text, facts, functions, limits)?;
+) -> Result<String, TemplateError> {
+    let filled = render(text, facts, functions, limits)?;
     // Implements Go's option `missingkey=error` for labels.
     if filled.contains(NO_VALUE) && !text.contains(NO_VALUE) {
-        return Err(Fault {
+        return Err(TemplateError {
             line: 1,
             column: 1,
-            message: "the template reads a label that the service does not have; index .Service.Labels \
+            message:
+                "the template reads a label that the service does not have; index .Service.Labels \
                  \"KEY\" returns an empty string instead"
-                .to_owned(),
+                    .to_owned(),
         });
     }
     Ok(filled)
@@ -354,20 +359,20 @@ fn index(arguments: &[Value]) -> Result<Value, FuncError> {
 thread_local! {
     /// Source for the template functions. Thread-local, because they are plain functions without
     /// context.
-    static READING: RefCell<Option<State>> = const { RefCell::new(None) };
+    static READING: RefCell<Option<LookupState>> = const { RefCell::new(None) };
 }
 
-struct State {
+struct LookupState {
     contents: Rc<dyn Contents>,
     saw_secret: bool,
 }
 
 /// Guard that provides the source to the template functions while it lives.
-struct Reading;
+struct LookupGuard;
 
-impl Reading {
+impl LookupGuard {
     fn begin(contents: Rc<dyn Contents>) -> Self {
-        READING.set(Some(State {
+        READING.set(Some(LookupState {
             contents,
             saw_secret: false,
         }));
@@ -379,7 +384,7 @@ impl Reading {
     }
 }
 
-impl Drop for Reading {
+impl Drop for LookupGuard {
     fn drop(&mut self) {
         READING.set(None);
     }
@@ -388,7 +393,7 @@ impl Drop for Reading {
 fn look_up(
     function: &str,
     arguments: &[Value],
-    get: impl Fn(&mut State, &str) -> Option<Vec<u8>>,
+    get: impl Fn(&mut LookupState, &str) -> Option<Vec<u8>>,
 ) -> Result<Value, FuncError> {
     let [Value::String(name)] = arguments else {
         return Err(FuncError::Generic(format!(
@@ -430,9 +435,9 @@ fn env(arguments: &[Value]) -> Result<Value, FuncError> {
 }
 
 /// Source for validation: every lookup succeeds with an empty value.
-struct Anything;
+struct EmptyContents;
 
-impl Contents for Anything {
+impl Contents for EmptyContents {
     fn secret(&self, _: &str) -> Option<Vec<u8>> {
         Some(Vec::new())
     }
@@ -444,31 +449,31 @@ impl Contents for Anything {
     }
 }
 
-fn not_text(data: &[u8], error: &Utf8Error) -> Fault {
+fn utf8_error(data: &[u8], error: &Utf8Error) -> TemplateError {
     let message = "a template must be UTF-8 text";
-    fault(data, error.valid_up_to(), message)
+    error_at(data, error.valid_up_to(), message)
 }
 
 /// Returns an error at this byte of the template.
-fn fault(data: &[u8], at: usize, message: &str) -> Fault {
+fn error_at(data: &[u8], at: usize, message: &str) -> TemplateError {
     let before = data.get(..at).unwrap_or_default();
     let line = before.iter().filter(|b| **b == b'\n').count();
     let column = before.iter().rev().take_while(|b| **b != b'\n').count();
-    Fault {
+    TemplateError {
         line: line + 1,
         column: column + 1,
         message: message.to_owned(),
     }
 }
 
-fn parse_fault(error: &ParseError) -> Fault {
+fn from_parse_error(error: &ParseError) -> TemplateError {
     match error {
-        ParseError::WithContext(context, message) => Fault {
+        ParseError::WithContext(context, message) => TemplateError {
             line: context.line.max(1),
             column: context.col.max(1),
             message: message.clone(),
         },
-        other => Fault {
+        other => TemplateError {
             line: 1,
             column: 1,
             message: other.to_string(),
@@ -476,16 +481,16 @@ fn parse_fault(error: &ParseError) -> Fault {
     }
 }
 
-fn exec_fault(error: &ExecError) -> Fault {
+fn from_exec_error(error: &ExecError) -> TemplateError {
     match error.as_structured() {
         Some(StructuredError {
             context, message, ..
-        }) => Fault {
+        }) => TemplateError {
             line: context.line.max(1),
             column: context.col.max(1),
             message: message.clone(),
         },
-        None => Fault {
+        None => TemplateError {
             line: 1,
             column: 1,
             message: error.to_string(),

@@ -106,7 +106,7 @@ impl JoinToken {
 
     /// Whether this is the token `stored`, compared in constant time.
     pub fn matches(&self, stored: &str) -> bool {
-        same(self.to_string().as_bytes(), stored.as_bytes())
+        constant_time_eq(self.to_string().as_bytes(), stored.as_bytes())
     }
 }
 
@@ -123,7 +123,7 @@ impl std::fmt::Debug for JoinToken {
     }
 }
 
-fn same(a: &[u8], b: &[u8]) -> bool {
+fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     let differing = a
         .iter()
         .zip(b)

@@ -1,20 +1,21 @@
 //! Merges sources, each ordered by time, into one order. Used for log
 //! lines of many containers, first on their host and then on the leader.
 //!
-//! A source calls [`Turns::wait`] before it emits an item, and [`Turns::done`] afterwards. It waits
+//! A source calls [`MergeOrder::wait`] before it emits an item, and [`MergeOrder::done`] afterwards. It waits
 //! while another source has an older item, or may still get one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use crate::compat::turns::*;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Order in which concurrent sources emit their items, by time.
 #[derive(Debug)]
-pub struct Turns {
+pub struct MergeOrder {
     /// Maximum time that other sources wait for an empty one; `None` means until it leaves.
     patience: Option<Duration>,
     sources: Mutex<Sources>,
@@ -24,22 +25,22 @@ pub struct Turns {
 /// every source for every item would cost more than the items.
 #[derive(Debug, Default)]
 struct Sources {
-    states: BTreeMap<Arc<str>, State>,
+    states: BTreeMap<Arc<str>, SourceState>,
     /// The sources by state, each with the signal that wakes it while it waits.
-    order: BTreeMap<(State, Arc<str>), Arc<Notify>>,
+    order: BTreeMap<(SourceState, Arc<str>), Arc<Notify>>,
 }
 
 /// State of a source. Full ones come first, the one with the oldest item at their head; the last of
 /// all is the one that became empty most recently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum SourceState {
     /// The source has an item with this timestamp, which it is emitting or waiting to emit.
     Full(i64),
     /// The source has had no item since this time.
     Empty(Instant),
 }
 
-impl Turns {
+impl MergeOrder {
     /// Creates an order without sources.
     #[must_use]
     pub fn new(patience: Option<Duration>) -> Self {
@@ -53,7 +54,7 @@ impl Turns {
     pub fn join(&self, id: &str) {
         let mut sources = self.lock();
         if !sources.states.contains_key(id) {
-            let (id, state) = (Arc::<str>::from(id), State::Empty(Instant::now()));
+            let (id, state) = (Arc::<str>::from(id), SourceState::Empty(Instant::now()));
             sources.states.insert(id.clone(), state);
             sources.order.insert((state, id), Arc::default());
         }
@@ -81,16 +82,16 @@ impl Turns {
     /// which this source may emit items before it calls [`Self::done`]. A source that has not
     /// joined, or has left, never waits.
     pub async fn wait(&self, id: &str, at_ns: i64) -> i64 {
-        let Some(woken) = self.change(id, State::Full(at_ns)) else {
+        let Some(woken) = self.set_state(id, SourceState::Full(at_ns)) else {
             return i64::MAX;
         };
         loop {
             // Created before the check, so that it also reports a change right after it.
             let changed = woken.notified();
-            match self.turn(id, at_ns) {
-                Turn::Now(until_ns) => return until_ns,
-                Turn::Later(None) => changed.await,
-                Turn::Later(Some(at)) => {
+            match self.check_turn(id, at_ns) {
+                TurnStatus::Now(until_ns) => return until_ns,
+                TurnStatus::Later(None) => changed.await,
+                TurnStatus::Later(Some(at)) => {
                     let _ = tokio::time::timeout_at(at, changed).await;
                 }
             }
@@ -99,12 +100,12 @@ impl Turns {
 
     /// Marks the source's items as emitted, so that the other sources can continue.
     pub fn done(&self, id: &str) {
-        self.change(id, State::Empty(Instant::now()));
+        self.set_state(id, SourceState::Empty(Instant::now()));
     }
 
     /// Changes a source's state. Returns the signal that wakes it; `None` if it is not part of the
     /// order.
-    fn change(&self, id: &str, state: State) -> Option<Arc<Notify>> {
+    fn set_state(&self, id: &str, state: SourceState) -> Option<Arc<Notify>> {
         let mut sources = self.lock();
         let (id, before) = sources.states.remove_entry(id)?;
         let woken = sources.order.remove(&(before, id.clone()))?;
@@ -114,27 +115,27 @@ impl Turns {
         Some(woken)
     }
 
-    fn turn(&self, id: &str, at_ns: i64) -> Turn {
+    fn check_turn(&self, id: &str, at_ns: i64) -> TurnStatus {
         let sources = self.lock();
-        if sources.states.get(id) != Some(&State::Full(at_ns)) {
-            return Turn::Now(i64::MAX);
+        if sources.states.get(id) != Some(&SourceState::Full(at_ns)) {
+            return TurnStatus::Now(i64::MAX);
         }
         let mut order = sources.order.keys();
         if order.next().is_some_and(|(_, first)| **first != *id) {
-            return Turn::Later(None);
+            return TurnStatus::Later(None);
         }
         let until_ns = match order.next() {
-            Some((State::Full(next_ns), _)) => *next_ns,
+            Some((SourceState::Full(next_ns), _)) => *next_ns,
             _ => i64::MAX,
         };
-        let Some(((State::Empty(since), _), _)) = sources.order.last_key_value() else {
-            return Turn::Now(until_ns);
+        let Some(((SourceState::Empty(since), _), _)) = sources.order.last_key_value() else {
+            return TurnStatus::Now(until_ns);
         };
         match self.patience.map(|patience| *since + patience) {
-            None => Turn::Later(None),
-            Some(end) if Instant::now() < end => Turn::Later(Some(end)),
+            None => TurnStatus::Later(None),
+            Some(end) if Instant::now() < end => TurnStatus::Later(Some(end)),
             // Allows nothing newer, because an empty source may get an older item at any moment.
-            Some(_) => Turn::Now(at_ns),
+            Some(_) => TurnStatus::Now(at_ns),
         }
     }
 
@@ -155,13 +156,13 @@ impl Sources {
 
     /// Wakes the source with the oldest item, if it waits. No other one can have its turn.
     fn wake_next(&self) {
-        if let Some(((State::Full(_), _), woken)) = self.order.first_key_value() {
+        if let Some(((SourceState::Full(_), _), woken)) = self.order.first_key_value() {
             woken.notify_waiters();
         }
     }
 }
 
-enum Turn {
+enum TurnStatus {
     Now(i64),
     /// Try again at this time at the latest; with `None`, only after a change.
     Later(Option<Instant>),
@@ -180,7 +181,7 @@ mod tests {
     use super::*;
 
     /// Merges sources; each emits its timestamps after a pause of the given milliseconds.
-    async fn merged(turns: Turns, sources: &[(u64, &[i64])]) -> Vec<i64> {
+    async fn merged(turns: MergeOrder, sources: &[(u64, &[i64])]) -> Vec<i64> {
         let turns = Arc::new(turns);
         let (out, mut all) = mpsc::channel(1);
         for n in 0..sources.len() {
@@ -212,14 +213,14 @@ mod tests {
         let sources: &[(u64, &[i64])] =
             &[(0, &[1, 4, 7, 7]), (20, &[2, 3, 9]), (5, &[]), (1, &[5])];
         assert_eq!(
-            merged(Turns::new(None), sources).await,
+            merged(MergeOrder::new(None), sources).await,
             [1, 2, 3, 4, 5, 7, 7, 9]
         );
     }
 
     #[tokio::test]
     async fn a_silent_source_holds_up_nobody_for_long() {
-        let turns = Turns::new(Some(Duration::from_millis(30)));
+        let turns = MergeOrder::new(Some(Duration::from_millis(30)));
         turns.join("a");
         turns.join("silent");
         let begun = Instant::now();
@@ -235,7 +236,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_may_go_on_is_told_how_far() {
-        let turns = Turns::new(None);
+        let turns = MergeOrder::new(None);
         assert_eq!(turns.wait("a", 1).await, i64::MAX, "it has not joined");
         turns.join("a");
         turns.join("b");
@@ -250,7 +251,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_is_removed_waits_no_longer() {
-        let turns = Turns::new(None);
+        let turns = MergeOrder::new(None);
         for id in ["a", "b", "c"] {
             turns.join(id);
         }
@@ -262,7 +263,7 @@ mod tests {
         assert_eq!((b, c), (i64::MAX, i64::MAX));
     }
 
-    /// Call of [`Turns::wait`] that goes on only when it was woken, as in a runtime.
+    /// Call of [`MergeOrder::wait`] that goes on only when it was woken, as in a runtime.
     struct Waiting<'a> {
         call: Pin<Box<dyn Future<Output = i64> + 'a>>,
         woken: Arc<Woken>,
@@ -325,7 +326,7 @@ mod tests {
             steps in vec((0..5_usize, 0..9_i64), 0..80),
         ) {
             let ids = ["a", "b", "c", "d", "e"];
-            let turns = Turns::new((!is_patient).then_some(Duration::ZERO));
+            let turns = MergeOrder::new((!is_patient).then_some(Duration::ZERO));
             for id in ids {
                 turns.join(id);
             }

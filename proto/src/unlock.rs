@@ -66,7 +66,7 @@ impl std::fmt::Display for UnlockKey {
 impl std::fmt::Debug for UnlockKey {
     /// Omits the secret, so that it stays out of logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "UnlockKey({})", crate::seal::name(self.0.id()))
+        write!(f, "UnlockKey({})", crate::seal::format_key_id(self.0.id()))
     }
 }
 

@@ -42,32 +42,32 @@ impl Output {
             .prefix(&format!(".{name}."))
             .suffix(".part")
             .tempfile_in(folder.unwrap_or(Path::new(".")))
-            .map_err(|error| unwritten(path, &error))?;
+            .map_err(|error| write_error(path, &error))?;
         Ok(Self::File(file, path.to_owned()))
     }
 
     /// Flushes the backup to disk, then renames the file to its final path.
     pub fn finish(self) -> Result<()> {
         match self {
-            Self::Stdout(mut out) => out.flush().map_err(|e| unwritten(Path::new("-"), &e)),
+            Self::Stdout(mut out) => out.flush().map_err(|e| write_error(Path::new("-"), &e)),
             Self::File(file, path) => {
                 let kept = file.as_file().sync_all().and_then(|()| {
                     file.persist(&path).map_err(|error| error.error)?;
                     let folder = path.parent().filter(|p| !p.as_os_str().is_empty());
                     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
                 });
-                kept.map_err(|error| unwritten(&path, &error))
+                kept.map_err(|error| write_error(&path, &error))
             }
         }
     }
 
     /// Returns the error for a failed write.
     pub fn failed(path: &Path, error: &io::Error) -> Error {
-        unwritten(path, error)
+        write_error(path, error)
     }
 }
 
-fn unwritten(path: &Path, error: &io::Error) -> Error {
+fn write_error(path: &Path, error: &io::Error) -> Error {
     let name = if path == Path::new("-") {
         "standard output".into()
     } else {
@@ -106,7 +106,7 @@ pub struct Subject {
 
 impl Subject {
     /// Fails unless content that begins with `first` is of this kind. `name` is that of its file.
-    fn require(self, name: &str, first: &[u8]) -> Result<()> {
+    fn require_match(self, name: &str, first: &[u8]) -> Result<()> {
         match [SWARM, VOLUME]
             .iter()
             .find(|kind| first.starts_with(kind.mark))
@@ -116,19 +116,22 @@ impl Subject {
                 "{name} is a backup of {}, not of {}",
                 kind.name, self.name
             ))
-            .hint(format!("nothing was changed; restore it with {}", kind.restore))),
-            None => Err(self.missing(name)),
+            .hint(format!(
+                "nothing was changed; restore it with {}",
+                kind.restore
+            ))),
+            None => Err(self.mismatch_error(name)),
         }
     }
 
     /// Returns the error for a file with other content.
-    pub(super) fn missing(self, name: &str) -> Error {
+    pub(super) fn mismatch_error(self, name: &str) -> Error {
         Error::precondition(format!("{name} is not a backup of {}", self.name)).hint(self.hint)
     }
 }
 
 /// Reads as many bytes as tell the kinds of backups apart.
-fn first_bytes(reader: &mut impl Read) -> io::Result<Vec<u8>> {
+fn read_magic(reader: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut first = Vec::new();
     let length = SWARM.mark.len().max(VOLUME.mark.len());
     reader.take(length as u64).read_to_end(&mut first)?;
@@ -162,11 +165,11 @@ pub struct Input {
 impl Input {
     /// Opens the backup of a swarm and reads its header; `-` is the standard input.
     pub fn open(path: &Path) -> Result<Self> {
-        Self::open_of(path, SWARM)
+        Self::open_as(path, SWARM)
     }
 
     /// Opens `path` and reads its header; `-` is the standard input.
-    pub fn open_of(path: &Path, subject: Subject) -> Result<Self> {
+    pub fn open_as(path: &Path, subject: Subject) -> Result<Self> {
         let name = if path == Path::new("-") {
             "standard input".to_owned()
         } else {
@@ -178,22 +181,26 @@ impl Input {
             let file = File::open(path);
             Box::new(file.map_err(|e| Error::invalid("FILE", format!("{name}: {e}")))?)
         };
-        Self::of(reader, name, subject)
+        Self::from_reader(reader, name, subject)
     }
 
     /// Reads the header of a backup. `name` stands for it in errors.
-    pub(crate) fn of(reader: Box<dyn Read + Send>, name: String, subject: Subject) -> Result<Self> {
+    pub(crate) fn from_reader(
+        reader: Box<dyn Read + Send>,
+        name: String,
+        subject: Subject,
+    ) -> Result<Self> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
-        let first = first_bytes(&mut reader)
+        let first = read_magic(&mut reader)
             .map_err(|error| Error::invalid("FILE", format!("{name}: {error}")))?;
         let is_sealed = !first.is_empty() && MARK.starts_with(&first);
         if !is_sealed {
-            subject.require(&name, &first)?;
+            subject.require_match(&name, &first)?;
         }
         let mut reader = io::Cursor::new(first).chain(reader);
         let header = is_sealed.then(|| Header::read(&mut reader)).transpose();
         Ok(Self {
-            header: header.map_err(|error| named(&name, error))?,
+            header: header.map_err(|error| with_file_name(&name, error))?,
             reader: Box::new(reader),
             name,
             subject,
@@ -213,13 +220,15 @@ impl Input {
             (None, _) => Box::new(self.reader),
             (Some(header), Some(opener)) => {
                 let opened = header.open(self.reader, opener);
-                Box::new(opened.map_err(|error| named(&name, error))?)
+                Box::new(opened.map_err(|error| with_file_name(&name, error))?)
             }
-            (Some(_), None) => return Err(Error::internal("missing decryption key for the backup")),
+            (Some(_), None) => {
+                return Err(Error::internal("missing decryption key for the backup"));
+            }
         };
-        let first = first_bytes(&mut reader)
-            .map_err(|error| named(&name, Error::precondition(error.to_string())))?;
-        self.subject.require(&name, &first)?;
+        let first = read_magic(&mut reader)
+            .map_err(|error| with_file_name(&name, Error::precondition(error.to_string())))?;
+        self.subject.require_match(&name, &first)?;
         let reader = Box::new(io::Cursor::new(first).chain(reader));
         Ok(Content { reader, name })
     }
@@ -239,13 +248,16 @@ impl Content {
         match reader.read_to_end(&mut piece) {
             Ok(0) => Ok(None),
             Ok(_) => Ok(Some(piece)),
-            Err(error) => Err(named(&self.name, Error::precondition(error.to_string()))),
+            Err(error) => Err(with_file_name(
+                &self.name,
+                Error::precondition(error.to_string()),
+            )),
         }
     }
 
     /// Lets `look` read the beginning of the content, at most `limit` bytes, without consuming it.
     pub(super) fn peek<T>(&mut self, limit: u64, look: impl FnOnce(&mut dyn Read) -> T) -> T {
-        let mut recording = Recording {
+        let mut recording = RecordingReader {
             from: std::mem::replace(&mut self.reader, Box::new(io::empty())),
             seen: Vec::new(),
         };
@@ -255,15 +267,18 @@ impl Content {
     }
 
     /// Passes each item of the backup to `each`. Fails unless the backup is complete.
-    pub fn items(mut self, mut each: impl FnMut(backup::Item)) -> Result<()> {
+    pub fn for_each_item(mut self, mut each: impl FnMut(backup::Item)) -> Result<()> {
         let mut decoder = backup::Decoder::default();
         while let Some(piece) = self.piece()? {
             decoder.push(&piece);
-            while let Some(item) = decoder.item().map_err(|e| named(&self.name, e))? {
+            while let Some(item) = decoder
+                .next_item()
+                .map_err(|e| with_file_name(&self.name, e))?
+            {
                 each(item);
             }
         }
-        decoder.finish().map_err(|e| named(&self.name, e))
+        decoder.finish().map_err(|e| with_file_name(&self.name, e))
     }
 
     /// Returns the file's name, as errors have it.
@@ -273,17 +288,17 @@ impl Content {
 
     /// Adds the file's name to an error about its content.
     pub fn named(&self, error: Error) -> Error {
-        named(&self.name, error)
+        with_file_name(&self.name, error)
     }
 }
 
 /// Reader that keeps what it has read.
-struct Recording {
+struct RecordingReader {
     from: Box<dyn Read + Send>,
     seen: Vec<u8>,
 }
 
-impl Read for Recording {
+impl Read for RecordingReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let length = self.from.read(into)?;
         self.seen.extend(into.iter().take(length));
@@ -291,7 +306,7 @@ impl Read for Recording {
     }
 }
 
-fn named(name: &str, error: Error) -> Error {
+fn with_file_name(name: &str, error: Error) -> Error {
     Error {
         message: format!("{name}: {}", error.message),
         ..error
@@ -309,8 +324,8 @@ mod tests {
         let head = skep_proto::v1::BackupHead::default();
         [
             backup::first_line().into_bytes(),
-            backup::head(head),
-            backup::end(0),
+            backup::encode_head(head),
+            backup::encode_end(0),
         ]
         .concat()
     }
@@ -354,14 +369,17 @@ mod tests {
         let input = Input::open(&path).unwrap();
         assert_eq!(input.wants_passphrase(), Some(false));
         let mut items = 0;
-        let read = input.content(Some(&opener)).unwrap().items(|_| items += 1);
+        let read = input
+            .content(Some(&opener))
+            .unwrap()
+            .for_each_item(|_| items += 1);
         read.unwrap();
         assert_eq!(items, 1);
 
         std::fs::write(&path, content()).unwrap();
         let input = Input::open(&path).unwrap();
         assert_eq!(input.wants_passphrase(), None);
-        input.content(None).unwrap().items(|_| {}).unwrap();
+        input.content(None).unwrap().for_each_item(|_| {}).unwrap();
     }
 
     #[test]
@@ -378,7 +396,8 @@ mod tests {
             let mut sealing = lock.seal(Vec::new()).unwrap();
             sealing.write_all(&plain).unwrap();
             for bytes in [sealing.finish().unwrap(), plain] {
-                let input = Input::of(Box::new(io::Cursor::new(bytes)), "x".into(), subject);
+                let input =
+                    Input::from_reader(Box::new(io::Cursor::new(bytes)), "x".into(), subject);
                 let error = input.and_then(|i| i.content(Some(&opener))).err().unwrap();
                 assert!(error.hint.contains(command), "{error:?}");
             }
@@ -392,7 +411,7 @@ mod tests {
         let refused = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
             let input = Input::open(&path);
-            let read = input.and_then(|i| i.content(None)?.items(|_| {}));
+            let read = input.and_then(|i| i.content(None)?.for_each_item(|_| {}));
             read.unwrap_err().message
         };
         let mut torn = content();

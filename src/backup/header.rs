@@ -73,13 +73,19 @@ impl Header {
             if length == 0 {
                 return Err(damaged());
             }
-            if text.get(start..).is_some_and(|line| line.starts_with(b"---")) {
+            if text
+                .get(start..)
+                .is_some_and(|line| line.starts_with(b"---"))
+            {
                 break;
             }
         }
         let parsed = Decryptor::new_buffered(text.as_slice().chain(&[0; NONCE_BYTES][..]));
         let wants_passphrase = parsed.map_err(|_| damaged())?.is_scrypt();
-        Ok(Self { text, wants_passphrase })
+        Ok(Self {
+            text,
+            wants_passphrase,
+        })
     }
 
     /// Whether a passphrase opens the file, and not a key.
@@ -102,12 +108,16 @@ impl Header {
                 decryptor.decrypt(keys.iter().map(|key| key as _))
             }
             (Opener::Passphrase(_), false) => {
-                return Err(Error::permission("the backup is encrypted for a key, not with a passphrase")
-                    .hint("pass the private key with --identity FILE"));
+                return Err(Error::permission(
+                    "the backup is encrypted for a key, not with a passphrase",
+                )
+                .hint("pass the private key with --identity FILE"));
             }
             (Opener::Identities(_), true) => {
-                return Err(Error::permission("the backup is encrypted with a passphrase, not for a key")
-                    .hint("omit --identity"));
+                return Err(Error::permission(
+                    "the backup is encrypted with a passphrase, not for a key",
+                )
+                .hint("omit --identity"));
             }
         };
         opened.map(Opening).map_err(|error| match (error, opener) {
@@ -223,9 +233,15 @@ mod tests {
         let (head, chunks) = whole.split_at(whole.len() - 3 * CHUNK - 25);
         let mut changed = chunks.to_vec();
         changed[CHUNK + 1] ^= 1;
-        let swapped = [&chunks[CHUNK..2 * CHUNK], &chunks[..CHUNK], &chunks[2 * CHUNK..]].concat();
+        let swapped = [
+            &chunks[CHUNK..2 * CHUNK],
+            &chunks[..CHUNK],
+            &chunks[2 * CHUNK..],
+        ]
+        .concat();
         let longer = [chunks, &[0]].concat();
-        let truncated = [0, 9, CHUNK, 3 * CHUNK, chunks.len() - 1].map(|end| chunks[..end].to_vec());
+        let truncated =
+            [0, 9, CHUNK, 3 * CHUNK, chunks.len() - 1].map(|end| chunks[..end].to_vec());
         for chunks in truncated.into_iter().chain([changed, swapped, longer]) {
             let error = opened(&[head, &chunks].concat(), &opener).unwrap_err();
             assert!(error.message.contains("is damaged"), "{error}");

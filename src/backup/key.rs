@@ -15,7 +15,10 @@ const PRIVATE: &str = "age-secret-key-";
 pub struct Recipient([u8; KEY_BYTES]);
 
 impl Recipient {
-    #[allow(deprecated, reason = "swarms store X25519 recipients, and every version reads them")]
+    #[allow(
+        deprecated,
+        reason = "swarms store X25519 recipients, and every version reads them"
+    )]
     pub(super) fn to_age(self) -> Result<age::x25519::Recipient> {
         // A point of low order yields the same shared secret with every key, and `age` panics on it.
         if x25519([1; KEY_BYTES], self.0) == [0; KEY_BYTES] {
@@ -78,7 +81,10 @@ impl Identity {
                 )
             })?;
         if keys.is_empty() {
-            return Err(Error::invalid("identity", "no private key found in the file"));
+            return Err(Error::invalid(
+                "identity",
+                "no private key found in the file",
+            ));
         }
         Ok(keys)
     }

@@ -15,7 +15,7 @@ const HEAD_BYTES_MAX: u64 = 4 << 20;
 
 /// Origin of a volume's backup.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
-pub(crate) struct Origin {
+pub(crate) struct VolumeBackupOrigin {
     #[serde(rename = "skep.volume")]
     version: u32,
     /// Name of the volume.
@@ -25,22 +25,22 @@ pub(crate) struct Origin {
     pub created: i64,
 }
 
-impl Origin {
+impl VolumeBackupOrigin {
     /// Reads the origin without consuming the content. Fails unless a node could begin to restore it.
-    pub fn of(content: &mut Content) -> Result<Self> {
-        let refused = match content.peek(HEAD_BYTES_MAX, read) {
+    pub fn from_content(content: &mut Content) -> Result<Self> {
+        let refused = match content.peek(HEAD_BYTES_MAX, read_origin) {
             Ok(Some(origin)) if origin.version <= VERSION => return Ok(origin),
             Ok(Some(_)) => {
                 "the backup was created by a newer version of Skep; upgrade this one".into()
             }
-            Ok(None) => return Err(VOLUME.missing(content.name())),
+            Ok(None) => return Err(VOLUME.mismatch_error(content.name())),
             Err(error) => format!("the backup is damaged or incomplete: {error}"),
         };
         Err(content.named(Error::precondition(refused)))
     }
 }
 
-fn read(archive: &mut dyn Read) -> io::Result<Option<Origin>> {
+fn read_origin(archive: &mut dyn Read) -> io::Result<Option<VolumeBackupOrigin>> {
     let mut archive = tar::Archive::new(Bounded::new(zstd::Decoder::new(archive)?));
     let first = archive.entries()?.next().transpose()?;
     let first = first.filter(|entry| entry.header().entry_type().is_pax_global_extensions());
@@ -72,7 +72,7 @@ mod tests {
     }
 
     fn content(bytes: &[u8]) -> Content {
-        let input = Input::of(
+        let input = Input::from_reader(
             Box::new(io::Cursor::new(bytes.to_vec())),
             "x".into(),
             VOLUME,
@@ -84,14 +84,17 @@ mod tests {
     fn the_origin_is_read_ahead_and_other_archives_are_refused() {
         let whole = archive(EntryType::XGlobalHeader, 1);
         let mut read = content(&whole);
-        assert_eq!(Origin::of(&mut read).unwrap().name, "data");
+        assert_eq!(
+            VolumeBackupOrigin::from_content(&mut read).unwrap().name,
+            "data"
+        );
         assert_eq!(read.piece().unwrap().unwrap(), whole);
         for (bytes, reason) in [
             (archive(EntryType::Regular, 1), "not a backup of a volume"),
             (archive(EntryType::XGlobalHeader, 2), "newer version"),
             (whole[..20].to_vec(), "incomplete"),
         ] {
-            let error = Origin::of(&mut content(&bytes)).unwrap_err();
+            let error = VolumeBackupOrigin::from_content(&mut content(&bytes)).unwrap_err();
             assert!(error.message.contains(reason), "{error}");
         }
     }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditFilter, AuditRecord, AuditRequest, FilterTerm};
 use skep_proto::{Code, Error, Result};
-use skep_proto::human;
 
 use super::{CommandError, CommandResult, Session, parse};
 use crate::format::Template;
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Delay before reconnecting a stream that ended.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -43,7 +43,7 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let format = Format::parse(args.format.as_deref())?;
     let since_ns = match &args.since {
-        Some(text) => parse::moment(text, ui.now_ns())
+        Some(text) => parse::point_in_time(text, ui.now_ns())
             .map_err(|why| CommandError::usage(Error::invalid("--since", why)))?,
         None => 0,
     };
@@ -115,10 +115,12 @@ impl Format {
 
     fn render(&self, record: &AuditRecord) -> Result<String> {
         match self {
-            Self::Line => Ok(line(record)),
-            Self::Json => serde_json::to_string(&Record::from(record))
+            Self::Line => Ok(format_record(record)),
+            Self::Json => serde_json::to_string(&RecordView::from(record))
                 .map_err(|e| Error::internal(format!("failed to encode a record as JSON: {e}"))),
-            Self::Template(template) => template.render(&Record::from(&printable(record))),
+            Self::Template(template) => {
+                template.render(&RecordView::from(&sanitize_record(record)))
+            }
         }
     }
 }
@@ -126,7 +128,7 @@ impl Format {
 /// A record as JSON and templates show it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Record<'a> {
+struct RecordView<'a> {
     time: String,
     user: &'a str,
     role: &'a str,
@@ -140,7 +142,7 @@ struct Record<'a> {
     manager: &'a str,
 }
 
-impl<'a> From<&'a AuditRecord> for Record<'a> {
+impl<'a> From<&'a AuditRecord> for RecordView<'a> {
     fn from(record: &'a AuditRecord) -> Self {
         Self {
             time: human::rfc3339_fixed(record.at_ns),
@@ -152,10 +154,10 @@ impl<'a> From<&'a AuditRecord> for Record<'a> {
             object: &record.object,
             detail: &record.detail,
             result: if record.refused.is_empty() {
-"done"
-} else {
-"refused"
-},
+                "done"
+            } else {
+                "refused"
+            },
             reason: &record.refused,
             manager: &record.manager,
         }
@@ -164,7 +166,7 @@ impl<'a> From<&'a AuditRecord> for Record<'a> {
 
 /// Returns a record without control characters. Callers choose some of its texts: a terminal would
 /// obey them, and a line break would look like another record.
-fn printable(record: &AuditRecord) -> AuditRecord {
+fn sanitize_record(record: &AuditRecord) -> AuditRecord {
     let mut record = record.clone();
     for text in [
         &mut record.user,
@@ -179,9 +181,9 @@ fn printable(record: &AuditRecord) -> AuditRecord {
 }
 
 /// Formats a record: `2026-… ann service update web (via=skep, from=10.0.0.9:5120, manager=alpha)`
-fn line(record: &AuditRecord) -> String {
-    let record = printable(record);
-    let shown = Record::from(&record);
+fn format_record(record: &AuditRecord) -> String {
+    let record = sanitize_record(record);
+    let shown = RecordView::from(&record);
     let mut text = format!("{} {} {}", shown.time, shown.user, shown.action);
     if !shown.object.is_empty() {
         text.push_str(&format!(" {}", shown.object));

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap_complete::engine::CompletionCandidate;
 use clap_complete::env::Shells;
+use skep_client::{Client, Contexts, term};
+use skep_compose::NAMESPACE;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Kind, VolumesRequest};
 use skep_proto::{Error, Result};
-use skep_client::{Client, Contexts, term};
-use skep_compose::NAMESPACE;
 
 use super::file::StoredFile;
-use super::stack::stacks as stacks_of;
+use super::stack::count_services_by_stack as stacks_of;
 use super::{CommandError, CommandResult, Connection, Session};
 use crate::ui::Ui;
 
@@ -46,33 +46,33 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
 
 /// Returns the names of services, for shell completion.
 pub fn services() -> Vec<CompletionCandidate> {
-    candidates(names(Kind::Service))
+    collect_candidates(object_names(Kind::Service))
 }
 
 /// Returns the hostnames of nodes, for shell completion.
 pub fn nodes() -> Vec<CompletionCandidate> {
-    candidates(names(Kind::Node))
+    collect_candidates(object_names(Kind::Node))
 }
 
 /// Returns the names of secrets, for shell completion.
 pub fn secrets() -> Vec<CompletionCandidate> {
-    candidates(names(Kind::Secret))
+    collect_candidates(object_names(Kind::Secret))
 }
 
 /// Returns the names of configs, for shell completion.
 pub fn configs() -> Vec<CompletionCandidate> {
-    candidates(names(Kind::Config))
+    collect_candidates(object_names(Kind::Config))
 }
 
 /// Returns the names of networks, for shell completion.
 pub fn networks() -> Vec<CompletionCandidate> {
-    candidates(names(Kind::Network))
+    collect_candidates(object_names(Kind::Network))
 }
 
 /// Returns the names of volumes, with their node where several have one.
 pub fn volumes() -> Vec<CompletionCandidate> {
-    candidates(async {
-        let volumes = connected()
+    collect_candidates(async {
+        let volumes = connect_client()
             .await?
             .volumes(VolumesRequest::default())
             .await?;
@@ -82,17 +82,17 @@ pub fn volumes() -> Vec<CompletionCandidate> {
 
 /// Returns the ids of tasks, for shell completion.
 pub fn tasks() -> Vec<CompletionCandidate> {
-    candidates(names(Kind::Task))
+    collect_candidates(object_names(Kind::Task))
 }
 
 /// Returns the names of stacks, for shell completion.
 pub fn stacks() -> Vec<CompletionCandidate> {
-    candidates(stack_names())
+    collect_candidates(stack_names())
 }
 
 /// Returns the names of contexts, for shell completion.
 pub fn contexts() -> Vec<CompletionCandidate> {
-    Contexts::of_user()
+    Contexts::for_user()
         .and_then(|c| c.names())
         .unwrap_or_default()
         .into_iter()
@@ -101,7 +101,9 @@ pub fn contexts() -> Vec<CompletionCandidate> {
 }
 
 /// Returns no candidates on an error, because a shell cannot show it during completion.
-fn candidates(names: impl Future<Output = Result<Vec<String>>>) -> Vec<CompletionCandidate> {
+fn collect_candidates(
+    names: impl Future<Output = Result<Vec<String>>>,
+) -> Vec<CompletionCandidate> {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -119,7 +121,7 @@ fn candidates(names: impl Future<Output = Result<Vec<String>>>) -> Vec<Completio
         .collect()
 }
 
-async fn connected() -> Result<Client> {
+async fn connect_client() -> Result<Client> {
     let session = Session::new(Connection {
         timeout: i64::try_from(PATIENCE.as_nanos()).unwrap_or(i64::MAX),
         ..Connection::default()
@@ -129,15 +131,15 @@ async fn connected() -> Result<Client> {
 
 async fn stack_names() -> Result<Vec<String>> {
     let labelled = vec![term("label", NAMESPACE)];
-    let services = connected().await?.services_in_brief(labelled).await?;
+    let services = connect_client().await?.services_in_brief(labelled).await?;
     Ok(stacks_of(&services)
         .into_iter()
         .map(|(name, _)| name)
         .collect())
 }
 
-async fn names(kind: Kind) -> Result<Vec<String>> {
-    let client = connected().await?;
+async fn object_names(kind: Kind) -> Result<Vec<String>> {
+    let client = connect_client().await?;
     Ok(match kind {
         Kind::Node => {
             let nodes = client.nodes(Vec::new()).await?;
@@ -155,7 +157,7 @@ async fn names(kind: Kind) -> Result<Vec<String>> {
             let files = client.list(kind, Vec::new()).await?;
             files
                 .iter()
-                .filter_map(StoredFile::of)
+                .filter_map(StoredFile::from_object)
                 .map(|file| file.spec.name)
                 .collect()
         }

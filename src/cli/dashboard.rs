@@ -26,19 +26,24 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let client = session.client().await?.through("dashboard");
+    let client = session.client().await?.with_via("dashboard");
     // Reports a missing swarm or permission here instead of in the browser.
     client.cluster().await?;
     let here = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
     let (addr, mode) = match args.listen {
-        Some(addr) => (addr, Mode::Wall { names: names() }),
+        Some(addr) => (
+            addr,
+            Mode::Wall {
+                names: local_hostnames(),
+            },
+        ),
         None => (here, Mode::Operator),
     };
     let is_wall = mode != Mode::Operator;
     let dashboard = Dashboard::bind(client, addr, mode).await?;
     ui.line(&dashboard.url())?;
     ui.flush()?;
-    if !is_wall && !args.no_open && !open(&dashboard.url_once()) {
+    if !is_wall && !args.no_open && !open_in_browser(&dashboard.url_once()) {
         ui.hint("open this address in a browser on this machine");
         ui.flush()?;
     }
@@ -49,14 +54,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Returns this machine's hostname, by which other machines may open the dashboard.
-fn names() -> Vec<String> {
+fn local_hostnames() -> Vec<String> {
     let name = nix::unistd::gethostname().ok();
     let name = name.and_then(|name| name.into_string().ok());
     name.into_iter().collect()
 }
 
 /// Opens a URL in the user's browser; returns whether a browser could be started.
-fn open(url: &str) -> bool {
+fn open_in_browser(url: &str) -> bool {
     let is_mac = cfg!(target_os = "macos");
     let has_screen = ["DISPLAY", "WAYLAND_DISPLAY"]
         .iter()

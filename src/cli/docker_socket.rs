@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use skep_client::Target;
 use skep_proto::{Error, Result};
 use tokio::net::UnixStream;
-use skep_client::Target;
 
 use super::{CommandResult, Session};
-use crate::daemon::docker_socket::{Link, task_socket};
+use crate::daemon::docker_socket::{SocketLink, task_socket};
 use crate::ui::Ui;
 
 /// Interval of checks whether the daemon has acted.
@@ -30,15 +30,15 @@ pub enum Command {
 
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
     let Target::Socket(local) = session.target()? else {
-        return Err(
-            Error::precondition("this command acts on the local host and cannot be used with a context")
-                .hint("run it on that host, as root, with --context default")
-                .into(),
-        );
+        return Err(Error::precondition(
+            "this command acts on the local host and cannot be used with a context",
+        )
+        .hint("run it on that host, as root, with --context default")
+        .into());
     };
-    let link = Link::load(&local)?;
+    let link = SocketLink::load(&local)?;
     let path = link.path().display();
-    let daemon_runs = answers(&task_socket(&local)).await;
+    let daemon_runs = accepts_connections(&task_socket(&local)).await;
     match command {
         Command::Link if !daemon_runs => {
             return Err(Error::unavailable("the local daemon is not running")
@@ -49,13 +49,13 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
             link.check()?;
             let was_wanted = link.is_wanted();
             link.set_wanted(true)?;
-            if let Err(error) = wait(&link, true, session.timeout()).await {
+            if let Err(error) = wait_for_link(&link, true, session.timeout()).await {
                 link.set_wanted(was_wanted)?;
                 return Err(error.into());
             }
             ui.status(&format!(
                 "{path} now serves both the swarm and the engine; the engine's own socket is {}",
-                link.engine().display()
+                link.engine_socket().display()
             ));
         }
         Command::Unlink => {
@@ -63,7 +63,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
             if !daemon_runs {
                 link.restore()?;
             }
-            wait(&link, false, session.timeout()).await?;
+            wait_for_link(&link, false, session.timeout()).await?;
             ui.status(&format!("{path} no longer serves the swarm"));
         }
         Command::Status => ui.line(match link.is_wanted() {
@@ -75,12 +75,12 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
     Ok(())
 }
 
-async fn answers(socket: &Path) -> bool {
+async fn accepts_connections(socket: &Path) -> bool {
     UnixStream::connect(socket).await.is_ok()
 }
 
 /// Waits until the daemon has created or removed the link.
-async fn wait(link: &Link, exists: bool, timeout: Duration) -> Result<()> {
+async fn wait_for_link(link: &SocketLink, exists: bool, timeout: Duration) -> Result<()> {
     let start = Instant::now();
     while link.exists() != exists {
         if start.elapsed() > timeout {

@@ -65,7 +65,7 @@ impl CommandError {
     }
 
     /// Creates the error for a failure that has been reported already.
-    pub fn said(exit: Exit) -> Self {
+    pub fn already_reported(exit: Exit) -> Self {
         Self { exit, error: None }
     }
 }
@@ -80,7 +80,7 @@ impl From<io::Error> for CommandError {
     /// Treats a closed pipe as success, because its reader needs no more output.
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
-            return Self::said(Exit::Ok);
+            return Self::already_reported(Exit::Ok);
         }
         Self::from(Error::internal(format!("cannot write the output: {error}")))
     }

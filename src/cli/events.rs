@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use skep_docker::json;
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::{Event, FilterTerm, WatchRequest};
 use skep_proto::{Code, Error, Result};
-use skep_docker::json;
-use skep_proto::human;
 
 use super::{CommandError, CommandResult, Session, parse};
 use crate::format::Template;
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Delay before reconnecting an event stream that ended.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let format = Format::parse(args.format.as_deref())?;
     let client = session.client().await?;
     let moment = |flag: &str, text: &Option<String>| match text {
-        Some(text) => parse::moment(text, ui.now_ns())
+        Some(text) => parse::point_in_time(text, ui.now_ns())
             .map(Some)
             .map_err(|why| CommandError::usage(Error::invalid(flag, why))),
         None => Ok(None),
@@ -62,7 +62,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.flush()?;
         let message = tokio::select! {
             message = events.message() => message,
-            () = at(end.filter(|_| !past)) => return Ok(()),
+            () = sleep_until_deadline(end.filter(|_| !past)) => return Ok(()),
             _ = tokio::signal::ctrl_c() => return Ok(()),
         };
         let error = match message {
@@ -95,7 +95,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Sleeps until the moment; waits forever if there is none.
-async fn at(moment: Option<Instant>) {
+async fn sleep_until_deadline(moment: Option<Instant>) {
     match moment {
         Some(moment) => tokio::time::sleep_until(moment.into()).await,
         None => std::future::pending().await,
@@ -119,7 +119,7 @@ impl Format {
 
     fn render(&self, event: &Event) -> Result<String> {
         match self {
-            Self::Line => Ok(line(event)),
+            Self::Line => Ok(format_event(event)),
             Self::Json => Ok(json::value(&json::Event::from(event))?.to_string()),
             Self::Template(template) => template.render(&json::Event::from(event)),
         }
@@ -127,7 +127,7 @@ impl Format {
 }
 
 /// Formats an event: `2026-… service update q0x… (name=web, replicas.new=5, replicas.old=3)`
-fn line(event: &Event) -> String {
+fn format_event(event: &Event) -> String {
     let attributes: Vec<String> = event
         .attributes
         .iter()

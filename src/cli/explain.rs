@@ -1,17 +1,17 @@
 //! `skep explain`
 
 use clap_complete::ArgValueCandidates;
+use skep_docker::json;
 use skep_proto::Error;
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Explanation, Problem, Refusal, Task, TaskState, Verdict};
-use skep_docker::json;
-use skep_proto::human;
 
-use super::rows::reason;
+use super::rows::status_reason;
 use super::{CommandError, CommandResult, Exit, Session, completion, inspect};
+use crate::ui::Ui;
 use crate::ui::table::{columns_with, natural};
-use crate::ui::{Ui};
 
 /// Explain why tasks are, or are not, where they should be
 ///
@@ -21,7 +21,7 @@ use crate::ui::{Ui};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    format: inspect::Format,
+    format: inspect::FormatFlag,
     /// Service, task or node: id, name or unique prefix; or a stack
     #[arg(value_name = "SERVICE|TASK|NODE|STACK",
           add = ArgValueCandidates::new(completion::services))]
@@ -31,19 +31,19 @@ pub struct Args {
 /// Data for `--format`: JSON output and template fields.
 #[derive(Debug, serde::Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shape {
+struct ExplanationOutput {
     headline: String,
     desired: u64,
     running: u64,
     notes: Vec<String>,
     tasks: Vec<json::Task>,
-    problems: Vec<Wrong>,
+    problems: Vec<ProblemOutput>,
 }
 
 /// One problem, as `--format` shows it.
 #[derive(Debug, serde::Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Wrong {
+struct ProblemOutput {
     about: String,
     what: String,
     notes: Vec<String>,
@@ -59,18 +59,22 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         reference => reference.unwrap_or_default(),
     };
     let explanation = session.client().await?.explain(reference).await?;
-    say(ui, &args.format, &explanation)?;
+    print_explanation(ui, &args.format, &explanation)?;
     if reference.is_empty() && !explanation.problems.is_empty() {
-Err(CommandError::said(Exit::Failed))
-} else {
-Ok(())
-}
+        Err(CommandError::already_reported(Exit::Failed))
+    } else {
+        Ok(())
+    }
 }
 
-fn say(ui: &mut Ui, format: &inspect::Format, explanation: &Explanation) -> CommandResult {
+fn print_explanation(
+    ui: &mut Ui,
+    format: &inspect::FormatFlag,
+    explanation: &Explanation,
+) -> CommandResult {
     match format.format.as_deref() {
         Some(format) if !format.trim().is_empty() => {
-            let shape = Shape {
+            let shape = ExplanationOutput {
                 headline: explanation.headline.clone(),
                 desired: explanation.desired,
                 running: explanation.running,
@@ -86,18 +90,22 @@ fn say(ui: &mut Ui, format: &inspect::Format, explanation: &Explanation) -> Comm
                         )
                     })
                     .collect(),
-                problems: explanation.problems.iter().map(Wrong::from).collect(),
+                problems: explanation
+                    .problems
+                    .iter()
+                    .map(ProblemOutput::from)
+                    .collect(),
             };
             inspect::print(ui, Some(format), &[shape])
         }
         _ => {
-            ui.data(&text(explanation, ui.now_ns()))?;
+            ui.data(&format_explanation(explanation, ui.now_ns()))?;
             Ok(())
         }
     }
 }
 
-impl From<&Problem> for Wrong {
+impl From<&Problem> for ProblemOutput {
     fn from(problem: &Problem) -> Self {
         Self {
             about: problem.about.clone(),
@@ -107,7 +115,7 @@ impl From<&Problem> for Wrong {
     }
 }
 
-fn text(explanation: &Explanation, now_ns: i64) -> String {
+fn format_explanation(explanation: &Explanation, now_ns: i64) -> String {
     let mut text = format!("{}\n", explanation.headline);
     for note in &explanation.notes {
         text.push_str(&format!("  {note}\n"));
@@ -120,21 +128,21 @@ fn text(explanation: &Explanation, now_ns: i64) -> String {
     }
     let mut tasks: Vec<&Task> = explanation.tasks.iter().collect();
     tasks.sort_by(|a, b| natural(&a.short_name(), &b.short_name()));
-    placed(&mut text, explanation, &tasks, now_ns);
-    for (verdict, names) in unplaced(&tasks) {
+    write_placed_tasks(&mut text, explanation, &tasks, now_ns);
+    for (verdict, names) in group_unplaced_tasks(&tasks) {
         let waits = if names.len() == 1 { "waits" } else { "wait" };
         text.push_str(&format!(
             "\n{} {waits} for a node: {}\n",
             names.join(", "),
             verdict.summary
         ));
-        refusals(&mut text, &verdict.refusals);
+        write_refusals(&mut text, &verdict.refusals);
     }
     text
 }
 
 /// Appends the tasks that have a node, with their nodes and states.
-fn placed(text: &mut String, explanation: &Explanation, tasks: &[&Task], now_ns: i64) {
+fn write_placed_tasks(text: &mut String, explanation: &Explanation, tasks: &[&Task], now_ns: i64) {
     let hostname = |id: &str| {
         let node = explanation.nodes.iter().find(|n| n.id() == id);
         node.map_or(id, |n| n.hostname()).to_owned()
@@ -154,7 +162,7 @@ fn placed(text: &mut String, explanation: &Explanation, tasks: &[&Task], now_ns:
                 ),
             ];
             let message = t.status.as_ref().map_or("", |s| s.message.as_str());
-            match (reason(t), t.state() == TaskState::Running) {
+            match (status_reason(t), t.state() == TaskState::Running) {
                 ("", true) => {}
                 ("", false) => row.push(message.to_owned()),
                 (reason, _) => row.push(reason.to_owned()),
@@ -169,7 +177,7 @@ fn placed(text: &mut String, explanation: &Explanation, tasks: &[&Task], now_ns:
 }
 
 /// Groups tasks without a node by the scheduler's reason.
-fn unplaced<'a>(tasks: &[&'a Task]) -> Vec<(&'a Verdict, Vec<String>)> {
+fn group_unplaced_tasks<'a>(tasks: &[&'a Task]) -> Vec<(&'a Verdict, Vec<String>)> {
     let mut groups: Vec<(&Verdict, Vec<String>)> = Vec::new();
     for task in tasks.iter().filter(|t| t.state() <= TaskState::Pending) {
         let Some(verdict) = &task.verdict else {
@@ -186,7 +194,7 @@ fn unplaced<'a>(tasks: &[&'a Task]) -> Vec<(&'a Verdict, Vec<String>)> {
     groups
 }
 
-fn refusals(text: &mut String, refusals: &[Refusal]) {
+fn write_refusals(text: &mut String, refusals: &[Refusal]) {
     if refusals.is_empty() {
         return;
     }
@@ -270,7 +278,7 @@ mod tests {
             headline: "web: 1 of 3 running; 2 wait for a node".into(),
             ..Explanation::default()
         };
-        insta::assert_snapshot!(text(&explanation, NOW), @r#"
+        insta::assert_snapshot!(format_explanation(&explanation, NOW), @r#"
 web: 1 of 3 running; 2 wait for a node
   The swarm waits for a node that fits.
 
@@ -301,7 +309,7 @@ web.2, web.3 wait for a node: no suitable node (3 constraint; 1 memory)
             ],
             ..Explanation::default()
         };
-        insta::assert_snapshot!(text(&explanation, NOW), @r#"
+        insta::assert_snapshot!(format_explanation(&explanation, NOW), @r#"
 2 things are wrong
   checked 4 services, 3 nodes and 3 managers
 

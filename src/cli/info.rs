@@ -3,23 +3,23 @@
 use std::fmt::Write;
 
 use serde::Serialize;
-use skep_proto::names::Words;
-use skep_proto::objects::Identified;
-use skep_proto::v1::{self, Cluster, InfoResponse, Node, Reachability, SwarmState};
 use skep_client::Client;
 use skep_docker::json::{BackupSchedule, BackupStatus};
 use skep_proto::human;
+use skep_proto::names::Words;
+use skep_proto::objects::Identified;
+use skep_proto::v1::{self, Cluster, InfoResponse, Node, Reachability, SwarmState};
 
-use super::rows::capitalized;
+use super::rows::capitalize;
 use super::swarm::schedule;
 use super::{CommandResult, Session, inspect};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Show this host's place in its swarm, or the state of a remote swarm
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    format: inspect::Format,
+    format: inspect::FormatFlag,
 }
 
 /// The swarm part of Docker's `info`, with its field names.
@@ -33,7 +33,7 @@ struct Info {
     cpus: i64,
     mem_total: i64,
     data_dir: String,
-    swarm: Swarm,
+    swarm: SwarmInfo,
     #[serde(skip_serializing_if = "String::is_empty")]
     engine_error: String,
     warnings: Vec<String>,
@@ -41,7 +41,7 @@ struct Info {
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Swarm {
+struct SwarmInfo {
     #[serde(rename = "NodeID")]
     node_id: String,
     node_addr: String,
@@ -52,7 +52,7 @@ struct Swarm {
     error: String,
     #[serde(rename = "ClusterID")]
     cluster_id: String,
-    remote_managers: Vec<Peer>,
+    remote_managers: Vec<RemoteManager>,
     nodes: u64,
     managers: u64,
     services: u64,
@@ -61,15 +61,15 @@ struct Swarm {
     #[serde(skip_serializing_if = "Option::is_none")]
     certificate_not_after: Option<String>,
     #[serde(flatten)]
-    backups: Backups,
+    backups: BackupInfo,
     #[serde(flatten)]
-    level: Level,
+    level: StateLevel,
 }
 
 /// Scheduled backups of the swarm, if it has any.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Backups {
+struct BackupInfo {
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupSchedule>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,12 +78,15 @@ struct Backups {
     text: String,
 }
 
-impl Backups {
-    fn of(schedule: Option<&v1::BackupSchedule>, status: Option<&v1::BackupStatus>) -> Self {
+impl BackupInfo {
+    fn from_schedule(
+        schedule: Option<&v1::BackupSchedule>,
+        status: Option<&v1::BackupStatus>,
+    ) -> Self {
         Self {
             backup: schedule.map(Into::into),
             backup_status: status.map(Into::into),
-            text: schedule::lines(schedule, status),
+            text: schedule::format_schedule(schedule, status),
         }
     }
 }
@@ -91,14 +94,14 @@ impl Backups {
 /// Level of the swarm's state; all 0 where it is unknown.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Level {
+struct StateLevel {
     state_level: u32,
     newest_state_level: u32,
     /// Managers that do not know the newest level.
     held_back_by: Vec<String>,
 }
 
-impl std::fmt::Display for Level {
+impl std::fmt::Display for StateLevel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.state_level)?;
         if self.state_level >= self.newest_state_level {
@@ -114,7 +117,7 @@ impl std::fmt::Display for Level {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Peer {
+struct RemoteManager {
     #[serde(rename = "NodeID")]
     node_id: String,
     addr: String,
@@ -123,9 +126,9 @@ struct Peer {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if !client.is_local() {
-        return elsewhere(&client, args, ui).await;
+        return print_remote_info(&client, args, ui).await;
     }
-    let info = of(client.info().await?);
+    let info = convert_info(client.info().await?);
     for warning in &info.warnings {
         ui.warning(warning);
     }
@@ -138,14 +141,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     match args.format.format.as_deref() {
         Some(format) if !format.trim().is_empty() => inspect::print(ui, Some(format), &[info]),
         _ => {
-            ui.data(&text(&info))?;
+            ui.data(&format_info(&info))?;
             Ok(())
         }
     }
 }
 
-fn of(info: InfoResponse) -> Info {
-    let local_node_state = state(info.state());
+fn convert_info(info: InfoResponse) -> Info {
+    let local_node_state = state_name(info.state());
     let description = info.description.unwrap_or_default();
     let resources = description.resources.unwrap_or_default();
     Info {
@@ -155,7 +158,7 @@ fn of(info: InfoResponse) -> Info {
         cpus: resources.nano_cpus / 1_000_000_000,
         mem_total: resources.memory_bytes,
         data_dir: info.data_dir,
-        swarm: Swarm {
+        swarm: SwarmInfo {
             node_id: info.node_id,
             node_addr: info.node_addr,
             local_node_state,
@@ -166,7 +169,7 @@ fn of(info: InfoResponse) -> Info {
             remote_managers: info
                 .managers
                 .into_iter()
-                .map(|m| Peer {
+                .map(|m| RemoteManager {
                     node_id: m.node_id,
                     addr: m.addr,
                 })
@@ -178,8 +181,8 @@ fn of(info: InfoResponse) -> Info {
             term: info.term,
             certificate_not_after: (info.cert_not_after_ns != 0)
                 .then(|| human::rfc3339(info.cert_not_after_ns)),
-            backups: Backups::of(info.backup.as_ref(), info.backup_status.as_ref()),
-            level: Level {
+            backups: BackupInfo::from_schedule(info.backup.as_ref(), info.backup_status.as_ref()),
+            level: StateLevel {
                 state_level: info.level,
                 newest_state_level: info.newest_level,
                 held_back_by: info.behind,
@@ -190,7 +193,7 @@ fn of(info: InfoResponse) -> Info {
     }
 }
 
-fn state(state: SwarmState) -> &'static str {
+fn state_name(state: SwarmState) -> &'static str {
     match state {
         SwarmState::Inactive => "inactive",
         SwarmState::Pending => "pending",
@@ -200,14 +203,14 @@ fn state(state: SwarmState) -> &'static str {
     }
 }
 
-fn text(info: &Info) -> String {
+fn format_info(info: &Info) -> String {
     let mut text = String::new();
     // Writing to a String cannot fail.
-    let _ = write(&mut text, info);
+    let _ = write_info(&mut text, info);
     text
 }
 
-fn write(text: &mut String, info: &Info) -> std::fmt::Result {
+fn write_info(text: &mut String, info: &Info) -> std::fmt::Result {
     let swarm = &info.swarm;
     writeln!(text, "Name: {}", info.name)?;
     writeln!(text, "Skep Version: {}", info.server_version)?;
@@ -256,9 +259,9 @@ fn write(text: &mut String, info: &Info) -> std::fmt::Result {
     Ok(())
 }
 
-impl Level {
+impl StateLevel {
     /// Returns the level of a remote swarm, from what its managers know.
-    fn of(cluster: &Cluster, nodes: &[Node]) -> Self {
+    fn from_cluster(cluster: &Cluster, nodes: &[Node]) -> Self {
         let managers = || nodes.iter().filter_map(|n| Some((n, n.manager.as_ref()?)));
         let newest = managers().map(|(_, manager)| manager.level).max();
         let newest = newest.unwrap_or_default().max(1);
@@ -272,18 +275,18 @@ impl Level {
 }
 
 /// Prints the state of a remote swarm, from whichever manager answers.
-async fn elsewhere(client: &Client, args: Args, ui: &mut Ui) -> CommandResult {
+async fn print_remote_info(client: &Client, args: Args, ui: &mut Ui) -> CommandResult {
     let (cluster, nodes, services, tasks) = tokio::try_join!(
         client.cluster(),
         client.nodes(Vec::new()),
         client.services_in_brief(Vec::new()),
         client.tasks(Vec::new()),
     )?;
-    let remote = Remote::of(&cluster, &nodes, services.len(), tasks.len());
+    let remote = RemoteSwarmInfo::from_cluster(&cluster, &nodes, services.len(), tasks.len());
     match args.format.format.as_deref() {
         Some(format) if !format.trim().is_empty() => inspect::print(ui, Some(format), &[remote]),
         _ => {
-            ui.data(&remote.text())?;
+            ui.data(&remote.to_text())?;
             Ok(())
         }
     }
@@ -291,7 +294,7 @@ async fn elsewhere(client: &Client, args: Args, ui: &mut Ui) -> CommandResult {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Remote {
+struct RemoteSwarmInfo {
     #[serde(rename = "ClusterID")]
     cluster_id: String,
     leader: String,
@@ -302,13 +305,13 @@ struct Remote {
     services: usize,
     tasks: usize,
     #[serde(flatten)]
-    backups: Backups,
+    backups: BackupInfo,
     #[serde(flatten)]
-    level: Level,
+    level: StateLevel,
 }
 
-impl Remote {
-    fn of(cluster: &Cluster, nodes: &[Node], services: usize, tasks: usize) -> Self {
+impl RemoteSwarmInfo {
+    fn from_cluster(cluster: &Cluster, nodes: &[Node], services: usize, tasks: usize) -> Self {
         let managers = || {
             nodes
                 .iter()
@@ -331,15 +334,15 @@ impl Remote {
                 .count(),
             services,
             tasks,
-            level: Level::of(cluster, nodes),
-            backups: Backups::of(
+            level: StateLevel::from_cluster(cluster, nodes),
+            backups: BackupInfo::from_schedule(
                 cluster.spec.as_ref().and_then(|spec| spec.backup.as_ref()),
                 cluster.backup.as_ref(),
             ),
         }
     }
 
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         format!(
             "Swarm: {}\n ClusterID: {}\n Leader: {}\n Managers: {} ({} reachable)\n \
              Nodes: {} ({} {})\n Services: {}\n Tasks: {}\n State Level: {}\n{}",
@@ -350,7 +353,7 @@ impl Remote {
             self.reachable_managers,
             self.nodes,
             self.ready_nodes,
-            capitalized(skep_proto::v1::NodeState::Ready.word()).to_lowercase(),
+            capitalize(skep_proto::v1::NodeState::Ready.word()).to_lowercase(),
             self.services,
             self.tasks,
             self.level,
@@ -373,7 +376,7 @@ mod tests {
             data_dir: "/var/lib/skep".into(),
             ..InfoResponse::default()
         };
-        insta::assert_snapshot!(text(&of(alone.clone())), @r#"
+        insta::assert_snapshot!(format_info(&convert_info(alone.clone())), @r#"
         Name: alpha
         Skep Version: 0.1.0
         Docker Engine: 
@@ -401,7 +404,7 @@ mod tests {
             }],
             ..alone
         };
-        insta::assert_snapshot!(text(&of(manager)), @r#"
+        insta::assert_snapshot!(format_info(&convert_info(manager)), @r#"
         Name: alpha
         Skep Version: 0.1.0
         Docker Engine: 

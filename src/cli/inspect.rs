@@ -5,14 +5,14 @@ use std::future::Future;
 use serde::Serialize;
 use skep_docker::json;
 
-use super::each::Each;
+use super::batch::BatchOutcome;
 use super::{CommandError, CommandResult};
 use crate::format::Template;
 use crate::ui::Ui;
 
 /// Output format flag.
 #[derive(Debug, Default, clap::Args)]
-pub struct Format {
+pub struct FormatFlag {
     /// json, or a Go template such as '{{.Spec.Name}}'
     #[arg(long, short = 'f', value_name = "FORMAT")]
     pub format: Option<String>,
@@ -38,7 +38,7 @@ pub fn print<T: Serialize>(ui: &mut Ui, format: Option<&str>, objects: &[T]) -> 
 }
 
 /// Runs `act` for each reference; reports failures and continues with the next.
-pub async fn each<T, F>(
+pub async fn inspect_each<T, F>(
     ui: &mut Ui,
     references: &[String],
     act: impl Fn(String) -> F,
@@ -47,11 +47,11 @@ where
     F: Future<Output = skep_proto::Result<T>>,
 {
     let mut done = Vec::new();
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for reference in references {
-        done.extend(each.went(ui, act(reference.clone()).await));
+        done.extend(each.record(ui, act(reference.clone()).await));
     }
-    match each.end() {
+    match each.finish() {
         Ok(()) => Ok(done),
         Err(error) => Err((done, error)),
     }

@@ -4,13 +4,13 @@
 //! Invariant: makes no decisions about the swarm; queries a manager and renders the response.
 
 mod audit;
+mod batch;
 mod completion;
 mod context;
 mod converge;
 mod dashboard;
 mod docker_socket;
 mod drill;
-mod each;
 mod error;
 mod events;
 mod explain;
@@ -20,10 +20,11 @@ mod import;
 mod info;
 mod inspect;
 mod man;
-mod meant;
 mod network;
 mod node;
+mod suggestions;
 pub(crate) use skep_compose::parse;
+mod restart_delay;
 mod rows;
 pub(crate) mod service;
 mod session;
@@ -34,7 +35,6 @@ mod task;
 mod top;
 mod version;
 mod volume;
-mod waits;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -153,7 +153,7 @@ pub fn main() -> ExitCode {
         Err(error) => {
             // If clap cannot print its error, there is nowhere to report that.
             let _ = error.print();
-            if let Some(hint) = meant::hint(&Cli::command(), &error) {
+            if let Some(hint) = suggestions::suggest_command(&Cli::command(), &error) {
                 Ui::standard(Color::Auto).hint(&hint);
             }
             return if error.use_stderr() {
@@ -172,11 +172,11 @@ pub fn main() -> ExitCode {
     };
     let result = block_on(&mut threads, run(cli, &mut ui));
     let result = result.and_then(|()| Ok(ui.flush()?));
-    ExitCode::from(conclude(&mut ui, result).status())
+    ExitCode::from(report_result(&mut ui, result).status())
 }
 
 /// Prints the remaining error, if any, and returns the exit status.
-fn conclude(ui: &mut Ui, result: CommandResult) -> Exit {
+fn report_result(ui: &mut Ui, result: CommandResult) -> Exit {
     match result {
         Ok(()) => Exit::Ok,
         Err(CommandError { exit, error }) => {
@@ -203,37 +203,37 @@ fn block_on(threads: &mut Builder, future: impl Future<Output = CommandResult>) 
 /// Creates a future on the heap. In an unoptimised build, a future that is created in place stays on
 /// the stack of the calling function, and those of all commands together do not fit there.
 #[inline(never)]
-fn boxed<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
+fn box_future<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
     Box::pin(create())
 }
 
 async fn run(cli: Cli, ui: &mut Ui) -> CommandResult {
     let session = &Session::new(cli.connection);
     match cli.command {
-        Command::Swarm(command) => boxed(move || swarm::run(command, ui, session)).await,
-        Command::Node(command) => boxed(move || node::run(command, ui, session)).await,
-        Command::Service(command) => boxed(move || service::run(command, ui, session)).await,
-        Command::Stack(command) => boxed(move || stack::run(command, ui, session)).await,
-        Command::Network(command) => boxed(move || network::run(command, ui, session)).await,
-        Command::Volume(command) => boxed(move || volume::run(command, ui, session)).await,
-        Command::Secret(command) => boxed(move || file::run(command, ui, session)).await,
-        Command::Config(command) => boxed(move || file::run(command, ui, session)).await,
-        Command::Image(command) => boxed(move || image::run(command, ui, session)).await,
-        Command::Task(command) => boxed(move || task::run(command, ui, session)).await,
-        Command::Context(command) => boxed(move || context::run(command, ui, session)).await,
+        Command::Swarm(command) => box_future(move || swarm::run(command, ui, session)).await,
+        Command::Node(command) => box_future(move || node::run(command, ui, session)).await,
+        Command::Service(command) => box_future(move || service::run(command, ui, session)).await,
+        Command::Stack(command) => box_future(move || stack::run(command, ui, session)).await,
+        Command::Network(command) => box_future(move || network::run(command, ui, session)).await,
+        Command::Volume(command) => box_future(move || volume::run(command, ui, session)).await,
+        Command::Secret(command) => box_future(move || file::run(command, ui, session)).await,
+        Command::Config(command) => box_future(move || file::run(command, ui, session)).await,
+        Command::Image(command) => box_future(move || image::run(command, ui, session)).await,
+        Command::Task(command) => box_future(move || task::run(command, ui, session)).await,
+        Command::Context(command) => box_future(move || context::run(command, ui, session)).await,
         Command::DockerSocket(command) => {
-            boxed(move || docker_socket::run(command, ui, session)).await
+            box_future(move || docker_socket::run(command, ui, session)).await
         }
-        Command::Import(args) => boxed(move || import::run(args, ui, session)).await,
-        Command::Info(args) => boxed(move || info::run(args, ui, session)).await,
-        Command::Version(args) => boxed(move || version::run(args, ui, session)).await,
-        Command::Events(args) => boxed(move || events::run(args, ui, session)).await,
-        Command::Audit(args) => boxed(move || audit::run(args, ui, session)).await,
-        Command::Dashboard(args) => boxed(move || dashboard::run(args, ui, session)).await,
-        Command::Top(args) => boxed(move || top::run(args, ui, session)).await,
-        Command::Stats(args) => boxed(move || stats::run(args, ui, session)).await,
-        Command::Explain(args) => boxed(move || explain::run(args, ui, session)).await,
-        Command::Drill(command) => boxed(move || drill::run(command, ui, session)).await,
+        Command::Import(args) => box_future(move || import::run(args, ui, session)).await,
+        Command::Info(args) => box_future(move || info::run(args, ui, session)).await,
+        Command::Version(args) => box_future(move || version::run(args, ui, session)).await,
+        Command::Events(args) => box_future(move || events::run(args, ui, session)).await,
+        Command::Audit(args) => box_future(move || audit::run(args, ui, session)).await,
+        Command::Dashboard(args) => box_future(move || dashboard::run(args, ui, session)).await,
+        Command::Top(args) => box_future(move || top::run(args, ui, session)).await,
+        Command::Stats(args) => box_future(move || stats::run(args, ui, session)).await,
+        Command::Explain(args) => box_future(move || explain::run(args, ui, session)).await,
+        Command::Drill(command) => box_future(move || drill::run(command, ui, session)).await,
         Command::Daemon(args) => Ok(crate::daemon::run(args).await?),
         Command::Completion(args) => completion::run(&args, ui),
         Command::ManPages(args) => man::run(&args),

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use skep_client::Client;
 use skep_proto::Result;
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, PortConfig, PortMode, Service, Task, TaskState};
-use skep_client::Client;
-use skep_proto::human;
 
-use super::{CommandResult, waits};
+use super::{CommandResult, restart_delay};
 use crate::format::{Column, Listing};
+use crate::ui::Ui;
 use crate::ui::table::{ellipsis, natural, width};
-use crate::ui::{Ui};
 
 /// Length of a truncated id, characters.
 const ID_SHOWN: usize = 12;
@@ -23,23 +23,23 @@ const ERROR_SHOWN_MIN: usize = 30;
 
 /// Resolves ids to names.
 #[derive(Debug, Default)]
-pub struct Names {
+pub struct NameResolver {
     services: BTreeMap<String, Service>,
     nodes: BTreeMap<String, Node>,
     /// Reasons why tasks that are to leave their node are still there, by task id.
     waits: BTreeMap<String, String>,
 }
 
-impl Names {
+impl NameResolver {
     /// Fetches all services and nodes.
     pub async fn fetch(client: &Client) -> Result<Self> {
         let (services, nodes) =
             tokio::try_join!(client.services(Vec::new()), client.nodes(Vec::new()))?;
-        Ok(Self::of(services, nodes))
+        Ok(Self::from_objects(services, nodes))
     }
 
     /// Indexes the given services and nodes.
-    pub fn of(services: Vec<Service>, nodes: Vec<Node>) -> Self {
+    pub fn from_objects(services: Vec<Service>, nodes: Vec<Node>) -> Self {
         Self {
             services: services
                 .into_iter()
@@ -51,12 +51,12 @@ impl Names {
     }
 
     /// Adds wait reasons by task id; shown for tasks without an error.
-    pub fn wait(&mut self, waits: impl IntoIterator<Item = (String, String)>) {
+    pub fn add_wait_reasons(&mut self, waits: impl IntoIterator<Item = (String, String)>) {
         self.waits.extend(waits);
     }
 
     /// Returns a node's hostname, or its id if the node is gone.
-    pub fn node(&self, id: &str) -> String {
+    pub fn node_name(&self, id: &str) -> String {
         self.nodes
             .get(id)
             .map(Node::hostname)
@@ -65,7 +65,7 @@ impl Names {
             .to_owned()
     }
 
-    fn image(&self, task: &Task) -> String {
+    fn image_name(&self, task: &Task) -> String {
         self.services
             .get(&task.service_id)
             .and_then(|s| s.template(task.template_version))
@@ -77,7 +77,7 @@ impl Names {
 
 /// Output options of task lists.
 #[derive(Debug, Default, clap::Args)]
-pub struct Tasks {
+pub struct TaskListFormat {
     /// table, json, or a Go template such as '{{.Name}}: {{.CurrentState}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
@@ -105,9 +105,9 @@ const COLUMNS: &[Column] = &[
 /// Index of the error in `COLUMNS`.
 const ERROR_COLUMN: usize = 6;
 
-impl Tasks {
+impl TaskListFormat {
     /// Prints tasks sorted by name, the newest of a slot first.
-    pub fn print(&self, ui: &mut Ui, tasks: Vec<Task>, names: &Names) -> CommandResult {
+    pub fn print(&self, ui: &mut Ui, tasks: Vec<Task>, names: &NameResolver) -> CommandResult {
         let text = self.render(tasks, names, ui.now_ns(), ui.out_columns())?;
         ui.data(&text)?;
         Ok(())
@@ -116,7 +116,7 @@ impl Tasks {
     fn render(
         &self,
         mut tasks: Vec<Task>,
-        names: &Names,
+        names: &NameResolver,
         now_ns: i64,
         columns: Option<usize>,
     ) -> Result<String> {
@@ -125,11 +125,13 @@ impl Tasks {
                 .then_with(|| b.meta().created_at_ns.cmp(&a.meta().created_at_ns))
                 .then_with(|| a.id().cmp(b.id()))
         });
-        let id = |id: &str| if self.no_trunc {
-id.to_owned()
-} else {
-short_id(id)
-};
+        let id = |id: &str| {
+            if self.no_trunc {
+                id.to_owned()
+            } else {
+                short_id(id)
+            }
+        };
         if self.quiet {
             return Ok(tasks.iter().map(|t| format!("{}\n", id(t.id()))).collect());
         }
@@ -154,7 +156,7 @@ short_id(id)
                 slot.clone()
             };
             previous = slot;
-            let image = names.image(task);
+            let image = names.image_name(task);
             rows.push(vec![
                 id(task.id()),
                 name,
@@ -165,14 +167,14 @@ short_id(id)
                 },
                 match self.no_resolve {
                     true => task.node_id.clone(),
-                    false => names.node(&task.node_id),
+                    false => names.node_name(&task.node_id),
                 },
-                capitalized(task.desired().word()),
+                capitalize(task.desired().word()),
                 current_state(task, now_ns),
-                error(task, before, names, now_ns),
+                error_cell(task, before, names, now_ns),
                 task.status
                     .as_ref()
-                    .map(|s| ports(&s.ports, PortMode::Host))
+                    .map(|s| format_ports(&s.ports, PortMode::Host))
                     .unwrap_or_default(),
             ]);
         }
@@ -180,7 +182,7 @@ short_id(id)
             && !self.no_trunc
             && let Some(columns) = columns
         {
-            cut_errors(&mut rows, columns);
+            truncate_errors(&mut rows, columns);
         }
         let mut listing = Listing::new(COLUMNS);
         rows.into_iter().for_each(|row| listing.push(row));
@@ -189,7 +191,7 @@ short_id(id)
 }
 
 /// Truncates errors to the width that the other columns leave.
-fn cut_errors(rows: &mut [Vec<String>], columns: usize) {
+fn truncate_errors(rows: &mut [Vec<String>], columns: usize) {
     let others: usize = COLUMNS
         .iter()
         .enumerate()
@@ -222,16 +224,16 @@ fn current_state(task: &Task, now_ns: i64) -> String {
     };
     format!(
         "{} {}",
-        capitalized(task.state().word()),
+        capitalize(task.state().word()),
         human::ago(now_ns, since).to_lowercase()
     )
 }
 
 /// Returns the task's error or wait reason in quotes; empty if it has neither.
-fn error(task: &Task, before: Option<&Task>, names: &Names, now_ns: i64) -> String {
+fn error_cell(task: &Task, before: Option<&Task>, names: &NameResolver, now_ns: i64) -> String {
     let waits = names.waits.get(task.id()).cloned();
-    let waits = waits.or_else(|| waits::restarts(task, before, now_ns));
-    match (reason(task), waits) {
+    let waits = waits.or_else(|| restart_delay::describe_restart_delay(task, before, now_ns));
+    match (status_reason(task), waits) {
         ("", None) => String::new(),
         ("", Some(wait)) => format!("\"{wait}\""),
         (reason, _) => format!("\"{reason}\""),
@@ -239,7 +241,7 @@ fn error(task: &Task, before: Option<&Task>, names: &Names, now_ns: i64) -> Stri
 }
 
 /// Returns the task's error, or why it waits for a node or a dependency.
-pub fn reason(task: &Task) -> &str {
+pub fn status_reason(task: &Task) -> &str {
     let error = task.status.as_ref().map_or("", |s| s.error.as_str());
     if error.is_empty() && task.state() <= TaskState::Pending {
         let message = task.status.as_ref().map_or("", |s| s.message.as_str());
@@ -258,7 +260,7 @@ pub fn short_id(id: &str) -> String {
 }
 
 /// Capitalizes a word: `ready` becomes `Ready`.
-pub fn capitalized(word: &str) -> String {
+pub fn capitalize(word: &str) -> String {
     let mut chars = word.chars();
     chars
         .next()
@@ -272,12 +274,12 @@ pub fn without_digest(image: &str) -> String {
 }
 
 /// Whether `image` is `name`, with or without a digest.
-pub fn is_named(image: &str, name: &str) -> bool {
+pub fn image_has_name(image: &str, name: &str) -> bool {
     image == name || without_digest(image) == name
 }
 
 /// Formats the ports published in `mode`: `*:80->80/tcp, *:8000-8002->8000-8002/tcp`.
-pub fn ports(ports: &[PortConfig], mode: PortMode) -> String {
+pub fn format_ports(ports: &[PortConfig], mode: PortMode) -> String {
     let mut ports: Vec<(&'static str, u32, u32)> = ports
         .iter()
         .filter(|p| p.mode() == mode)
@@ -443,7 +445,7 @@ pub(super) mod tests {
         }
     }
 
-    fn example() -> (Vec<Task>, Names) {
+    fn example() -> (Vec<Task>, NameResolver) {
         let mut failed = task(
             "aaaaaaaaaaaaaaaaa",
             1,
@@ -472,7 +474,7 @@ pub(super) mod tests {
             TaskState::Running,
             5,
         );
-        let names = Names::of(
+        let names = NameResolver::from_objects(
             vec![service("s1", "web", 2)],
             vec![node("n1", "alpha", None)],
         );
@@ -482,7 +484,9 @@ pub(super) mod tests {
     #[test]
     fn older_tasks_of_a_slot_hang_below_the_newest() {
         let (tasks, names) = example();
-        let text = Tasks::default().render(tasks, &names, NOW, None).unwrap();
+        let text = TaskListFormat::default()
+            .render(tasks, &names, NOW, None)
+            .unwrap();
         insta::assert_snapshot!(text, @r#"
         ID             NAME        IMAGE        NODE      DESIRED STATE   CURRENT STATE                ERROR                                                              PORTS
         bbbbbbbbbbbb   web.1       nginx:1.27   alpha     Running         Running 5 minutes ago                                                                           
@@ -494,7 +498,7 @@ pub(super) mod tests {
     #[test]
     fn errors_are_cut_only_where_the_terminal_is_too_narrow() {
         let (tasks, names) = example();
-        let narrow = Tasks::default()
+        let narrow = TaskListFormat::default()
             .render(tasks.clone(), &names, NOW, Some(80))
             .unwrap();
         assert!(narrow.contains("…\""), "{narrow}");
@@ -502,7 +506,7 @@ pub(super) mod tests {
             narrow.contains("\"no suitable node (1 drained)\""),
             "{narrow}"
         );
-        let wide = Tasks::default()
+        let wide = TaskListFormat::default()
             .render(tasks, &names, NOW, Some(200))
             .unwrap();
         assert!(wide.contains("killed by the kernel\""), "{wide}");
@@ -511,17 +515,17 @@ pub(super) mod tests {
     #[test]
     fn templates_see_whole_names_and_quiet_ids_only() {
         let (tasks, names) = example();
-        let template = Tasks {
+        let template = TaskListFormat {
             format: Some("{{.Name}} {{.Node}}".into()),
-            ..Tasks::default()
+            ..TaskListFormat::default()
         };
         assert_eq!(
             template.render(tasks.clone(), &names, NOW, None).unwrap(),
             "web.1 alpha\nweb.1 alpha\nweb.2 \n"
         );
-        let quiet = Tasks {
+        let quiet = TaskListFormat {
             quiet: true,
-            ..Tasks::default()
+            ..TaskListFormat::default()
         };
         assert_eq!(
             quiet.render(tasks, &names, NOW, None).unwrap(),
@@ -544,17 +548,17 @@ pub(super) mod tests {
             port(7000, 70, PortMode::Host),
         ];
         assert_eq!(
-            ports(&all, PortMode::Ingress),
+            format_ports(&all, PortMode::Ingress),
             "*:8000-8001->80-81/tcp, *:9000->80/tcp"
         );
-        assert_eq!(ports(&all, PortMode::Host), "*:7000->70/tcp");
+        assert_eq!(format_ports(&all, PortMode::Host), "*:7000->70/tcp");
     }
 
     #[test]
     fn an_image_goes_by_the_name_that_was_asked_for() {
-        assert!(is_named("web:1@sha256:d1", "web:1"));
-        assert!(is_named("web:1@sha256:d1", "web:1@sha256:d1"));
-        assert!(!is_named("web:1@sha256:d1", "web:1@sha256:d2"));
-        assert!(!is_named("web:1@sha256:d1", "web"));
+        assert!(image_has_name("web:1@sha256:d1", "web:1"));
+        assert!(image_has_name("web:1@sha256:d1", "web:1@sha256:d1"));
+        assert!(!image_has_name("web:1@sha256:d1", "web:1@sha256:d2"));
+        assert!(!image_has_name("web:1@sha256:d1", "web"));
     }
 }

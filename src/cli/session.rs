@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use skep_proto::{Error, Result};
 use skep_client::{Client, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET, Target};
+use skep_proto::{Error, Result};
 
 use super::parse;
 
@@ -62,11 +62,11 @@ impl Session {
     /// Returns the daemon or the managers that the command line names.
     pub(super) fn target(&self) -> Result<Target> {
         let env = |name: &str| std::env::var(name).ok().filter(|v| !v.is_empty());
-        target(&self.connection, env, Contexts::of_user)
+        resolve_target(&self.connection, env, Contexts::for_user)
     }
 }
 
-fn target(
+fn resolve_target(
     flags: &Connection,
     env: impl Fn(&str) -> Option<String>,
     contexts: impl FnOnce() -> Result<Contexts>,
@@ -132,7 +132,7 @@ mod tests {
 
     fn contexts() -> (tempfile::TempDir, Contexts) {
         let dir = tempfile::tempdir().unwrap();
-        let contexts = Contexts::at(dir.path());
+        let contexts = Contexts::in_dir(dir.path());
         let pem = "-----BEGIN X-----\n".to_owned();
         contexts
             .save(&Bundle {
@@ -153,7 +153,7 @@ mod tests {
                 .find(|(n, _)| *n == name)
                 .map(|(_, v)| (*v).to_owned())
         };
-        match target(flags, env, || Ok(contexts.clone())) {
+        match resolve_target(flags, env, || Ok(contexts.clone())) {
             Ok(Target::Socket(path)) => path.display().to_string(),
             Ok(Target::Managers { addrs, bundle }) => {
                 format!("{}: {}", bundle.name, addrs.join(","))

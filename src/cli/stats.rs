@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::ValueEnum;
 use clap_complete::ArgValueCandidates;
 use skep_proto::Result;
-use skep_proto::v1::{Load, LoadPoint, LoadRequest};
 use skep_proto::human;
+use skep_proto::v1::{Load, LoadPoint, LoadRequest};
 
 use super::{CommandResult, Session, completion};
 use crate::format::{Column, Listing};
+use crate::ui::Ui;
 use crate::ui::table::natural;
-use crate::ui::{Ui};
 
 /// Interval between two queries. Workers measure about as often.
 const REFRESH: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const UNKNOWN: &str = "--";
 pub struct Args {
     /// Subject of each row
     #[arg(long, value_name = "KIND", value_enum, default_value_t)]
-    by: By,
+    by: GroupBy,
     /// Disable streaming and show the first result only; the default streams until Ctrl-C
     #[arg(long)]
     no_stream: bool,
@@ -42,7 +42,7 @@ pub struct Args {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-enum By {
+enum GroupBy {
     #[default]
     Service,
     Task,
@@ -64,7 +64,7 @@ const COLUMNS: &[Column] = &[
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    if args.by == By::Node && !args.services.is_empty() {
+    if args.by == GroupBy::Node && !args.services.is_empty() {
         return Err(super::CommandError::usage(
             skep_proto::Error::invalid("--by", "node cannot be combined with service names")
                 .hint("omit the services, or use --by task"),
@@ -72,15 +72,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let request = LoadRequest {
         services: args.services.clone(),
-        without_tasks: args.by != By::Task,
+        without_tasks: args.by != GroupBy::Task,
         ..LoadRequest::default()
     };
     loop {
         let load = client.load(request.clone()).await?;
         let rows = match args.by {
-            By::Service => load.services,
-            By::Task => load.tasks,
-            By::Node => load.nodes,
+            GroupBy::Service => load.services,
+            GroupBy::Task => load.tasks,
+            GroupBy::Node => load.nodes,
         };
         let text = render(rows, args.by, args.format.as_deref())?;
         if !args.no_stream && ui.is_out_terminal() {
@@ -98,20 +98,23 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
 }
 
-fn render(mut rows: Vec<Load>, by: By, format: Option<&str>) -> Result<String> {
+fn render(mut rows: Vec<Load>, by: GroupBy, format: Option<&str>) -> Result<String> {
     let order = |a: &Load, b: &Load| -> Ordering { natural(&a.name, &b.name) };
     rows.sort_by(order);
     let mut listing = Listing::new(COLUMNS);
     for load in &rows {
-        listing.push(row(load, by));
+        listing.push(load_row(load, by));
     }
     listing.render(format)
 }
 
-fn row(load: &Load, by: By) -> Vec<String> {
+fn load_row(load: &Load, by: GroupBy) -> Vec<String> {
     let Some(point) = load.points.last() else {
         let mut row = vec![UNKNOWN.to_owned(); COLUMNS.len()];
-        for (cell, text) in row.iter_mut().zip([&load.name, &tasks(load, by, 0)]) {
+        for (cell, text) in row
+            .iter_mut()
+            .zip([&load.name, &format_task_count(load, by, 0)])
+        {
             cell.clone_from(text);
         }
         if let Some(id) = row.last_mut() {
@@ -120,12 +123,12 @@ fn row(load: &Load, by: By) -> Vec<String> {
         return row;
     };
     let cpus = match by {
-        By::Node => load.nano_cpus.max(1_000_000_000),
-        By::Service | By::Task => 1_000_000_000,
+        GroupBy::Node => load.nano_cpus.max(1_000_000_000),
+        GroupBy::Service | GroupBy::Task => 1_000_000_000,
     };
     let memory_share = match load.memory_bytes {
         0 => UNKNOWN.to_owned(),
-        limit => percent(point.memory_bytes, limit),
+        limit => format_percent(point.memory_bytes, limit),
     };
     let limit = match load.memory_bytes {
         0 => UNKNOWN.to_owned(),
@@ -133,40 +136,40 @@ fn row(load: &Load, by: By) -> Vec<String> {
     };
     vec![
         load.name.clone(),
-        tasks(load, by, point.tasks),
-        percent(point.nano_cpus, cpus),
+        format_task_count(load, by, point.tasks),
+        format_percent(point.nano_cpus, cpus),
         format!("{} / {limit}", human::bytes(point.memory_bytes)),
         memory_share,
-        pair(point.received_bytes, point.sent_bytes),
-        pair(point.read_bytes, point.written_bytes),
+        format_pair(point.received_bytes, point.sent_bytes),
+        format_pair(point.read_bytes, point.written_bytes),
         point.pids.to_string(),
-        connections(point, by),
+        format_connections(point, by),
         load.id.clone(),
     ]
 }
 
 /// Returns the number of running tasks, and of those that were measured if some were not.
-fn tasks(load: &Load, by: By, measured: u32) -> String {
+fn format_task_count(load: &Load, by: GroupBy, measured: u32) -> String {
     match by {
-        By::Task => "1".to_owned(),
-        By::Service if measured < load.running => format!("{measured}/{}", load.running),
-        By::Service | By::Node => load.running.to_string(),
+        GroupBy::Task => "1".to_owned(),
+        GroupBy::Service if measured < load.running => format!("{measured}/{}", load.running),
+        GroupBy::Service | GroupBy::Node => load.running.to_string(),
     }
 }
 
-fn connections(point: &LoadPoint, by: By) -> String {
+fn format_connections(point: &LoadPoint, by: GroupBy) -> String {
     match by {
-        By::Service => format!("{:.0}", point.connections),
-        By::Task | By::Node => UNKNOWN.to_owned(),
+        GroupBy::Service => format!("{:.0}", point.connections),
+        GroupBy::Task | GroupBy::Node => UNKNOWN.to_owned(),
     }
 }
 
 #[allow(clippy::cast_precision_loss)]
-fn percent(part: i64, whole: i64) -> String {
+fn format_percent(part: i64, whole: i64) -> String {
     format!("{:.2}%", part as f64 / whole as f64 * 100.0)
 }
 
-fn pair(a: f64, b: f64) -> String {
+fn format_pair(a: f64, b: f64) -> String {
     let per_second = |bytes: f64| format!("{}/s", human::bytes(bytes.round() as i64));
     format!("{} / {}", per_second(a), per_second(b))
 }
@@ -202,7 +205,7 @@ mod tests {
         let mut limited = load("web10", vec![point()]);
         limited.memory_bytes = 4 << 20;
         let rows = vec![limited, load("web2", vec![])];
-        let text = render(rows, By::Service, None).unwrap();
+        let text = render(rows, GroupBy::Service, None).unwrap();
         let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split("   ").collect()).collect();
         let cells = |line: usize| -> Vec<&str> {
             let cells = lines[line].iter().map(|cell| cell.trim());
@@ -229,7 +232,7 @@ mod tests {
         let mut node = load("alpha", vec![point()]);
         node.nano_cpus = 4_000_000_000;
         let format = Some("{{.Name}} {{.Running}} {{.CPUPerc}} {{.ID}}");
-        let text = render(vec![node], By::Node, format).unwrap();
+        let text = render(vec![node], GroupBy::Node, format).unwrap();
         assert_eq!(text, "alpha 3 37.50% alpha-id\n");
     }
 }

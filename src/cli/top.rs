@@ -26,11 +26,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .into());
     }
     if set("TERM").is_none_or(|term| term == "dumb") {
-        return Err(
-            Error::precondition("this terminal does not support cursor movement (check TERM)")
-                .hint("skep stats --no-stream prints the load once")
-                .into(),
-        );
+        return Err(Error::precondition(
+            "this terminal does not support cursor movement (check TERM)",
+        )
+        .hint("skep stats --no-stream prints the load once")
+        .into());
     }
     let client = session.client().await?;
     // Fails here if there is no swarm or no permission, before the screen is taken over.

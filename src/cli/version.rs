@@ -9,7 +9,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    format: inspect::Format,
+    format: inspect::FormatFlag,
 }
 
 #[derive(Debug, Serialize)]
@@ -47,12 +47,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         Some(format) if !format.trim().is_empty() => {
             inspect::print(ui, Some(format), &[versions])?;
         }
-        _ => ui.data(&text(&versions))?,
+        _ => ui.data(&format_versions(&versions))?,
     }
     server.map(|_| ()).map_err(Into::into)
 }
 
-fn text(versions: &Versions) -> String {
+fn format_versions(versions: &Versions) -> String {
     let mut text = format!("Client:\n Version:           {}\n", versions.client.version);
     if let Some(server) = &versions.server {
         text.push_str(&format!(

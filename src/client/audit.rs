@@ -9,7 +9,7 @@ use super::Client;
 impl Client {
     /// Streams the records of all managers.
     pub async fn audit(&self, audit: AuditRequest) -> Result<Streaming<AuditResponse>> {
-        self.persist(|mut control, _| {
+        self.call_with_retry(|mut control, _| {
             let audit = audit.clone();
             async move { control.audit(audit).await }
         })

@@ -13,36 +13,35 @@ use super::Client;
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Backup stream from a manager.
-pub struct Backup {
+pub struct BackupStream {
     parts: Streaming<BackupPart>,
     timeout: Duration,
 }
 
-impl Backup {
+impl BackupStream {
     /// Returns the next part of the backup; `None` at the end.
-    pub async fn part(&mut self) -> Result<Option<BackupPart>> {
+    pub async fn next_part(&mut self) -> Result<Option<BackupPart>> {
         match tokio::time::timeout(self.timeout, self.parts.message()).await {
             Ok(part) => Ok(part?),
-            Err(_) => Err(Error::new(
-                Code::Timeout,
-                "the manager stopped sending the backup",
-            )
-            .hint("try again, or use another manager: --host HOST")),
+            Err(_) => Err(
+                Error::new(Code::Timeout, "the manager stopped sending the backup")
+                    .hint("try again, or use another manager: --host HOST"),
+            ),
         }
     }
 }
 
 impl Client {
     /// Starts a backup of the swarm's state, from whichever manager answers.
-    pub async fn backup(&self) -> Result<Backup> {
+    pub async fn backup(&self) -> Result<BackupStream> {
         let parts = self
-            .persist(|mut control, left| {
+            .call_with_retry(|mut control, left| {
                 let mut request = tonic::Request::new(BackupRequest {});
                 request.set_timeout(left);
                 async move { control.backup(request).await }
             })
             .await?;
-        Ok(Backup {
+        Ok(BackupStream {
             parts,
             timeout: self.timeout(),
         })

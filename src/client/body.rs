@@ -7,15 +7,15 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Bytes, Frame};
 
-/// Response body; see [`whole`] and [`stream`].
+/// Response body; see [`full_body`] and [`streaming_body`].
 pub type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Returns a buffered body, as opposed to a stream.
-pub fn whole(bytes: impl Into<Bytes>) -> Body {
+pub fn full_body(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).boxed_unsync()
 }
 
 /// Returns a streamed body with backpressure: a chunk is polled when the client has taken the last.
-pub fn stream(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Body {
+pub fn streaming_body(pieces: impl Stream<Item = Bytes> + Send + 'static) -> Body {
     StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece)))).boxed_unsync()
 }

@@ -4,14 +4,14 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CheckNetworksRequest, CheckRequest, HostCheck, WriteRequest};
 use skep_proto::{Code, Error, Result};
 
-use super::{Client, request_id};
+use super::{Client, new_request_id};
 
 impl Client {
     /// Validates a sequence of writes without making them. Returns the index and error of each that
     /// would be refused; empty if the managers' version does not support the check.
     pub async fn check(&self, verbs: Vec<Verb>) -> Result<Vec<(usize, Error)>> {
         let write = |verb| WriteRequest {
-            request_id: request_id(),
+            request_id: new_request_id(),
             verb: Some(verb),
             ..WriteRequest::default()
         };
@@ -19,7 +19,7 @@ impl Client {
             writes: verbs.into_iter().map(write).collect(),
         };
         let checked = self
-            .persist(|mut control, left| {
+            .call_with_retry(|mut control, left| {
                 let mut request = tonic::Request::new(check.clone());
                 request.set_timeout(left);
                 async move { control.check(request).await }
@@ -39,7 +39,7 @@ impl Client {
     /// Returns each host's progress in setting up its networks.
     pub async fn check_networks(&self) -> Result<Vec<HostCheck>> {
         let response = self
-            .persist(|mut control, left| {
+            .call_with_retry(|mut control, left| {
                 let mut request = tonic::Request::new(CheckNetworksRequest {});
                 request.set_timeout(left);
                 async move { control.check_networks(request).await }

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
+use skep_proto::suggest;
 use skep_proto::transport::Peer;
 use skep_proto::{Code, Error, Result};
-use skep_proto::suggest;
 
 /// Name of the context for this host's own daemon.
 pub const DEFAULT_CONTEXT: &str = "default";
@@ -54,7 +54,7 @@ pub struct Contexts {
 impl Contexts {
     /// Opens the user's contexts in `$SKEP_CONFIG_DIR`, else `$XDG_CONFIG_HOME/skep`, else
     /// `~/.config/skep`.
-    pub fn of_user() -> Result<Self> {
+    pub fn for_user() -> Result<Self> {
         let dir = |name: &str| {
             std::env::var_os(name)
                 .filter(|v| !v.is_empty())
@@ -65,17 +65,18 @@ impl Contexts {
             .or_else(|| dir("HOME").map(|d| d.join(".config/skep")))
             .map(|dir| Self { dir })
             .ok_or_else(|| {
-                Error::precondition("neither HOME nor SKEP_CONFIG_DIR is set")
-                    .hint("contexts are stored in ~/.config/skep, or in SKEP_CONFIG_DIR if it is set")
+                Error::precondition("neither HOME nor SKEP_CONFIG_DIR is set").hint(
+                    "contexts are stored in ~/.config/skep, or in SKEP_CONFIG_DIR if it is set",
+                )
             })
     }
 
     /// Opens the contexts under `dir`.
-    pub fn at(dir: impl Into<PathBuf>) -> Self {
+    pub fn in_dir(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into() }
     }
 
-    fn dir_of(&self, name: &str) -> PathBuf {
+    fn context_dir(&self, name: &str) -> PathBuf {
         self.dir.join("contexts").join(name)
     }
 
@@ -85,7 +86,7 @@ impl Contexts {
         let entries = match fs::read_dir(&dir) {
             Ok(entries) => entries,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(failed("read", &dir, &error)),
+            Err(error) => return Err(io_error("read", &dir, &error)),
         };
         let mut names: Vec<String> = entries
             .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
@@ -109,15 +110,15 @@ impl Contexts {
         if name != DEFAULT_CONTEXT {
             self.load(name)?;
         }
-        self.make_dir(&self.dir)?;
+        self.create_dir(&self.dir)?;
         let path = self.dir.join("current-context");
-        fs::write(&path, format!("{name}\n")).map_err(|e| failed("write", &path, &e))
+        fs::write(&path, format!("{name}\n")).map_err(|e| io_error("write", &path, &e))
     }
 
     /// Loads a context.
     pub fn load(&self, name: &str) -> Result<Bundle> {
         check_name(name)?;
-        let path = self.dir_of(name).join("context.json");
+        let path = self.context_dir(name).join("context.json");
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -128,7 +129,7 @@ impl Contexts {
                         .suggest(name, names.iter().map(String::as_str)),
                 );
             }
-            Err(error) => return Err(failed("read", &path, &error)),
+            Err(error) => return Err(io_error("read", &path, &error)),
         };
         let mut bundle = parse(&text, &path.display().to_string())?;
         bundle.name = name.to_owned();
@@ -144,7 +145,7 @@ impl Contexts {
                 "the name default is reserved for the local daemon",
             ));
         }
-        if self.dir_of(name).join("context.json").exists() {
+        if self.context_dir(name).join("context.json").exists() {
             return Err(
                 Error::new(Code::Exists, format!("context {name} already exists"))
                     .hint(format!("remove it first: skep context rm {name}")),
@@ -156,8 +157,8 @@ impl Contexts {
     /// Saves a new context.
     pub fn save(&self, bundle: &Bundle) -> Result<()> {
         self.check_free(&bundle.name)?;
-        let dir = self.dir_of(&bundle.name);
-        self.make_dir(&dir)?;
+        let dir = self.context_dir(&bundle.name);
+        self.create_dir(&dir)?;
         write_private(&dir.join("context.json"), bundle)
     }
 
@@ -171,16 +172,16 @@ impl Contexts {
             }
             self.choose(DEFAULT_CONTEXT)?;
         }
-        let dir = self.dir_of(name);
-        fs::remove_dir_all(&dir).map_err(|e| failed("remove", &dir, &e))
+        let dir = self.context_dir(name);
+        fs::remove_dir_all(&dir).map_err(|e| io_error("remove", &dir, &e))
     }
 
-    fn make_dir(&self, dir: &Path) -> Result<()> {
+    fn create_dir(&self, dir: &Path) -> Result<()> {
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(dir)
-            .map_err(|e| failed("make", dir, &e))
+            .map_err(|e| io_error("make", dir, &e))
     }
 }
 
@@ -220,7 +221,7 @@ pub fn write_secret(dir: &Path, name: &str, data: &[u8]) -> Result<()> {
         .recursive(true)
         .mode(0o700)
         .create(dir)
-        .map_err(|e| failed("make", dir, &e))?;
+        .map_err(|e| io_error("make", dir, &e))?;
     write_new(&dir.join(name), data)
 }
 
@@ -230,10 +231,10 @@ fn write_new(path: &Path, data: &[u8]) -> Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(path)
-        .map_err(|e| failed("make", path, &e))?;
+        .map_err(|e| io_error("make", path, &e))?;
     file.write_all(data)
         .and_then(|()| file.sync_all())
-        .map_err(|e| failed("write", path, &e))
+        .map_err(|e| io_error("write", path, &e))
 }
 
 /// Checks that a context's name is safe as a folder name.
@@ -248,14 +249,15 @@ fn check_name(name: &str) -> Result<()> {
         Ok(())
     } else {
         Err(
-            Error::invalid("name", format!("{name:?} is not a valid context name"))
-                .hint("use up to 63 letters, digits, '-', '_' and '.', starting with a letter or \
-                     digit"),
+            Error::invalid("name", format!("{name:?} is not a valid context name")).hint(
+                "use up to 63 letters, digits, '-', '_' and '.', starting with a letter or \
+                     digit",
+            ),
         )
     }
 }
 
-fn failed(verb: &str, path: &Path, error: &std::io::Error) -> Error {
+fn io_error(verb: &str, path: &Path, error: &std::io::Error) -> Error {
     Error::precondition(format!("cannot {verb} {}: {error}", path.display()))
 }
 
@@ -280,7 +282,7 @@ mod tests {
     #[test]
     fn a_context_comes_back_as_it_was_kept_and_is_private() {
         let dir = tempfile::tempdir().unwrap();
-        let contexts = Contexts::at(dir.path().join("skep"));
+        let contexts = Contexts::in_dir(dir.path().join("skep"));
         assert_eq!(contexts.current(), "default");
         contexts.save(&bundle("prod")).unwrap();
         assert_eq!(contexts.load("prod").unwrap(), bundle("prod"));
@@ -306,7 +308,7 @@ mod tests {
              \"key_pem\": \"{pem}\"\n}}\n"
         );
         fs::write(folder.join("context.json"), text).unwrap();
-        let contexts = Contexts::at(dir.path());
+        let contexts = Contexts::in_dir(dir.path());
         assert_eq!(contexts.load("prod").unwrap(), bundle("prod"));
         // And what is written today, the first version reads: it refuses further fields.
         let now = serde_json::to_value(bundle("prod")).unwrap();
@@ -316,7 +318,7 @@ mod tests {
     #[test]
     fn the_context_in_use_is_not_removed_by_accident() {
         let dir = tempfile::tempdir().unwrap();
-        let contexts = Contexts::at(dir.path());
+        let contexts = Contexts::in_dir(dir.path());
         contexts.save(&bundle("prod")).unwrap();
         contexts.choose("prod").unwrap();
         assert_eq!(contexts.current(), "prod");

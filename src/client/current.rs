@@ -28,11 +28,11 @@ pub fn current(all: &[Task]) -> Vec<Current<'_>> {
     for mut slot in slots.into_values() {
         slot.sort_by_key(|t| std::cmp::Reverse((t.meta().created_at_ns, t.meta().version)));
         let failed = slot.iter().copied().find(|t| has_failed(t));
-        let last_error = failed.map_or("", |t| error(t));
+        let last_error = failed.map_or("", |t| task_error(t));
         let mut is_empty = true;
         for task in slot.iter().filter(|t| !t.is_terminal()) {
             is_empty = false;
-            shown.push(one(task, last_error));
+            shown.push(to_current(task, last_error));
         }
         let newest = slot.first().copied();
         if is_empty
@@ -40,7 +40,7 @@ pub fn current(all: &[Task]) -> Vec<Current<'_>> {
             && has_failed(task)
             && task.desired() <= TaskState::Complete
         {
-            shown.push(one(task, last_error));
+            shown.push(to_current(task, last_error));
         }
     }
     shown
@@ -53,17 +53,20 @@ fn has_failed(task: &Task) -> bool {
     )
 }
 
-fn error(task: &Task) -> &str {
+fn task_error(task: &Task) -> &str {
     let status = task.status.as_ref();
     status.map_or("", |s| s.error.as_str())
 }
 
-fn one<'a>(task: &'a Task, last_error: &'a str) -> Current<'a> {
-    let failures = task.restarts.as_ref().map_or(0, RestartHistory::times);
+fn to_current<'a>(task: &'a Task, last_error: &'a str) -> Current<'a> {
+    let failures = task
+        .restarts
+        .as_ref()
+        .map_or(0, RestartHistory::consecutive_failures);
     let is_up = task.state() == TaskState::Running;
     Current {
         task,
-        error: match error(task) {
+        error: match task_error(task) {
             "" if failures > 0 && !is_up => last_error,
             error => error,
         },

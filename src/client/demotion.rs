@@ -14,7 +14,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(50);
 impl Client {
     /// Waits until a node that is being demoted has left the Raft group. Returns `false` on
     /// timeout, and `true` at once for a node that is not being demoted.
-    pub async fn demoted(&self, reference: &str) -> Result<bool> {
+    pub async fn wait_for_demotion(&self, reference: &str) -> Result<bool> {
         let deadline = Instant::now() + self.timeout();
         loop {
             match self.node(reference).await {

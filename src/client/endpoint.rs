@@ -11,7 +11,7 @@ use tonic::transport::Uri;
 use tower::service_fn;
 
 use super::Bundle;
-use super::transport::{Transport, connected, through};
+use super::transport::{Transport, from_channel, with_via};
 
 /// Default socket of the local daemon.
 pub const DEFAULT_SOCKET: &str = "/run/skep/skep.sock";
@@ -88,14 +88,14 @@ impl Endpoint {
             let to = to.clone();
             async move {
                 let stream = UnixStream::connect(&to).await.map(TokioIo::new);
-                stream.map_err(|error| no_daemon(&to, &error))
+                stream.map_err(|error| connect_error(&to, &error))
             }
         });
         let channel = tonic::transport::Endpoint::from_static("http://skep")
             .connect_with_connector_lazy(connector);
         Self::Local {
             path: path.to_owned(),
-            transport: super::foreign::recognising(connected(channel), path),
+            transport: super::foreign_socket::detect_foreign_server(from_channel(channel), path),
         }
     }
 
@@ -103,7 +103,7 @@ impl Endpoint {
         Self::Remote {
             addr: addr.to_owned(),
             trust: trust.clone(),
-            transport: connected(dial_lazy(addr, trust, &options())),
+            transport: from_channel(dial_lazy(addr, trust, &dial_options())),
         }
     }
 
@@ -112,11 +112,11 @@ impl Endpoint {
     }
 
     /// Names the user's interface in every request.
-    pub(super) fn through(&mut self, via: &'static str) {
+    pub(super) fn set_via(&mut self, via: &'static str) {
         match self {
             Self::Local { transport, .. }
             | Self::Remote { transport, .. }
-            | Self::Inside(transport) => *transport = through(transport.clone(), via),
+            | Self::Inside(transport) => *transport = with_via(transport.clone(), via),
         }
     }
 
@@ -133,9 +133,11 @@ impl Endpoint {
         match self {
             Self::Local { path, .. } => match UnixStream::connect(path).await {
                 Ok(_) => Ok(()),
-                Err(error) => Err(no_daemon(path, &error)),
+                Err(error) => Err(connect_error(path, &error)),
             },
-            Self::Remote { addr, trust, .. } => dial(addr, trust, &options()).await.map(|_| ()),
+            Self::Remote { addr, trust, .. } => {
+                dial(addr, trust, &dial_options()).await.map(|_| ())
+            }
             Self::Inside(_) => Ok(()),
         }
     }
@@ -151,14 +153,14 @@ impl std::fmt::Display for Endpoint {
     }
 }
 
-fn options() -> DialOptions {
+fn dial_options() -> DialOptions {
     DialOptions {
         connect_timeout: CONNECT_TIMEOUT,
         ..DialOptions::default()
     }
 }
 
-fn no_daemon(path: &Path, error: &std::io::Error) -> Error {
+fn connect_error(path: &Path, error: &std::io::Error) -> Error {
     let said = Error::unavailable(format!(
         "cannot connect to the daemon at {}: {error}",
         path.display()

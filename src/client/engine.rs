@@ -7,9 +7,9 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
+use skep_proto::engine_socket::direct_path;
 use skep_proto::{Error, Result};
 use tokio::net::UnixStream;
-use skep_proto::engine_socket::direct_path;
 
 /// Timeout for a request of Skep's own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    pub fn at(socket: &Path) -> Self {
+    pub fn from_socket(socket: &Path) -> Self {
         Self {
             socket: socket.to_owned(),
             is_guarded: false,
@@ -35,7 +35,7 @@ impl Engine {
     }
 
     /// Returns the engine for a client that may not control this host.
-    pub fn guarded(mut self) -> Self {
+    pub fn restrict_access(mut self) -> Self {
         self.is_guarded = true;
         self
     }
@@ -43,10 +43,10 @@ impl Engine {
     /// Opens a new connection, for one request of a client that may control this host.
     pub async fn connect(&self) -> Result<UnixStream> {
         if self.is_guarded {
-Err(guarded())
-} else {
-self.open_connection().await
-}
+            Err(admin_only_error())
+        } else {
+            self.open_connection().await
+        }
     }
 
     async fn open_connection(&self) -> Result<UnixStream> {
@@ -65,44 +65,64 @@ self.open_connection().await
     }
 
     /// Sends a request without a body.
-    pub async fn ask(&self, method: Method, target: &str) -> Result<Response<Bytes>> {
-        self.send(method, target, Bytes::new()).await
+    pub async fn send_empty(&self, method: Method, target: &str) -> Result<Response<Bytes>> {
+        self.send_json(method, target, Bytes::new()).await
     }
 
     /// Sends a request with a JSON body.
-    pub async fn send(&self, method: Method, target: &str, body: Bytes) -> Result<Response<Bytes>> {
-        in_time(ANSWER_TIMEOUT, self.whole(method, target, body)).await
+    pub async fn send_json(
+        &self,
+        method: Method,
+        target: &str,
+        body: Bytes,
+    ) -> Result<Response<Bytes>> {
+        with_timeout(ANSWER_TIMEOUT, self.send_buffered(method, target, body)).await
     }
 
     /// Sends a request that may take long, such as creating a container.
-    pub async fn act(&self, method: Method, target: &str, body: Bytes) -> Result<Response<Bytes>> {
-        in_time(ACT_TIMEOUT, self.whole(method, target, body)).await
+    pub async fn send_slow(
+        &self,
+        method: Method,
+        target: &str,
+        body: Bytes,
+    ) -> Result<Response<Bytes>> {
+        with_timeout(ACT_TIMEOUT, self.send_buffered(method, target, body)).await
     }
 
-    async fn whole(&self, method: Method, target: &str, body: Bytes) -> Result<Response<Bytes>> {
-        let (parts, response) = self.begin(method, target, body).await?.into_parts();
+    async fn send_buffered(
+        &self,
+        method: Method,
+        target: &str,
+        body: Bytes,
+    ) -> Result<Response<Bytes>> {
+        let (parts, response) = self.start_request(method, target, body).await?.into_parts();
         let response = Limited::new(response, ANSWER_BYTES_MAX).collect().await;
-        let response = response.map_err(|e| broke(&e))?.to_bytes();
+        let response = response.map_err(|e| connection_error(&e))?.to_bytes();
         Ok(Response::from_parts(parts, response))
     }
 
     /// Sends a GET whose response may be endless.
-    pub async fn open(&self, target: &str) -> Result<Response<Incoming>> {
-        in_time(
+    pub async fn get_streaming(&self, target: &str) -> Result<Response<Incoming>> {
+        with_timeout(
             ANSWER_TIMEOUT,
-            self.begin(Method::GET, target, Bytes::new()),
+            self.start_request(Method::GET, target, Bytes::new()),
         )
         .await
     }
 
-    async fn begin(&self, method: Method, target: &str, body: Bytes) -> Result<Response<Incoming>> {
+    async fn start_request(
+        &self,
+        method: Method,
+        target: &str,
+        body: Bytes,
+    ) -> Result<Response<Incoming>> {
         if self.is_guarded && !is_harmless(&method, target) {
-            return Err(guarded());
+            return Err(admin_only_error());
         }
         let io = TokioIo::new(self.open_connection().await?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(io)
             .await
-            .map_err(|e| broke(&e))?;
+            .map_err(|e| connection_error(&e))?;
         let request = Request::builder()
             .method(method)
             .uri(target)
@@ -112,11 +132,14 @@ self.open_connection().await
             .map_err(|e| Error::internal(format!("invalid request target {target}: {e}")))?;
         // The Tokio task ends with the response, or when the response is dropped.
         tokio::spawn(connection);
-        sender.send_request(request).await.map_err(|e| broke(&e))
+        sender
+            .send_request(request)
+            .await
+            .map_err(|e| connection_error(&e))
     }
 }
 
-fn guarded() -> Error {
+fn admin_only_error() -> Error {
     Error::permission(
         "only administrators can access this host's own containers, images, volumes and networks: \
          access to the engine gives full control of the host",
@@ -134,7 +157,7 @@ fn is_harmless(method: &Method, target: &str) -> bool {
         && ["_ping", "version", "info", "events", "networks"].contains(&first)
 }
 
-async fn in_time<T>(limit: Duration, answer: impl Future<Output = Result<T>>) -> Result<T> {
+async fn with_timeout<T>(limit: Duration, answer: impl Future<Output = Result<T>>) -> Result<T> {
     match tokio::time::timeout(limit, answer).await {
         Ok(answer) => answer,
         Err(_) => Err(Error::unavailable(format!(
@@ -143,7 +166,7 @@ async fn in_time<T>(limit: Duration, answer: impl Future<Output = Result<T>>) ->
     }
 }
 
-fn broke(error: &dyn std::fmt::Display) -> Error {
+fn connection_error(error: &dyn std::fmt::Display) -> Error {
     Error::unavailable(format!(
         "lost the connection to this host's Docker Engine: {error}"
     ))
@@ -171,9 +194,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_guarded_engine_only_reads_what_everybody_may_know() {
-        let engine = Engine::at(Path::new("/nowhere.sock")).guarded();
+        let engine = Engine::from_socket(Path::new("/nowhere.sock")).restrict_access();
         let code = async |method: Method, target: &str| {
-            engine.ask(method, target).await.unwrap_err().code()
+            engine.send_empty(method, target).await.unwrap_err().code()
         };
         for target in ["/_ping", "/v1.44/info?x=1", "/networks/host", "/events"] {
             assert_eq!(
@@ -204,8 +227,11 @@ mod tests {
 
     #[tokio::test]
     async fn an_engine_that_is_not_there_is_said() {
-        let engine = Engine::at(Path::new("/nonexistent/docker.sock"));
-        let error = engine.ask(Method::GET, "/version").await.unwrap_err();
+        let engine = Engine::from_socket(Path::new("/nonexistent/docker.sock"));
+        let error = engine
+            .send_empty(Method::GET, "/version")
+            .await
+            .unwrap_err();
         assert!(
             error.message.contains("/nonexistent/docker.sock"),
             "{error}"

@@ -61,7 +61,7 @@ pub struct Follower<'a> {
     /// Time up to which events have been seen, Unix nanoseconds; kept by the caller for the next
     /// subscription.
     seen_ns: &'a mut i64,
-    news: News,
+    news: PendingChanges,
     next_read: Instant,
 }
 
@@ -83,9 +83,9 @@ impl<'a> Follower<'a> {
         Ok(Self {
             events: client.watch(watch).await?,
             seen_ns,
-            news: News {
+            news: PendingChanges {
                 everything: true,
-                ..News::default()
+                ..PendingChanges::default()
             },
             next_read: Instant::now(),
         })
@@ -98,7 +98,7 @@ impl<'a> Follower<'a> {
                 message = self.events.message() => match message? {
                     Some(event) => {
                         *self.seen_ns = (*self.seen_ns).max(event.at_ns.saturating_add(1));
-                        self.news.note(event);
+                        self.news.record_event(event);
                     }
                     None => {
                         return Err(Error::unavailable("the manager closed the event stream"));
@@ -130,7 +130,7 @@ pub async fn managers(client: &Client) -> Result<Changes> {
 
 /// Changes since the last read, as events report them.
 #[derive(Debug, Default)]
-struct News {
+struct PendingChanges {
     /// Whether events were missed, so that anything may have changed.
     everything: bool,
     nodes: BTreeSet<String>,
@@ -141,7 +141,7 @@ struct News {
     events: Vec<Event>,
 }
 
-impl News {
+impl PendingChanges {
     fn is_empty(&self) -> bool {
         // Every change is reported by an event, so the other fields need no check.
         !self.everything && self.events.is_empty()
@@ -157,7 +157,7 @@ impl News {
         }
     }
 
-    fn note(&mut self, event: Event) {
+    fn record_event(&mut self, event: Event) {
         if event.missed > 0 {
             self.everything = true;
             return;
@@ -182,45 +182,45 @@ impl News {
         let nodes = match self.scope(&self.nodes) {
             None => None,
             Some(scope) => {
-                let found = client.nodes(scope.terms()).await?;
+                let found = client.nodes(scope.filter_terms()).await?;
                 Some(Part { scope, found })
             }
         };
         let services = match self.scope(&self.services) {
             None => None,
             Some(scope) => {
-                let found = client.services(scope.terms()).await?;
+                let found = client.services(scope.filter_terms()).await?;
                 Some(Part { scope, found })
             }
         };
         let networks = if self.everything || self.networks {
-Some(Part {
+            Some(Part {
                 scope: Scope::All,
                 found: client.networks(Vec::new()).await?,
             })
-} else {
-None
-};
+        } else {
+            None
+        };
         Ok(Changes {
             nodes,
             services,
             networks,
-            tasks: self.tasks(client).await?,
+            tasks: self.read_tasks(client).await?,
             events: self.events,
         })
     }
 
     /// Reads the tasks of services with changed tasks.
-    async fn tasks(&self, client: &Client) -> Result<Option<Tasks>> {
+    async fn read_tasks(&self, client: &Client) -> Result<Option<Tasks>> {
         let mut all = self.everything || self.tasks_of.len() > SERVICES_MAX;
         if !all && self.tasks_of.is_empty() {
             return Ok(None);
         }
         let terms = if all {
-Vec::new()
-} else {
-self.tasks_of.iter().map(|s| term("service", s)).collect()
-};
+            Vec::new()
+        } else {
+            self.tasks_of.iter().map(|s| term("service", s)).collect()
+        };
         let tasks = match client.tasks(terms).await {
             // A service was removed together with its last task.
             Err(error) if error.code() == Code::NotFound => {
@@ -240,7 +240,7 @@ self.tasks_of.iter().map(|s| term("service", s)).collect()
 }
 
 impl Scope {
-    fn terms(&self) -> Vec<FilterTerm> {
+    fn filter_terms(&self) -> Vec<FilterTerm> {
         match self {
             Self::Ids(ids) => ids.iter().map(|id| term("id", id)).collect(),
             Self::All => Vec::new(),
@@ -266,10 +266,10 @@ mod tests {
 
     #[test]
     fn events_say_what_to_read() {
-        let mut news = News::default();
+        let mut news = PendingChanges::default();
         assert!(news.is_empty());
-        news.note(event(Kind::Task, "t1", Some("s1")));
-        news.note(event(Kind::Node, "n1", None));
+        news.record_event(event(Kind::Task, "t1", Some("s1")));
+        news.record_event(event(Kind::Node, "n1", None));
         assert_eq!(
             news.scope(&news.nodes),
             Some(Scope::Ids(vec!["n1".to_owned()]))
@@ -277,15 +277,15 @@ mod tests {
         assert_eq!(news.scope(&news.services), None);
         assert!(news.tasks_of.contains("s1") && !news.is_empty());
         for at in 0..=IDS_MAX {
-            news.note(event(Kind::Service, &at.to_string(), None));
+            news.record_event(event(Kind::Service, &at.to_string(), None));
         }
         assert_eq!(news.scope(&news.services), Some(Scope::All));
     }
 
     #[test]
     fn after_a_gap_everything_is_read() {
-        let mut news = News::default();
-        news.note(Event {
+        let mut news = PendingChanges::default();
+        news.record_event(Event {
             missed: 3,
             ..Event::default()
         });
@@ -295,9 +295,9 @@ mod tests {
 
     #[test]
     fn a_flood_of_events_is_bounded() {
-        let mut news = News::default();
+        let mut news = PendingChanges::default();
         for at in 0..EVENTS_MAX * 2 {
-            news.note(event(Kind::Task, &at.to_string(), Some("s1")));
+            news.record_event(event(Kind::Task, &at.to_string(), Some("s1")));
         }
         assert_eq!(news.events.len(), EVENTS_MAX);
         assert_eq!(

@@ -1,6 +1,6 @@
 //! Keeps slots without tasks while their volumes are copied.
 
-mod care;
+mod copy_guard;
 
 use std::time::{Duration, Instant};
 
@@ -8,9 +8,9 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HoldSlot, VolumeUse};
 use skep_proto::{Error, Result};
 
-use super::{Client, request_id, term};
+use super::{Client, new_request_id, term};
 
-pub use care::{Care, Measures};
+pub use copy_guard::{CopyHooks, VolumeCopyGuard};
 
 /// Duration of a hold: how long the tasks stay away if this process dies.
 const HOLD: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ impl<'a> Holds<'a> {
     pub fn new(client: &'a Client) -> Self {
         Self {
             client,
-            holder: request_id(),
+            holder: new_request_id(),
             slots: Vec::new(),
         }
     }
@@ -53,12 +53,12 @@ impl<'a> Holds<'a> {
             holder: self.holder.clone(),
             ..HoldSlot::default()
         };
-        self.write(&slot, HOLD, false).await?;
+        self.write_hold(&slot, HOLD, false).await?;
         self.slots.push(slot);
         Ok(())
     }
 
-    async fn write(&self, slot: &HoldSlot, hold: Duration, renew: bool) -> Result<()> {
+    async fn write_hold(&self, slot: &HoldSlot, hold: Duration, renew: bool) -> Result<()> {
         let hold = HoldSlot {
             for_ns: i64::try_from(hold.as_nanos()).unwrap_or(i64::MAX),
             renew,
@@ -69,7 +69,7 @@ impl<'a> Holds<'a> {
 
     /// Whether the node has reported the end of all its tasks in the held slots. Until then, a container
     /// that does not run may be one that the engine is starting.
-    async fn have_ended(&self, node_id: &str) -> Result<bool> {
+    async fn tasks_have_ended(&self, node_id: &str) -> Result<bool> {
         for slot in &self.slots {
             let here = vec![term("service", &slot.service), term("node", node_id)];
             let tasks = match self.client.tasks(here).await {
@@ -99,7 +99,7 @@ impl<'a> Holds<'a> {
             let now = Instant::now();
             let mut failed = None;
             for slot in &self.slots {
-                failed = failed.or(self.write(slot, HOLD, true).await.err());
+                failed = failed.or(self.write_hold(slot, HOLD, true).await.err());
             }
             match failed {
                 None => renewed = now,
@@ -113,7 +113,7 @@ impl<'a> Holds<'a> {
     pub async fn release(&mut self) -> Result<()> {
         let mut failed = None;
         for slot in std::mem::take(&mut self.slots) {
-            failed = failed.or(self.write(&slot, Duration::ZERO, false).await.err());
+            failed = failed.or(self.write_hold(&slot, Duration::ZERO, false).await.err());
         }
         match failed {
             None => Ok(()),

@@ -9,6 +9,7 @@ mod audit;
 mod backup;
 pub mod body;
 mod check;
+mod compat;
 mod config;
 mod copies;
 mod current;
@@ -16,7 +17,7 @@ mod demotion;
 mod endpoint;
 pub mod engine;
 mod follow;
-mod foreign;
+mod foreign_socket;
 mod hold;
 mod lists;
 mod load;
@@ -32,7 +33,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use skep_proto::access::ANSWER_BYTES_MAX;
-use skep_proto::transport::{Behalf, Credentials};
+use skep_proto::transport::{Credentials, OnBehalfOf};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::images_client::ImagesClient;
 use skep_proto::v1::local_client::LocalClient;
@@ -47,6 +48,7 @@ use skep_proto::{Code, Error, Result};
 use tonic::service::Routes;
 use tonic::{Response, Status, Streaming};
 
+pub use crate::compat::root::*;
 pub use config::{
     Bundle, Contexts, DEFAULT_CONTEXT, parse as parse_bundle, write_private, write_secret,
 };
@@ -54,8 +56,8 @@ pub use current::{Current, current};
 use endpoint::Endpoint;
 pub use endpoint::{DEFAULT_SOCKET, Target};
 pub use follow::{Changes, Follower, Part, Scope, Tasks, managers};
-pub use hold::{Care, Holds, Measures};
-pub use reach::{ContainerMessage, ContainerStream, Listener, Speaker};
+pub use hold::{CopyHooks, Holds, VolumeCopyGuard};
+pub use reach::{ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
 pub use transport::Transport;
 pub use volumes::Inventory;
 pub use volumes::{HeldVolume, Volumes, split as split_volume};
@@ -110,14 +112,14 @@ impl Client {
     }
 
     /// Creates a client of the daemon in this process, from the gRPC services on its socket.
-    pub fn inside(daemon: Routes, timeout: Duration) -> Self {
-        Self::inside_for(None, daemon, timeout)
+    pub fn in_process(daemon: Routes, timeout: Duration) -> Self {
+        Self::in_process_for(None, daemon, timeout)
     }
 
     /// Creates such a client for a caller that the daemon has authenticated, with that one's rights.
-    pub fn inside_for(behalf: Option<Behalf>, daemon: Routes, timeout: Duration) -> Self {
+    pub fn in_process_for(behalf: Option<OnBehalfOf>, daemon: Routes, timeout: Duration) -> Self {
         Self {
-            endpoints: vec![Endpoint::Inside(transport::inside(daemon, behalf))],
+            endpoints: vec![Endpoint::Inside(transport::in_process(daemon, behalf))],
             current: AtomicUsize::new(0),
             timeout,
             credentials: None,
@@ -126,8 +128,8 @@ impl Client {
 
     /// Names the interface that the user works with, for the audit log.
     #[must_use]
-    pub fn through(mut self, via: &'static str) -> Self {
-        self.endpoints.iter_mut().for_each(|to| to.through(via));
+    pub fn with_via(mut self, via: &'static str) -> Self {
+        self.endpoints.iter_mut().for_each(|to| to.set_via(via));
         self
     }
 
@@ -194,7 +196,7 @@ impl Client {
     /// Retries an idempotent call with exponential backoff until the deadline, while the swarm has
     /// no leader or the connection is broken. Each attempt goes to the next manager, if there are
     /// several.
-    async fn persist<T, F, C>(&self, call: C) -> Result<T>
+    async fn call_with_retry<T, F, C>(&self, call: C) -> Result<T>
     where
         C: Fn(ControlClient<Transport>, Duration) -> F,
         F: Future<Output = Result<Response<T>, Status>>,
@@ -207,7 +209,7 @@ impl Client {
             let error = match tokio::time::timeout(left, attempt).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => Error::from(status),
-                Err(_) => return Err(self.too_late()),
+                Err(_) => return Err(self.timeout_error()),
             };
             if !error.is_retryable() {
                 return Err(error);
@@ -223,7 +225,7 @@ impl Client {
         }
     }
 
-    fn too_late(&self) -> Error {
+    fn timeout_error(&self) -> Error {
         Error::new(
             Code::Timeout,
             format!("no response within {:?}", self.timeout),
@@ -233,22 +235,22 @@ impl Client {
 
     /// Applies one write to the swarm, exactly once even if it is retried.
     pub async fn write(&self, verb: Verb) -> Result<WriteResponse> {
-        self.send(verb, false).await
+        self.send_write(verb, false).await
     }
 
     /// Applies one write, and gives the updated object a new version even if nothing in it changes.
     pub async fn renew(&self, verb: Verb) -> Result<WriteResponse> {
-        self.send(verb, true).await
+        self.send_write(verb, true).await
     }
 
-    async fn send(&self, verb: Verb, renew: bool) -> Result<WriteResponse> {
+    async fn send_write(&self, verb: Verb, renew: bool) -> Result<WriteResponse> {
         let request = WriteRequest {
-            request_id: request_id(),
+            request_id: new_request_id(),
             renew,
             verb: Some(verb),
             ..WriteRequest::default()
         };
-        self.persist(|mut control, left| {
+        self.call_with_retry(|mut control, left| {
             let mut request = tonic::Request::new(request.clone());
             request.set_timeout(left);
             async move { control.write(request).await }
@@ -269,7 +271,7 @@ impl Client {
             reference: reference.to_owned(),
             version,
         };
-        self.persist(|mut control, left| {
+        self.call_with_retry(|mut control, left| {
             let mut request = tonic::Request::new(get.clone());
             request.set_timeout(left);
             async move { control.get(request).await }
@@ -279,7 +281,7 @@ impl Client {
 
     /// Returns a marker that changes whenever the swarm's state does.
     pub async fn mark(&self) -> Result<StateMark> {
-        self.persist(|mut control, left| {
+        self.call_with_retry(|mut control, left| {
             let mut request = tonic::Request::new(MarkRequest {});
             request.set_timeout(left);
             async move { control.mark(request).await }
@@ -292,7 +294,7 @@ impl Client {
         let explain = ExplainRequest {
             reference: reference.to_owned(),
         };
-        self.persist(|mut control, left| {
+        self.call_with_retry(|mut control, left| {
             let mut request = tonic::Request::new(explain.clone());
             request.set_timeout(left);
             async move { control.explain(request).await }
@@ -304,12 +306,12 @@ impl Client {
     pub async fn plan(&self, verb: Verb) -> Result<PlanResponse> {
         let plan = PlanRequest {
             write: Some(WriteRequest {
-                request_id: request_id(),
+                request_id: new_request_id(),
                 verb: Some(verb),
                 ..WriteRequest::default()
             }),
         };
-        self.persist(|mut control, left| {
+        self.call_with_retry(|mut control, left| {
             let mut request = tonic::Request::new(plan.clone());
             request.set_timeout(left);
             async move { control.plan(request).await }
@@ -319,7 +321,7 @@ impl Client {
 
     /// Streams events from now on, until the connection ends.
     pub async fn watch(&self, watch: WatchRequest) -> Result<Streaming<Event>> {
-        self.persist(|mut control, _| {
+        self.call_with_retry(|mut control, _| {
             let watch = watch.clone();
             async move { control.watch(watch).await }
         })
@@ -328,7 +330,7 @@ impl Client {
 
     /// Streams the logs of a service's or a task's containers.
     pub async fn logs(&self, logs: LogsRequest) -> Result<Streaming<LogsResponse>> {
-        self.persist(|mut control, _| {
+        self.call_with_retry(|mut control, _| {
             let logs = logs.clone();
             async move { control.logs(logs).await }
         })
@@ -338,7 +340,7 @@ impl Client {
     /// Returns the key that unlocks managers; empty if autolock is off.
     pub async fn unlock_key(&self) -> Result<String> {
         let response = self
-            .persist(|mut control, left| {
+            .call_with_retry(|mut control, left| {
                 let mut request = tonic::Request::new(UnlockKeyRequest {});
                 request.set_timeout(left);
                 async move { control.get_unlock_key(request).await }
@@ -350,24 +352,24 @@ impl Client {
     /// Returns the status of this host's daemon.
     pub async fn info(&self) -> Result<InfoResponse> {
         let mut local = self.local("info")?;
-        self.bounded(local.info(InfoRequest {})).await
+        self.call_with_timeout(local.info(InfoRequest {})).await
     }
 
     /// Makes one call without retries, within the deadline; for calls that are not idempotent.
-    pub async fn bounded<T>(
+    pub async fn call_with_timeout<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T> {
         match tokio::time::timeout(self.timeout, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(Error::from(status)),
-            Err(_) => Err(self.too_late()),
+            Err(_) => Err(self.timeout_error()),
         }
     }
 
     /// Makes one call without a deadline, because the daemon sets its own: tasks may take their
     /// whole grace period to stop.
-    pub async fn to_the_end<T>(
+    pub async fn call_without_timeout<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T> {
@@ -383,7 +385,7 @@ impl Client {
     pub async fn service_at(&self, reference: &str, version: u64) -> Result<Service> {
         match self.get_at(Kind::Service, reference, version).await?.object {
             Some(object::Object::Service(service)) => Ok(service),
-            other => Err(unexpected("a service", other.as_ref())),
+            other => Err(unexpected_object("a service", other.as_ref())),
         }
     }
 
@@ -391,7 +393,7 @@ impl Client {
     pub async fn node(&self, reference: &str) -> Result<Node> {
         match self.get(Kind::Node, reference).await?.object {
             Some(object::Object::Node(node)) => Ok(node),
-            other => Err(unexpected("a node", other.as_ref())),
+            other => Err(unexpected_object("a node", other.as_ref())),
         }
     }
 
@@ -399,7 +401,7 @@ impl Client {
     pub async fn task(&self, reference: &str) -> Result<Task> {
         match self.get(Kind::Task, reference).await?.object {
             Some(object::Object::Task(task)) => Ok(task),
-            other => Err(unexpected("a task", other.as_ref())),
+            other => Err(unexpected_object("a task", other.as_ref())),
         }
     }
 
@@ -407,7 +409,7 @@ impl Client {
     pub async fn network(&self, reference: &str) -> Result<Network> {
         match self.get(Kind::Network, reference).await?.object {
             Some(object::Object::Network(network)) => Ok(network),
-            other => Err(unexpected("a network", other.as_ref())),
+            other => Err(unexpected_object("a network", other.as_ref())),
         }
     }
 
@@ -415,7 +417,7 @@ impl Client {
     pub async fn cluster(&self) -> Result<Cluster> {
         match self.get(Kind::Cluster, "default").await?.object {
             Some(object::Object::Cluster(cluster)) => Ok(cluster),
-            other => Err(unexpected("the swarm", other.as_ref())),
+            other => Err(unexpected_object("the swarm", other.as_ref())),
         }
     }
 }
@@ -428,7 +430,7 @@ pub fn term(key: &str, value: &str) -> FilterTerm {
     }
 }
 
-fn unexpected(wanted: &str, got: Option<&object::Object>) -> Error {
+fn unexpected_object(wanted: &str, got: Option<&object::Object>) -> Error {
     let got = match got {
         Some(object::Object::Cluster(_)) => "the swarm",
         Some(object::Object::Node(_)) => "a node",
@@ -445,16 +447,16 @@ fn unexpected(wanted: &str, got: Option<&object::Object>) -> Error {
 }
 
 /// Generates a unique request id, by which managers deduplicate retries.
-fn request_id() -> String {
+fn new_request_id() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
 /// Adds a hint to an error that has none.
-trait HintOr {
+trait DefaultHint {
     fn hint_or(self, hint: &str) -> Self;
 }
 
-impl HintOr for Error {
+impl DefaultHint for Error {
     fn hint_or(self, hint: &str) -> Self {
         if self.hint.is_empty() {
             self.hint(hint)
@@ -480,7 +482,7 @@ mod tests {
 
     #[test]
     fn request_ids_differ() {
-        assert_ne!(request_id(), request_id());
-        assert_eq!(request_id().len(), 32);
+        assert_ne!(new_request_id(), new_request_id());
+        assert_eq!(new_request_id().len(), 32);
     }
 }

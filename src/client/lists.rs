@@ -14,7 +14,7 @@ use super::Client;
 impl Client {
     /// Lists the objects of a kind that match `filters`.
     pub async fn list(&self, kind: Kind, filters: Vec<FilterTerm>) -> Result<Vec<Object>> {
-        self.listed(ListRequest {
+        self.send_list_request(ListRequest {
             kind: kind.into(),
             filters,
             ..ListRequest::default()
@@ -22,9 +22,9 @@ impl Client {
         .await
     }
 
-    async fn listed(&self, list: ListRequest) -> Result<Vec<Object>> {
+    async fn send_list_request(&self, list: ListRequest) -> Result<Vec<Object>> {
         let response = self
-            .persist(|mut control, left| {
+            .call_with_retry(|mut control, left| {
                 let mut request = tonic::Request::new(list.clone());
                 request.set_timeout(left);
                 async move { control.list(request).await }
@@ -35,7 +35,7 @@ impl Client {
 
     /// Lists the services that match `filters`.
     pub async fn services(&self, filters: Vec<FilterTerm>) -> Result<Vec<Service>> {
-        Ok(services(self.list(Kind::Service, filters).await?))
+        Ok(into_services(self.list(Kind::Service, filters).await?))
     }
 
     /// Lists them with only what a row of a table shows. An older manager sends them whole.
@@ -45,7 +45,7 @@ impl Client {
             filters,
             brief: true,
         };
-        Ok(services(self.listed(list).await?))
+        Ok(into_services(self.send_list_request(list).await?))
     }
 
     /// Lists the nodes that match `filters`.
@@ -88,12 +88,12 @@ impl Client {
     pub async fn tasks_to_count(&self) -> Result<Vec<Task>> {
         let asked = tokio::try_join!(self.tasks(Vec::new()), self.nodes(Vec::new()));
         let (mut tasks, nodes) = asked?;
-        lose(&mut tasks, &nodes);
+        mark_orphaned(&mut tasks, &nodes);
         Ok(tasks)
     }
 }
 
-fn services(objects: Vec<Object>) -> Vec<Service> {
+fn into_services(objects: Vec<Object>) -> Vec<Service> {
     let services = objects.into_iter().filter_map(|o| match o.object {
         Some(object::Object::Service(service)) => Some(service),
         _ => None,
@@ -103,7 +103,7 @@ fn services(objects: Vec<Object>) -> Vec<Service> {
 
 /// Marks unfinished tasks on nodes that are down as orphaned, because their last reported status is
 /// outdated.
-fn lose(tasks: &mut [Task], nodes: &[Node]) {
+fn mark_orphaned(tasks: &mut [Task], nodes: &[Node]) {
     let down = nodes.iter().filter(|n| n.state() == NodeState::Down);
     let down: BTreeSet<&str> = down.map(|n| n.id()).collect();
     for task in tasks {
@@ -151,7 +151,7 @@ mod tests {
             node("late", NodeState::Suspect),
             node("down", NodeState::Down),
         ];
-        lose(&mut tasks, &nodes);
+        mark_orphaned(&mut tasks, &nodes);
         let states = tasks.map(|t| t.state());
         let (running, complete) = (TaskState::Running, TaskState::Complete);
         assert_eq!(states, [running, running, TaskState::Orphaned, complete]);

@@ -22,18 +22,18 @@ pub struct ContainerStream {
     /// The task and node of the container, and whether it has a TTY.
     pub names: Reached,
     /// Sends to the container.
-    pub to: Speaker,
+    pub to: ContainerSender,
     /// Receives from the container.
-    pub from: Listener,
+    pub from: ContainerReceiver,
 }
 
 /// Sending half of the stream to a container.
 #[derive(Debug, Clone)]
-pub struct Speaker(mpsc::Sender<ReachRequest>);
+pub struct ContainerSender(mpsc::Sender<ReachRequest>);
 
 /// Receiving half of the stream from a container.
 #[derive(Debug)]
-pub struct Listener(Streaming<ReachResponse>);
+pub struct ContainerReceiver(Streaming<ReachResponse>);
 
 /// A message from the container.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,7 +47,7 @@ pub enum ContainerMessage {
 impl Client {
     /// Opens a stream to a task, or to the first running task of a service.
     pub async fn reach(&self, reference: &str, what: What) -> Result<ContainerStream> {
-        self.open(Reach {
+        self.open_stream(Reach {
             reference: reference.to_owned(),
             what: Some(what),
             ..Reach::default()
@@ -62,7 +62,7 @@ impl Client {
         container: &str,
         what: What,
     ) -> Result<ContainerStream> {
-        self.open(Reach {
+        self.open_stream(Reach {
             node: node.to_owned(),
             reference: container.to_owned(),
             what: Some(what),
@@ -72,7 +72,7 @@ impl Client {
 
     /// Opens a stream to the volumes or the engine of a node.
     pub async fn reach_volumes(&self, node: &str, what: What) -> Result<ContainerStream> {
-        self.open(Reach {
+        self.open_stream(Reach {
             node: node.to_owned(),
             what: Some(what),
             ..Reach::default()
@@ -80,29 +80,29 @@ impl Client {
         .await
     }
 
-    async fn open(&self, open: Reach) -> Result<ContainerStream> {
+    async fn open_stream(&self, open: Reach) -> Result<ContainerStream> {
         let (to, requests) = mpsc::channel(WAITING_MAX);
-        let speaker = Speaker(to);
-        speaker.say(reach_request::Item::Open(open)).await?;
+        let speaker = ContainerSender(to);
+        speaker.send_item(reach_request::Item::Open(open)).await?;
         let mut control = self.control()?;
         // The call is not retried, because the command could run twice.
         let call = control.reach(ReceiverStream::new(requests));
-        let mut responses = self.bounded(call).await?;
+        let mut responses = self.call_with_timeout(call).await?;
         let first = tokio::time::timeout(self.timeout(), responses.message());
-        let first = first.await.map_err(|_| self.too_late())??;
+        let first = first.await.map_err(|_| self.timeout_error())??;
         match first.and_then(|first| first.item) {
             Some(Item::Reached(names)) => Ok(ContainerStream {
                 names,
                 to: speaker,
-                from: Listener(responses),
+                from: ContainerReceiver(responses),
             }),
             _ => Err(Error::unavailable("cannot reach the node")),
         }
     }
 }
 
-impl Speaker {
-    async fn say(&self, item: reach_request::Item) -> Result<()> {
+impl ContainerSender {
+    async fn send_item(&self, item: reach_request::Item) -> Result<()> {
         let request = ReachRequest { item: Some(item) };
         self.0
             .send(request)
@@ -111,22 +111,23 @@ impl Speaker {
     }
 
     /// Sends bytes; waits while the buffer is full (backpressure).
-    pub async fn data(&self, data: impl Into<hyper::body::Bytes>) -> Result<()> {
-        self.say(reach_request::Item::Data(data.into())).await
+    pub async fn send_data(&self, data: impl Into<hyper::body::Bytes>) -> Result<()> {
+        self.send_item(reach_request::Item::Data(data.into())).await
     }
 
     /// Closes the input; output still arrives.
     pub async fn end(&self) -> Result<()> {
-        self.say(reach_request::Item::End(ReachInputEnd {})).await
+        self.send_item(reach_request::Item::End(ReachInputEnd {}))
+            .await
     }
 
     /// Sends the size of the client's terminal.
     pub async fn size(&self, size: TerminalSize) -> Result<()> {
-        self.say(reach_request::Item::Size(size)).await
+        self.send_item(reach_request::Item::Size(size)).await
     }
 }
 
-impl Listener {
+impl ContainerReceiver {
     /// Returns the next message. Nothing follows an end or an error.
     pub async fn next(&mut self) -> Result<ContainerMessage> {
         loop {
@@ -141,7 +142,7 @@ impl Listener {
     }
 
     /// Reads the stream to its end and returns all data; for short responses.
-    pub async fn whole(mut self) -> Result<Vec<u8>> {
+    pub async fn read_to_end(mut self) -> Result<Vec<u8>> {
         let mut all = Vec::new();
         loop {
             match self.next().await? {

@@ -17,7 +17,7 @@ impl Client {
             verb: Some(verb),
             ..WriteRequest::default()
         };
-        self.refused(Deed::Write(write), false).await
+        self.check_permission(Deed::Write(write), false).await
     }
 
     /// Returns why the caller's role does not allow a way into containers; `None` if it does.
@@ -26,7 +26,7 @@ impl Client {
             what: Some(what),
             ..Reach::default()
         };
-        self.refused(Deed::Reach(reach), false).await
+        self.check_permission(Deed::Reach(reach), false).await
     }
 
     /// Refuses a way into a container that the caller is about to take, as [`Self::reach`] would. The
@@ -37,7 +37,7 @@ impl Client {
             what: Some(what),
             ..Reach::default()
         };
-        match self.refused(Deed::Reach(reach), true).await? {
+        match self.check_permission(Deed::Reach(reach), true).await? {
             Some(refused) => Err(refused),
             None => Ok(()),
         }
@@ -57,12 +57,12 @@ impl Client {
         Ok(Quota::ALL.map(|quota| quota.total(&services, nodes)).into())
     }
 
-    async fn refused(&self, deed: Deed, begins: bool) -> Result<Option<Error>> {
+    async fn check_permission(&self, deed: Deed, begins: bool) -> Result<Option<Error>> {
         let asked = CheckRightsRequest {
             deed: Some(deed),
             begins,
         };
-        let answer = self.persist(|mut control, left| {
+        let answer = self.call_with_retry(|mut control, left| {
             let mut request = tonic::Request::new(asked.clone());
             request.set_timeout(left);
             async move { control.check_rights(request).await }

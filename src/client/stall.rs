@@ -12,9 +12,9 @@ use tokio::time::{Sleep, sleep};
 
 /// Whether the client may take its time with the present answer. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Patience(Arc<AtomicBool>);
+pub struct StallExemption(Arc<AtomicBool>);
 
-impl Patience {
+impl StallExemption {
     pub fn set(&self, is_patient: bool) {
         self.0.store(is_patient, Ordering::Relaxed);
     }
@@ -25,17 +25,17 @@ impl Patience {
 }
 
 /// Stream whose writes fail when the client has taken nothing for too long.
-pub struct Bounded<S> {
+pub struct WriteTimeoutStream<S> {
     stream: S,
-    patience: Patience,
+    patience: StallExemption,
     /// Maximum time in which the client takes nothing.
     limit: Duration,
     /// Runs while a write waits.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Bounded<S> {
-    pub fn new(stream: S, patience: Patience, limit: Duration) -> Self {
+impl<S> WriteTimeoutStream<S> {
+    pub fn new(stream: S, patience: StallExemption, limit: Duration) -> Self {
         Self {
             stream,
             patience,
@@ -45,7 +45,7 @@ impl<S> Bounded<S> {
     }
 
     /// Passes the result of a write on; one that waits fails in the end.
-    fn bound<T>(
+    fn enforce_timeout<T>(
         &mut self,
         written: Poll<io::Result<T>>,
         context: &mut Context<'_>,
@@ -62,7 +62,7 @@ impl<S> Bounded<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -72,14 +72,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Bounded<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.bound(written, context)
+        self.enforce_timeout(written, context)
     }
 
     fn poll_write_vectored(
@@ -88,7 +88,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Bounded<S> {
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, bytes);
-        self.bound(written, context)
+        self.enforce_timeout(written, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -97,12 +97,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Bounded<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
-        self.bound(flushed, context)
+        self.enforce_timeout(flushed, context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let closed = Pin::new(&mut self.stream).poll_shutdown(context);
-        self.bound(closed, context)
+        self.enforce_timeout(closed, context)
     }
 }
 
@@ -116,8 +116,8 @@ mod tests {
     #[tokio::test]
     async fn a_write_waits_for_a_client_but_not_forever() {
         let (mut client, server) = duplex(8);
-        let (patience, limit) = (Patience::default(), Duration::from_secs(10));
-        let mut server = Bounded::new(server, patience.clone(), limit);
+        let (patience, limit) = (StallExemption::default(), Duration::from_secs(10));
+        let mut server = WriteTimeoutStream::new(server, patience.clone(), limit);
         let mut bytes = [0; 32];
         let (written, read) =
             tokio::join!(server.write_all(&[1; 40]), client.read_exact(&mut bytes));

@@ -2,8 +2,8 @@
 
 use hyper::header::HeaderValue;
 use hyper::{Request, Response};
-use skep_proto::access::{self, Who};
-use skep_proto::transport::{Behalf, Caller, Inside, PeerRole, VIA_METADATA};
+use skep_proto::access::{self, AllowedCallers};
+use skep_proto::transport::{Caller, InProcess, OnBehalfOf, PeerRole, VIA_METADATA};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::body::Body;
@@ -16,12 +16,12 @@ use tower::{Service, ServiceExt, service_fn};
 pub type Transport = BoxCloneSyncService<Request<Body>, Response<Body>, Status>;
 
 /// Creates a transport over a connection to another process.
-pub(super) fn connected(channel: Channel) -> Transport {
+pub(super) fn from_channel(channel: Channel) -> Transport {
     Transport::new(channel.map_err(|error| Status::from_error(error.into())))
 }
 
 /// Adds the name of the interface that the user works with to every request, for the audit log.
-pub(super) fn through(transport: Transport, via: &'static str) -> Transport {
+pub(super) fn with_via(transport: Transport, via: &'static str) -> Transport {
     Transport::new(transport.map_request(move |mut request: Request<Body>| {
         let via = HeaderValue::from_static(via);
         request.headers_mut().insert(VIA_METADATA, via);
@@ -31,15 +31,15 @@ pub(super) fn through(transport: Transport, via: &'static str) -> Transport {
 
 /// Creates a transport to the daemon in this process: requests are not framed, encrypted or sent.
 /// They are made for `behalf`; without it, for the daemon itself.
-pub(super) fn inside(daemon: Routes, behalf: Option<Behalf>) -> Transport {
+pub(super) fn in_process(daemon: Routes, behalf: Option<OnBehalfOf>) -> Transport {
     Transport::new(service_fn(move |mut request: Request<Body>| {
-        request.extensions_mut().insert(Inside);
+        request.extensions_mut().insert(InProcess);
         if let Some(behalf) = &behalf {
             request.extensions_mut().insert(behalf.clone());
         }
         let refused = behalf
             .as_ref()
-            .and_then(|behalf| refusal(&behalf.caller, request.uri().path()));
+            .and_then(|behalf| deny_host_admin(&behalf.caller, request.uri().path()));
         // Runs as a Tokio task of its own, because the combined stack of client and server can
         // overflow. Aborted when the caller stops waiting.
         let answer = match refused {
@@ -60,13 +60,13 @@ pub(super) fn inside(daemon: Routes, behalf: Option<Behalf>) -> Transport {
 
 /// Refuses to let a context administer this host, which is for users of its sockets. The control
 /// service checks all other calls.
-fn refusal(caller: &Caller, path: &str) -> Option<Status> {
+fn deny_host_admin(caller: &Caller, path: &str) -> Option<Status> {
     let Caller::Certified(peer, _) = caller else {
         return None;
     };
     let method = access::method(path)?;
     let is_read = path.ends_with("/Info");
-    if method.who != Who::Socket || is_read || peer.role == PeerRole::Operator {
+    if method.who != AllowedCallers::Socket || is_read || peer.role == PeerRole::Operator {
         return None;
     }
     method.who.admit(caller).err().map(Status::from)

@@ -62,7 +62,7 @@ impl Volumes {
     }
 
     /// Returns the only volume; otherwise says why there is not exactly one.
-    pub fn only(mut self, name: &str) -> Result<HeldVolume> {
+    pub fn into_single(mut self, name: &str) -> Result<HeldVolume> {
         let silent: Vec<String> = self.silent.iter().map(|(node, _)| node.clone()).collect();
         if self.held.len() > 1 {
             let nodes: Vec<String> = self.references();
@@ -94,28 +94,28 @@ pub struct Inventory {
 
 impl Inventory {
     /// Returns why the node of a copy did not answer; `None` if it did.
-    pub fn unreachable(&self, held: &HeldVolume) -> Option<&str> {
+    pub fn unreachable_reason(&self, held: &HeldVolume) -> Option<&str> {
         self.errors.get(&held.node_id).map(String::as_str)
     }
 
     /// Returns the copy that `reference` means: for a bare name the current one, if there is one.
-    pub fn choose(&self, reference: &str) -> Result<HeldVolume> {
+    pub fn select_copy(&self, reference: &str) -> Result<HeldVolume> {
         let held = &self.volumes.held;
         let record = held.iter().find_map(|held| held.volume.record.as_ref());
         let current = record
             .filter(|record| record.kind() == VolumeKind::Single && split(reference).0.is_none())
             .and_then(SwarmVolume::current);
         let Some(current) = current else {
-            return self.volumes.clone().only(reference);
+            return self.volumes.clone().into_single(reference);
         };
         let found = held.iter().find(|held| held.node_id == current.node_id);
         found
             .cloned()
-            .ok_or_else(|| missing(reference, &current.hostname))
+            .ok_or_else(|| missing_copy_error(reference, &current.hostname))
     }
 }
 
-fn missing(name: &str, node: &str) -> Error {
+fn missing_copy_error(name: &str, node: &str) -> Error {
     let message = format!("the current copy of volume {name} is missing on {node}");
     Error::new(Code::NotFound, message)
         .on(format!("volume {name}"))
@@ -142,12 +142,12 @@ impl Client {
     /// Lists the volumes of all nodes, and which of them cannot be reached.
     pub async fn inventory(&self, request: VolumesRequest) -> Result<Inventory> {
         let limit = if request.sizes {
-SIZES_TIMEOUT
-} else {
-self.timeout().max(NODE_TIMEOUT)
-};
+            SIZES_TIMEOUT
+        } else {
+            self.timeout().max(NODE_TIMEOUT)
+        };
         let mut control = self.control()?;
-        let mut answers = self.bounded(control.volumes(request)).await?;
+        let mut answers = self.call_with_timeout(control.volumes(request)).await?;
         let (mut all, mut errors) = (Volumes::default(), BTreeMap::new());
         loop {
             let next = tokio::time::timeout(limit, answers.message()).await;
@@ -186,14 +186,14 @@ self.timeout().max(NODE_TIMEOUT)
     /// means the current copy.
     pub async fn volume(&self, reference: &str, sizes: bool) -> Result<HeldVolume> {
         let copies = self.volume_copies(reference, sizes).await?;
-        let held = match copies.choose(reference) {
+        let held = match copies.select_copy(reference) {
             Err(error) if copies.volumes.held.is_empty() => {
                 return Err(self.with_similar_volumes(error, reference).await);
             }
             chosen => chosen?,
         };
         let (name, node) = (&held.volume.name, &held.node);
-        match copies.unreachable(&held) {
+        match copies.unreachable_reason(&held) {
             None => Ok(held),
             Some(why) => Err(Error::new(
                 Code::NotFound,
@@ -210,10 +210,11 @@ self.timeout().max(NODE_TIMEOUT)
     pub async fn volume_copies(&self, reference: &str, sizes: bool) -> Result<Inventory> {
         let (node, name) = split(reference);
         if name.is_empty() || node == Some("") {
-            return Err(
-                Error::invalid("VOLUME", format!("{reference:?} is not a valid volume reference"))
-                    .hint("use NAME, or NODE/NAME if several nodes have a volume with that name"),
-            );
+            return Err(Error::invalid(
+                "VOLUME",
+                format!("{reference:?} is not a valid volume reference"),
+            )
+            .hint("use NAME, or NODE/NAME if several nodes have a volume with that name"));
         }
         let request = VolumesRequest {
             name: name.to_owned(),
@@ -299,7 +300,7 @@ self.timeout().max(NODE_TIMEOUT)
     /// Moves a volume to another node. The same request continues a move whose stream broke.
     pub async fn move_volume(&self, request: MoveVolumeRequest) -> Result<Streaming<VolumeMoved>> {
         let mut control = self.control()?;
-        self.bounded(control.move_volume(request)).await
+        self.call_with_timeout(control.move_volume(request)).await
     }
 }
 
@@ -326,11 +327,11 @@ mod tests {
     fn a_volume_is_called_by_its_node_too_where_several_have_one() {
         let all = volumes(&[("alpha", "data"), ("beta", "data"), ("beta", "logs")]);
         assert_eq!(all.references(), ["alpha/data", "beta/data", "logs"]);
-        let error = all.only("data").unwrap_err();
+        let error = all.into_single("data").unwrap_err();
         assert!(error.hint.contains("beta/data"), "{error:?}");
-        let one = volumes(&[("beta", "logs")]).only("logs").unwrap();
+        let one = volumes(&[("beta", "logs")]).into_single("logs").unwrap();
         assert_eq!(one.node, "beta");
-        let none = volumes(&[]).only("logs").unwrap_err();
+        let none = volumes(&[]).into_single("logs").unwrap_err();
         assert!(none.hint.contains("gamma"), "{none:?}");
         assert_eq!(split("beta/logs"), (Some("beta"), "logs"));
         assert_eq!(split("logs"), (None, "logs"));

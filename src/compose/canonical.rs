@@ -2,12 +2,12 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use skep_proto::suggest;
 use skep_proto::Result;
+use skep_proto::suggest;
 
 use super::schema::Shape;
-use super::tree::{At, Map, Node, Over, Value, join, wrong};
-use crate::parse::words;
+use super::tree::{Map, MergeMode, Node, SourceLocation, Value, error_at, join_path};
+use crate::parse::shell_words;
 
 /// Position of a value in the tree, with the context for resolving paths in it.
 #[derive(Debug, Clone)]
@@ -26,7 +26,7 @@ impl ValuePosition<'_> {
     /// Returns the position of a mapping's entry.
     pub fn key(&self, key: &str) -> Self {
         Self {
-            path: join(&self.path, key),
+            path: join_path(&self.path, key),
             ..self.clone()
         }
     }
@@ -42,7 +42,7 @@ impl ValuePosition<'_> {
     /// Returns the absolute form of a path. URLs, `-` for standard input and paths that begin with
     /// an uninterpolated variable stay as they are.
     pub fn absolute(&self, text: &str) -> String {
-        let is_whole = text == "-" || text.starts_with('/') || is_elsewhere(text);
+        let is_whole = text == "-" || text.starts_with('/') || is_remote_context(text);
         if is_whole || (self.unfilled && text.starts_with('$')) {
             return text.to_owned();
         }
@@ -65,49 +65,52 @@ impl ValuePosition<'_> {
     }
 
     /// Returns an error with this position.
-    pub fn wrong(&self, at: &At, message: impl std::fmt::Display) -> skep_proto::Error {
-        wrong(at, &self.path, message)
+    pub fn error(&self, at: &SourceLocation, message: impl std::fmt::Display) -> skep_proto::Error {
+        error_at(at, &self.path, message)
     }
 }
 
 /// Returns the long form of a value that must match `shape`.
-pub fn canonical(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+pub fn canonicalize(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
     // A value under `!reset` is removed, so its form does not matter.
-    if node.over == Over::Remove {
+    if node.over == MergeMode::Remove {
         return Ok(node.clone());
     }
     let mut long = match shape {
         Shape::Any => node.clone(),
         Shape::Short(rewrite, shape) if !node.is_null() => {
-            canonical(&rewrite(node, place)?, shape, place)?
+            canonicalize(&rewrite(node, place)?, shape, place)?
         }
-        Shape::Whole(shape) => canonical(node, shape, place)?,
+        Shape::Whole(shape) => canonicalize(node, shape, place)?,
         Shape::Either(a, b) => {
             let shape = if accepts(a, node) { a } else { b };
-            canonical(node, shape, place)?
+            canonicalize(node, shape, place)?
         }
         _ if node.is_null() => node.clone(),
-        Shape::Keys(_) => Node::new(Value::Map(keys(node, shape, place)?), &node.at),
-        Shape::Names(shape) => names(node, shape, place)?,
+        Shape::Keys(_) => Node::new(Value::Map(normalize_keys(node, shape, place)?), &node.at),
+        Shape::Names(shape) => normalize_names(node, shape, place)?,
         Shape::NamesOrList(shape) => match node.as_seq() {
-            None => names(node, shape, place)?,
+            None => normalize_names(node, shape, place)?,
             Some(items) => {
                 let entries = items.iter().map(|item| match item.scalar() {
                     Some(name) => Ok((name.to_owned(), Node::new(Value::Null, &item.at))),
-                    None => Err(unlike(item, "a name", place)),
+                    None => Err(type_mismatch(item, "a name", place)),
                 });
                 Node::new(Value::Map(entries.collect::<Result<_>>()?), &node.at)
             }
         },
-        Shape::List(shape, identity) => list(node, shape, *identity, place)?,
+        Shape::List(shape, identity) => normalize_list(node, shape, *identity, place)?,
         Shape::OneOrList(shape, identity) => match &node.value {
-            Value::Seq(_) => list(node, shape, *identity, place)?,
-            _ => Node::new(Value::Seq(vec![canonical(node, shape, place)?]), &node.at),
+            Value::Seq(_) => normalize_list(node, shape, *identity, place)?,
+            _ => Node::new(
+                Value::Seq(vec![canonicalize(node, shape, place)?]),
+                &node.at,
+            ),
         },
-        Shape::Pairs | Shape::Options => pairs(node, place)?,
-        Shape::Command => command(node, place)?,
+        Shape::Pairs | Shape::Options => normalize_pairs(node, place)?,
+        Shape::Command => normalize_command(node, place)?,
         Shape::Short(..) => node.clone(),
-        scalar => self::scalar(node, scalar, place)?,
+        scalar => self::normalize_scalar(node, scalar, place)?,
     };
     long.over = node.over;
     long.at = node.at.clone();
@@ -125,19 +128,19 @@ fn accepts(shape: &Shape, node: &Node) -> bool {
     }
 }
 
-fn unlike(node: &Node, wanted: &str, place: &ValuePosition<'_>) -> skep_proto::Error {
-    place.wrong(&node.at, format!("expected {wanted}, got {}", node.kind()))
+fn type_mismatch(node: &Node, wanted: &str, place: &ValuePosition<'_>) -> skep_proto::Error {
+    place.error(&node.at, format!("expected {wanted}, got {}", node.kind()))
 }
 
-fn keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Map> {
+fn normalize_keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Map> {
     let entries = node
         .as_map()
-        .ok_or_else(|| unlike(node, "a mapping", place))?;
+        .ok_or_else(|| type_mismatch(node, "a mapping", place))?;
     let mut long = Map::new();
     for (key, entry) in entries {
         let inner = place.key(key);
-        let value = match shape.of(key) {
-            Some(shape) => canonical(entry, shape, &inner)?,
+        let value = match shape.value_shape(key) {
+            Some(shape) => canonicalize(entry, shape, &inner)?,
             None if key.starts_with("x-") => entry.clone(),
             None => {
                 let known: Vec<&str> = shape.keys().iter().map(|k| k.name).collect();
@@ -145,7 +148,7 @@ fn keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Map> {
                     || "custom keys must start with x-".to_owned(),
                     |near| format!("did you mean {near}?"),
                 );
-                return Err(wrong(&entry.at, &inner.path, "unknown key").hint(meant));
+                return Err(error_at(&entry.at, &inner.path, "unknown key").hint(meant));
             }
         };
         long.insert(key.clone(), value);
@@ -153,42 +156,44 @@ fn keys(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Map> {
     Ok(long)
 }
 
-fn names(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+fn normalize_names(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
     let entries = node
         .as_map()
-        .ok_or_else(|| unlike(node, "a mapping of names", place))?;
+        .ok_or_else(|| type_mismatch(node, "a mapping of names", place))?;
     let entries = entries
         .iter()
-        .map(|(name, entry)| Ok((name.clone(), canonical(entry, shape, &place.key(name))?)));
+        .map(|(name, entry)| Ok((name.clone(), canonicalize(entry, shape, &place.key(name))?)));
     Ok(Node::new(
         Value::Map(entries.collect::<Result<_>>()?),
         &node.at,
     ))
 }
 
-fn list(
+fn normalize_list(
     node: &Node,
     shape: &Shape,
     identity: Option<super::schema::Identity>,
     place: &ValuePosition<'_>,
 ) -> Result<Node> {
-    let items = node.as_seq().ok_or_else(|| unlike(node, "a list", place))?;
+    let items = node
+        .as_seq()
+        .ok_or_else(|| type_mismatch(node, "a list", place))?;
     let items = items.iter().enumerate().map(|(i, item)| {
         let place = place.item(i);
         if item.is_null() {
-            return Err(place.wrong(&item.at, "is empty"));
+            return Err(place.error(&item.at, "is empty"));
         }
-        canonical(item, shape, &place)
+        canonicalize(item, shape, &place)
     });
     let items: Vec<Node> = items.collect::<Result<_>>()?;
     Ok(Node::new(
-        Value::Seq(super::merge::unique(items, identity)),
+        Value::Seq(super::merge::deduplicate(items, identity)),
         &node.at,
     ))
 }
 
 /// Converts `KEY=value` items to a mapping; a key alone has a null value.
-fn pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+fn normalize_pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let mut long = Map::new();
     match &node.value {
         Value::Map(entries) => {
@@ -196,7 +201,7 @@ fn pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 let value = match (&entry.value, entry.scalar()) {
                     (Value::Null, _) => Value::Null,
                     (_, Some(text)) => Value::Text(text.to_owned()),
-                    _ => return Err(unlike(entry, "a string or number", &place.key(key))),
+                    _ => return Err(type_mismatch(entry, "a string or number", &place.key(key))),
                 };
                 let value = Node {
                     value,
@@ -209,7 +214,7 @@ fn pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
             for (i, item) in items.iter().enumerate() {
                 let text = item
                     .scalar()
-                    .ok_or_else(|| unlike(item, "KEY=value", &place.item(i)))?;
+                    .ok_or_else(|| type_mismatch(item, "KEY=value", &place.item(i)))?;
                 // An item such as `${TLS:+secure=true}` may interpolate to nothing.
                 if text.is_empty() {
                     continue;
@@ -219,26 +224,32 @@ fn pairs(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                     None => (text, Value::Null),
                 };
                 if key.trim().is_empty() {
-                    return Err(place.item(i).wrong(&item.at, "expected KEY=value"));
+                    return Err(place.item(i).error(&item.at, "expected KEY=value"));
                 }
                 long.insert(key.to_owned(), Node::new(value, &item.at));
             }
         }
-        _ => return Err(unlike(node, "a mapping, or a list of KEY=value", place)),
+        _ => {
+            return Err(type_mismatch(
+                node,
+                "a mapping, or a list of KEY=value",
+                place,
+            ));
+        }
     }
     Ok(Node::new(Value::Map(long), &node.at))
 }
 
-fn command(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
+fn normalize_command(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     if let Some(line) = node.scalar() {
-        let words = words(line).map_err(|e| place.wrong(&node.at, e))?;
+        let words = shell_words(line).map_err(|e| place.error(&node.at, e))?;
         let words = words.into_iter().map(|word| Node::text(word, &node.at));
         return Ok(Node::new(Value::Seq(words.collect()), &node.at));
     }
-    list(node, &Shape::Text, None, place)
+    normalize_list(node, &Shape::Text, None, place)
 }
 
-fn scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
+fn normalize_scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node> {
     let wanted = match shape {
         Shape::Bool => "true or false",
         Shape::Integer => "a whole number",
@@ -246,7 +257,7 @@ fn scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node>
         _ => "a string",
     };
     let Some(text) = node.scalar() else {
-        return Err(unlike(node, wanted, place));
+        return Err(type_mismatch(node, wanted, place));
     };
     let value = match shape {
         _ if place.unfilled && text.contains('$') => Value::Text(text.to_owned()),
@@ -254,15 +265,15 @@ fn scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node>
         Shape::Bool => match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "y" | "1" => Value::Plain("true".into()),
             "false" | "no" | "off" | "n" | "0" => Value::Plain("false".into()),
-            _ => return Err(place.wrong(&node.at, format!("expected {wanted}, got {text:?}"))),
+            _ => return Err(place.error(&node.at, format!("expected {wanted}, got {text:?}"))),
         },
-        Shape::Integer => match integer(text.trim()) {
+        Shape::Integer => match parse_integer(text.trim()) {
             Some(number) => Value::Plain(number.to_string()),
-            None => return Err(place.wrong(&node.at, format!("expected {wanted}, got {text:?}"))),
+            None => return Err(place.error(&node.at, format!("expected {wanted}, got {text:?}"))),
         },
         Shape::Number => match text.trim().parse::<f64>() {
             Ok(number) if number.is_finite() => Value::Plain(number.to_string()),
-            _ => return Err(place.wrong(&node.at, format!("expected {wanted}, got {text:?}"))),
+            _ => return Err(place.error(&node.at, format!("expected {wanted}, got {text:?}"))),
         },
         _ => Value::Text(text.to_owned()),
     };
@@ -270,7 +281,7 @@ fn scalar(node: &Node, shape: &Shape, place: &ValuePosition<'_>) -> Result<Node>
 }
 
 /// Parses a whole number in one of YAML's spellings, such as `65_536`, `0x10` or `2.0`.
-fn integer(text: &str) -> Option<i64> {
+fn parse_integer(text: &str) -> Option<i64> {
     let text = text.replace('_', "");
     match text.split_at_checked(2) {
         Some(("0x", digits)) => i64::from_str_radix(digits, 16).ok(),
@@ -280,7 +291,7 @@ fn integer(text: &str) -> Option<i64> {
 }
 
 /// Whether `text` is a repository or archive URL, which Docker fetches, not a local path.
-pub(super) fn is_elsewhere(text: &str) -> bool {
+pub(super) fn is_remote_context(text: &str) -> bool {
     let begins = [
         "https://",
         "http://",

@@ -5,7 +5,7 @@ use super::canonical::ValuePosition;
 use super::tree::{Map, Node, Value};
 
 /// Fills in the defaults of a merged project, whose folder is that of `root`.
-pub fn fill(tree: &mut Node, root: &ValuePosition<'_>) {
+pub fn fill_defaults(tree: &mut Node, root: &ValuePosition<'_>) {
     for service in tree.values_mut("services") {
         let at = service.at.clone();
         if let Some(build) = service.map_mut("build") {

@@ -29,15 +29,15 @@ impl Files for Disk {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let mut data = Vec::new();
         let read = if path.as_os_str() == "-" {
-io::stdin()
+            io::stdin()
                 .lock()
                 .take(BYTES_MAX + 1)
                 .read_to_end(&mut data)
-} else {
-std::fs::File::open(path)?
+        } else {
+            std::fs::File::open(path)?
                 .take(BYTES_MAX + 1)
                 .read_to_end(&mut data)
-}?;
+        }?;
         if read as u64 > BYTES_MAX {
             return Err(io::Error::other(format!(
                 "is larger than {BYTES_MAX} bytes"
@@ -62,7 +62,7 @@ std::fs::File::open(path)?
 /// In-memory files, for tests.
 #[derive(Debug, Clone, Default)]
 #[cfg(test)]
-pub struct Paper {
+pub struct MemoryFiles {
     /// File contents by path.
     pub files: BTreeMap<PathBuf, String>,
     /// Environment variables.
@@ -70,7 +70,7 @@ pub struct Paper {
 }
 
 #[cfg(test)]
-impl Files for Paper {
+impl Files for MemoryFiles {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let found = self.files.get(path).map(|text| text.clone().into_bytes());
         found.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))

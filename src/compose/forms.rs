@@ -1,12 +1,12 @@
 //! Expands short forms of values to long ones, one function for each.
 
-use skep_proto::suggest;
 use skep_proto::Result;
 use skep_proto::names::Words;
+use skep_proto::suggest;
 use skep_proto::v1::PortConfig;
 
 use super::canonical::ValuePosition;
-use super::tree::{Map, Node, Over, Value};
+use super::tree::{Map, MergeMode, Node, Value};
 use crate::parse;
 
 /// Options that may follow a mount's target.
@@ -24,47 +24,47 @@ const PROPAGATIONS: &[&str] = &[
     "shared", "slave", "private", "rshared", "rslave", "rprivate",
 ];
 
-fn scalar<'a>(node: &'a Node, wanted: &str, place: &ValuePosition<'_>) -> Result<&'a str> {
+fn expect_scalar<'a>(node: &'a Node, wanted: &str, place: &ValuePosition<'_>) -> Result<&'a str> {
     node.scalar()
-        .ok_or_else(|| place.wrong(&node.at, format!("expected {wanted}, got {}", node.kind())))
+        .ok_or_else(|| place.error(&node.at, format!("expected {wanted}, got {}", node.kind())))
 }
 
 /// Expands `./other.yaml` to a mapping with the key `path`.
 pub fn include(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(under(node, "path"))
+    Ok(wrap_in_key(node, "path"))
 }
 
 /// Expands `./web`, the build context, to a mapping with the key `context`.
 pub fn build(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(under(node, "context"))
+    Ok(wrap_in_key(node, "context"))
 }
 
 /// Expands `web`, a service of the same file, to a mapping with the key `service`.
 pub fn extends(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(under(node, "service"))
+    Ok(wrap_in_key(node, "service"))
 }
 
 /// Expands `./web.env` to a mapping with the key `path`.
 pub fn env_file(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(under(node, "path"))
+    Ok(wrap_in_key(node, "path"))
 }
 
 /// Expands the name of a secret or config to a mapping with the key `source`.
 pub fn file_reference(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(under(node, "source"))
+    Ok(wrap_in_key(node, "source"))
 }
 
 /// Expands `0 3 * * *` to a mapping with the key `cron`.
 pub fn schedule(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(under(node, "cron"))
+    Ok(wrap_in_key(node, "cron"))
 }
 
 /// Expands `0 4 * * *` to a mapping with the key `schedule`.
 pub fn backup(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
-    Ok(under(node, "schedule"))
+    Ok(wrap_in_key(node, "schedule"))
 }
 
-fn under(node: &Node, key: &str) -> Node {
+fn wrap_in_key(node: &Node, key: &str) -> Node {
     match node.scalar() {
         Some(text) => Node::map([(key, Some(Node::text(text, &node.at)))], &node.at),
         None => node.clone(),
@@ -72,7 +72,7 @@ fn under(node: &Node, key: &str) -> Node {
 }
 
 /// Drops empty strings, which unset variables leave behind.
-pub fn without_empty(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
+pub fn drop_empty_strings(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
     let mut items = node.as_seq().map_or_else(|| vec![node.clone()], Vec::from);
     items.retain(|item| item.scalar() != Some(""));
     Ok(Node::new(Value::Seq(items), &node.at))
@@ -80,20 +80,20 @@ pub fn without_empty(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
 
 /// Parses permission bits. `0440` and `"0440"` are octal; `288` is decimal, as YAML reads it.
 pub fn mode(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
-    let text = scalar(node, "an octal mode such as 0440", place)?;
+    let text = expect_scalar(node, "an octal mode such as 0440", place)?;
     if place.unfilled && text.contains('$') {
         return Ok(node.clone());
     }
     let is_decimal = matches!(node.value, Value::Plain(_)) && !text.starts_with('0');
     let bits = if is_decimal {
-text.parse::<u32>().ok()
-} else {
-let digits = text.strip_prefix("0o").unwrap_or(text);
-            u32::from_str_radix(digits, 8).ok()
-};
+        text.parse::<u32>().ok()
+    } else {
+        let digits = text.strip_prefix("0o").unwrap_or(text);
+        u32::from_str_radix(digits, 8).ok()
+    };
     match bits.filter(|bits| *bits <= 0o7777) {
         Some(bits) => Ok(Node::text(format!("{bits:04o}"), &node.at)),
-        None => Err(place.wrong(
+        None => Err(place.error(
             &node.at,
             format!("expected an octal mode such as 0440, got {text}"),
         )),
@@ -106,7 +106,7 @@ pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     match &node.value {
         Value::Seq(items) => {
             for item in items {
-                let name = scalar(item, "a service name", place)?;
+                let name = expect_scalar(item, "a service name", place)?;
                 let entry = Node::map(
                     [
                         ("condition", Some(Node::text("service_started", &item.at))),
@@ -124,7 +124,7 @@ pub fn depends_on(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 "expected a list or mapping of services, got {}",
                 node.kind()
             );
-            return Err(place.wrong(&node.at, message));
+            return Err(place.error(&node.at, message));
         }
     }
     Ok(Node::new(Value::Map(long), &node.at))
@@ -136,13 +136,13 @@ pub fn extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     match &node.value {
         Value::Map(entries) => {
             for (host, entry) in entries {
-                if entry.over != Over::Merge {
+                if entry.over != MergeMode::Merge {
                     // Removes the host's addresses from the overridden list.
                     let mut reset = Node::text(host.as_str(), &entry.at);
-                    reset.over = Over::Remove;
+                    reset.over = MergeMode::Remove;
                     long.push(reset);
                 }
-                if entry.over == Over::Remove {
+                if entry.over == MergeMode::Remove {
                     continue;
                 }
                 let ips: Vec<&Node> = match entry.as_seq() {
@@ -150,21 +150,21 @@ pub fn extra_hosts(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                     None => vec![entry],
                 };
                 for ip in ips {
-                    let ip_text = scalar(ip, "an address", &place.key(host))?;
+                    let ip_text = expect_scalar(ip, "an address", &place.key(host))?;
                     long.push(host_entry(host, ip_text, ip));
                 }
             }
         }
         Value::Seq(items) => {
             for (i, item) in items.iter().enumerate() {
-                let text = scalar(item, "host=ip", &place.item(i))?;
+                let text = expect_scalar(item, "host=ip", &place.item(i))?;
                 let parts = text.split_once('=').or_else(|| text.split_once(':'));
                 long.push(
                     parts.map_or_else(|| item.clone(), |(host, ip)| host_entry(host, ip, item)),
                 );
             }
         }
-        _ => return Err(place.wrong(&node.at, "expected a mapping, or a list of host=ip")),
+        _ => return Err(place.error(&node.at, "expected a mapping, or a list of host=ip")),
     }
     Ok(Node::new(Value::Seq(long), &node.at))
 }
@@ -185,7 +185,7 @@ pub fn gpus(node: &Node, _: &ValuePosition<'_>) -> Result<Node> {
 
 /// Makes the path of a seccomp profile absolute.
 pub fn security_opt(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
-    let text = scalar(node, "an option such as no-new-privileges", place)?;
+    let text = expect_scalar(node, "an option such as no-new-privileges", place)?;
     let text = match text.split_once(['=', ':']) {
         Some(("seccomp", file)) if !["", "default", "builtin", "unconfined"].contains(&file) => {
             format!("seccomp={}", place.absolute(file))
@@ -211,7 +211,7 @@ pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                     entries.entry(key.into()).or_insert_with(text);
                 }
                 if !entries.contains_key("target") {
-                    return Err(place.wrong(&item.at, "target is missing"));
+                    return Err(place.error(&item.at, "target is missing"));
                 }
                 let published = item.get_text("published").unwrap_or_default();
                 match parse::port(published) {
@@ -227,16 +227,16 @@ pub fn ports(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
                 continue;
             }
             (_, Some(text)) => text,
-            _ => return Err(place.wrong(&item.at, "expected a port such as 8080:80")),
+            _ => return Err(place.error(&item.at, "expected a port such as 8080:80")),
         };
         if place.unfilled && text.contains('$') {
-            return Err(place.wrong(
+            return Err(place.error(
                 &item.at,
                 "the short port syntax cannot contain uninterpolated variables",
             ));
         }
-        let written = parse::address_of(text);
-        for port in short_port(text).map_err(|e| place.wrong(&item.at, e))? {
+        let written = parse::host_address(text);
+        for port in short_port(text).map_err(|e| place.error(&item.at, e))? {
             let address = [written, &port.bind].into_iter().find(|ip| !ip.is_empty());
             let published = (port.published_port > 0)
                 .then(|| Node::text(port.published_port.to_string(), &item.at));
@@ -288,7 +288,7 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let Some(text) = node.scalar() else {
         let mut node = node.clone();
         let Value::Map(entries) = &mut node.value else {
-            return Err(place.wrong(at, "expected a mount such as data:/data"));
+            return Err(place.error(at, "expected a mount such as data:/data"));
         };
         let kind = match entries.get("type").and_then(Node::scalar) {
             Some(kind) => kind.to_owned(),
@@ -308,17 +308,19 @@ pub fn mount(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
         [target] => (None, *target, ""),
         [source, target] => (Some(*source), *target, ""),
         [source, target, words] => (Some(*source), *target, *words),
-        _ => return Err(place.wrong(at, format!("{text:?} has too many parts"))),
+        _ => return Err(place.error(at, format!("{text:?} has too many parts"))),
     };
     let is_path = |s: &str| s.starts_with(['/', '.', '~']);
     let is_bind = source.is_some_and(is_path);
-    let source = source.map(|s| if is_bind {
-place.absolute(s)
-} else {
-s.to_owned()
-});
+    let source = source.map(|s| {
+        if is_bind {
+            place.absolute(s)
+        } else {
+            s.to_owned()
+        }
+    });
     if target.is_empty() || source.as_deref() == Some("") {
-        return Err(place.wrong(at, format!("{text:?}: expected SOURCE:TARGET")));
+        return Err(place.error(at, format!("{text:?}: expected SOURCE:TARGET")));
     }
     let (mut read_only, mut consistency) = (None, None);
     let (mut bind, mut volume) = (Map::new(), Map::new());
@@ -339,7 +341,7 @@ s.to_owned()
             }
             word => {
                 let known = [MOUNT_WORDS, PROPAGATIONS].concat();
-                return Err(place.wrong(at, suggest::unknown("option", word, &known)));
+                return Err(place.error(at, suggest::unknown("option", word, &known)));
             }
         }
     }
@@ -366,7 +368,7 @@ pub fn device(node: &Node, place: &ValuePosition<'_>) -> Result<Node> {
     let Some(text) = node.scalar() else {
         return Ok(node.clone());
     };
-    let device = parse::device(text).map_err(|e| place.wrong(&node.at, e))?;
+    let device = parse::device(text).map_err(|e| place.error(&node.at, e))?;
     let some = |s: String| (!s.is_empty()).then(|| Node::text(s, &node.at));
     Ok(Node::map(
         [

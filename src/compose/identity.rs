@@ -12,27 +12,27 @@ pub fn text(item: &Node) -> Option<String> {
 
 /// Identifies a mount or device by its path in the container.
 pub fn mount(item: &Node) -> Option<String> {
-    target(item, "")
+    target_path(item, "")
 }
 
 /// Identifies a tmpfs mount such as `/run:size=1m` by its path.
 pub fn tmpfs(item: &Node) -> Option<String> {
-    item.scalar()?.split(':').next().map(clean)
+    item.scalar()?.split(':').next().map(clean_path)
 }
 
 /// Identifies a secret by its path in the container.
 pub fn secret(item: &Node) -> Option<String> {
-    target(item, "/run/secrets/")
+    target_path(item, "/run/secrets/")
 }
 
 /// Identifies a config by its path in the container.
 pub fn config(item: &Node) -> Option<String> {
-    target(item, "/")
+    target_path(item, "/")
 }
 
 /// Identifies an environment file by its path.
 pub fn env_file(item: &Node) -> Option<String> {
-    item.get_text("path").map(clean)
+    item.get_text("path").map(clean_path)
 }
 
 /// Identifies an address pool by its subnet.
@@ -58,19 +58,19 @@ pub fn port(item: &Node) -> Option<String> {
 }
 
 /// Returns the target, which defaults to the source; a relative one is in `folder`.
-fn target(item: &Node, folder: &str) -> Option<String> {
+fn target_path(item: &Node, folder: &str) -> Option<String> {
     let path = item
         .get_text("target")
         .or_else(|| item.get_text("source"))?;
     Some(if path.starts_with('/') {
-clean(path)
-} else {
-clean(&format!("{folder}{path}"))
-})
+        clean_path(path)
+    } else {
+        clean_path(&format!("{folder}{path}"))
+    })
 }
 
 /// Resolves `.`, `..` and extra slashes.
-fn clean(path: &str) -> String {
+fn clean_path(path: &str) -> String {
     let mut parts = Vec::new();
     for part in path.split('/') {
         match part {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use skep_proto::Result;
 
-use super::tree::{Node, Value, join, wrong};
+use super::tree::{Node, Value, error_at, join_path};
 
 /// Maximum nesting depth of `${A:-${B:-…}}`.
 const DEPTH_MAX: usize = 32;
@@ -26,7 +26,7 @@ pub struct Variables<'a> {
 
 impl Variables<'_> {
     /// Looks up a variable.
-    fn find(&mut self, name: &str) -> Result<Option<String>, String> {
+    fn lookup(&mut self, name: &str) -> Result<Option<String>, String> {
         let found = (self.get)(name);
         let length = found.as_ref().map_or(0, String::len);
         *self.left = self.left.checked_sub(length).ok_or_else(|| {
@@ -39,26 +39,26 @@ impl Variables<'_> {
     }
 
     /// Returns what stands for a variable without a value.
-    fn nothing(&mut self, name: &str) -> String {
+    fn unset_value(&mut self, name: &str) -> String {
         self.unset.insert(name.to_owned());
         String::new()
     }
 }
 
 /// Interpolates every scalar of a compose file's tree.
-pub fn tree(node: &mut Node, path: &str, variables: &mut Variables<'_>) -> Result<()> {
+pub fn expand_tree(node: &mut Node, path: &str, variables: &mut Variables<'_>) -> Result<()> {
     match &mut node.value {
         Value::Text(written) if written.contains('$') => {
-            *written = text(written, variables).map_err(|e| wrong(&node.at, path, e))?;
+            *written = expand_text(written, variables).map_err(|e| error_at(&node.at, path, e))?;
         }
         Value::Seq(items) => {
             for (i, item) in items.iter_mut().enumerate() {
-                tree(item, &format!("{path}[{i}]"), variables)?;
+                expand_tree(item, &format!("{path}[{i}]"), variables)?;
             }
         }
         Value::Map(entries) => {
             for (key, entry) in entries {
-                tree(entry, &join(path, key), variables)?;
+                expand_tree(entry, &join_path(path, key), variables)?;
             }
         }
         _ => {}
@@ -67,11 +67,15 @@ pub fn tree(node: &mut Node, path: &str, variables: &mut Variables<'_>) -> Resul
 }
 
 /// Interpolates one text; the error says what is wrong with it.
-pub fn text(text: &str, variables: &mut Variables<'_>) -> Result<String, String> {
-    filled(text, variables, 0)
+pub fn expand_text(text: &str, variables: &mut Variables<'_>) -> Result<String, String> {
+    expand_at_depth(text, variables, 0)
 }
 
-fn filled(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<String, String> {
+fn expand_at_depth(
+    text: &str,
+    variables: &mut Variables<'_>,
+    depth: usize,
+) -> Result<String, String> {
     if depth > DEPTH_MAX {
         return Err("variables are nested too deeply".into());
     }
@@ -83,17 +87,18 @@ fn filled(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<Str
             out.push('$');
             rest = after;
         } else if let Some(after) = after.strip_prefix('{') {
-            let (inside, after) = braced(after)
-                .ok_or_else(|| format!("{text:?}: unterminated ${{; use $$ for a literal dollar sign"))?;
-            out.push_str(&expression(inside, variables, depth)?);
+            let (inside, after) = split_at_closing_brace(after).ok_or_else(|| {
+                format!("{text:?}: unterminated ${{; use $$ for a literal dollar sign")
+            })?;
+            out.push_str(&expand_expression(inside, variables, depth)?);
             rest = after;
         } else {
-            let (name, after) = name(after);
+            let (name, after) = split_name(after);
             if name.is_empty() {
                 out.push('$');
             } else {
-                let found = variables.find(name)?;
-                out.push_str(&found.unwrap_or_else(|| variables.nothing(name)));
+                let found = variables.lookup(name)?;
+                out.push_str(&found.unwrap_or_else(|| variables.unset_value(name)));
             }
             rest = after;
         }
@@ -104,7 +109,7 @@ fn filled(text: &str, variables: &mut Variables<'_>, depth: usize) -> Result<Str
 
 /// Splits at the closing brace, which is dropped. Braces pair up, as in `${A:-{"n":1}}`. If one has
 /// no partner, the last brace before the next variable closes, or else the last of all.
-fn braced(text: &str) -> Option<(&str, &str)> {
+fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
     let mut open = 1_usize;
     let paired = text.bytes().position(|byte| {
         match byte {
@@ -120,7 +125,7 @@ fn braced(text: &str) -> Option<(&str, &str)> {
     Some((text.get(..end)?, text.get(end + 1..)?))
 }
 
-fn name(text: &str) -> (&str, &str) {
+fn split_name(text: &str) -> (&str, &str) {
     let is_part = |(at, c): (usize, char)| {
         c == '_' || c.is_ascii_alphabetic() || (at > 0 && c.is_ascii_digit())
     };
@@ -138,11 +143,15 @@ fn is_password_hash(text: &str) -> bool {
     let is_field = |field: &&str| !field.is_empty() && field.chars().all(is_part);
     fields.len() > 1
         && fields.iter().all(is_field)
-        && fields.iter().any(|field| name(field).0.is_empty())
+        && fields.iter().any(|field| split_name(field).0.is_empty())
 }
 
-fn expression(inside: &str, variables: &mut Variables<'_>, depth: usize) -> Result<String, String> {
-    let (name, rest) = name(inside);
+fn expand_expression(
+    inside: &str,
+    variables: &mut Variables<'_>,
+    depth: usize,
+) -> Result<String, String> {
+    let (name, rest) = split_name(inside);
     if name.is_empty() {
         return Err(format!("${{{inside}}}: the variable name is missing"));
     }
@@ -150,23 +159,23 @@ fn expression(inside: &str, variables: &mut Variables<'_>, depth: usize) -> Resu
         Some(rest) => (true, rest),
         None => (false, rest),
     };
-    let found = variables.find(name)?;
+    let found = variables.lookup(name)?;
     let found = found.filter(|v| !(empty_too && v.is_empty()));
     let mut chars = operator.chars();
     match (chars.next(), found) {
-        (None, found) if !empty_too => Ok(found.unwrap_or_else(|| variables.nothing(name))),
+        (None, found) if !empty_too => Ok(found.unwrap_or_else(|| variables.unset_value(name))),
         (Some('-'), Some(found)) | (Some('?'), Some(found)) => Ok(found),
         // Docker Swarm takes defaults literally, and its stacks have password hashes there.
         (Some('-'), None) if is_password_hash(chars.as_str()) => Ok(chars.as_str().to_owned()),
-        (Some('-'), None) => filled(chars.as_str(), variables, depth + 1),
+        (Some('-'), None) => expand_at_depth(chars.as_str(), variables, depth + 1),
         (Some('?'), None) => {
-            let why = filled(chars.as_str(), variables, depth + 1)?;
+            let why = expand_at_depth(chars.as_str(), variables, depth + 1)?;
             Err(match why.as_str() {
                 "" => format!("required variable {name} is not set"),
                 why => format!("required variable {name} is not set: {why}"),
             })
         }
-        (Some('+'), Some(_)) => filled(chars.as_str(), variables, depth + 1),
+        (Some('+'), Some(_)) => expand_at_depth(chars.as_str(), variables, depth + 1),
         (Some('+'), None) => Ok(String::new()),
         _ => Err(format!(
             "${{{inside}}}: the name can only be followed by one of :- - :? ? :+ +"
@@ -190,7 +199,7 @@ mod tests {
             unset: &mut unset,
             left: &mut 100,
         };
-        text(written, variables)
+        expand_text(written, variables)
     }
 
     #[test]

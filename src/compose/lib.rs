@@ -12,6 +12,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod canonical;
+mod compat;
 mod convert;
 mod defaults;
 mod files;
@@ -32,9 +33,10 @@ pub mod variables;
 mod view;
 mod yaml;
 
-pub use convert::{Build, DesiredService, FileOf, NAMESPACE, OF_THE_ENGINE, Stack, convert};
+pub use crate::compat::root::*;
+pub use convert::{Build, DesiredFile, DesiredService, NAMESPACE, OF_THE_ENGINE, Stack, convert};
 pub use files::{Disk, Files};
-pub use load::{Loaded, Options, load};
+pub use load::{ComposeProject, Options, load};
 
 #[cfg(test)]
 mod tests;

@@ -5,13 +5,16 @@ use std::collections::BTreeSet;
 
 use super::schema::{FILE, Shape};
 use super::skep;
-use super::tree::{Map, Node, Value, join};
+use super::tree::{Map, Node, Value, join_path};
 
 const EXTENSION: &str = "x-skep";
 /// Shapes of `x-skep`, each with the place where it is read.
 const PLACES: [(&Shape, &str); 4] = [
     (&skep::SHAPE, "directly under a service"),
-    (&skep::VOLUME, "under a volume in the top-level volumes section"),
+    (
+        &skep::VOLUME,
+        "under a volume in the top-level volumes section",
+    ),
     (&skep::PORT, "in an entry of a service's ports"),
     (&skep::ADDRESSES, "under one of a service's networks"),
 ];
@@ -42,21 +45,24 @@ impl Lint {
             }
             (Shape::Keys(_), Value::Map(entries)) => {
                 for (key, entry) in entries.iter_mut() {
-                    let Some(shape) = shape.of(key) else {
+                    let Some(shape) = shape.value_shape(key) else {
                         continue;
                     };
                     if key == EXTENSION {
                         self.used.extend(keys(entry).map(str::to_owned));
                     }
-                    self.walk(entry, shape, &join(path, key));
+                    self.walk(entry, shape, &join_path(path, key));
                 }
-                for (key, entry) in entries.iter().filter(|(key, _)| shape.of(key).is_none()) {
-                    self.extension(key, entry, shape, path);
+                for (key, entry) in entries
+                    .iter()
+                    .filter(|(key, _)| shape.value_shape(key).is_none())
+                {
+                    self.check_extension(key, entry, shape, path);
                 }
             }
             (Shape::Names(inner) | Shape::NamesOrList(inner), Value::Map(entries)) => {
                 for (name, entry) in entries {
-                    self.walk(entry, inner, &join(path, name));
+                    self.walk(entry, inner, &join_path(path, name));
                 }
             }
             (Shape::List(inner, _) | Shape::OneOrList(inner, _), Value::Seq(items)) => {
@@ -64,14 +70,14 @@ impl Lint {
                     self.walk(item, inner, &format!("{path}[{i}]"));
                 }
             }
-            (Shape::Pairs | Shape::Options, Value::Map(entries)) => self.pairs(entries, path),
+            (Shape::Pairs | Shape::Options, Value::Map(entries)) => self.check_pairs(entries, path),
             _ => {}
         }
     }
 
     /// Warns if an `x-` key of the mapping at `path` is meant to be `x-skep`.
-    fn extension(&mut self, key: &str, value: &Node, parent: &Shape, path: &str) {
-        let is_read_in = |shape: &Shape| keys(value).any(|key| shape.of(key).is_some());
+    fn check_extension(&mut self, key: &str, value: &Node, parent: &Shape, path: &str) {
+        let is_read_in = |shape: &Shape| keys(value).any(|key| shape.value_shape(key).is_some());
         let place = PLACES.iter().find(|(shape, _)| is_read_in(shape));
         let name = key.to_ascii_lowercase();
         let is_top_level = path.is_empty();
@@ -87,20 +93,20 @@ impl Lint {
         if !is_meant || is_anchor {
             return;
         }
-        let advice = match parent.of(EXTENSION) {
+        let advice = match parent.value_shape(EXTENSION) {
             Some(here) if place.is_none() || is_read_in(here) => "did you mean x-skep?".to_owned(),
             _ => {
                 let (_, place) = place.copied().unwrap_or(PLACES[0]);
                 format!("x-skep belongs {place}")
             }
         };
-        let path = join(path, key);
+        let path = join_path(path, key);
         self.warnings
             .push(format!("{}: {path} is ignored: {advice}", value.at));
     }
 
     /// Warns about names that have swallowed their separator or value.
-    fn pairs(&mut self, entries: &mut Map, path: &str) {
+    fn check_pairs(&mut self, entries: &mut Map, path: &str) {
         entries.retain(|name, value| {
             let has_separator = value.is_null() && name.contains([':', '=']);
             let is_mistake = has_separator || name.contains(char::is_whitespace);

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use skep_proto::suggest;
 use skep_proto::{Error, Result};
 
-use super::canonical::{ValuePosition, canonical};
+use super::canonical::{ValuePosition, canonicalize};
 use super::files::Files;
 use super::interpolate::{self, Variables};
-use super::merge::{merge, settled};
-use super::tree::{Map, Node, Over, Value, join, wrong};
+use super::merge::{merge, strip_merge_tags};
+use super::tree::{Map, MergeMode, Node, Value, error_at, join_path};
 use super::variables::{Rules, Source};
 use super::{defaults, lint, profiles, schema, yaml};
 use crate::text;
@@ -47,7 +47,7 @@ pub struct Options {
 
 /// Merged compose files.
 #[derive(Debug, Clone)]
-pub struct Loaded {
+pub struct ComposeProject {
     /// Normalized tree with active services only.
     pub tree: Node,
     /// Variables from environment files; the caller's environment takes precedence.
@@ -58,7 +58,7 @@ pub struct Loaded {
     pub unfilled: bool,
 }
 
-impl Loaded {
+impl ComposeProject {
     /// Returns the project name that the files set.
     pub fn name(&self) -> Option<String> {
         self.tree.get_text("name").map(str::to_owned)
@@ -68,15 +68,15 @@ impl Loaded {
     /// same tree.
     pub fn print(&self) -> Result<String> {
         if self.unfilled {
-yaml::print(&self.tree)
-} else {
-yaml::print(&escaped(&self.tree))
-}
+            yaml::print(&self.tree)
+        } else {
+            yaml::print(&escape_dollars(&self.tree))
+        }
     }
 }
 
 /// Loads and merges the compose files of `options`.
-pub fn load(files: &dyn Files, options: &Options) -> Result<Loaded> {
+pub fn load(files: &dyn Files, options: &Options) -> Result<ComposeProject> {
     let first = options.files.first().ok_or_else(|| {
         Error::invalid("--compose-file", "no compose file was given").hint("-c compose.yaml")
     })?;
@@ -92,13 +92,17 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<Loaded> {
         read: Cell::default(),
     };
     let env_files: Vec<PathBuf> = options.env_files.iter().map(|p| here.join(p)).collect();
-    let mut scope = loader.scope(&BTreeMap::new(), &env_files, &folder)?;
-    let paths: Vec<PathBuf> = options.files.iter().map(|p| at(&here, p)).collect();
-    let mut documents = loader.documents(&paths)?;
+    let mut scope = loader.load_variables(&BTreeMap::new(), &env_files, &folder)?;
+    let paths: Vec<PathBuf> = options
+        .files
+        .iter()
+        .map(|p| resolve_path(&here, p))
+        .collect();
+    let mut documents = loader.read_documents(&paths)?;
     if let Some(name) = loader.project_name(&mut documents, &scope)? {
         scope.entry(PROJECT_NAME.to_owned()).or_insert(name);
     }
-    let mut tree = loader.project(documents, &folder, &scope, &mut Vec::new())?;
+    let mut tree = loader.merge_project(documents, &folder, &scope, &mut Vec::new())?;
     if let Some(entries) = tree.as_map_mut() {
         entries.remove("include");
     }
@@ -107,7 +111,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<Loaded> {
     let more = loader.variable(&scope, "COMPOSE_PROFILES");
     let more = more.unwrap_or_default();
     active.extend(more.split(',').map(|p| p.trim().to_owned()));
-    profiles::choose(&mut tree, &active)?;
+    profiles::select_services(&mut tree, &active)?;
     let mut variables = scope;
     for (name, value) in loader.included.take() {
         variables.entry(name).or_insert(value);
@@ -118,7 +122,7 @@ pub fn load(files: &dyn Files, options: &Options) -> Result<Loaded> {
         unset.map(|name| format!("the variable {name} is not set: defaulting to an empty string")),
     );
     warnings.extend(mistakes);
-    Ok(Loaded {
+    Ok(ComposeProject {
         tree,
         variables,
         warnings,
@@ -134,12 +138,12 @@ fn folder_of(here: &Path, file: &Path) -> PathBuf {
     here.join(file).parent().unwrap_or(here).to_owned()
 }
 
-fn at(here: &Path, file: &Path) -> PathBuf {
+fn resolve_path(here: &Path, file: &Path) -> PathBuf {
     if file.as_os_str() == "-" {
-file.to_owned()
-} else {
-here.join(file)
-}
+        file.to_owned()
+    } else {
+        here.join(file)
+    }
 }
 
 struct Loader<'a> {
@@ -162,7 +166,7 @@ impl Loader<'_> {
     }
 
     /// Reads the variables of `files`, or of `.env`; those of `outer` take precedence.
-    fn scope(
+    fn load_variables(
         &self,
         outer: &BTreeMap<String, String>,
         files: &[PathBuf],
@@ -179,12 +183,12 @@ impl Loader<'_> {
             let text = match self.files.read(path) {
                 // Python's virtual environments are often called `.env`.
                 Err(error) if is_optional && error.kind() == ErrorKind::IsADirectory => continue,
-                data => decoded(data, path, "--env-file")?,
+                data => decode_file(data, path, "--env-file")?,
             };
             let outside = |n: &str| self.variable(outer, n).or_else(|| scope.get(n).cloned());
             let mut warnings = Vec::new();
             let source = Source {
-                file: &shown(path, &self.files.folder()),
+                file: &display_path(path, &self.files.folder()),
                 rules: Rules::Compose,
                 outside: &outside,
                 warnings: &mut warnings,
@@ -200,15 +204,15 @@ impl Loader<'_> {
     }
 
     /// Parses compose files. A file's documents count as several files.
-    fn documents(&self, paths: &[PathBuf]) -> Result<Vec<Document>> {
+    fn read_documents(&self, paths: &[PathBuf]) -> Result<Vec<Document>> {
         let mut documents = Vec::new();
         for path in paths {
             let name = if path.as_os_str() == "-" {
-"stdin".to_owned()
-} else {
-shown(path, &self.files.folder())
-};
-            let text = decoded(self.files.read(path), path, "--compose-file")?;
+                "stdin".to_owned()
+            } else {
+                display_path(path, &self.files.folder())
+            };
+            let text = decode_file(self.files.read(path), path, "--compose-file")?;
             let nodes = yaml::parse(&name, &text)?;
             self.read.set(self.read.get() + nodes.len().max(1));
             if self.read.get() > FILES_MAX {
@@ -236,29 +240,29 @@ shown(path, &self.files.folder())
         };
         self.interpolate(name, "name", scope)?;
         let text = name.scalar().map(str::to_owned);
-        *name = escaped(name);
+        *name = escape_dollars(name);
         Ok(text)
     }
 
     /// Merges the documents of one project; later ones override earlier ones.
-    fn project(
+    fn merge_project(
         &self,
         documents: Vec<Document>,
         folder: &Path,
         scope: &BTreeMap<String, String>,
         chain: &mut Vec<PathBuf>,
     ) -> Result<Node> {
-        let mut whole = empty();
+        let mut whole = empty_node();
         for (path, node) in documents {
-            enter(&path, chain)?;
-            let mut next = self.normalized(node, folder, scope)?;
+            push_include(&path, chain)?;
+            let mut next = self.normalize(node, folder, scope)?;
             self.include_all(&mut next, folder, scope, chain)?;
             self.extend_all(&mut next, &path, scope)?;
             chain.pop();
             whole = merge(whole, next, &schema::FILE);
         }
-        let mut whole = settled(whole);
-        defaults::fill(&mut whole, &self.root(folder));
+        let mut whole = strip_merge_tags(whole);
+        defaults::fill_defaults(&mut whole, &self.root_position(folder));
         Ok(whole)
     }
 
@@ -273,7 +277,7 @@ shown(path, &self.files.folder())
         for include in includes.map(<[Node]>::to_vec).unwrap_or_default() {
             let paths: Vec<PathBuf> = include.get_texts("path").map(PathBuf::from).collect();
             let Some(first) = paths.first() else {
-                return Err(wrong(&include.at, "include", "path is missing"));
+                return Err(error_at(&include.at, "include", "path is missing"));
             };
             let inner = match include.get_text("project_directory") {
                 Some(folder) => PathBuf::from(folder),
@@ -281,10 +285,10 @@ shown(path, &self.files.folder())
             };
             let env_files: Vec<PathBuf> =
                 include.get_texts("env_file").map(PathBuf::from).collect();
-            let scope = self.scope(scope, &env_files, &inner)?;
+            let scope = self.load_variables(scope, &env_files, &inner)?;
             let mut part = self
-                .documents(&paths)
-                .and_then(|documents| self.project(documents, &inner, &scope, chain))
+                .read_documents(&paths)
+                .and_then(|documents| self.merge_project(documents, &inner, &scope, chain))
                 .map_err(|e| e.hint_or(format!("it is included at {}", include.at)))?;
             self.included.borrow_mut().extend(scope);
             if let Some(sections) = part.as_map_mut() {
@@ -297,16 +301,16 @@ shown(path, &self.files.folder())
     }
 
     /// Loads a file that services extend, without what it includes.
-    fn base_file(&self, path: &Path, scope: &BTreeMap<String, String>) -> Result<Node> {
+    fn load_base_file(&self, path: &Path, scope: &BTreeMap<String, String>) -> Result<Node> {
         let folder = path.parent().unwrap_or(path);
-        let mut whole = empty();
-        for (_, node) in self.documents(&[path.to_owned()])? {
-            whole = merge(whole, self.normalized(node, folder, scope)?, &schema::FILE);
+        let mut whole = empty_node();
+        for (_, node) in self.read_documents(&[path.to_owned()])? {
+            whole = merge(whole, self.normalize(node, folder, scope)?, &schema::FILE);
         }
         Ok(whole)
     }
 
-    fn root<'a>(&'a self, folder: &'a Path) -> ValuePosition<'a> {
+    fn root_position<'a>(&'a self, folder: &'a Path) -> ValuePosition<'a> {
         ValuePosition {
             path: String::new(),
             folder,
@@ -329,34 +333,34 @@ shown(path, &self.files.folder())
             unset: &mut unset,
             left: &mut left,
         };
-        interpolate::tree(node, path, variables)
+        interpolate::expand_tree(node, path, variables)
     }
 
     /// Interpolates a document and expands its short forms.
-    fn normalized(
+    fn normalize(
         &self,
         mut node: Node,
         folder: &Path,
         scope: &BTreeMap<String, String>,
     ) -> Result<Node> {
         if self.unfilled {
-            return canonical(&node, &schema::FILE, &self.root(folder));
+            return canonicalize(&node, &schema::FILE, &self.root_position(folder));
         }
         self.interpolate(&mut node, "", scope)?;
-        let mut node = canonical(&node, &schema::FILE, &self.root(folder))?;
+        let mut node = canonicalize(&node, &schema::FILE, &self.root_position(folder))?;
         for service in node.values_mut("services") {
-            self.take_over(service.map_mut("environment"), scope);
+            self.inherit_variables(service.map_mut("environment"), scope);
             let build = service.as_map_mut().and_then(|keys| keys.get_mut("build"));
-            self.take_over(build.and_then(|build| build.map_mut("args")), scope);
+            self.inherit_variables(build.and_then(|build| build.map_mut("args")), scope);
         }
         Ok(node)
     }
 
     /// Fills in the caller's values for names without a value.
-    fn take_over(&self, variables: Option<&mut Map>, scope: &BTreeMap<String, String>) {
+    fn inherit_variables(&self, variables: Option<&mut Map>, scope: &BTreeMap<String, String>) {
         for (name, value) in variables.into_iter().flatten() {
             if value.is_null()
-                && value.over == Over::Merge
+                && value.over == MergeMode::Merge
                 && let Some(found) = self.variable(scope, name)
             {
                 value.value = Value::Text(found);
@@ -375,7 +379,7 @@ shown(path, &self.files.folder())
             .map(|s| s.keys().cloned().collect())
             .unwrap_or_default();
         for name in names {
-            let service = self.extended(tree, &name, path, scope, &mut Vec::new())?;
+            let service = self.resolve_extends(tree, &name, path, scope, &mut Vec::new())?;
             if let Some(services) = tree.map_mut("services") {
                 services.insert(name, service);
             }
@@ -384,7 +388,7 @@ shown(path, &self.files.folder())
     }
 
     /// Resolves `extends` of a service, recursively.
-    fn extended(
+    fn resolve_extends(
         &self,
         tree: &Node,
         name: &str,
@@ -397,24 +401,19 @@ shown(path, &self.files.folder())
             .and_then(|s| s.get(name))
             .cloned()
             .unwrap_or_default();
-        let is_used = |e: &&Node| !e.is_null() && ![e.over, service.over].contains(&Over::Remove);
+        let is_used =
+            |e: &&Node| !e.is_null() && ![e.over, service.over].contains(&MergeMode::Remove);
         let Some(extends) = service.get("extends").filter(is_used).cloned() else {
             return Ok(service);
         };
-        let place = join(&join("services", name), "extends");
+        let place = join_path(&join_path("services", name), "extends");
         if let Value::Map(keys) = &mut service.value {
             keys.remove("extends");
         }
         let Some(base) = extends.get_text("service").map(str::to_owned) else {
-            return Err(wrong(&extends.at, &place, "service is missing"));
+            return Err(error_at(&extends.at, &place, "service is missing"));
         };
-        let circle = || {
-            wrong(
-                &extends.at,
-                &place,
-                "services extend each other in a cycle",
-            )
-        };
+        let circle = || error_at(&extends.at, &place, "services extend each other in a cycle");
         let id = format!("{}#{name}", path.display());
         if seen.contains(&id) || seen.len() > CHAIN_MAX {
             return Err(circle());
@@ -426,7 +425,7 @@ shown(path, &self.files.folder())
             Some(file) => {
                 other_path = PathBuf::from(file);
                 other = self
-                    .base_file(&other_path, scope)
+                    .load_base_file(&other_path, scope)
                     .map_err(|e| e.hint_or(format!("it is extended at {}", extends.at)))?;
                 (&other, other_path.as_path())
             }
@@ -434,13 +433,13 @@ shown(path, &self.files.folder())
         let there = tree.get("services").and_then(Node::as_map);
         if !there.is_some_and(|s| s.contains_key(&base)) {
             let known: Vec<&str> = there.into_iter().flatten().map(|(n, _)| &**n).collect();
-            return Err(wrong(
+            return Err(error_at(
                 &extends.at,
                 &place,
                 suggest::unknown("service", &base, &known),
             ));
         }
-        let base = self.extended(tree, &base, path, scope, seen)?;
+        let base = self.resolve_extends(tree, &base, path, scope, seen)?;
         seen.pop();
         // `!override` on a whole service is meant for earlier files, not for its own base.
         let over = std::mem::take(&mut service.over);
@@ -451,19 +450,19 @@ shown(path, &self.files.folder())
     }
 }
 
-fn empty() -> Node {
+fn empty_node() -> Node {
     Node {
         value: Value::Map(Map::new()),
         ..Node::default()
     }
 }
 
-fn decoded(data: std::io::Result<Vec<u8>>, path: &Path, field: &str) -> Result<String> {
+fn decode_file(data: std::io::Result<Vec<u8>>, path: &Path, field: &str) -> Result<String> {
     let text = data.map_err(|e| e.to_string()).and_then(text::decode);
     text.map_err(|e| Error::invalid(field, format!("{}: {e}", path.display())))
 }
 
-fn enter(path: &Path, chain: &mut Vec<PathBuf>) -> Result<()> {
+fn push_include(path: &Path, chain: &mut Vec<PathBuf>) -> Result<()> {
     if chain.iter().any(|p| p == path) || chain.len() >= CHAIN_MAX {
         return Err(Error::invalid(
             path.display().to_string(),
@@ -475,7 +474,7 @@ fn enter(path: &Path, chain: &mut Vec<PathBuf>) -> Result<()> {
 }
 
 /// Returns the path relative to the working directory, if it is below it.
-fn shown(path: &Path, here: &Path) -> String {
+fn display_path(path: &Path, here: &Path) -> String {
     path.strip_prefix(here)
         .unwrap_or(path)
         .display()
@@ -483,14 +482,14 @@ fn shown(path: &Path, here: &Path) -> String {
 }
 
 /// Escapes dollar signs, so that they survive interpolation.
-fn escaped(node: &Node) -> Node {
+fn escape_dollars(node: &Node) -> Node {
     let value = match &node.value {
         Value::Text(text) => Value::Text(text.replace('$', "$$")),
-        Value::Seq(items) => Value::Seq(items.iter().map(escaped).collect()),
+        Value::Seq(items) => Value::Seq(items.iter().map(escape_dollars).collect()),
         Value::Map(entries) => {
             let entries = entries
                 .iter()
-                .map(|(key, entry)| (key.clone(), escaped(entry)));
+                .map(|(key, entry)| (key.clone(), escape_dollars(entry)));
             Value::Map(entries.collect())
         }
         value => value.clone(),
@@ -509,9 +508,9 @@ trait HintOr {
 impl HintOr for Error {
     fn hint_or(self, hint: String) -> Self {
         if self.hint.is_empty() {
-self.hint(hint)
-} else {
-self
-}
+            self.hint(hint)
+        } else {
+            self
+        }
     }
 }

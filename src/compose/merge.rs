@@ -4,30 +4,30 @@
 use std::collections::BTreeMap;
 
 use super::schema::{Identity, Shape};
-use super::tree::{Map, Node, Over, Value};
+use super::tree::{Map, MergeMode, Node, Value};
 
 /// Shape of a value in `KEY=value` pairs, which an override replaces even if its own is null.
 const VALUE: Shape = Shape::Whole(&Shape::Text);
 
 /// Merges the override `over` into `base`. The result keeps the override's `!reset` and `!override`
-/// tags, because they also apply to whatever lies below `base`; [`settled`] removes them.
+/// tags, because they also apply to whatever lies below `base`; [`strip_merge_tags`] removes them.
 pub fn merge(base: Node, over: Node, shape: &Shape) -> Node {
-    merge_settled(settled(base), over, shape)
+    merge_values(strip_merge_tags(base), over, shape)
 }
 
-fn merge_settled(base: Node, over: Node, shape: &Shape) -> Node {
+fn merge_values(base: Node, over: Node, shape: &Shape) -> Node {
     match (over.over, shape) {
-        (Over::Remove | Over::Replace, _) => return over,
-        (Over::Merge, Shape::Whole(Shape::List(item, Some(identity)))) => {
+        (MergeMode::Remove | MergeMode::Replace, _) => return over,
+        (MergeMode::Merge, Shape::Whole(Shape::List(item, Some(identity)))) => {
             return replace_list(base, over, item, *identity);
         }
         // A null command in the override restores the image's command.
-        (Over::Merge, Shape::Whole(_) | Shape::Command) => return over,
-        (Over::Merge, _) if over.is_null() => return base,
-        (Over::Merge, _) => {}
+        (MergeMode::Merge, Shape::Whole(_) | Shape::Command) => return over,
+        (MergeMode::Merge, _) if over.is_null() => return base,
+        (MergeMode::Merge, _) => {}
     }
     let inner = match shape {
-        Shape::Short(_, inner) => return merge_settled(base, over, inner),
+        Shape::Short(_, inner) => return merge_values(base, over, inner),
         Shape::Either(a, b) => {
             // Only nodes of the same kind are merged, so the override's kind selects the shape for
             // both.
@@ -36,7 +36,7 @@ fn merge_settled(base: Node, over: Node, shape: &Shape) -> Node {
             } else {
                 a
             };
-            return merge_settled(base, over, shape);
+            return merge_values(base, over, shape);
         }
         shape => shape,
     };
@@ -44,7 +44,7 @@ fn merge_settled(base: Node, over: Node, shape: &Shape) -> Node {
         (Value::Map(mut entries), Value::Map(new)) => {
             // Discards the old driver's options, because they do not apply to the new one.
             if let (Some(old), Some(new)) = (entries.get("driver"), new.get("driver"))
-                && new.over != Over::Remove
+                && new.over != MergeMode::Remove
                 && !new.is_null()
                 && old.value != new.value
             {
@@ -52,13 +52,13 @@ fn merge_settled(base: Node, over: Node, shape: &Shape) -> Node {
             }
             for (key, entry) in new {
                 let of_key = match inner {
-                    Shape::Keys(_) => inner.of(&key).unwrap_or(&Shape::Any),
+                    Shape::Keys(_) => inner.value_shape(&key).unwrap_or(&Shape::Any),
                     Shape::Names(shape) | Shape::NamesOrList(shape) => shape,
                     Shape::Pairs => &VALUE,
                     _ => &Shape::Any,
                 };
                 let merged = match entries.remove(&key) {
-                    Some(old) => merge_settled(old, entry, of_key),
+                    Some(old) => merge_values(old, entry, of_key),
                     None => entry,
                 };
                 entries.insert(key, merged);
@@ -71,7 +71,7 @@ fn merge_settled(base: Node, over: Node, shape: &Shape) -> Node {
                 _ => None,
             };
             // Only `KEY=value` items that were written as a mapping have tags.
-            for tagged in new.iter().filter(|item| item.over != Over::Merge) {
+            for tagged in new.iter().filter(|item| item.over != MergeMode::Merge) {
                 items.retain(|item| key_of(item) != key_of(tagged));
             }
             for item in new {
@@ -79,7 +79,7 @@ fn merge_settled(base: Node, over: Node, shape: &Shape) -> Node {
                     items.push(item);
                 }
             }
-            Node::new(Value::Seq(unique(items, identity)), &over.at)
+            Node::new(Value::Seq(deduplicate(items, identity)), &over.at)
         }
         (_, value) => Node::new(value, &over.at),
     }
@@ -98,7 +98,7 @@ fn replace_list(base: Node, over: Node, shape: &Shape, identity: Identity) -> No
     let items =
         new.into_iter().map(
             |item| match old.iter().find(|old| identity(old) == identity(&item)) {
-                Some(old) => merge_settled(old.clone(), item, shape),
+                Some(old) => merge_values(old.clone(), item, shape),
                 None => item,
             },
         );
@@ -106,7 +106,7 @@ fn replace_list(base: Node, over: Node, shape: &Shape, identity: Identity) -> No
 }
 
 /// Deduplicates items by identity; the last one wins, in the first one's position.
-pub fn unique(items: Vec<Node>, identity: Option<Identity>) -> Vec<Node> {
+pub fn deduplicate(items: Vec<Node>, identity: Option<Identity>) -> Vec<Node> {
     let Some(identity) = identity else {
         return items;
     };
@@ -127,23 +127,25 @@ pub fn unique(items: Vec<Node>, identity: Option<Identity>) -> Vec<Node> {
 }
 
 /// Removes the `!reset` nodes, and the tags of all others.
-pub fn settled(node: Node) -> Node {
+pub fn strip_merge_tags(node: Node) -> Node {
     let value = match node.value {
         Value::Map(entries) => {
-            let stays = |(_, entry): &(String, Node)| entry.over != Over::Remove;
+            let stays = |(_, entry): &(String, Node)| entry.over != MergeMode::Remove;
             let entries = entries.into_iter().filter(stays);
-            let entries = entries.map(|(key, entry)| (key, settled(entry)));
+            let entries = entries.map(|(key, entry)| (key, strip_merge_tags(entry)));
             Value::Map(entries.collect::<Map>())
         }
         Value::Seq(items) => {
-            let items = items.into_iter().filter(|item| item.over != Over::Remove);
-            Value::Seq(items.map(settled).collect())
+            let items = items
+                .into_iter()
+                .filter(|item| item.over != MergeMode::Remove);
+            Value::Seq(items.map(strip_merge_tags).collect())
         }
         value => value,
     };
     Node {
         value,
         at: node.at,
-        over: Over::Merge,
+        over: MergeMode::Merge,
     }
 }

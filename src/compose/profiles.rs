@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use skep_proto::suggest;
 use skep_proto::Result;
+use skep_proto::suggest;
 
-use super::tree::{At, Node, join, wrong};
+use super::tree::{Node, SourceLocation, error_at, join_path};
 
 /// Removes inactive services, and the secrets and configs that only those use.
-pub fn choose(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<()> {
+pub fn select_services(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<()> {
     let all = profiles.contains("*");
     let mut gone: Vec<Node> = Vec::new();
     if let Some(services) = tree.map_mut("services") {
@@ -24,7 +24,7 @@ pub fn choose(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<()> {
         }
         let here: BTreeSet<String> = services.keys().cloned().collect();
         for (name, service) in services.iter_mut() {
-            waits(name, service, &here)?;
+            check_dependencies(name, service, &here)?;
         }
     }
     for section in ["secrets", "configs"] {
@@ -44,12 +44,12 @@ pub fn choose(tree: &mut Node, profiles: &BTreeSet<String>) -> Result<()> {
 }
 
 /// Checks that dependencies are active, and drops optional ones that are not.
-fn waits(name: &str, service: &mut Node, here: &BTreeSet<String>) -> Result<()> {
+fn check_dependencies(name: &str, service: &mut Node, here: &BTreeSet<String>) -> Result<()> {
     let at = |node: &Node| node.at.clone();
     let Some(depends_on) = service.map_mut("depends_on") else {
         return Ok(());
     };
-    let missing: Vec<(String, At, bool)> = depends_on
+    let missing: Vec<(String, SourceLocation, bool)> = depends_on
         .iter()
         .filter(|(other, _)| !here.contains(*other))
         .map(|(other, node)| {
@@ -60,9 +60,9 @@ fn waits(name: &str, service: &mut Node, here: &BTreeSet<String>) -> Result<()> 
     for (other, at, required) in missing {
         if required {
             let known: Vec<&str> = here.iter().map(String::as_str).collect();
-            let path = join(&join("services", name), "depends_on");
+            let path = join_path(&join_path("services", name), "depends_on");
             return Err(
-                wrong(&at, &path, suggest::unknown("service", &other, &known))
+                error_at(&at, &path, suggest::unknown("service", &other, &known))
                     .hint("a service in a profile is only available when that profile is active"),
             );
         }

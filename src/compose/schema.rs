@@ -64,7 +64,7 @@ pub enum Shape {
     Short(Rewrite, &'static Shape),
 }
 
-pub const fn done(name: &'static str, shape: &'static Shape) -> Key {
+pub const fn supported_key(name: &'static str, shape: &'static Shape) -> Key {
     Key {
         name,
         shape,
@@ -72,7 +72,7 @@ pub const fn done(name: &'static str, shape: &'static Shape) -> Key {
     }
 }
 
-const fn ignored(name: &'static str, why: &'static str) -> Key {
+const fn ignored_key(name: &'static str, why: &'static str) -> Key {
     Key {
         name,
         shape: &Shape::Any,
@@ -87,15 +87,15 @@ const LIST: Shape = Shape::List(&Text, Some(identity::text));
 
 /// Top-level keys of a compose file.
 pub const FILE: Shape = Shape::Keys(&[
-    done("version", &Text),
-    done("name", &Text),
-    done("include", &Shape::List(&INCLUDE, None)),
-    done("services", &Shape::Names(&SERVICE)),
-    done("networks", &Shape::Names(&NETWORK)),
-    done("volumes", &Shape::Names(&VOLUME)),
-    done("secrets", &Shape::Names(&SECRET)),
-    done("configs", &Shape::Names(&CONFIG)),
-    ignored(
+    supported_key("version", &Text),
+    supported_key("name", &Text),
+    supported_key("include", &Shape::List(&INCLUDE, None)),
+    supported_key("services", &Shape::Names(&SERVICE)),
+    supported_key("networks", &Shape::Names(&NETWORK)),
+    supported_key("volumes", &Shape::Names(&VOLUME)),
+    supported_key("secrets", &Shape::Names(&SECRET)),
+    supported_key("configs", &Shape::Names(&CONFIG)),
+    ignored_key(
         "models",
         "Docker's model runner is not available in a swarm",
     ),
@@ -104,49 +104,52 @@ pub const FILE: Shape = Shape::Keys(&[
 const INCLUDE: Shape = Shape::Short(
     forms::include,
     &Shape::Keys(&[
-        done("path", &Shape::OneOrList(&Path, None)),
-        done("env_file", &Shape::OneOrList(&Path, None)),
-        done("project_directory", &Path),
+        supported_key("path", &Shape::OneOrList(&Path, None)),
+        supported_key("env_file", &Shape::OneOrList(&Path, None)),
+        supported_key("project_directory", &Path),
     ]),
 );
 
-const EXTERNAL: Shape = Shape::Either(&Bool, &Shape::Keys(&[done("name", &Text)]));
+const EXTERNAL: Shape = Shape::Either(&Bool, &Shape::Keys(&[supported_key("name", &Text)]));
 
 const VOLUME: Shape = Shape::Keys(&[
-    done("name", &Text),
-    done("driver", &Text),
-    done("driver_opts", &Options),
-    done("external", &EXTERNAL),
-    done("labels", &Pairs),
-    done("x-skep", &super::skep::VOLUME),
+    supported_key("name", &Text),
+    supported_key("driver", &Text),
+    supported_key("driver_opts", &Options),
+    supported_key("external", &EXTERNAL),
+    supported_key("labels", &Pairs),
+    supported_key("x-skep", &super::skep::VOLUME),
 ]);
 
 const SUBNETS: Shape = Shape::List(
     &Shape::Keys(&[
-        done("subnet", &Text),
-        done("ip_range", &Text),
-        done("gateway", &Text),
-        done("aux_addresses", &Options),
+        supported_key("subnet", &Text),
+        supported_key("ip_range", &Text),
+        supported_key("gateway", &Text),
+        supported_key("aux_addresses", &Options),
     ]),
     Some(identity::subnet),
 );
 
 const NETWORK: Shape = Shape::Keys(&[
-    done("name", &Text),
-    done("driver", &Text),
-    done("driver_opts", &Options),
-    done("external", &EXTERNAL),
-    done("labels", &Pairs),
-    done("attachable", &Bool),
-    done("internal", &Bool),
-    done("enable_ipv6", &Bool),
-    ignored("enable_ipv4", "swarm networks always have IPv4"),
-    done(
+    supported_key("name", &Text),
+    supported_key("driver", &Text),
+    supported_key("driver_opts", &Options),
+    supported_key("external", &EXTERNAL),
+    supported_key("labels", &Pairs),
+    supported_key("attachable", &Bool),
+    supported_key("internal", &Bool),
+    supported_key("enable_ipv6", &Bool),
+    ignored_key("enable_ipv4", "swarm networks always have IPv4"),
+    supported_key(
         "ipam",
         &Shape::Keys(&[
-            done("driver", &Text),
-            ignored("options", "managers assign addresses without an IPAM driver"),
-            done("config", &Shape::Whole(&SUBNETS)),
+            supported_key("driver", &Text),
+            ignored_key(
+                "options",
+                "managers assign addresses without an IPAM driver",
+            ),
+            supported_key("config", &Shape::Whole(&SUBNETS)),
         ]),
     ),
 ]);
@@ -156,126 +159,123 @@ const ROUTES: &str = "the node chooses a task's default route";
 
 /// Keys of a service's attachment to a network.
 const ATTACHMENT: Shape = Shape::Keys(&[
-    done("aliases", &LIST),
-    done("driver_opts", &Options),
-    ignored("gw_priority", ROUTES),
-    ignored("interface_name", "the engine names the interfaces"),
-    done("ipv4_address", &Text),
-    ignored("ipv6_address", ONE_OF_MANY),
-    ignored("link_local_ips", ONE_OF_MANY),
-    ignored("mac_address", ONE_OF_MANY),
-    ignored("priority", ROUTES),
-    done("x-skep", &super::skep::ADDRESSES),
+    supported_key("aliases", &LIST),
+    supported_key("driver_opts", &Options),
+    ignored_key("gw_priority", ROUTES),
+    ignored_key("interface_name", "the engine names the interfaces"),
+    supported_key("ipv4_address", &Text),
+    ignored_key("ipv6_address", ONE_OF_MANY),
+    ignored_key("link_local_ips", ONE_OF_MANY),
+    ignored_key("mac_address", ONE_OF_MANY),
+    ignored_key("priority", ROUTES),
+    supported_key("x-skep", &super::skep::ADDRESSES),
 ]);
 
 const NO_DRIVERS: &str = "managers store secrets and configs without a driver";
 
 const SECRET: Shape = Shape::Keys(&[
-    done("name", &Text),
-    done("file", &Path),
-    done("environment", &Text),
-    done("content", &Text),
-    done("external", &EXTERNAL),
-    done("labels", &Pairs),
-    done("template_driver", &Text),
-    ignored("driver", NO_DRIVERS),
-    ignored("driver_opts", NO_DRIVERS),
+    supported_key("name", &Text),
+    supported_key("file", &Path),
+    supported_key("environment", &Text),
+    supported_key("content", &Text),
+    supported_key("external", &EXTERNAL),
+    supported_key("labels", &Pairs),
+    supported_key("template_driver", &Text),
+    ignored_key("driver", NO_DRIVERS),
+    ignored_key("driver_opts", NO_DRIVERS),
 ]);
 
 const CONFIG: Shape = Shape::Keys(&[
-    done("name", &Text),
-    done("file", &Path),
-    done("environment", &Text),
-    done("content", &Text),
-    done("external", &EXTERNAL),
-    done("labels", &Pairs),
-    done("template_driver", &Text),
+    supported_key("name", &Text),
+    supported_key("file", &Path),
+    supported_key("environment", &Text),
+    supported_key("content", &Text),
+    supported_key("external", &EXTERNAL),
+    supported_key("labels", &Pairs),
+    supported_key("template_driver", &Text),
 ]);
 
 const FILE_REFERENCE: Shape = Shape::Short(
     forms::file_reference,
     &Shape::Keys(&[
-        done("source", &Text),
-        done("target", &Text),
-        done("uid", &Text),
-        done("gid", &Text),
-        done("mode", &Shape::Short(forms::mode, &Text)),
+        supported_key("source", &Text),
+        supported_key("target", &Text),
+        supported_key("uid", &Text),
+        supported_key("gid", &Text),
+        supported_key("mode", &Shape::Short(forms::mode, &Text)),
     ]),
 );
 
 const PORT: Shape = Shape::Keys(&[
-    done("name", &Text),
-    done("target", &Integer),
-    done("published", &Text),
-    done("protocol", &Text),
-    done("mode", &Text),
-    done("host_ip", &Text),
-    ignored("app_protocol", "informational only"),
-    done("x-skep", &super::skep::PORT),
+    supported_key("name", &Text),
+    supported_key("target", &Integer),
+    supported_key("published", &Text),
+    supported_key("protocol", &Text),
+    supported_key("mode", &Text),
+    supported_key("host_ip", &Text),
+    ignored_key("app_protocol", "informational only"),
+    supported_key("x-skep", &super::skep::PORT),
 ]);
 
 const MOUNT: Shape = Shape::Short(
     forms::mount,
     &Shape::Keys(&[
-        done("type", &Text),
-        done("source", &Text),
-        done("target", &Text),
-        done("read_only", &Bool),
-        done("consistency", &Text),
-        done(
+        supported_key("type", &Text),
+        supported_key("source", &Text),
+        supported_key("target", &Text),
+        supported_key("read_only", &Bool),
+        supported_key("consistency", &Text),
+        supported_key(
             "bind",
             &Shape::Keys(&[
-                done("propagation", &Text),
-                done("create_host_path", &Bool),
-                done("recursive", &Text),
-                ignored(
-                    "selinux",
-                    "set SELinux labels with security_opt",
-                ),
+                supported_key("propagation", &Text),
+                supported_key("create_host_path", &Bool),
+                supported_key("recursive", &Text),
+                ignored_key("selinux", "set SELinux labels with security_opt"),
             ]),
         ),
-        done(
+        supported_key(
             "volume",
             &Shape::Keys(&[
-                done("labels", &Pairs),
-                done("nocopy", &Bool),
-                done("subpath", &Text),
+                supported_key("labels", &Pairs),
+                supported_key("nocopy", &Bool),
+                supported_key("subpath", &Text),
             ]),
         ),
-        done(
+        supported_key(
             "tmpfs",
             &Shape::Keys(&[
-                done("size", &Text),
-                done("mode", &Shape::Short(forms::mode, &Text)),
-                done("options", &WORDS),
+                supported_key("size", &Text),
+                supported_key("mode", &Shape::Short(forms::mode, &Text)),
+                supported_key("options", &WORDS),
             ]),
         ),
-        ignored("image", "image mounts are not supported for services"),
+        ignored_key("image", "image mounts are not supported for services"),
     ]),
 );
 
 const DEVICE: Shape = Shape::Short(
     forms::device,
     &Shape::Keys(&[
-        done("source", &Text),
-        done("target", &Text),
-        done("permissions", &Text),
+        supported_key("source", &Text),
+        supported_key("target", &Text),
+        supported_key("permissions", &Text),
     ]),
 );
 
 const ENV_FILE: Shape = Shape::Short(
     forms::env_file,
     &Shape::Keys(&[
-        done("path", &Path),
-        done("required", &Bool),
-        done("format", &Text),
+        supported_key("path", &Path),
+        supported_key("required", &Bool),
+        supported_key("format", &Text),
     ]),
 );
 
 const DEPENDENCY: Shape = Shape::Keys(&[
-    done("condition", &Text),
-    done("required", &Bool),
-    ignored(
+    supported_key("condition", &Text),
+    supported_key("required", &Bool),
+    ignored_key(
         "restart",
         "a service keeps running when its dependency is replaced; it only waits at its next start",
     ),
@@ -283,104 +283,113 @@ const DEPENDENCY: Shape = Shape::Keys(&[
 
 const ULIMIT: Shape = Shape::Either(
     &Integer,
-    &Shape::Keys(&[done("soft", &Integer), done("hard", &Integer)]),
+    &Shape::Keys(&[
+        supported_key("soft", &Integer),
+        supported_key("hard", &Integer),
+    ]),
 );
 
 const GPU: Shape = Shape::Keys(&[
-    done("capabilities", &LIST),
-    done("count", &Text),
-    done("device_ids", &LIST),
-    done("driver", &Text),
-    ignored(
-        "options",
-        "GPU drivers only receive the device ids",
-    ),
+    supported_key("capabilities", &LIST),
+    supported_key("count", &Text),
+    supported_key("device_ids", &LIST),
+    supported_key("driver", &Text),
+    ignored_key("options", "GPU drivers only receive the device ids"),
 ]);
 
 const HEALTHCHECK: Shape = Shape::Keys(&[
-    done(
+    supported_key(
         "test",
         &Shape::Whole(&Shape::Either(&Text, &Shape::List(&Text, None))),
     ),
-    done("interval", &Text),
-    done("timeout", &Text),
-    done("retries", &Integer),
-    done("start_period", &Text),
-    done("start_interval", &Text),
-    done("disable", &Bool),
+    supported_key("interval", &Text),
+    supported_key("timeout", &Text),
+    supported_key("retries", &Integer),
+    supported_key("start_period", &Text),
+    supported_key("start_interval", &Text),
+    supported_key("disable", &Bool),
 ]);
 
 const ROLLOUT: Shape = Shape::Keys(&[
-    done("parallelism", &Integer),
-    done("delay", &Text),
-    done("failure_action", &Text),
-    done("monitor", &Text),
-    done("max_failure_ratio", &Number),
-    done("order", &Text),
+    supported_key("parallelism", &Integer),
+    supported_key("delay", &Text),
+    supported_key("failure_action", &Text),
+    supported_key("monitor", &Text),
+    supported_key("max_failure_ratio", &Number),
+    supported_key("order", &Text),
 ]);
 
-const GENERIC: Shape = Shape::Keys(&[done(
+const GENERIC: Shape = Shape::Keys(&[supported_key(
     "discrete_resource_spec",
-    &Shape::Keys(&[done("kind", &Text), done("value", &Integer)]),
+    &Shape::Keys(&[
+        supported_key("kind", &Text),
+        supported_key("value", &Integer),
+    ]),
 )]);
 
 /// Keys of a service's `deploy` section.
 pub const DEPLOY: Shape = Shape::Keys(&[
-    done("mode", &Text),
-    done("replicas", &Integer),
-    done("labels", &Pairs),
-    done("endpoint_mode", &Text),
-    done("update_config", &ROLLOUT),
-    done("rollback_config", &ROLLOUT),
-    done(
+    supported_key("mode", &Text),
+    supported_key("replicas", &Integer),
+    supported_key("labels", &Pairs),
+    supported_key("endpoint_mode", &Text),
+    supported_key("update_config", &ROLLOUT),
+    supported_key("rollback_config", &ROLLOUT),
+    supported_key(
         "resources",
         &Shape::Keys(&[
-            done(
+            supported_key(
                 "limits",
                 &Shape::Keys(&[
-                    done("cpus", &Text),
-                    done("memory", &Text),
-                    done("pids", &Integer),
+                    supported_key("cpus", &Text),
+                    supported_key("memory", &Text),
+                    supported_key("pids", &Integer),
                 ]),
             ),
-            done(
+            supported_key(
                 "reservations",
                 &Shape::Keys(&[
-                    done("cpus", &Text),
-                    done("memory", &Text),
-                    done("generic_resources", &Shape::List(&GENERIC, None)),
-                    done("devices", &Shape::List(&GPU, None)),
+                    supported_key("cpus", &Text),
+                    supported_key("memory", &Text),
+                    supported_key("generic_resources", &Shape::List(&GENERIC, None)),
+                    supported_key("devices", &Shape::List(&GPU, None)),
                 ]),
             ),
         ]),
     ),
-    done(
+    supported_key(
         "restart_policy",
         &Shape::Keys(&[
-            done("condition", &Text),
-            done("delay", &Text),
-            done("max_attempts", &Integer),
-            done("window", &Text),
+            supported_key("condition", &Text),
+            supported_key("delay", &Text),
+            supported_key("max_attempts", &Integer),
+            supported_key("window", &Text),
         ]),
     ),
-    done(
+    supported_key(
         "placement",
         &Shape::Keys(&[
-            done("constraints", &LIST),
-            done(
+            supported_key("constraints", &LIST),
+            supported_key(
                 "preferences",
-                &Shape::List(&Shape::Keys(&[done("spread", &Text)]), None),
+                &Shape::List(&Shape::Keys(&[supported_key("spread", &Text)]), None),
             ),
-            done("max_replicas_per_node", &Integer),
+            supported_key("max_replicas_per_node", &Integer),
         ]),
     ),
 ]);
 
-const LOGGING: Shape = Shape::Keys(&[done("driver", &Text), done("options", &Options)]);
+const LOGGING: Shape = Shape::Keys(&[
+    supported_key("driver", &Text),
+    supported_key("options", &Options),
+]);
 
 const EXTENDS: Shape = Shape::Whole(&Shape::Short(
     forms::extends,
-    &Shape::Keys(&[done("service", &Text), done("file", &Path)]),
+    &Shape::Keys(&[
+        supported_key("service", &Text),
+        supported_key("file", &Path),
+    ]),
 ));
 
 const BY_HAND: &str = "build the image with docker build, which supports it, and set image";
@@ -388,181 +397,176 @@ const BY_HAND: &str = "build the image with docker build, which supports it, and
 const BUILD: Shape = Shape::Short(
     forms::build,
     &Shape::Keys(&[
-        ignored("additional_contexts", BY_HAND),
-        done("args", &Pairs),
-        ignored("cache_from", BY_HAND),
-        ignored("cache_to", BY_HAND),
-        done("context", &Path),
-        done("dockerfile", &Text),
-        done("dockerfile_inline", &Text),
-        ignored("entitlements", BY_HAND),
-        ignored("extra_hosts", BY_HAND),
-        ignored("isolation", BY_HAND),
-        done("labels", &Pairs),
-        done("network", &Text),
-        done("no_cache", &Bool),
-        ignored("no_cache_filter", BY_HAND),
-        ignored("platforms", BY_HAND),
-        ignored("privileged", BY_HAND),
-        ignored("provenance", BY_HAND),
-        done("pull", &Bool),
-        ignored("sbom", BY_HAND),
-        ignored("secrets", BY_HAND),
-        ignored("shm_size", BY_HAND),
-        ignored("ssh", BY_HAND),
-        ignored("tags", BY_HAND),
-        done("target", &Text),
-        ignored("ulimits", BY_HAND),
+        ignored_key("additional_contexts", BY_HAND),
+        supported_key("args", &Pairs),
+        ignored_key("cache_from", BY_HAND),
+        ignored_key("cache_to", BY_HAND),
+        supported_key("context", &Path),
+        supported_key("dockerfile", &Text),
+        supported_key("dockerfile_inline", &Text),
+        ignored_key("entitlements", BY_HAND),
+        ignored_key("extra_hosts", BY_HAND),
+        ignored_key("isolation", BY_HAND),
+        supported_key("labels", &Pairs),
+        supported_key("network", &Text),
+        supported_key("no_cache", &Bool),
+        ignored_key("no_cache_filter", BY_HAND),
+        ignored_key("platforms", BY_HAND),
+        ignored_key("privileged", BY_HAND),
+        ignored_key("provenance", BY_HAND),
+        supported_key("pull", &Bool),
+        ignored_key("sbom", BY_HAND),
+        ignored_key("secrets", BY_HAND),
+        ignored_key("shm_size", BY_HAND),
+        ignored_key("ssh", BY_HAND),
+        ignored_key("tags", BY_HAND),
+        supported_key("target", &Text),
+        ignored_key("ulimits", BY_HAND),
     ]),
 );
 
 const BY_NAME: &str = "services on the same network resolve each other by name";
-const NO_LIMIT_OF_IT: &str = "services have no such limit; see deploy.resources for the supported ones";
+const NO_LIMIT_OF_IT: &str =
+    "services have no such limit; see deploy.resources for the supported ones";
 const OTHERS_SPACE: &str = "each task has its own namespaces";
 const NO_HOOKS: &str = "services have no hooks";
 const PULLING: &str = "the engine pulls images that are missing";
 
 /// Keys of a service.
 pub const SERVICE: Shape = Shape::Keys(&[
-    ignored("annotations", "use labels instead"),
-    ignored(
+    ignored_key("annotations", "use labels instead"),
+    ignored_key(
         "attach",
         "services run detached; use skep service logs to see their output",
     ),
-    done("build", &BUILD),
-    ignored("blkio_config", NO_LIMIT_OF_IT),
-    done("cap_add", &LIST),
-    done("cap_drop", &LIST),
-    ignored("cgroup", OTHERS_SPACE),
-    ignored("cgroup_parent", "the engine chooses the parent cgroup"),
-    done("command", &Command),
-    done(
+    supported_key("build", &BUILD),
+    ignored_key("blkio_config", NO_LIMIT_OF_IT),
+    supported_key("cap_add", &LIST),
+    supported_key("cap_drop", &LIST),
+    ignored_key("cgroup", OTHERS_SPACE),
+    ignored_key("cgroup_parent", "the engine chooses the parent cgroup"),
+    supported_key("command", &Command),
+    supported_key(
         "configs",
         &Shape::List(&FILE_REFERENCE, Some(identity::config)),
     ),
-    ignored(
-        "container_name",
-        "tasks are named STACK_SERVICE.SLOT.ID",
-    ),
-    ignored("cpu_count", NO_LIMIT_OF_IT),
-    ignored("cpu_percent", NO_LIMIT_OF_IT),
-    ignored("cpu_period", NO_LIMIT_OF_IT),
-    ignored("cpu_quota", NO_LIMIT_OF_IT),
-    ignored("cpu_rt_period", NO_LIMIT_OF_IT),
-    ignored("cpu_rt_runtime", NO_LIMIT_OF_IT),
-    ignored("cpu_shares", NO_LIMIT_OF_IT),
-    done("cpus", &Text),
-    ignored("cpuset", NO_LIMIT_OF_IT),
-    ignored(
+    ignored_key("container_name", "tasks are named STACK_SERVICE.SLOT.ID"),
+    ignored_key("cpu_count", NO_LIMIT_OF_IT),
+    ignored_key("cpu_percent", NO_LIMIT_OF_IT),
+    ignored_key("cpu_period", NO_LIMIT_OF_IT),
+    ignored_key("cpu_quota", NO_LIMIT_OF_IT),
+    ignored_key("cpu_rt_period", NO_LIMIT_OF_IT),
+    ignored_key("cpu_rt_runtime", NO_LIMIT_OF_IT),
+    ignored_key("cpu_shares", NO_LIMIT_OF_IT),
+    supported_key("cpus", &Text),
+    ignored_key("cpuset", NO_LIMIT_OF_IT),
+    ignored_key(
         "credential_spec",
         "credential specs are for Windows; nodes run Linux",
     ),
-    done(
+    supported_key(
         "depends_on",
         &Shape::Short(forms::depends_on, &Shape::Names(&DEPENDENCY)),
     ),
-    done("deploy", &DEPLOY),
-    ignored(
-        "develop",
-        "it only applies to local development",
-    ),
-    ignored("device_cgroup_rules", "nodes allow devices by path"),
-    done("devices", &Shape::List(&DEVICE, Some(identity::mount))),
-    done("dns", &Shape::Short(forms::without_empty, &WORDS)),
-    done("dns_opt", &WORDS),
-    done("dns_search", &WORDS),
-    ignored("domainname", "include the domain in hostname instead"),
-    done("entrypoint", &Command),
-    done(
+    supported_key("deploy", &DEPLOY),
+    ignored_key("develop", "it only applies to local development"),
+    ignored_key("device_cgroup_rules", "nodes allow devices by path"),
+    supported_key("devices", &Shape::List(&DEVICE, Some(identity::mount))),
+    supported_key("dns", &Shape::Short(forms::drop_empty_strings, &WORDS)),
+    supported_key("dns_opt", &WORDS),
+    supported_key("dns_search", &WORDS),
+    ignored_key("domainname", "include the domain in hostname instead"),
+    supported_key("entrypoint", &Command),
+    supported_key(
         "env_file",
         &Shape::OneOrList(&ENV_FILE, Some(identity::env_file)),
     ),
-    done("environment", &Pairs),
-    ignored(
+    supported_key("environment", &Pairs),
+    ignored_key(
         "expose",
         "tasks can reach each other's ports without it; use ports to publish them",
     ),
-    done("extends", &EXTENDS),
-    ignored("external_links", BY_NAME),
-    done("extra_hosts", &Shape::Short(forms::extra_hosts, &LIST)),
-    done("gpus", &Shape::Short(forms::gpus, &Shape::List(&GPU, None))),
-    done("group_add", &LIST),
-    done("healthcheck", &HEALTHCHECK),
-    done("hostname", &Text),
-    done("image", &Text),
-    done("init", &Bool),
-    ignored("ipc", OTHERS_SPACE),
-    done("isolation", &Text),
-    done("label_file", &Shape::OneOrList(&Path, Some(identity::text))),
-    done("labels", &Pairs),
-    ignored("links", BY_NAME),
-    done("logging", &LOGGING),
-    ignored("mac_address", ONE_OF_MANY),
-    done("mem_limit", &Text),
-    done("mem_reservation", &Text),
-    done("mem_swappiness", &Integer),
-    done("memswap_limit", &Text),
-    ignored(
+    supported_key("extends", &EXTENDS),
+    ignored_key("external_links", BY_NAME),
+    supported_key("extra_hosts", &Shape::Short(forms::extra_hosts, &LIST)),
+    supported_key("gpus", &Shape::Short(forms::gpus, &Shape::List(&GPU, None))),
+    supported_key("group_add", &LIST),
+    supported_key("healthcheck", &HEALTHCHECK),
+    supported_key("hostname", &Text),
+    supported_key("image", &Text),
+    supported_key("init", &Bool),
+    ignored_key("ipc", OTHERS_SPACE),
+    supported_key("isolation", &Text),
+    supported_key("label_file", &Shape::OneOrList(&Path, Some(identity::text))),
+    supported_key("labels", &Pairs),
+    ignored_key("links", BY_NAME),
+    supported_key("logging", &LOGGING),
+    ignored_key("mac_address", ONE_OF_MANY),
+    supported_key("mem_limit", &Text),
+    supported_key("mem_reservation", &Text),
+    supported_key("mem_swappiness", &Integer),
+    supported_key("memswap_limit", &Text),
+    ignored_key(
         "models",
         "Docker's model runner is not available in a swarm",
     ),
-    done("network_mode", &Text),
-    done("networks", &Shape::NamesOrList(&ATTACHMENT)),
-    ignored(
+    supported_key("network_mode", &Text),
+    supported_key("networks", &Shape::NamesOrList(&ATTACHMENT)),
+    ignored_key(
         "oom_kill_disable",
         "a task that uses all memory would bring down its node",
     ),
-    done("oom_score_adj", &Integer),
-    ignored("pid", OTHERS_SPACE),
-    done("pids_limit", &Integer),
-    done("platform", &Text),
-    done(
+    supported_key("oom_score_adj", &Integer),
+    ignored_key("pid", OTHERS_SPACE),
+    supported_key("pids_limit", &Integer),
+    supported_key("platform", &Text),
+    supported_key(
         "ports",
         &Shape::Short(forms::ports, &Shape::List(&PORT, Some(identity::port))),
     ),
-    ignored("post_start", NO_HOOKS),
-    ignored("pre_start", NO_HOOKS),
-    ignored("pre_stop", NO_HOOKS),
-    done("privileged", &Bool),
-    done("profiles", &LIST),
-    ignored("provider", "a swarm only runs containers"),
-    ignored("pull_policy", PULLING),
-    ignored("pull_refresh_after", PULLING),
-    done("read_only", &Bool),
-    done("restart", &Text),
-    ignored("runtime", "each node chooses its container runtime"),
-    done("scale", &Integer),
-    done(
+    ignored_key("post_start", NO_HOOKS),
+    ignored_key("pre_start", NO_HOOKS),
+    ignored_key("pre_stop", NO_HOOKS),
+    supported_key("privileged", &Bool),
+    supported_key("profiles", &LIST),
+    ignored_key("provider", "a swarm only runs containers"),
+    ignored_key("pull_policy", PULLING),
+    ignored_key("pull_refresh_after", PULLING),
+    supported_key("read_only", &Bool),
+    supported_key("restart", &Text),
+    ignored_key("runtime", "each node chooses its container runtime"),
+    supported_key("scale", &Integer),
+    supported_key(
         "secrets",
         &Shape::List(&FILE_REFERENCE, Some(identity::secret)),
     ),
-    done(
+    supported_key(
         "security_opt",
         &Shape::List(
             &Shape::Short(forms::security_opt, &Text),
             Some(identity::text),
         ),
     ),
-    done("shm_size", &Text),
-    done("stdin_open", &Bool),
-    done("stop_grace_period", &Text),
-    done("stop_signal", &Text),
-    ignored("storage_opt", "each engine chooses its storage options"),
-    done("sysctls", &Pairs),
-    done("tmpfs", &Shape::OneOrList(&Text, Some(identity::tmpfs))),
-    done("tty", &Bool),
-    done("ulimits", &Shape::Names(&ULIMIT)),
-    ignored(
+    supported_key("shm_size", &Text),
+    supported_key("stdin_open", &Bool),
+    supported_key("stop_grace_period", &Text),
+    supported_key("stop_signal", &Text),
+    ignored_key("storage_opt", "each engine chooses its storage options"),
+    supported_key("sysctls", &Pairs),
+    supported_key("tmpfs", &Shape::OneOrList(&Text, Some(identity::tmpfs))),
+    supported_key("tty", &Bool),
+    supported_key("ulimits", &Shape::Names(&ULIMIT)),
+    ignored_key(
         "use_api_socket",
         "mount the engine's socket explicitly if a task needs it",
     ),
-    done("user", &Text),
-    ignored("userns_mode", OTHERS_SPACE),
-    ignored("uts", OTHERS_SPACE),
-    done("volumes", &Shape::List(&MOUNT, Some(identity::mount))),
-    ignored("volumes_from", "tasks share volumes by name"),
-    done("working_dir", &Text),
-    done("x-skep", &super::skep::SHAPE),
+    supported_key("user", &Text),
+    ignored_key("userns_mode", OTHERS_SPACE),
+    ignored_key("uts", OTHERS_SPACE),
+    supported_key("volumes", &Shape::List(&MOUNT, Some(identity::mount))),
+    ignored_key("volumes_from", "tasks share volumes by name"),
+    supported_key("working_dir", &Text),
+    supported_key("x-skep", &super::skep::SHAPE),
 ]);
 
 impl Shape {
@@ -576,7 +580,7 @@ impl Shape {
     }
 
     /// Returns the shape of the value of `key`.
-    pub fn of(&self, key: &str) -> Option<&'static Shape> {
+    pub fn value_shape(&self, key: &str) -> Option<&'static Shape> {
         let found = self.keys().iter().find(|k| k.name == key);
         found.map(|key| key.shape)
     }

@@ -2,90 +2,94 @@
 //! with `x-`, so the file stays portable.
 
 use skep_proto::Result;
-use skep_proto::image::name_tag;
+use skep_proto::image::make_tag_explicit;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{
     Affinity, Scaling, Schedule, ServiceSpec, TaskSpec, UpdateConfig, VolumeBackup,
 };
 
 use super::forms;
-use super::schema::{Shape, done};
+use super::schema::{Shape, supported_key};
 use super::view::View;
-use crate::parse::affinity;
 use crate::parse;
+use crate::parse::parse_affinity;
 use Shape::{Bool, Integer, Text};
 
 const SCHEDULE: Shape = Shape::Short(
     forms::schedule,
     &Shape::Keys(&[
-        done("cron", &Text),
-        done("timezone", &Text),
-        done("concurrency", &Text),
-        done("missed", &Text),
-        done("history_limit", &Integer),
-        done("suspended", &Bool),
+        supported_key("cron", &Text),
+        supported_key("timezone", &Text),
+        supported_key("concurrency", &Text),
+        supported_key("missed", &Text),
+        supported_key("history_limit", &Integer),
+        supported_key("suspended", &Bool),
     ]),
 );
 
 const RULES: Shape = Shape::OneOrList(&Text, None);
 
 const SCALE: Shape = Shape::Keys(&[
-    done("min", &Integer),
-    done("max", &Integer),
-    done("cpu", &Text),
-    done("memory", &Text),
-    done("connections", &Integer),
-    done("prometheus", &Text),
-    done("peak", &RULES),
-    done("window", &Text),
-    done("idle", &Text),
-    done("wake_timeout", &Text),
+    supported_key("min", &Integer),
+    supported_key("max", &Integer),
+    supported_key("cpu", &Text),
+    supported_key("memory", &Text),
+    supported_key("connections", &Integer),
+    supported_key("prometheus", &Text),
+    supported_key("peak", &RULES),
+    supported_key("window", &Text),
+    supported_key("idle", &Text),
+    supported_key("wake_timeout", &Text),
 ]);
 
 /// Static addresses of a network attachment.
-pub const ADDRESSES: Shape = Shape::Keys(&[done("vip", &Text), done("ip", &RULES)]);
+pub const ADDRESSES: Shape =
+    Shape::Keys(&[supported_key("vip", &Text), supported_key("ip", &RULES)]);
 
 /// Settings of a volume.
-pub const VOLUME: Shape = Shape::Keys(&[done("kind", &Text), done("backup", &BACKUP)]);
+pub const VOLUME: Shape = Shape::Keys(&[
+    supported_key("kind", &Text),
+    supported_key("backup", &BACKUP),
+]);
 
 const BACKUP: Shape = Shape::Short(
     forms::backup,
     &Shape::Keys(&[
-        done("schedule", &Text),
-        done("timezone", &Text),
-        done("keep", &Integer),
-        done("stop", &Bool),
-        done("before", &Text),
-        done("after", &Text),
+        supported_key("schedule", &Text),
+        supported_key("timezone", &Text),
+        supported_key("keep", &Integer),
+        supported_key("stop", &Bool),
+        supported_key("before", &Text),
+        supported_key("after", &Text),
     ]),
 );
 
 /// Settings of a port.
-pub const PORT: Shape = Shape::Keys(&[done("proxy_protocol", &Text)]);
+pub const PORT: Shape = Shape::Keys(&[supported_key("proxy_protocol", &Text)]);
 
 /// Settings of a service, named like the flags of `service create`.
 pub const SHAPE: Shape = Shape::Keys(&[
-    done("schedule", &SCHEDULE),
-    done("max_concurrent", &Integer),
-    done("max_unavailable", &Integer),
-    done("on_disconnect", &Text),
-    done("replace_after", &Text),
-    done("when_back", &Text),
-    done("drain_period", &Text),
-    done("progress_deadline", &Text),
-    done("canary", &Integer),
-    done("auto_promote", &Bool),
-    done("follow_image", &Text),
-    done("priority", &Integer),
-    done("affinity", &RULES),
-    done("anti_affinity", &RULES),
-    done("sticky", &Bool),
-    done("local_first", &Bool),
-    done("virtual_ports", &RULES),
-    done("scale", &SCALE),
+    supported_key("schedule", &SCHEDULE),
+    supported_key("max_concurrent", &Integer),
+    supported_key("max_unavailable", &Integer),
+    supported_key("on_disconnect", &Text),
+    supported_key("replace_after", &Text),
+    supported_key("when_back", &Text),
+    supported_key("drain_period", &Text),
+    supported_key("progress_deadline", &Text),
+    supported_key("canary", &Integer),
+    supported_key("auto_promote", &Bool),
+    supported_key("follow_image", &Text),
+    supported_key("priority", &Integer),
+    supported_key("affinity", &RULES),
+    supported_key("anti_affinity", &RULES),
+    supported_key("sticky", &Bool),
+    supported_key("local_first", &Bool),
+    supported_key("virtual_ports", &RULES),
+    supported_key("scale", &SCALE),
     // Of services that run in the tasks of another one.
-    done("role", &Text),
-    done("container", &Text),
+    supported_key("role", &Text),
+    supported_key("container", &Text),
 ]);
 
 /// Applies the `x-skep` settings to `spec`; `full_name` returns a service's name in the swarm.
@@ -94,82 +98,82 @@ pub fn apply(
     view: &View<'_>,
     full_name: &dyn Fn(&str) -> String,
 ) -> Result<()> {
-    if let Some(most) = view.get("max_concurrent").number()? {
+    if let Some(most) = view.get("max_concurrent").parse_number()? {
         match &mut spec.mode {
             Some(Mode::ReplicatedJob(job)) => job.max_concurrent = Some(most),
             _ => {
                 let place = view.get("max_concurrent");
-                return Err(place.wrong("requires deploy.mode: replicated-job"));
+                return Err(place.error("requires deploy.mode: replicated-job"));
             }
         }
     }
     for key in ["role", "container"] {
         let place = view.get(key);
-        if place.is_there() {
-            return Err(place.wrong("requires network_mode: service:NAME"));
+        if place.is_present() {
+            return Err(place.error("requires network_mode: service:NAME"));
         }
     }
     let endpoint = spec.endpoint.get_or_insert_default();
-    endpoint.sticky = view.get("sticky").flag();
-    endpoint.local_first = view.get("local_first").flag();
+    endpoint.sticky = view.get("sticky").is_true();
+    endpoint.local_first = view.get("local_first").is_true();
     for port in view.get("virtual_ports").items() {
-        let ports = port.read(parse::port)?.unwrap_or_default();
+        let ports = port.parse_with(parse::port)?.unwrap_or_default();
         endpoint.virtual_ports.extend(ports);
     }
-    spec.schedule = schedule(&view.get("schedule"))?;
-    spec.max_unavailable = view.get("max_unavailable").number()?;
-    spec.scaling = scaling(&view.get("scale"))?;
-    let interval = view.get("follow_image").read(parse::duration)?;
+    spec.schedule = read_schedule(&view.get("schedule"))?;
+    spec.max_unavailable = view.get("max_unavailable").parse_number()?;
+    spec.scaling = read_scaling(&view.get("scale"))?;
+    let interval = view.get("follow_image").parse_with(parse::duration)?;
     spec.follow_image_ns = interval.unwrap_or_default();
-    name_tag(spec);
-    disconnect(spec, view)?;
-    rollout(spec, view)?;
+    make_tag_explicit(spec);
+    apply_disconnect(spec, view)?;
+    apply_rollout(spec, view)?;
     let task = spec.task.get_or_insert_default();
-    let period = view.get("drain_period").read(parse::duration)?;
+    let period = view.get("drain_period").parse_with(parse::duration)?;
     if let (Some(period), Some(container)) = (period, &mut task.container) {
         container.drain_period_ns = period;
     }
-    placement(task, view, full_name)
+    apply_placement(task, view, full_name)
 }
 
-fn schedule(view: &View<'_>) -> Result<Option<Schedule>> {
-    if !view.is_there() {
+fn read_schedule(view: &View<'_>) -> Result<Option<Schedule>> {
+    if !view.is_present() {
         return Ok(None);
     }
     let cron = view.get("cron");
     if cron.text().trim().is_empty() {
-        return Err(view.wrong("cron is missing; expected an expression such as \"0 3 * * *\""));
+        return Err(view.error("cron is missing; expected an expression such as \"0 3 * * *\""));
     }
     let mut schedule = Schedule {
         cron: cron.text(),
         timezone: view.get("timezone").text(),
-        history_limit: view.get("history_limit").number()?,
-        suspended: view.get("suspended").flag(),
+        history_limit: view.get("history_limit").parse_number()?,
+        suspended: view.get("suspended").is_true(),
         ..Schedule::default()
     };
-    if let Some(policy) = view.get("concurrency").choice()? {
+    if let Some(policy) = view.get("concurrency").parse_enum()? {
         schedule.set_concurrency(policy);
     }
-    if let Some(policy) = view.get("missed").choice()? {
+    if let Some(policy) = view.get("missed").parse_enum()? {
         schedule.set_missed(policy);
     }
     Ok(Some(schedule))
 }
 
 /// Reads the scheduled backups of a volume, without its name.
-pub fn backup(view: &View<'_>) -> Result<Option<VolumeBackup>> {
-    if !view.is_there() {
+pub fn read_backup(view: &View<'_>) -> Result<Option<VolumeBackup>> {
+    if !view.is_present() {
         return Ok(None);
     }
     let cron = view.get("schedule").text();
     if cron.trim().is_empty() {
-        return Err(view.wrong("schedule is missing; expected an expression such as \"0 4 * * *\""));
+        return Err(view.error("schedule is missing; expected an expression such as \"0 4 * * *\""));
     }
     Ok(Some(VolumeBackup {
         cron,
         timezone: view.get("timezone").text(),
-        keep: view.get("keep").number()?,
-        stop: view.get("stop").flag(),
+        keep: view.get("keep").parse_number()?,
+        stop: view.get("stop").is_true(),
         before: view.get("before").text(),
         after: view.get("after").text(),
         ..VolumeBackup::default()
@@ -177,38 +181,44 @@ pub fn backup(view: &View<'_>) -> Result<Option<VolumeBackup>> {
 }
 
 /// Reads the settings of scaling by load, named like the flags `--scale-…`.
-fn scaling(view: &View<'_>) -> Result<Option<Scaling>> {
-    if !view.is_there() {
+fn read_scaling(view: &View<'_>) -> Result<Option<Scaling>> {
+    if !view.is_present() {
         return Ok(None);
     }
     let peaks = view.get("peak");
-    let peaks = peaks.items().map(|peak| peak.read(parse::peak));
+    let peaks = peaks.items().map(|peak| peak.parse_with(parse::peak));
     Ok(Some(Scaling {
-        min: view.get("min").number()?.unwrap_or(1),
-        max: view.get("max").number()?.unwrap_or_default(),
-        cpu_percent: view.get("cpu").read(parse::percent)?.unwrap_or_default(),
-        memory_percent: view.get("memory").read(parse::percent)?.unwrap_or_default(),
-        connections: view.get("connections").number()?.unwrap_or_default(),
-        prometheus: view.get("prometheus").read(parse::prometheus)?,
+        min: view.get("min").parse_number()?.unwrap_or(1),
+        max: view.get("max").parse_number()?.unwrap_or_default(),
+        cpu_percent: view
+            .get("cpu")
+            .parse_with(parse::percent)?
+            .unwrap_or_default(),
+        memory_percent: view
+            .get("memory")
+            .parse_with(parse::percent)?
+            .unwrap_or_default(),
+        connections: view.get("connections").parse_number()?.unwrap_or_default(),
+        prometheus: view.get("prometheus").parse_with(parse::prometheus)?,
         peaks: peaks
             .collect::<Result<Vec<_>>>()?
             .into_iter()
             .flatten()
             .collect(),
-        window_ns: view.get("window").read(parse::duration)?,
-        idle_ns: view.get("idle").read(parse::duration)?,
-        wake_timeout_ns: view.get("wake_timeout").read(parse::duration)?,
+        window_ns: view.get("window").parse_with(parse::duration)?,
+        idle_ns: view.get("idle").parse_with(parse::duration)?,
+        wake_timeout_ns: view.get("wake_timeout").parse_with(parse::duration)?,
     }))
 }
 
-fn disconnect(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
-    let never = view.get("on_disconnect").read(|word| match word {
+fn apply_disconnect(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
+    let never = view.get("on_disconnect").parse_with(|word| match word {
         "replace" => Ok(false),
         "keep" => Ok(true),
         _ => Err(format!("expected replace or keep, got {word:?}")),
     })?;
-    let after = view.get("replace_after").read(parse::duration)?;
-    let when_back = view.get("when_back").choice()?;
+    let after = view.get("replace_after").parse_with(parse::duration)?;
+    let when_back = view.get("when_back").parse_enum()?;
     if never.is_none() && after.is_none() && when_back.is_none() {
         return Ok(());
     }
@@ -221,10 +231,10 @@ fn disconnect(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
     Ok(())
 }
 
-fn rollout(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
-    let deadline = view.get("progress_deadline").read(parse::duration)?;
-    let canary = view.get("canary").number()?;
-    let auto_promote = view.get("auto_promote").flag();
+fn apply_rollout(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
+    let deadline = view.get("progress_deadline").parse_with(parse::duration)?;
+    let canary = view.get("canary").parse_number()?;
+    let auto_promote = view.get("auto_promote").is_true();
     if deadline.is_none() && canary.is_none() && !auto_promote {
         return Ok(());
     }
@@ -238,16 +248,16 @@ fn rollout(spec: &mut ServiceSpec, view: &View<'_>) -> Result<()> {
     Ok(())
 }
 
-fn placement(
+fn apply_placement(
     task: &mut TaskSpec,
     view: &View<'_>,
     full_name: &dyn Fn(&str) -> String,
 ) -> Result<()> {
-    let priority = view.get("priority").number()?;
+    let priority = view.get("priority").parse_number()?;
     let mut rules = Vec::new();
     for (key, away) in [("affinity", false), ("anti_affinity", true)] {
         for item in view.get(key).items() {
-            let rule = item.read(affinity)?;
+            let rule = item.parse_with(parse_affinity)?;
             rules.extend(rule.map(|rule| Affinity {
                 service: full_name(&rule.service),
                 away,

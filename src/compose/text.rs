@@ -1,22 +1,26 @@
 //! Decodes text files: UTF-8, or UTF-16 as Windows editors and shells save it.
 
+pub use crate::compat::text::*;
+
 /// Returns the text without its byte-order mark, or an error that names the line.
 pub fn decode(data: Vec<u8>) -> Result<String, String> {
     let text = match data.as_slice() {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
             return Err("the file is encoded as UTF-32: save it as UTF-8".into());
         }
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes)?,
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes)?,
         // Without a byte-order mark, a zero byte in the first character reveals UTF-16 and its byte
         // order, because text files start with an ASCII character.
-        [first, 0, ..] if *first != 0 => wide(&data, u16::from_le_bytes)?,
-        [0, second, ..] if *second != 0 => wide(&data, u16::from_be_bytes)?,
+        [first, 0, ..] if *first != 0 => decode_utf16(&data, u16::from_le_bytes)?,
+        [0, second, ..] if *second != 0 => decode_utf16(&data, u16::from_be_bytes)?,
         _ => String::from_utf8(data).map_err(|error| {
             let good = error.utf8_error().valid_up_to();
             let before = error.as_bytes().iter().take(good);
             let line = before.filter(|byte| **byte == b'\n').count() + 1;
-            format!("line {line} is not valid UTF-8 (possibly Windows-1252): save the file as UTF-8")
+            format!(
+                "line {line} is not valid UTF-8 (possibly Windows-1252): save the file as UTF-8"
+            )
         })?,
     };
     let text = match text.strip_prefix('\u{feff}') {
@@ -25,15 +29,15 @@ pub fn decode(data: Vec<u8>) -> Result<String, String> {
     };
     // Some programs end lines with a carriage return alone.
     Ok(if text.contains('\r') && !text.contains('\n') {
-text.replace('\r', "\n")
-} else {
-text
-})
+        text.replace('\r', "\n")
+    } else {
+        text
+    })
 }
 
 /// Describes a non-ASCII space that parsers do not accept as whitespace. Searches the line where
 /// the parser stopped (counted from 1) and the one before.
-pub fn odd_blank(text: &str, line: u64) -> Option<String> {
+pub fn describe_odd_whitespace(text: &str, line: u64) -> Option<String> {
     let line = usize::try_from(line).ok().filter(|line| *line > 0)?;
     let is_odd = |c: &char| c.is_whitespace() && !c.is_ascii() || *c == '\u{200b}';
     let lines = text.lines().take(line).skip(line.saturating_sub(2));
@@ -44,20 +48,20 @@ pub fn odd_blank(text: &str, line: u64) -> Option<String> {
     ))
 }
 
-fn wide(data: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
+fn decode_utf16(data: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     let (pairs, rest) = data.as_chunks();
     let units = pairs.iter().map(|pair| unit(*pair));
     let mut text = String::with_capacity(pairs.len());
     for c in char::decode_utf16(units) {
-        text.push(c.map_err(|_| broken(&text))?);
+        text.push(c.map_err(|_| utf16_error(&text))?);
     }
     match rest {
         [] => Ok(text),
-        _ => Err(broken(&text)),
+        _ => Err(utf16_error(&text)),
     }
 }
 
-fn broken(before: &str) -> String {
+fn utf16_error(before: &str) -> String {
     let line = before.matches('\n').count() + 1;
     format!("line {line} is not valid UTF-16: save the file as UTF-8")
 }
@@ -92,10 +96,15 @@ mod tests {
     fn a_blank_that_is_none_is_found_on_its_line() {
         let text = "a: 1\nb:\u{a0}2\nc: 3\nd: 4\n";
         for line in [2, 3] {
-            assert!(odd_blank(text, line).unwrap().contains("U+00A0"), "{line}");
+            assert!(
+                describe_odd_whitespace(text, line)
+                    .unwrap()
+                    .contains("U+00A0"),
+                "{line}"
+            );
         }
         for line in [0, 1, 4, 9] {
-            assert_eq!(odd_blank(text, line), None, "{line}");
+            assert_eq!(describe_odd_whitespace(text, line), None, "{line}");
         }
     }
 
@@ -104,7 +113,10 @@ mod tests {
         let mut cut = utf16("\u{feff}a\nb", u16::to_le_bytes);
         cut.pop();
         for (data, why) in [
-            (b"a: 1\nb: B\xfccher\n".to_vec(), "line 2 is not valid UTF-8"),
+            (
+                b"a: 1\nb: B\xfccher\n".to_vec(),
+                "line 2 is not valid UTF-8",
+            ),
             (cut, "line 2 is not valid UTF-16"),
             (vec![0xff, 0xfe, 0, 0, 0x61, 0, 0, 0], "UTF-32"),
         ] {

@@ -8,14 +8,14 @@ use skep_proto::Error;
 
 /// Position in a compose file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct At {
+pub struct SourceLocation {
     /// File name as given by the user.
     pub file: Arc<str>,
     /// Line number from 1; 0 if unknown.
     pub line: u64,
 }
 
-impl fmt::Display for At {
+impl fmt::Display for SourceLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             0 => f.write_str(&self.file),
@@ -26,7 +26,7 @@ impl fmt::Display for At {
 
 /// Merge mode: how a node is merged into the node that it overrides.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Over {
+pub enum MergeMode {
     /// Merges by the rules of the node's key.
     #[default]
     Merge,
@@ -42,9 +42,9 @@ pub struct Node {
     /// Value of the node.
     pub value: Value,
     /// Position in the compose file.
-    pub at: At,
+    pub at: SourceLocation,
     /// Merge mode, from its tag.
-    pub over: Over,
+    pub over: MergeMode,
 }
 
 /// Value of a node.
@@ -75,26 +75,26 @@ impl PartialEq for Node {
 
 impl Node {
     /// Creates a tree node.
-    pub fn new(value: Value, at: &At) -> Self {
+    pub fn new(value: Value, at: &SourceLocation) -> Self {
         Self {
             value,
             at: at.clone(),
-            over: Over::Merge,
+            over: MergeMode::Merge,
         }
     }
 
     /// Creates a string node.
-    pub fn text(text: impl Into<String>, at: &At) -> Self {
+    pub fn text(text: impl Into<String>, at: &SourceLocation) -> Self {
         Self::new(Value::Text(text.into()), at)
     }
 
     /// Creates a node for a number or a boolean.
-    pub fn plain(value: impl fmt::Display, at: &At) -> Self {
+    pub fn plain(value: impl fmt::Display, at: &SourceLocation) -> Self {
         Self::new(Value::Plain(value.to_string()), at)
     }
 
     /// Creates a mapping node, without the entries that are `None`.
-    pub fn map<const N: usize>(entries: [(&str, Option<Self>); N], at: &At) -> Self {
+    pub fn map<const N: usize>(entries: [(&str, Option<Self>); N], at: &SourceLocation) -> Self {
         let entries = entries.into_iter();
         let there = entries.filter_map(|(key, node)| Some((key.to_owned(), node?)));
         Self::new(Value::Map(there.collect()), at)
@@ -176,7 +176,7 @@ impl Node {
 }
 
 /// Returns an error with its source position; `path` are the keys that lead there.
-pub fn wrong(at: &At, path: &str, message: impl fmt::Display) -> Error {
+pub fn error_at(at: &SourceLocation, path: &str, message: impl fmt::Display) -> Error {
     let message = match path {
         "" => message.to_string(),
         path => format!("{path}: {message}"),
@@ -185,7 +185,7 @@ pub fn wrong(at: &At, path: &str, message: impl fmt::Display) -> Error {
 }
 
 /// Joins keys to a path: `services.web` and `ports` give `services.web.ports`.
-pub fn join(path: &str, key: &str) -> String {
+pub fn join_path(path: &str, key: &str) -> String {
     match path {
         "" => key.to_owned(),
         path => format!("{path}.{key}"),

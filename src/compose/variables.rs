@@ -45,44 +45,48 @@ impl Source<'_> {
             let at = line;
             let (written, after) = rest.split_once('\n').unwrap_or((rest, ""));
             let written = written.strip_suffix('\r').unwrap_or(written);
-            let (name, value) = self.split(written);
+            let (name, value) = self.split_line(written);
             let mut next = after;
             if name.is_empty() && value.is_none() {
                 rest = next;
                 continue;
             }
             if name.is_empty() || name.contains(char::is_whitespace) {
-                return Err(self.wrong(at, "expected NAME=value, such as MODE=fast"));
+                return Err(self.error_at(at, "expected NAME=value, such as MODE=fast"));
             }
             let value = match (self.rules, value) {
                 (_, None) => (self.outside)(name),
                 (Rules::Plain, Some(value)) => Some(value.to_owned()),
                 (Rules::Nomad, Some(value)) => {
-                    Some(parts(value).map_err(|why| self.wrong(at, why))?)
+                    Some(parse_nomad_value(value).map_err(|why| self.error_at(at, why))?)
                 }
                 (Rules::Compose, Some(value)) => {
                     let quote = value.chars().next().filter(|c| ['"', '\''].contains(c));
                     Some(match quote {
                         None => {
                             let value = value.split(" #").next().unwrap_or_default();
-                            self.filled(at, value.trim_end(), &here, &mut left)?
+                            self.interpolate(at, value.trim_end(), &here, &mut left)?
                         }
                         Some(quote) => {
                             // A quoted value may span several lines.
                             let begins = written.len() - value.len() + 1;
                             let whole = rest.get(begins..).unwrap_or_default();
-                            let (inside, behind) = quoted(whole, quote)
-                                .ok_or_else(|| self.wrong(at, "unterminated quote"))?;
+                            let (inside, behind) = split_quoted(whole, quote)
+                                .ok_or_else(|| self.error_at(at, "unterminated quote"))?;
                             let over = whole.len() - behind.len();
                             let over = whole.get(..over).unwrap_or_default();
                             line += over.matches('\n').count();
                             let (last, after) = behind.split_once('\n').unwrap_or((behind, ""));
                             if !matches!(last.trim_start().chars().next(), None | Some('#')) {
-                                return Err(self.wrong(at, "unexpected text after the closing quote"));
+                                return Err(
+                                    self.error_at(at, "unexpected text after the closing quote")
+                                );
                             }
                             next = after;
                             match quote {
-                                '"' => self.filled(at, &unescaped(&inside), &here, &mut left)?,
+                                '"' => {
+                                    self.interpolate(at, &unescape(&inside), &here, &mut left)?
+                                }
                                 _ => inside,
                             }
                         }
@@ -99,7 +103,7 @@ impl Source<'_> {
     }
 
     /// Splits a line into its name and the rest; the name is empty for a blank line or a comment.
-    fn split<'t>(&self, line: &'t str) -> (&'t str, Option<&'t str>) {
+    fn split_line<'t>(&self, line: &'t str) -> (&'t str, Option<&'t str>) {
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
             return ("", None);
@@ -123,12 +127,12 @@ impl Source<'_> {
         }
     }
 
-    fn wrong(&self, line: usize, message: impl std::fmt::Display) -> Error {
+    fn error_at(&self, line: usize, message: impl std::fmt::Display) -> Error {
         Error::invalid(format!("{}:{line}", self.file), message.to_string())
     }
 
     /// Interpolates the variables in a value; `left` are the bytes that the file may still fill in.
-    fn filled(
+    fn interpolate(
         &mut self,
         line: usize,
         value: &str,
@@ -142,7 +146,8 @@ impl Source<'_> {
             unset: &mut unset,
             left,
         };
-        let made = interpolate::text(value, variables).map_err(|e| self.wrong(line, e))?;
+        let made =
+            interpolate::expand_text(value, variables).map_err(|e| self.error_at(line, e))?;
         self.warnings.extend(unset.into_iter().map(|name| {
             format!(
                 "{}:{line}: the variable {name} is not set: defaulting to an empty string; use \
@@ -155,7 +160,7 @@ impl Source<'_> {
 }
 
 /// Splits at the closing quote, which is dropped.
-fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
+fn split_quoted(text: &str, quote: char) -> Option<(String, &str)> {
     let mut inside = String::new();
     let mut escaped = false;
     for (at, c) in text.char_indices() {
@@ -179,7 +184,7 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
 }
 
 /// Resolves the C-style escapes in double quotes, such as `\n`, as Compose does.
-fn unescaped(text: &str) -> String {
+fn unescape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
@@ -220,14 +225,14 @@ fn unescaped(text: &str) -> String {
 
 /// Parses a value in Nomad's dialect: quoted and unquoted parts, up to a comment. Template
 /// expressions are kept as they are.
-fn parts(text: &str) -> Result<String, &'static str> {
+fn parse_nomad_value(text: &str) -> Result<String, &'static str> {
     let mut made = String::new();
     // Length without trailing blanks, which may precede a comment.
     let mut kept = 0;
     let mut rest = text.trim();
     while let Some(c) = rest.chars().next() {
         let after = rest.get(c.len_utf8()..).unwrap_or_default();
-        if let Some(length) = template(rest) {
+        if let Some(length) = template_len(rest) {
             let (part, after) = rest.split_at(length);
             made.push_str(part);
             rest = after;
@@ -242,7 +247,7 @@ fn parts(text: &str) -> Result<String, &'static str> {
                 after
             }
             '"' => {
-                let end = closing(after).ok_or("unterminated quote")?;
+                let end = find_closing_quote(after).ok_or("unterminated quote")?;
                 let (part, after) = after.split_at(end);
                 let json = serde_json::from_str(&format!("\"{part}\""));
                 made.push_str(&match json {
@@ -268,18 +273,18 @@ fn parts(text: &str) -> Result<String, &'static str> {
 }
 
 /// Returns the length of the template expression `{{ … }}` at the start.
-fn template(text: &str) -> Option<usize> {
+fn template_len(text: &str) -> Option<usize> {
     text.strip_prefix("{{")?.find("}}").map(|end| end + 4)
 }
 
 /// Returns the position of the closing double quote.
-fn closing(text: &str) -> Option<usize> {
+fn find_closing_quote(text: &str) -> Option<usize> {
     let mut at = 0;
     while let Some(c) = text.get(at..)?.chars().next() {
         at += match c {
             '"' => return Some(at),
             '\\' => 1 + text.get(at + 1..)?.chars().next()?.len_utf8(),
-            c => template(text.get(at..)?).unwrap_or(c.len_utf8()),
+            c => template_len(text.get(at..)?).unwrap_or(c.len_utf8()),
         };
     }
     None

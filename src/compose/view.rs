@@ -3,7 +3,7 @@
 use skep_proto::names::Words;
 use skep_proto::{Error, Result};
 
-use super::tree::{Node, join, wrong};
+use super::tree::{Node, error_at, join_path};
 
 /// Tree node that may be absent, with the keys that lead to it.
 #[derive(Debug, Clone)]
@@ -14,7 +14,7 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     /// Creates a view; a null node counts as absent.
-    pub fn of(node: Option<&'a Node>, path: impl Into<String>) -> Self {
+    pub fn new(node: Option<&'a Node>, path: impl Into<String>) -> Self {
         Self {
             node: node.filter(|n| !n.is_null()),
             path: path.into(),
@@ -27,58 +27,58 @@ impl<'a> View<'a> {
     }
 
     /// Whether the tree node is present.
-    pub fn is_there(&self) -> bool {
+    pub fn is_present(&self) -> bool {
         self.node.is_some()
     }
 
     /// Returns the view of a key's value.
     pub fn get(&self, key: &str) -> View<'a> {
         let node = self.node.and_then(|n| n.get(key));
-        View::of(node, join(&self.path, key))
+        View::new(node, join_path(&self.path, key))
     }
 
     /// Returns an error with the node's position.
-    pub fn wrong(&self, message: impl std::fmt::Display) -> Error {
+    pub fn error(&self, message: impl std::fmt::Display) -> Error {
         let at = self.node.map(|n| n.at.clone()).unwrap_or_default();
-        wrong(&at, &self.path, message)
+        error_at(&at, &self.path, message)
     }
 
     /// Returns the scalar's text, or an empty string.
     pub fn text(&self) -> String {
-        self.word().unwrap_or_default().to_owned()
+        self.as_str().unwrap_or_default().to_owned()
     }
 
     /// Returns the scalar's text.
-    pub fn word(&self) -> Option<&'a str> {
+    pub fn as_str(&self) -> Option<&'a str> {
         self.node.and_then(Node::scalar)
     }
 
     /// Parses the scalar.
-    pub fn read<T>(&self, parse: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>> {
-        match self.word() {
-            Some(word) => parse(word).map(Some).map_err(|e| self.wrong(e)),
+    pub fn parse_with<T>(&self, parse: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>> {
+        match self.as_str() {
+            Some(word) => parse(word).map(Some).map_err(|e| self.error(e)),
             None => Ok(None),
         }
     }
 
     /// Parses the scalar as a word of an enum.
-    pub fn choice<T: Words>(&self) -> Result<Option<T>> {
-        self.read(|word| {
+    pub fn parse_enum<T: Words>(&self) -> Result<Option<T>> {
+        self.parse_with(|word| {
             T::from_word(word).ok_or_else(|| format!("{word:?} is not one of {}", T::all_words()))
         })
     }
 
     /// Parses the scalar as a number.
-    pub fn number<T: std::str::FromStr>(&self) -> Result<Option<T>> {
-        self.read(|word| {
+    pub fn parse_number<T: std::str::FromStr>(&self) -> Result<Option<T>> {
+        self.parse_with(|word| {
             word.parse()
                 .map_err(|_| format!("{word} is not a valid number for this key"))
         })
     }
 
     /// Whether the value is `true`.
-    pub fn flag(&self) -> bool {
-        self.word() == Some("true")
+    pub fn is_true(&self) -> bool {
+        self.as_str() == Some("true")
     }
 
     /// Returns the items of a list.
@@ -88,7 +88,7 @@ impl<'a> View<'a> {
         items
             .iter()
             .enumerate()
-            .map(move |(i, item)| View::of(Some(item), format!("{path}[{i}]")))
+            .map(move |(i, item)| View::new(Some(item), format!("{path}[{i}]")))
     }
 
     /// Returns the entries of a mapping.
@@ -98,7 +98,7 @@ impl<'a> View<'a> {
         entries
             .into_iter()
             .flatten()
-            .map(move |(key, node)| (&**key, View::of(Some(node), join(&path, key))))
+            .map(move |(key, node)| (&**key, View::new(Some(node), join_path(&path, key))))
     }
 
     /// Returns the items of a list as text.

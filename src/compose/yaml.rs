@@ -8,7 +8,7 @@ use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
 use serde_saphyr::{Location, Spanned, Tagged};
 use skep_proto::{Error, Result};
 
-use super::tree::{At, Node, Over, Value, wrong};
+use super::tree::{MergeMode, Node, SourceLocation, Value, error_at};
 use crate::text;
 
 /// Parses the documents of a file, without empty ones.
@@ -21,23 +21,25 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<Node>> {
         // A commit hash such as 12e4567 looks like an infinite number.
         non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough,
     };
-    let documents = serde_saphyr::from_str_multiple_with_options::<Item, Vec<Item>>(text, options);
+    let documents = serde_saphyr::from_str_multiple_with_options::<SpannedValue, Vec<SpannedValue>>(
+        text, options,
+    );
     let documents = documents.map_err(|error| {
         let error = error.without_snippet();
         let line = error.location().map_or(0, |l| l.line());
-        let at = At {
+        let at = SourceLocation {
             file: file.clone(),
             line,
         };
-        let wrong = wrong(&at, "", error);
-        match text::odd_blank(text, line) {
+        let wrong = error_at(&at, "", error);
+        match text::describe_odd_whitespace(text, line) {
             Some(hint) => wrong.hint(hint),
             None => wrong,
         }
     })?;
-    let source = Source { file, text };
+    let source = SourceFile { file, text };
     let documents = documents.into_iter();
-    documents.map(|item| node(item, &source, None)).collect()
+    documents.map(|item| to_node(item, &source, None)).collect()
 }
 
 /// Prints a tree deterministically, with sorted keys.
@@ -45,33 +47,33 @@ pub fn print(node: &Node) -> Result<String> {
     serde_saphyr::to_string(node).map_err(|e| Error::internal(format!("cannot write YAML: {e}")))
 }
 
-type Item = Spanned<Tagged<Raw>>;
+type SpannedValue = Spanned<Tagged<RawValue>>;
 
 /// Value as the parser library returns it.
-enum Raw {
+enum RawValue {
     Null,
     Text(String),
-    /// Number or boolean in normalized form; `Source::spelling` recovers the original one.
+    /// Number or boolean in normalized form; `SourceFile::original_text` recovers the original one.
     Plain(String),
-    Seq(Vec<Item>),
-    Map(Vec<(Spanned<String>, Item)>),
+    Seq(Vec<SpannedValue>),
+    Map(Vec<(Spanned<String>, SpannedValue)>),
 }
 
-struct Source<'a> {
+struct SourceFile<'a> {
     file: Arc<str>,
     text: &'a str,
 }
 
-impl Source<'_> {
-    fn at(&self, location: Location) -> At {
-        At {
+impl SourceFile<'_> {
+    fn location(&self, location: Location) -> SourceLocation {
+        SourceLocation {
             file: self.file.clone(),
             line: location.line(),
         }
     }
 
     /// Returns the original spelling, such as `0440`, because its meaning depends on the key.
-    fn spelling(&self, location: Location) -> Option<&str> {
+    fn original_text(&self, location: Location) -> Option<&str> {
         let span = location.span();
         let start = usize::try_from(span.byte_offset()?).ok()?;
         let len = usize::try_from(span.byte_len()?).ok()?;
@@ -80,47 +82,51 @@ impl Source<'_> {
     }
 }
 
-fn node(item: Item, source: &Source<'_>, key_at: Option<At>) -> Result<Node> {
+fn to_node(
+    item: SpannedValue,
+    source: &SourceFile<'_>,
+    key_at: Option<SourceLocation>,
+) -> Result<Node> {
     let Spanned {
         value: Tagged(raw, tag),
         referenced,
         defined,
     } = item;
-    let at = key_at.unwrap_or_else(|| source.at(referenced));
+    let at = key_at.unwrap_or_else(|| source.location(referenced));
     let over = match tag.as_deref() {
-        Some("!reset") => Over::Remove,
-        Some("!override") => Over::Replace,
+        Some("!reset") => MergeMode::Remove,
+        Some("!override") => MergeMode::Replace,
         Some(tag) if tag.starts_with('!') => {
-            return Err(wrong(
+            return Err(error_at(
                 &at,
                 "",
                 format!("unknown tag {tag}; expected !reset or !override"),
             ));
         }
-        _ => Over::Merge,
+        _ => MergeMode::Merge,
     };
     let value = match raw {
-        Raw::Null => Value::Null,
-        Raw::Text(text) => Value::Text(text),
-        Raw::Plain(meaning) => {
-            let spelled = source.spelling(defined).map(str::to_owned);
+        RawValue::Null => Value::Null,
+        RawValue::Text(text) => Value::Text(text),
+        RawValue::Plain(meaning) => {
+            let spelled = source.original_text(defined).map(str::to_owned);
             Value::Plain(spelled.unwrap_or(meaning))
         }
-        Raw::Seq(items) => {
+        RawValue::Seq(items) => {
             // A tag on an item does not reach the overridden list: `!reset` only drops the item.
             let mut kept = Vec::new();
             for item in items {
-                let mut item = node(item, source, None)?;
-                if std::mem::take(&mut item.over) != Over::Remove {
+                let mut item = to_node(item, source, None)?;
+                if std::mem::take(&mut item.over) != MergeMode::Remove {
                     kept.push(item);
                 }
             }
             Value::Seq(kept)
         }
-        Raw::Map(entries) => {
+        RawValue::Map(entries) => {
             let entries = entries.into_iter().map(|(key, item)| {
-                let at = source.at(key.referenced);
-                Ok((key.value, node(item, source, Some(at))?))
+                let at = source.location(key.referenced);
+                Ok((key.value, to_node(item, source, Some(at))?))
             });
             Value::Map(entries.collect::<Result<_>>()?)
         }
@@ -128,75 +134,75 @@ fn node(item: Item, source: &Source<'_>, key_at: Option<At>) -> Result<Node> {
     Ok(Node { value, at, over })
 }
 
-impl<'de> Deserialize<'de> for Raw {
+impl<'de> Deserialize<'de> for RawValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
-        deserializer.deserialize_any(Reader)
+        deserializer.deserialize_any(RawValueVisitor)
     }
 }
 
-struct Reader;
+struct RawValueVisitor;
 
-impl<'de> Visitor<'de> for Reader {
-    type Value = Raw;
+impl<'de> Visitor<'de> for RawValueVisitor {
+    type Value = RawValue;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a compose file value")
     }
 
-    fn visit_unit<E>(self) -> std::result::Result<Raw, E> {
-        Ok(Raw::Null)
+    fn visit_unit<E>(self) -> std::result::Result<RawValue, E> {
+        Ok(RawValue::Null)
     }
 
-    fn visit_none<E>(self) -> std::result::Result<Raw, E> {
-        Ok(Raw::Null)
+    fn visit_none<E>(self) -> std::result::Result<RawValue, E> {
+        Ok(RawValue::Null)
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, inner: D) -> std::result::Result<Raw, D::Error> {
-        Raw::deserialize(inner)
+    fn visit_some<D: Deserializer<'de>>(self, inner: D) -> std::result::Result<RawValue, D::Error> {
+        RawValue::deserialize(inner)
     }
 
-    fn visit_bool<E>(self, value: bool) -> std::result::Result<Raw, E> {
-        Ok(Raw::Plain(value.to_string()))
+    fn visit_bool<E>(self, value: bool) -> std::result::Result<RawValue, E> {
+        Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_i64<E>(self, value: i64) -> std::result::Result<Raw, E> {
-        Ok(Raw::Plain(value.to_string()))
+    fn visit_i64<E>(self, value: i64) -> std::result::Result<RawValue, E> {
+        Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_u64<E>(self, value: u64) -> std::result::Result<Raw, E> {
-        Ok(Raw::Plain(value.to_string()))
+    fn visit_u64<E>(self, value: u64) -> std::result::Result<RawValue, E> {
+        Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_i128<E>(self, value: i128) -> std::result::Result<Raw, E> {
-        Ok(Raw::Plain(value.to_string()))
+    fn visit_i128<E>(self, value: i128) -> std::result::Result<RawValue, E> {
+        Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_u128<E>(self, value: u128) -> std::result::Result<Raw, E> {
-        Ok(Raw::Plain(value.to_string()))
+    fn visit_u128<E>(self, value: u128) -> std::result::Result<RawValue, E> {
+        Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_f64<E>(self, value: f64) -> std::result::Result<Raw, E> {
-        Ok(Raw::Plain(value.to_string()))
+    fn visit_f64<E>(self, value: f64) -> std::result::Result<RawValue, E> {
+        Ok(RawValue::Plain(value.to_string()))
     }
 
-    fn visit_str<E>(self, value: &str) -> std::result::Result<Raw, E> {
-        Ok(Raw::Text(value.to_owned()))
+    fn visit_str<E>(self, value: &str) -> std::result::Result<RawValue, E> {
+        Ok(RawValue::Text(value.to_owned()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> std::result::Result<Raw, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> std::result::Result<RawValue, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = seq.next_element()? {
             items.push(item);
         }
-        Ok(Raw::Seq(items))
+        Ok(RawValue::Seq(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> std::result::Result<Raw, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> std::result::Result<RawValue, A::Error> {
         let mut entries = Vec::new();
         while let Some(entry) = map.next_entry()? {
             entries.push(entry);
         }
-        Ok(Raw::Map(entries))
+        Ok(RawValue::Map(entries))
     }
 }
 

@@ -21,8 +21,8 @@ use skep_worker::{Loads, Worker, WorkerConfig};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use self::role::{follow_roles, open_manager};
-use super::files::NodeFile;
+use self::role::{open_manager, reconcile_role};
+use super::data_dir::NodeFile;
 use super::local::not_a_manager;
 use super::node::{Host, new_raft_id};
 use super::{addr, clock, docker_socket, renewal};
@@ -39,7 +39,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 const ROLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Parameters for starting a node.
-pub(super) struct Start {
+pub(super) struct StartParams {
     pub host: Arc<Host>,
     pub node: NodeFile,
     pub credentials: Credentials,
@@ -49,7 +49,7 @@ pub(super) struct Start {
 }
 
 /// A running node.
-pub(super) struct Active {
+pub(super) struct ActiveNode {
     host: Arc<Host>,
     node: Mutex<NodeFile>,
     credentials: Credentials,
@@ -67,17 +67,17 @@ pub(super) struct Active {
     token: CancellationToken,
 }
 
-impl Active {
+impl ActiveNode {
     /// Starts the manager, if this node is one, and the worker.
-    pub async fn start(start: Start) -> Result<Arc<Self>> {
-        let Start {
+    pub async fn start(start: StartParams) -> Result<Arc<Self>> {
+        let StartParams {
             host,
             mut node,
             credentials,
             found,
             force_new_cluster,
         } = start;
-        if let Some(warning) = clock::warning(&credentials) {
+        if let Some(warning) = clock::skew_warning(&credentials) {
             tracing::warn!("{warning}");
         }
         let (mut manager, mut failure) = (None, None);
@@ -85,10 +85,10 @@ impl Active {
             let raft_id = *node.raft_id.get_or_insert_with(new_raft_id);
             // Only a node that is saved as a member can wait for space; others are being set up.
             let resumes = !force_new_cluster
-                && matches!(host.data().node(), Ok(Some(saved)) if saved.raft_member);
+                && matches!(host.data_dir().read_node(), Ok(Some(saved)) if saved.raft_member);
             match open_manager(&host, &node, raft_id, &credentials, force_new_cluster).await {
                 Ok(started) => manager = Some(started),
-                Err(error) if resumes && Manager::lacks_space(&host.data().raft()) => {
+                Err(error) if resumes && Manager::lacks_space(&host.data_dir().raft_path()) => {
                     tracing::error!(
                         %error,
                         "this node's manager cannot start yet; its tasks keep running"
@@ -120,22 +120,22 @@ impl Active {
             }
             if found.is_none() && !node.raft_member {
                 node.raft_member = true;
-                host.data().set_node(&node)?;
+                host.data_dir().write_node(&node)?;
             }
         }
         let is_manager = manager.is_some() || failure.is_some();
         let mut config = WorkerConfig::new(
-            host.data().worker(),
+            host.data_dir().worker_path(),
             host.settings().hostname.clone(),
             host.settings().engine_socket.display().to_string(),
             credentials.clone(),
-            with_own(
+            with_own_addr(
                 node.managers.clone(),
                 is_manager.then(|| node.advertise_addr.clone()),
             ),
         );
         config.files_dir = host.settings().files_dir();
-        config.registry_config = Some(own_registry_config());
+        config.registry_config = Some(registry_config_path());
         config.remove_images_after = host.settings().remove_images_after;
         config.peer_addr = host.settings().peer_port.map(|port| {
             let listen = node.listen_addr.parse::<SocketAddr>();
@@ -145,7 +145,7 @@ impl Active {
         config.data_addr.clone_from(&node.data_addr);
         config.generic.clone_from(&host.settings().generic);
         let given = config.managers.clone();
-        let task_socket = docker_socket::served(host.settings());
+        let task_socket = docker_socket::served_task_socket(host.settings());
         let worker = match Worker::start_with_socket(config, task_socket).await {
             Ok(worker) => worker,
             Err(error) => {
@@ -164,7 +164,7 @@ impl Active {
                 listed: worker.managers(),
                 given,
             },
-            renewal::own_issuer(&manager),
+            renewal::local_issuer(&manager),
             token.clone(),
         );
         let notices = worker.notices();
@@ -181,23 +181,21 @@ impl Active {
             restarting: tokio::sync::Mutex::new(()),
             token,
         });
-        active.follow_node_key()?;
-        tokio::spawn(follow_roles(active.clone()));
+        active.watch_node_key()?;
+        tokio::spawn(reconcile_role(active.clone()));
         if let Some(notices) = notices {
-            tokio::spawn(follow_notices(active.clone(), notices));
+            tokio::spawn(handle_notices(active.clone(), notices));
         }
         Ok(active)
     }
 
     /// Returns this node's manager, if it has one.
     pub fn manager(&self) -> Option<Arc<Manager>> {
-        self.manager
-            .lock()
-            .clone()
+        self.manager.lock().clone()
     }
 
     /// Returns this node's manager, or an error with the reason why it has none.
-    pub fn serving(&self) -> Result<Arc<Manager>> {
+    pub fn require_manager(&self) -> Result<Arc<Manager>> {
         self.manager()
             .ok_or_else(|| self.failure().unwrap_or_else(|| not_a_manager(true)))
     }
@@ -230,15 +228,13 @@ impl Active {
     }
 
     /// Returns the node's persisted settings.
-    pub fn file(&self) -> NodeFile {
-        self.node
-            .lock()
-            .clone()
+    pub fn node_file(&self) -> NodeFile {
+        self.node.lock().clone()
     }
 
     /// Returns the role in this node's certificate.
     pub fn role(&self) -> Role {
-        role_of(self.credentials.peer().role)
+        to_role(self.credentials.peer().role)
     }
 
     /// Returns the swarm's root certificates, PEM.
@@ -253,8 +249,8 @@ impl Active {
     }
 
     /// Fills in the status of this node and its swarm.
-    pub fn describe(&self, info: &mut InfoResponse) {
-        let node = self.file();
+    pub fn fill_info(&self, info: &mut InfoResponse) {
+        let node = self.node_file();
         let status = self
             .worker
             .lock()
@@ -286,9 +282,9 @@ impl Active {
                 status.tasks_kept
             ));
         }
-        info.warnings.extend(clock::warning(&self.credentials));
+        info.warnings.extend(clock::skew_warning(&self.credentials));
         info.warnings
-            .extend(renewal::warning(&self.credentials, &self.renewal));
+            .extend(renewal::expiry_warning(&self.credentials, &self.renewal));
         if let Some(manager) = self.manager() {
             manager.describe(info);
         } else if let Some(error) = self.failure() {
@@ -297,10 +293,10 @@ impl Active {
     }
 
     /// Returns why there is no session with the leader; `None` if there is one.
-    pub fn without_session(&self) -> Option<String> {
+    pub fn session_error(&self) -> Option<String> {
         let worker = self.worker.lock();
         let status = worker.as_ref().map(Worker::status).unwrap_or_default();
-        let why = || renewal::warning(&self.credentials, &self.renewal);
+        let why = || renewal::expiry_warning(&self.credentials, &self.renewal);
         let is_without = status.connected_to.is_none();
         is_without.then(|| why().unwrap_or(status.session_error))
     }
@@ -338,7 +334,7 @@ impl Active {
         }
         self.token.cancel();
         // Ends the tasks first, because the session that reports their end needs a manager.
-        self.end_tasks().await;
+        self.remove_all_tasks().await;
         if let Some(manager) = self.retire_manager().await {
             manager.stop().await;
         }
@@ -346,7 +342,7 @@ impl Active {
     }
 
     /// Stops and removes every container of this node.
-    async fn end_tasks(&self) {
+    async fn remove_all_tasks(&self) {
         if let Some(worker) = self.take_worker()
             && let Err(error) = worker.leave(LEAVE_TIMEOUT).await
         {
@@ -355,9 +351,7 @@ impl Active {
     }
 
     fn take_worker(&self) -> Option<Worker> {
-        self.worker
-            .lock()
-            .take()
+        self.worker.lock().take()
     }
 
     /// Takes the manager for good; a failed one is not started again.
@@ -368,40 +362,38 @@ impl Active {
     }
 
     fn take_manager(&self) -> Option<Arc<Manager>> {
-        self.manager
-            .lock()
-            .take()
+        self.manager.lock().take()
     }
 
     fn set_manager(&self, manager: Option<Arc<Manager>>) {
         *self.manager.lock() = manager;
     }
 
-    fn remember(&self, change: impl FnOnce(&mut NodeFile)) -> Result<()> {
-        let mut node = self.file();
+    fn update_node_file(&self, change: impl FnOnce(&mut NodeFile)) -> Result<()> {
+        let mut node = self.node_file();
         change(&mut node);
-        self.host.data().set_node(&node)?;
+        self.host.data_dir().write_node(&node)?;
         *self.node.lock() = node;
         Ok(())
     }
 
     /// Takes over the address at which the other managers reach this one, after they were told a new
     /// one.
-    fn follow_addr(&self) -> Result<()> {
+    fn sync_advertise_addr(&self) -> Result<()> {
         let Some(manager) = self.manager() else {
             return Ok(());
         };
-        let Some(addr) = addr::told(&manager.world(), &self.file()) else {
+        let Some(addr) = addr::changed_manager_addr(&manager.world(), &self.node_file()) else {
             return Ok(());
         };
         tracing::info!(addr, "this manager's address has changed");
-        self.remember(|node| node.advertise_addr = addr)
+        self.update_node_file(|node| node.advertise_addr = addr)
     }
 
     /// Keeps this node's private key encrypted on disk while autolock is enabled.
-    fn follow_node_key(self: &Arc<Self>) -> Result<()> {
+    fn watch_node_key(self: &Arc<Self>) -> Result<()> {
         if self.is_manager() {
-            let keys = self.host.keys().open(self.host.data())?;
+            let keys = self.host.keys().open(self.host.data_dir())?;
             tokio::spawn(wrap_node_key(
                 self.clone(),
                 Arc::downgrade(&keys),
@@ -415,7 +407,7 @@ impl Active {
 /// Rewrites the manager's private key on disk whenever its wrapping key changes: encrypted with
 /// autolock, plain without.
 async fn wrap_node_key(
-    active: Arc<Active>,
+    active: Arc<ActiveNode>,
     keys: Weak<ManagerKeys>,
     mut wanted: watch::Receiver<Option<Key>>,
 ) {
@@ -427,7 +419,7 @@ async fn wrap_node_key(
                 return Ok(false);
             };
             let lay_open = host.host.keeper().wrap_with(wrap.as_ref())?;
-            keys.wrapped_with(wrap.as_ref())?;
+            keys.record_wrapping_key(wrap.as_ref())?;
             Ok(lay_open)
         });
         let failed = match wrapped.await {
@@ -453,14 +445,14 @@ async fn wrap_node_key(
 }
 
 /// Handles the leader's notices to this node.
-async fn follow_notices(active: Arc<Active>, mut notices: mpsc::Receiver<Notice>) {
+async fn handle_notices(active: Arc<ActiveNode>, mut notices: mpsc::Receiver<Notice>) {
     let mut trouble = active.renewal.trouble();
-    let node_id = active.file().node_id;
+    let node_id = active.node_file().node_id;
     loop {
         let notice = tokio::select! {
             () = active.token.cancelled() => return,
             // Without a valid certificate there is no session that could bring the notice.
-            notice = renewal::removed(&mut trouble, &node_id) => notice,
+            notice = renewal::wait_for_removal(&mut trouble, &node_id) => notice,
             notice = notices.recv() => match notice {
                 Some(notice) => notice,
                 None => return,
@@ -474,10 +466,10 @@ async fn follow_notices(active: Arc<Active>, mut notices: mpsc::Receiver<Notice>
                     why => why,
                 };
                 tracing::error!("{what}");
-                active.host.cast_out(&format!(
+                active.host.mark_removed(&format!(
                     "{what}; run skep swarm leave --force before joining again"
                 ));
-                active.end_tasks().await;
+                active.remove_all_tasks().await;
                 if let Some(manager) = active.retire_manager().await {
                     manager.stop().await;
                 }
@@ -488,12 +480,12 @@ async fn follow_notices(active: Arc<Active>, mut notices: mpsc::Receiver<Notice>
 }
 
 /// Returns the path of the registry credentials; root's without `HOME`, as in a systemd service.
-fn own_registry_config() -> PathBuf {
+fn registry_config_path() -> PathBuf {
     skep_proto::registry::config_path()
         .unwrap_or_else(|| Path::new("/root").join(".docker/config.json"))
 }
 
-fn with_own(mut managers: Vec<String>, own: Option<String>) -> Vec<String> {
+fn with_own_addr(mut managers: Vec<String>, own: Option<String>) -> Vec<String> {
     if let Some(own) = own
         && !managers.contains(&own)
     {
@@ -502,7 +494,7 @@ fn with_own(mut managers: Vec<String>, own: Option<String>) -> Vec<String> {
     managers
 }
 
-fn role_of(role: PeerRole) -> Role {
+fn to_role(role: PeerRole) -> Role {
     match role {
         PeerRole::Manager => Role::Manager,
         _ => Role::Worker,

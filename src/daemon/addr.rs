@@ -11,7 +11,8 @@ use skep_proto::v1::ManagerPeer;
 use skep_proto::{Error, Result};
 use skep_worker::network::is_of_engine;
 
-use super::files::NodeFile;
+use super::data_dir::NodeFile;
+pub use crate::compat::daemon_addr::*;
 
 /// A network interface of this host, with one of its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,8 +45,8 @@ pub fn interfaces() -> Result<Vec<Interface>> {
 
 /// Resolves the listen address: `text` is an address, an interface or a name; the port is optional.
 pub fn listen(text: &str, interfaces: &[Interface]) -> Result<SocketAddr> {
-    let (host, port) = split(text, "listen-addr")?;
-    let ip = resolve(host, "listen-addr", interfaces)?;
+    let (host, port) = split_host_port(text, "listen-addr")?;
+    let ip = resolve_host(host, "listen-addr", interfaces)?;
     Ok(SocketAddr::new(ip, port.unwrap_or(DEFAULT_PORT)))
 }
 
@@ -60,12 +61,12 @@ pub fn advertise(
         if !listen.ip().is_unspecified() {
             return Ok(listen.to_string());
         }
-        return Ok(SocketAddr::new(only_address(interfaces)?, listen.port()).to_string());
+        return Ok(SocketAddr::new(sole_address(interfaces)?, listen.port()).to_string());
     };
-    let (host, port) = split(text, "advertise-addr")?;
+    let (host, port) = split_host_port(text, "advertise-addr")?;
     let port = port.unwrap_or(listen.port());
     let is_interface = interfaces.iter().any(|i| i.name == host);
-    let ip = resolve(host, "advertise-addr", interfaces)?;
+    let ip = resolve_host(host, "advertise-addr", interfaces)?;
     if ip.is_unspecified() {
         return Err(Error::invalid(
             "advertise-addr",
@@ -80,7 +81,7 @@ pub fn advertise(
 
 /// Returns the stored listen address of a node. If this host does not have it, because it has moved,
 /// the daemon's setting takes its place, if there is one.
-pub fn still_here(
+pub fn current_listen_addr(
     stored: &str,
     setting: Option<&str>,
     interfaces: &[Interface],
@@ -104,7 +105,7 @@ pub fn data_path(text: &str, interfaces: &[Interface]) -> Result<String> {
     if text.is_empty() {
         return Ok(String::new());
     }
-    let ip = resolve(text, FIELD, interfaces)?;
+    let ip = resolve_host(text, FIELD, interfaces)?;
     if !interfaces.iter().any(|interface| interface.ip == ip) {
         return Err(
             Error::invalid(FIELD, format!("{ip} is not an address of this host"))
@@ -115,10 +116,11 @@ pub fn data_path(text: &str, interfaces: &[Interface]) -> Result<String> {
 }
 
 /// Splits `host[:port]`; an IPv6 address with a port is in brackets.
-fn split<'a>(text: &'a str, field: &str) -> Result<(&'a str, Option<u16>)> {
+fn split_host_port<'a>(text: &'a str, field: &str) -> Result<(&'a str, Option<u16>)> {
     let bad = |why: &str| {
-        Error::invalid(field, format!("{text:?} {why}"))
-            .hint("use an IP address, interface or hostname, with an optional port: 192.168.0.1:2377")
+        Error::invalid(field, format!("{text:?} {why}")).hint(
+            "use an IP address, interface or hostname, with an optional port: 192.168.0.1:2377",
+        )
     };
     if text.trim() != text || text.is_empty() {
         return Err(bad("is not a valid address"));
@@ -152,7 +154,7 @@ fn parse_port(text: &str) -> Option<u16> {
 }
 
 /// Resolves an address, an interface (IPv4 before IPv6) or a name.
-fn resolve(host: &str, field: &str, interfaces: &[Interface]) -> Result<IpAddr> {
+fn resolve_host(host: &str, field: &str, interfaces: &[Interface]) -> Result<IpAddr> {
     if let Ok(ip) = host.parse() {
         return Ok(ip);
     }
@@ -175,15 +177,13 @@ fn resolve(host: &str, field: &str, interfaces: &[Interface]) -> Result<IpAddr> 
             let names: Vec<&str> = interfaces.iter().map(|i| i.name.as_str()).collect();
             Error::invalid(
                 field,
-                format!(
-                    "{host} is not an IP address, a local interface or a resolvable hostname"
-                ),
+                format!("{host} is not an IP address, a local interface or a resolvable hostname"),
             )
             .hint(format!("available interfaces: {}", names.join(", ")))
         })
 }
 
-fn only_address(interfaces: &[Interface]) -> Result<IpAddr> {
+fn sole_address(interfaces: &[Interface]) -> Result<IpAddr> {
     let candidates: Vec<&Interface> = interfaces
         .iter()
         .filter(|i| !i.ip.is_loopback() && !is_link_local(&i.ip) && !is_of_engine(&i.name))
@@ -220,7 +220,7 @@ fn is_link_local(ip: &IpAddr) -> bool {
 /// Returns the addresses at which a new node may reach managers: those of the `managers`, then the
 /// `given` ones that it joined through. A name among these still leads to the swarm when all managers
 /// have moved.
-pub(super) fn ways(managers: &[ManagerPeer], given: &[String]) -> Vec<String> {
+pub(super) fn manager_addrs(managers: &[ManagerPeer], given: &[String]) -> Vec<String> {
     let mut ways: Vec<String> = managers.iter().map(|m| m.addr.clone()).collect();
     for addr in given.iter().map(|addr| with_port(addr)) {
         if !ways.contains(&addr) {
@@ -231,7 +231,7 @@ pub(super) fn ways(managers: &[ManagerPeer], given: &[String]) -> Vec<String> {
 }
 
 /// Returns the address at which the others reach this manager, if they were told another one.
-pub(super) fn told(world: &World, node: &NodeFile) -> Option<String> {
+pub(super) fn changed_manager_addr(world: &World, node: &NodeFile) -> Option<String> {
     let manager = world.node(&node.node_id)?.manager.as_ref()?;
     let is_new = Some(manager.raft_id) == node.raft_id && manager.addr != node.advertise_addr;
     (is_new && !manager.addr.is_empty()).then(|| manager.addr.clone())
@@ -273,7 +273,7 @@ mod tests {
             ..ManagerPeer::default()
         };
         let given = ["10.0.0.5", "swarm.example"].map(str::to_owned);
-        let known = ways(&[leader], &given);
+        let known = manager_addrs(&[leader], &given);
         assert_eq!(known, ["10.0.0.5:2377", "swarm.example:2377"]);
     }
 
@@ -316,14 +316,18 @@ mod tests {
     #[test]
     fn a_host_that_moved_listens_where_its_daemon_is_told_to() {
         let host = host(&[("eth0", "10.1.0.5")]);
-        let listens = |stored, setting| still_here(stored, setting, &host).unwrap().to_string();
+        let listens = |stored, setting| {
+            current_listen_addr(stored, setting, &host)
+                .unwrap()
+                .to_string()
+        };
         let setting = Some("0.0.0.0:2377");
         assert_eq!(listens("0.0.0.0:99", setting), "0.0.0.0:99");
         assert_eq!(listens("10.1.0.5:99", setting), "10.1.0.5:99");
         assert_eq!(listens("10.9.0.5:99", setting), "0.0.0.0:2377");
         // The address may only be late, so nothing else is opened without being told.
         assert_eq!(listens("10.9.0.5:99", None), "10.9.0.5:99");
-        assert!(still_here("10.9.0.5:99", Some("eth7"), &host).is_err());
+        assert!(current_listen_addr("10.9.0.5:99", Some("eth7"), &host).is_err());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use skep_client::Client;
 use skep_client::engine::Engine;
 use skep_docker::{OtherApi, Router, Stream};
 use skep_kube::api as kube;
-use skep_proto::transport::Behalf;
+use skep_proto::transport::OnBehalfOf;
 use tonic::service::Routes;
 
 /// Timeout for the calls to the swarm behind a request of Kubernetes' API.
@@ -18,9 +18,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the router of both APIs, on top of the daemon's own services.
 pub(crate) fn router(engine_socket: &Path, daemon: Routes) -> Arc<Router> {
-    let client = Arc::new(Client::inside(daemon.clone(), CALL_TIMEOUT));
+    let client = Arc::new(Client::in_process(daemon.clone(), CALL_TIMEOUT));
     let kube = KubeApi {
-        router: kube::Router::new(client, Engine::at(engine_socket)),
+        router: kube::Router::new(client, Engine::from_socket(engine_socket)),
         daemon: daemon.clone(),
     };
     Router::new(engine_socket, daemon, Some(Box::new(kube)))
@@ -33,13 +33,13 @@ struct KubeApi {
 
 impl OtherApi for KubeApi {
     fn handles(&self, path: &str, user_agent: &[u8]) -> bool {
-        kube::is_kubes(path, user_agent)
+        kube::is_kube_request(path, user_agent)
     }
 
     fn serve(
         &self,
         stream: Box<dyn Stream>,
-        caller: Option<Behalf>,
+        caller: Option<OnBehalfOf>,
         engine: Engine,
     ) -> BoxFuture<'static, io::Result<()>> {
         let router = self.router.for_caller(caller, self.daemon.clone(), engine);

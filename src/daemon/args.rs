@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
+use skep_compose::parse;
+use skep_compose::text;
+use skep_proto::suggest;
 use skep_proto::v1::GenericResource;
 use skep_proto::{Code, Error, Result};
-use skep_compose::parse;
-use skep_proto::suggest;
-use skep_compose::text;
 
-use super::level;
+use super::log_level;
 use super::tls::DockerTcp;
 
 /// Default path of the configuration file; the file may be absent.
@@ -111,7 +111,7 @@ enum PeerPort {
 /// Configuration file; its keys are the flags' names.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-struct File {
+struct ConfigFile {
     data_dir: Option<PathBuf>,
     socket: Option<PathBuf>,
     docker_socket: Option<PathBuf>,
@@ -180,7 +180,7 @@ impl Settings {
 
     /// Merges the settings: flags and environment override the file, the file overrides defaults.
     pub fn resolve(args: Args) -> Result<Self> {
-        let file = read(args.config.as_deref())?;
+        let file = read_config_file(args.config.as_deref())?;
         let engine = args.engine.or(file.engine);
         let engine = engine.as_deref().unwrap_or("unix:///var/run/docker.sock");
         let engine_socket = engine.strip_prefix("unix://").unwrap_or(engine);
@@ -205,7 +205,9 @@ impl Settings {
                 "docker-socket",
                 format!("{engine_socket} is the Docker Engine's own socket"),
             )
-            .hint("choose another path; to serve the swarm at this one, use skep docker-socket link"));
+            .hint(
+                "choose another path; to serve the swarm at this one, use skep docker-socket link",
+            ));
         }
         let log_json = match args.log_format.or(file.log_format).as_deref() {
             None | Some("text") => false,
@@ -246,9 +248,9 @@ impl Settings {
                 .unwrap_or_else(|| "0.0.0.0:2377".into()),
             listen_setting,
             advertise_addr: args.advertise_addr.or(file.advertise_addr),
-            peer_port: peer_port(args.peer_port, file.peer_port)?,
+            peer_port: resolve_peer_port(args.peer_port, file.peer_port)?,
             remove_images_after: match args.remove_images_after.or(file.remove_images_after) {
-                Some(after) => Some(remove_after(&after)?),
+                Some(after) => Some(parse_remove_after(&after)?),
                 None => None,
             },
             generic: skep_worker::declared_resources(&if args.generic_resource.is_empty() {
@@ -256,8 +258,8 @@ impl Settings {
             } else {
                 args.generic_resource
             })?,
-            metrics_addr: metrics_addr(args.metrics_addr.or(file.metrics_addr))?,
-            log_level: level::filter(args.log_level.or(file.log_level).as_deref())?,
+            metrics_addr: parse_metrics_addr(args.metrics_addr.or(file.metrics_addr))?,
+            log_level: log_level::to_filter(args.log_level.or(file.log_level).as_deref())?,
             log_json,
             cert_expiry_ns: args
                 .cert_expiry_seconds
@@ -266,20 +268,17 @@ impl Settings {
     }
 }
 
-fn metrics_addr(text: Option<String>) -> Result<Option<SocketAddr>> {
+fn parse_metrics_addr(text: Option<String>) -> Result<Option<SocketAddr>> {
     let Some(text) = text.filter(|text| text != "off") else {
         return Ok(None);
     };
     text.parse().map(Some).map_err(|_| {
-        Error::invalid(
-            "metrics-addr",
-            format!("expected IP:PORT, got {text:?}"),
-        )
-        .hint("for example --metrics-addr 127.0.0.1:9324")
+        Error::invalid("metrics-addr", format!("expected IP:PORT, got {text:?}"))
+            .hint("for example --metrics-addr 127.0.0.1:9324")
     })
 }
 
-fn remove_after(text: &str) -> Result<Duration> {
+fn parse_remove_after(text: &str) -> Result<Duration> {
     let ns = parse::duration(text).map_err(|e| Error::invalid("remove-images-after", e))?;
     match u64::try_from(ns) {
         Ok(ns) if ns > 0 => Ok(Duration::from_nanos(ns)),
@@ -290,7 +289,7 @@ fn remove_after(text: &str) -> Result<Duration> {
     }
 }
 
-fn peer_port(flag: Option<String>, file: Option<PeerPort>) -> Result<Option<u16>> {
+fn resolve_peer_port(flag: Option<String>, file: Option<PeerPort>) -> Result<Option<u16>> {
     let said = flag.or(file.map(|port| match port {
         PeerPort::Number(port) => port.to_string(),
         PeerPort::Word(word) => word,
@@ -304,7 +303,7 @@ fn peer_port(flag: Option<String>, file: Option<PeerPort>) -> Result<Option<u16>
     }
 }
 
-fn read(named: Option<&Path>) -> Result<File> {
+fn read_config_file(named: Option<&Path>) -> Result<ConfigFile> {
     let path = named.unwrap_or(Path::new(DEFAULT_FILE));
     let unread = |error: String| {
         let message = format!("cannot read {}: {error}", path.display());
@@ -313,7 +312,7 @@ fn read(named: Option<&Path>) -> Result<File> {
     let text = match std::fs::read(path) {
         Ok(data) => text::decode(data).map_err(unread)?,
         Err(error) if named.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
-            return Ok(File::default());
+            return Ok(ConfigFile::default());
         }
         Err(error) => return Err(unread(error.to_string())),
     };

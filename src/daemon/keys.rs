@@ -4,72 +4,72 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use skep_manager::keys::{Found, LockedKeys, ManagerKeys};
+use skep_manager::keys::{LoadedKeys, LockedKeys, ManagerKeys};
 use skep_proto::seal::Key;
 use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, Result};
 
-use super::files::DataDir;
+use super::data_dir::DataDir;
 
 /// The manager's keys, loaded once per process. They are kept when a manager restarts, because
 /// locked keys could not be read again.
 #[derive(Debug, Default)]
-pub struct Keys(Mutex<Option<Arc<ManagerKeys>>>);
+pub struct KeyCache(Mutex<Option<Arc<ManagerKeys>>>);
 
-impl Keys {
+impl KeyCache {
     /// Returns the keys; loads or creates them on first use. A store without keys was written by a
     /// version without encryption.
     pub fn open(&self, data: &DataDir) -> Result<Arc<ManagerKeys>> {
-        let mut held = self.held();
+        let mut held = self.lock_cache();
         if let Some(keys) = &*held {
             return Ok(keys.clone());
         }
-        let path = data.manager_keys();
+        let path = data.manager_keys_path();
         let keys = match ManagerKeys::load(&path)? {
-            Some(Found::Open(keys)) => keys,
-            Some(Found::Locked(locked)) => return Err(self::locked(&locked)),
-            None => ManagerKeys::create(&path, data.raft().join("db").exists())?,
+            Some(LoadedKeys::Open(keys)) => keys,
+            Some(LoadedKeys::Locked(locked)) => return Err(self::locked_error(&locked)),
+            None => ManagerKeys::create(&path, data.raft_path().join("db").exists())?,
         };
         *held = Some(keys.clone());
         Ok(keys)
     }
 
     /// Returns the locked keys that have to be unlocked before the node can start, if any.
-    pub fn locked(&self, data: &DataDir) -> Result<Option<LockedKeys>> {
-        if self.held().is_some() {
+    pub fn locked_keys(&self, data: &DataDir) -> Result<Option<LockedKeys>> {
+        if self.lock_cache().is_some() {
             return Ok(None);
         }
-        Ok(match ManagerKeys::load(&data.manager_keys())? {
-            Some(Found::Locked(locked)) => Some(locked),
-            Some(Found::Open(_)) | None => None,
+        Ok(match ManagerKeys::load(&data.manager_keys_path())? {
+            Some(LoadedKeys::Locked(locked)) => Some(locked),
+            Some(LoadedKeys::Open(_)) | None => None,
         })
     }
 
     /// Decrypts the keys with the unlock key and keeps them in memory.
     pub fn unlock(&self, data: &DataDir, key: &UnlockKey) -> Result<()> {
-        if let Some(locked) = self.locked(data)? {
-            *self.held() = Some(locked.open(key)?);
+        if let Some(locked) = self.locked_keys(data)? {
+            *self.lock_cache() = Some(locked.open(key)?);
         }
         Ok(())
     }
 
     /// Returns the keys with which this node's private key may be encrypted on disk.
-    pub fn of_node(&self, data: &DataDir) -> Result<Vec<Key>> {
-        if !data.manager_keys().exists() {
+    pub fn node_wrapping_keys(&self, data: &DataDir) -> Result<Vec<Key>> {
+        if !data.manager_keys_path().exists() {
             return Ok(Vec::new());
         }
         Ok(self.open(data)?.node_keys_on_disk())
     }
 
     /// Drops the keys from memory.
-    pub fn forget(&self) {
-        *self.held() = None;
+    pub fn clear(&self) {
+        *self.lock_cache() = None;
     }
 
     /// Drops the keys from memory and deletes them from disk.
     pub fn remove(&self, data: &DataDir) -> Result<()> {
-        let mut held = self.held();
-        let path = data.manager_keys();
+        let mut held = self.lock_cache();
+        let path = data.manager_keys_path();
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(Error::precondition(format!(
@@ -83,13 +83,13 @@ impl Keys {
         Ok(())
     }
 
-    fn held(&self) -> parking_lot::MutexGuard<'_, Option<Arc<ManagerKeys>>> {
+    fn lock_cache(&self) -> parking_lot::MutexGuard<'_, Option<Arc<ManagerKeys>>> {
         self.0.lock()
     }
 }
 
 /// Builds the error of a locked node, in Swarm's words.
-pub(super) fn locked(keys: &LockedKeys) -> Error {
+pub(super) fn locked_error(keys: &LockedKeys) -> Error {
     Error::precondition(
         "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"skep \
          swarm unlock\" to unlock it.",

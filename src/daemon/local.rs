@@ -28,18 +28,18 @@ use skep_proto::{Code, Error};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::node::Host;
-use super::restore::Received;
+use super::restore::ReceivedBackup;
 
 /// Maximum size of a request on this host's sockets, bytes.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The daemon's own gRPC service: init, join, leave, unlock and status.
-pub struct Local(Arc<Host>);
+pub struct LocalService(Arc<Host>);
 
-impl Local {
+impl LocalService {
     /// Creates the gRPC service for this host.
     pub fn new(host: Arc<Host>) -> Self {
         Self(host)
@@ -47,67 +47,67 @@ impl Local {
 }
 
 #[tonic::async_trait]
-impl LocalApi for Local {
-    async fn info(&self, _: Request<InfoRequest>) -> Answer<InfoResponse> {
+impl LocalApi for LocalService {
+    async fn info(&self, _: Request<InfoRequest>) -> RpcResult<InfoResponse> {
         Ok(Response::new(self.0.info().await))
     }
 
-    async fn init(&self, request: Request<InitRequest>) -> Answer<InitResponse> {
+    async fn init(&self, request: Request<InitRequest>) -> RpcResult<InitResponse> {
         let (host, request) = (self.0.clone(), request.into_inner());
         Ok(Response::new(
-            whole(async move { host.init(request).await }).await?,
+            run_to_completion(async move { host.init(request).await }).await?,
         ))
     }
 
-    async fn join(&self, request: Request<JoinRequest>) -> Answer<JoinResponse> {
+    async fn join(&self, request: Request<JoinRequest>) -> RpcResult<JoinResponse> {
         let (host, request) = (self.0.clone(), request.into_inner());
         Ok(Response::new(
-            whole(async move { host.join(request).await }).await?,
+            run_to_completion(async move { host.join(request).await }).await?,
         ))
     }
 
     async fn restore(
         &self,
         request: Request<Streaming<RestoreRequest>>,
-    ) -> Answer<RestoreResponse> {
+    ) -> RpcResult<RestoreResponse> {
         self.0.require_inactive()?;
-        let received = Received::of(request.into_inner()).await?;
+        let received = ReceivedBackup::from_stream(request.into_inner()).await?;
         let host = self.0.clone();
         Ok(Response::new(
-            whole(async move { host.restore(received).await }).await?,
+            run_to_completion(async move { host.restore(received).await }).await?,
         ))
     }
 
-    async fn rejoin(&self, request: Request<RejoinRequest>) -> Answer<RejoinResponse> {
+    async fn rejoin(&self, request: Request<RejoinRequest>) -> RpcResult<RejoinResponse> {
         let (host, request) = (self.0.clone(), request.into_inner());
-        whole(async move { host.rejoin(request.remote_addrs).await }).await?;
+        run_to_completion(async move { host.rejoin(request.remote_addrs).await }).await?;
         Ok(Response::new(RejoinResponse {}))
     }
 
-    async fn leave(&self, request: Request<LeaveRequest>) -> Answer<LeaveResponse> {
+    async fn leave(&self, request: Request<LeaveRequest>) -> RpcResult<LeaveResponse> {
         let (host, force) = (self.0.clone(), request.into_inner().force);
-        whole(async move { host.leave(force).await }).await?;
+        run_to_completion(async move { host.leave(force).await }).await?;
         Ok(Response::new(LeaveResponse {}))
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Answer<UnlockResponse> {
+    async fn unlock(&self, request: Request<UnlockRequest>) -> RpcResult<UnlockResponse> {
         let (host, key) = (self.0.clone(), request.into_inner().key);
-        whole(async move { host.unlock(&key).await }).await?;
+        run_to_completion(async move { host.unlock(&key).await }).await?;
         Ok(Response::new(UnlockResponse {}))
     }
 
     async fn issue_operator(
         &self,
         request: Request<IssueOperatorRequest>,
-    ) -> Answer<IssueOperatorResponse> {
-        let origin = Origin::of(&request);
+    ) -> RpcResult<IssueOperatorResponse> {
+        let origin = Origin::from_request(&request);
         let issued = self.0.issue_operator(request.get_ref(), &origin);
         Ok(Response::new(issued.await?))
     }
 }
 
 /// Runs a change of this host to completion, even if the client disconnects.
-async fn whole<T: Send + 'static>(
+async fn run_to_completion<T: Send + 'static>(
     change: impl Future<Output = skep_proto::Result<T>> + Send + 'static,
 ) -> skep_proto::Result<T> {
     tokio::spawn(change)
@@ -116,9 +116,9 @@ async fn whole<T: Send + 'static>(
 }
 
 /// gRPC services of this host's current manager, to which requests are forwarded.
-pub struct Gate(Arc<Host>);
+pub struct ManagerProxy(Arc<Host>);
 
-impl Gate {
+impl ManagerProxy {
     /// Creates the gRPC services for this host.
     pub fn new(host: Arc<Host>) -> Self {
         Self(host)
@@ -140,8 +140,10 @@ pub(super) fn not_a_manager(in_a_swarm: bool) -> Error {
             "This node is not a swarm manager. Worker nodes can't be used to view or modify \
              cluster state.",
         )
-        .hint("run this command on a manager, connect to one with --host, or promote this node \
-             from a manager: skep node promote NODE")
+        .hint(
+            "run this command on a manager, connect to one with --host, or promote this node \
+             from a manager: skep node promote NODE",
+        )
     } else {
         Error::new(Code::NotManager, "This node is not a swarm manager.").hint(
             "connect this node to a swarm with skep swarm init or skep swarm join, and try again",
@@ -152,7 +154,7 @@ pub(super) fn not_a_manager(in_a_swarm: bool) -> Error {
 // Methods name `BoxStream` and not `Self::…Stream`: for each that does, the compiler proves anew that
 // the whole host is `Send` and `Sync`, which takes about a second.
 #[tonic::async_trait]
-impl Control for Gate {
+impl Control for ManagerProxy {
     type WatchStream = BoxStream<Event>;
     type LogsStream = BoxStream<LogsResponse>;
     type ReachStream = BoxStream<ReachResponse>;
@@ -161,47 +163,47 @@ impl Control for Gate {
     type VolumesStream = BoxStream<NodeVolumes>;
     type MoveVolumeStream = BoxStream<VolumeMoved>;
 
-    async fn write(&self, request: Request<WriteRequest>) -> Answer<WriteResponse> {
+    async fn write(&self, request: Request<WriteRequest>) -> RpcResult<WriteResponse> {
         self.0.control().await?.write(request).await
     }
 
-    async fn get(&self, request: Request<GetRequest>) -> Answer<Object> {
+    async fn get(&self, request: Request<GetRequest>) -> RpcResult<Object> {
         self.0.control().await?.get(request).await
     }
 
-    async fn list(&self, request: Request<ListRequest>) -> Answer<ListResponse> {
+    async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
         self.0.control().await?.list(request).await
     }
 
-    async fn mark(&self, request: Request<MarkRequest>) -> Answer<StateMark> {
+    async fn mark(&self, request: Request<MarkRequest>) -> RpcResult<StateMark> {
         self.0.control().await?.mark(request).await
     }
 
-    async fn watch(&self, request: Request<WatchRequest>) -> Answer<BoxStream<Event>> {
+    async fn watch(&self, request: Request<WatchRequest>) -> RpcResult<BoxStream<Event>> {
         let stream = self.0.control().await?.watch(request).await?;
         Ok(stream.map_into())
     }
 
-    async fn explain(&self, request: Request<ExplainRequest>) -> Answer<Explanation> {
+    async fn explain(&self, request: Request<ExplainRequest>) -> RpcResult<Explanation> {
         self.0.control().await?.explain(request).await
     }
 
-    async fn plan(&self, request: Request<PlanRequest>) -> Answer<PlanResponse> {
+    async fn plan(&self, request: Request<PlanRequest>) -> RpcResult<PlanResponse> {
         self.0.control().await?.plan(request).await
     }
 
-    async fn check(&self, request: Request<CheckRequest>) -> Answer<CheckResponse> {
+    async fn check(&self, request: Request<CheckRequest>) -> RpcResult<CheckResponse> {
         self.0.control().await?.check(request).await
     }
 
     async fn check_rights(
         &self,
         request: Request<CheckRightsRequest>,
-    ) -> Answer<CheckRightsResponse> {
+    ) -> RpcResult<CheckRightsResponse> {
         self.0.control().await?.check_rights(request).await
     }
 
-    async fn logs(&self, request: Request<LogsRequest>) -> Answer<BoxStream<LogsResponse>> {
+    async fn logs(&self, request: Request<LogsRequest>) -> RpcResult<BoxStream<LogsResponse>> {
         let stream = self.0.control().await?.logs(request).await?;
         Ok(stream.map_into())
     }
@@ -209,44 +211,47 @@ impl Control for Gate {
     async fn reach(
         &self,
         request: Request<Streaming<ReachRequest>>,
-    ) -> Answer<BoxStream<ReachResponse>> {
+    ) -> RpcResult<BoxStream<ReachResponse>> {
         let stream = self.0.control().await?.reach(request).await?;
         Ok(stream.map_into())
     }
 
-    async fn end_manager(&self, request: Request<EndManagerRequest>) -> Answer<EndManagerResponse> {
+    async fn end_manager(
+        &self,
+        request: Request<EndManagerRequest>,
+    ) -> RpcResult<EndManagerResponse> {
         self.0.control().await?.end_manager(request).await
     }
 
     async fn check_networks(
         &self,
         request: Request<CheckNetworksRequest>,
-    ) -> Answer<CheckNetworksResponse> {
+    ) -> RpcResult<CheckNetworksResponse> {
         self.0.control().await?.check_networks(request).await
     }
 
-    async fn load(&self, request: Request<LoadRequest>) -> Answer<LoadResponse> {
+    async fn load(&self, request: Request<LoadRequest>) -> RpcResult<LoadResponse> {
         self.0.control().await?.load(request).await
     }
 
     async fn get_unlock_key(
         &self,
         request: Request<UnlockKeyRequest>,
-    ) -> Answer<UnlockKeyResponse> {
+    ) -> RpcResult<UnlockKeyResponse> {
         self.0.control().await?.get_unlock_key(request).await
     }
 
-    async fn backup(&self, request: Request<BackupRequest>) -> Answer<BoxStream<BackupPart>> {
+    async fn backup(&self, request: Request<BackupRequest>) -> RpcResult<BoxStream<BackupPart>> {
         let stream = self.0.control().await?.backup(request).await?;
         Ok(stream.map_into())
     }
 
-    async fn audit(&self, request: Request<AuditRequest>) -> Answer<BoxStream<AuditResponse>> {
+    async fn audit(&self, request: Request<AuditRequest>) -> RpcResult<BoxStream<AuditResponse>> {
         let stream = self.0.control().await?.audit(request).await?;
         Ok(stream.map_into())
     }
 
-    async fn volumes(&self, request: Request<VolumesRequest>) -> Answer<BoxStream<NodeVolumes>> {
+    async fn volumes(&self, request: Request<VolumesRequest>) -> RpcResult<BoxStream<NodeVolumes>> {
         let stream = self.0.control().await?.volumes(request).await?;
         Ok(stream.map_into())
     }
@@ -254,50 +259,50 @@ impl Control for Gate {
     async fn move_volume(
         &self,
         request: Request<MoveVolumeRequest>,
-    ) -> Answer<BoxStream<VolumeMoved>> {
+    ) -> RpcResult<BoxStream<VolumeMoved>> {
         let stream = self.0.control().await?.move_volume(request).await?;
         Ok(stream.map_into())
     }
 }
 
 #[tonic::async_trait]
-impl Images for Gate {
+impl Images for ManagerProxy {
     type ListStream = BoxStream<NodeImages>;
     type PushStream = BoxStream<PushedImage>;
 
-    async fn list(&self, request: Request<ListImagesRequest>) -> Answer<BoxStream<NodeImages>> {
+    async fn list(&self, request: Request<ListImagesRequest>) -> RpcResult<BoxStream<NodeImages>> {
         let stream = self.0.images().await?.list(request).await?;
         Ok(stream.map_into())
     }
 
-    async fn resolve(&self, request: Request<ResolveImageRequest>) -> Answer<ResolvedImage> {
+    async fn resolve(&self, request: Request<ResolveImageRequest>) -> RpcResult<ResolvedImage> {
         self.0.images().await?.resolve(request).await
     }
 
-    async fn push(&self, request: Request<PushImageRequest>) -> Answer<BoxStream<PushedImage>> {
+    async fn push(&self, request: Request<PushImageRequest>) -> RpcResult<BoxStream<PushedImage>> {
         let stream = self.0.images().await?.push(request).await?;
         Ok(stream.map_into())
     }
 
-    async fn locate(&self, request: Request<LocateImageRequest>) -> Answer<ImageSources> {
+    async fn locate(&self, request: Request<LocateImageRequest>) -> RpcResult<ImageSources> {
         self.0.images().await?.locate(request).await
     }
 
-    async fn needed(&self, request: Request<NeededImagesRequest>) -> Answer<NeededImages> {
+    async fn needed(&self, request: Request<NeededImagesRequest>) -> RpcResult<NeededImages> {
         self.0.images().await?.needed(request).await
     }
 
-    async fn may_read(&self, request: Request<MayReadRequest>) -> Answer<MayReadResponse> {
+    async fn may_read(&self, request: Request<MayReadRequest>) -> RpcResult<MayReadResponse> {
         self.0.images().await?.may_read(request).await
     }
 }
 
 /// Boxes a response stream of any type.
-trait MapInto<T> {
+trait BoxResponseStream<T> {
     fn map_into(self) -> Response<BoxStream<T>>;
 }
 
-impl<T, S> MapInto<T> for Response<S>
+impl<T, S> BoxResponseStream<T> for Response<S>
 where
     S: Stream<Item = Result<T, Status>> + Send + 'static,
 {

@@ -7,17 +7,17 @@
 mod active;
 pub mod addr;
 pub(crate) mod apis;
-mod alone;
 mod args;
 mod backups;
-mod clients;
+mod client_verifier;
 mod clock;
-mod cut;
+mod data_dir;
 pub(crate) mod docker_socket;
-mod files;
+mod fault_injection;
+mod host_description;
 mod keys;
-mod level;
 mod local;
+mod log_level;
 mod metrics;
 mod node;
 mod renewal;
@@ -27,8 +27,9 @@ mod socket;
 mod tls;
 mod trim;
 
+pub use crate::compat::daemon::*;
 pub use args::{Args, Settings};
 #[cfg(test)]
 pub(crate) use local::control_server;
 pub use run::run;
-pub use trim::small_pages;
+pub use trim::disable_huge_pages;

@@ -20,10 +20,10 @@ use skep_worker::identity::{CertificateFiles, Keeper, join};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use super::active::{Active, Start};
-use super::alone;
-use super::files::{DataDir, NodeFile};
-use super::keys::{self, Keys};
+use super::active::{ActiveNode, StartParams};
+use super::data_dir::{DataDir, NodeFile};
+use super::host_description;
+use super::keys::{self, KeyCache};
 use super::local::not_a_manager;
 use super::{Settings, addr};
 
@@ -36,11 +36,11 @@ const RESUME_PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// This host's state in the swarm.
 #[derive(Clone, Default)]
-pub(super) enum State {
+pub(super) enum MembershipState {
     #[default]
     Inactive,
     Pending,
-    Active(Arc<Active>),
+    Active(Arc<ActiveNode>),
     /// A manager that waits for the unlock key.
     Locked(LockedKeys),
     Error(String),
@@ -50,9 +50,9 @@ pub(super) enum State {
 pub struct Host {
     settings: Settings,
     data: DataDir,
-    keys: Keys,
+    keys: KeyCache,
     keeper: Arc<Keeper>,
-    state: RwLock<State>,
+    state: RwLock<MembershipState>,
     /// Serializes changes of the state (init, join, leave).
     pub(super) changing: Mutex<()>,
     end: mpsc::Sender<()>,
@@ -72,7 +72,7 @@ impl Host {
             settings,
             keeper: Keeper::new(data.path().to_owned()),
             data,
-            keys: Keys::default(),
+            keys: KeyCache::default(),
             state: RwLock::default(),
             changing: Mutex::new(()),
             end,
@@ -83,21 +83,21 @@ impl Host {
     /// Restarts the node that the data directory describes. If that fails, retries in the
     /// background, because a port may be in use or a disk read-only.
     pub async fn resume(self: &Arc<Self>) {
-        let node = match self.data.node() {
+        let node = match self.data.read_node() {
             Ok(None) => return,
             Ok(Some(node)) => node,
-            Err(error) => return self.cannot_start(&error),
+            Err(error) => return self.record_start_failure(&error),
         };
-        match self.keys.locked(&self.data) {
+        match self.keys.locked_keys(&self.data) {
             Ok(Some(locked)) => {
-                let error = keys::locked(&locked);
+                let error = keys::locked_error(&locked);
                 tracing::warn!(hint = error.hint, "{}", error.message);
-                return self.set(State::Locked(locked));
+                return self.set_state(MembershipState::Locked(locked));
             }
             Ok(None) => {}
-            Err(error) => return self.cannot_start(&error),
+            Err(error) => return self.record_start_failure(&error),
         }
-        self.set(State::Pending);
+        self.set_state(MembershipState::Pending);
         if self.try_resume(&node).await.is_ok() {
             return;
         }
@@ -118,9 +118,9 @@ impl Host {
     }
 
     /// Returns the saved node with the address to listen on now, because the host may have moved.
-    fn here(&self, node: &NodeFile) -> Result<NodeFile> {
+    fn with_current_addr(&self, node: &NodeFile) -> Result<NodeFile> {
         let setting = self.settings.listen_setting.as_deref();
-        let listen = addr::still_here(&node.listen_addr, setting, &addr::interfaces()?)?;
+        let listen = addr::current_listen_addr(&node.listen_addr, setting, &addr::interfaces()?)?;
         Ok(NodeFile {
             listen_addr: listen.to_string(),
             ..node.clone()
@@ -128,9 +128,9 @@ impl Host {
     }
 
     /// Logs why the node does not start, and keeps the reason and the remedy for clients.
-    fn cannot_start(&self, error: &Error) {
+    fn record_start_failure(&self, error: &Error) {
         tracing::error!(%error, hint = error.hint, "this node cannot start");
-        self.set(State::Error(match error.hint.as_str() {
+        self.set_state(MembershipState::Error(match error.hint.as_str() {
             "" => error.to_string(),
             hint => format!("{error}; {hint}"),
         }));
@@ -139,25 +139,30 @@ impl Host {
     async fn try_resume(self: &Arc<Self>, node: &NodeFile) -> Result<()> {
         let _changing = self.changing.lock().await;
         // In the meantime the host may have left, joined another swarm or forced a new cluster.
-        if self.active().is_some() || !matches!(self.data.node(), Ok(Some(now)) if now == *node) {
+        if self.active().is_some()
+            || !matches!(self.data.read_node(), Ok(Some(now)) if now == *node)
+        {
             return Ok(());
         }
         let started = async {
-            let files = self.certificates()?.ok_or_else(|| {
+            let files = self.load_certificates()?.ok_or_else(|| {
                 Error::precondition("this node's certificates are missing").hint(
                     "restore the certificates folder in the data directory, or leave the swarm \
                      with --force and join again",
                 )
             })?;
-            Active::start(self.start(self.here(node)?, files.credentials()?)).await
+            ActiveNode::start(
+                self.start_params(self.with_current_addr(node)?, files.credentials()?),
+            )
+            .await
         };
         match started.await {
             Ok(active) => {
-                self.set(State::Active(active));
+                self.set_state(MembershipState::Active(active));
                 Ok(())
             }
             Err(error) => {
-                self.cannot_start(&error);
+                self.record_start_failure(&error);
                 Err(error)
             }
         }
@@ -174,7 +179,7 @@ impl Host {
             listen,
             advertise,
             data,
-        } = self.addresses(
+        } = self.resolve_addresses(
             &request.listen_addr,
             &request.advertise_addr,
             &request.data_path_addr,
@@ -206,18 +211,18 @@ impl Host {
             managers: Vec::new(),
             data_addr: data,
         };
-        self.set(State::Pending);
+        self.set_state(MembershipState::Pending);
         let started = async {
-            let mut start = self.start(node.clone(), files.credentials()?);
+            let mut start = self.start_params(node.clone(), files.credentials()?);
             start.found = Some(founding.request);
-            let active = Active::start(start).await?;
+            let active = ActiveNode::start(start).await?;
             // The node is saved only after a complete start, so that a crash in between leaves a
             // host that is in no swarm and says so.
             self.keeper.save(&files)?;
-            self.data.set_node(&node)?;
+            self.data.write_node(&node)?;
             Ok(active)
         };
-        let active = self.settled(started.await)?;
+        let active = self.finish_change(started.await)?;
         let token = active.join_tokens().map(|t| t.worker);
         Ok(InitResponse {
             node_id: founding.node_id,
@@ -230,25 +235,25 @@ impl Host {
         self.require_unlocked()?;
         let node = self
             .data
-            .node()?
+            .read_node()?
             .filter(|node| node.raft_member)
             .ok_or_else(|| not_a_manager(true))?;
         if let Some(active) = self.active() {
             active.stop().await;
         }
-        self.set(State::Pending);
+        self.set_state(MembershipState::Pending);
         let started = async {
             let files = self
-                .certificates()?
+                .load_certificates()?
                 .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
-            let mut start = self.start(self.here(&node)?, files.credentials()?);
+            let mut start = self.start_params(self.with_current_addr(&node)?, files.credentials()?);
             start.force_new_cluster = true;
-            Active::start(start).await
+            ActiveNode::start(start).await
         };
         match started.await {
             Ok(active) => {
                 let token = active.join_tokens().map(|t| t.worker);
-                self.set(State::Active(active));
+                self.set_state(MembershipState::Active(active));
                 Ok(InitResponse {
                     node_id: node.node_id,
                     addr: node.advertise_addr,
@@ -256,7 +261,7 @@ impl Host {
                 })
             }
             Err(error) => {
-                self.cannot_start(&error);
+                self.record_start_failure(&error);
                 Err(error)
             }
         }
@@ -268,18 +273,18 @@ impl Host {
         self.require_inactive()?;
         let deadline = Instant::now() + JOIN_TIMEOUT;
         // Resolves addresses before the swarm gets a request, so that errors leave no trace there.
-        let addresses = self.addresses(
+        let addresses = self.resolve_addresses(
             &request.listen_addr,
             &request.advertise_addr,
             &request.data_path_addr,
         )?;
-        self.set(State::Pending);
+        self.set_state(MembershipState::Pending);
         let joined = self.join_as(&request, addresses, deadline).await;
-        self.settled(joined.map(|(active, _)| active))?;
+        self.finish_change(joined.map(|(active, _)| active))?;
         let active = self.active().ok_or_else(|| not_a_manager(false))?;
         let role = active.role();
         Ok(JoinResponse {
-            node_id: active.file().node_id,
+            node_id: active.node_file().node_id,
             role: role.into(),
         })
     }
@@ -289,7 +294,7 @@ impl Host {
         request: &JoinRequest,
         addresses: Addresses,
         deadline: Instant,
-    ) -> Result<(Arc<Active>, Role)> {
+    ) -> Result<(Arc<ActiveNode>, Role)> {
         let joined = join(
             &request.remote_addrs,
             &request.token,
@@ -306,13 +311,13 @@ impl Host {
             advertise_addr: addresses.advertise,
             raft_id: is_manager.then(new_raft_id),
             raft_member: false,
-            managers: addr::ways(&joined.managers, &request.remote_addrs),
+            managers: addr::manager_addrs(&joined.managers, &request.remote_addrs),
             data_addr: addresses.data,
         };
         self.keeper.save(&joined.files)?;
-        self.data.set_node(&node)?;
-        let start = self.start(node, joined.files.credentials()?);
-        let active = Active::start(start).await?;
+        self.data.write_node(&node)?;
+        let start = self.start_params(node, joined.files.credentials()?);
+        let active = ActiveNode::start(start).await?;
         Ok((active, joined.role))
     }
 
@@ -321,21 +326,23 @@ impl Host {
     pub async fn unlock(self: &Arc<Self>, key: &str) -> Result<()> {
         {
             let _changing = self.changing.lock().await;
-            match self.read() {
-                State::Locked(_) => {}
-                State::Inactive => {
+            match self.current_state() {
+                MembershipState::Locked(_) => {}
+                MembershipState::Inactive => {
                     return Err(Error::precondition("This node is not part of a swarm"));
                 }
-                State::Pending | State::Active(_) | State::Error(_) => {
+                MembershipState::Pending
+                | MembershipState::Active(_)
+                | MembershipState::Error(_) => {
                     return Err(Error::precondition("swarm is not locked"));
                 }
             }
             self.keys.unlock(&self.data, &UnlockKey::parse(key)?)?;
-            self.set(State::Pending);
+            self.set_state(MembershipState::Pending);
         }
         self.resume().await;
-        match self.read() {
-            State::Error(why) => Err(Error::unavailable(format!(
+        match self.current_state() {
+            MembershipState::Error(why) => Err(Error::unavailable(format!(
                 "unlocked, but this node cannot start: {why}"
             ))
             .hint("the daemon retries automatically; skep info shows its state")),
@@ -348,9 +355,9 @@ impl Host {
         let _changing = self.changing.lock().await;
         if let Some(active) = self.active() {
             active.leave(force).await?;
-        } else if self.data.node()?.is_none() {
+        } else if self.data.read_node()?.is_none() {
             return Err(Error::precondition("This node is not part of a swarm"));
-        } else if !force && matches!(self.read(), State::Locked(_)) {
+        } else if !force && matches!(self.current_state(), MembershipState::Locked(_)) {
             return Err(Error::precondition(
                 "Swarm is encrypted and locked. Please unlock it first or use `--force` to \
                  ignore this message.",
@@ -359,10 +366,12 @@ impl Host {
             return Err(Error::precondition(
                 "this node failed to start, so it cannot leave the swarm cleanly",
             )
-            .hint("use --force to discard its swarm state, then remove it on a manager: skep node rm"));
+            .hint(
+                "use --force to discard its swarm state, then remove it on a manager: skep node rm",
+            ));
         }
-        self.forget()?;
-        self.set(State::Inactive);
+        self.remove_swarm_data()?;
+        self.set_state(MembershipState::Inactive);
         Ok(())
     }
 
@@ -375,25 +384,27 @@ impl Host {
 
     /// Returns the gRPC control service of this host's manager.
     pub async fn control(&self) -> Result<ControlService> {
-        self.serving().map(|manager| manager.control())
+        self.require_manager().map(|manager| manager.control())
     }
 
     /// Returns the gRPC images service of this host's manager.
     pub async fn images(&self) -> Result<ImagesService> {
-        self.serving().map(|manager| manager.images())
+        self.require_manager().map(|manager| manager.images())
     }
 
     /// Returns this host's manager, or an error with the reason why there is none.
-    fn serving(&self) -> Result<Arc<Manager>> {
-        match self.read() {
-            State::Active(active) => active.serving(),
-            State::Error(why) => Err(Error::unavailable(format!("this node cannot start: {why}"))),
-            State::Pending => Err(Error::unavailable(
+    fn require_manager(&self) -> Result<Arc<Manager>> {
+        match self.current_state() {
+            MembershipState::Active(active) => active.require_manager(),
+            MembershipState::Error(why) => {
+                Err(Error::unavailable(format!("this node cannot start: {why}")))
+            }
+            MembershipState::Pending => Err(Error::unavailable(
                 "This node is not a swarm manager. Manager is being prepared or has trouble \
                  connecting to the cluster.",
             )),
-            State::Locked(keys) => Err(keys::locked(&keys)),
-            State::Inactive => Err(not_a_manager(false)),
+            MembershipState::Locked(keys) => Err(keys::locked_error(&keys)),
+            MembershipState::Inactive => Err(not_a_manager(false)),
         }
     }
 
@@ -422,41 +433,41 @@ impl Host {
             engine: format!("unix://{}", self.settings.engine_socket.display()),
             ..InfoResponse::default()
         };
-        match self.read() {
-            State::Inactive => info.set_state(SwarmState::Inactive),
-            State::Pending => info.set_state(SwarmState::Pending),
-            State::Error(why) => {
+        match self.current_state() {
+            MembershipState::Inactive => info.set_state(SwarmState::Inactive),
+            MembershipState::Pending => info.set_state(SwarmState::Pending),
+            MembershipState::Error(why) => {
                 info.set_state(SwarmState::Error);
                 info.error = why;
             }
-            State::Locked(keys) => {
-                let error = keys::locked(&keys);
+            MembershipState::Locked(keys) => {
+                let error = keys::locked_error(&keys);
                 info.set_state(SwarmState::Locked);
                 info.error = format!("{} ({})", error.message, error.hint);
-                if let Ok(Some(node)) = self.data.node() {
+                if let Ok(Some(node)) = self.data.read_node() {
                     info.node_id = node.node_id;
                     info.cluster_id = node.cluster_id;
                 }
             }
-            State::Active(active) => {
+            MembershipState::Active(active) => {
                 info.set_state(SwarmState::Active);
-                active.describe(&mut info);
+                active.fill_info(&mut info);
             }
         }
         if info.description.is_none() {
-            let (said, error) = alone::describe(&info.hostname, &info.engine).await;
+            let (said, error) = host_description::describe_host(&info.hostname, &info.engine).await;
             info.description = Some(said);
             info.engine_error = error;
         }
         info
     }
 
-    pub(super) fn start(
+    pub(super) fn start_params(
         self: &Arc<Self>,
         node: NodeFile,
         credentials: skep_proto::transport::Credentials,
-    ) -> Start {
-        Start {
+    ) -> StartParams {
+        StartParams {
             host: self.clone(),
             node,
             credentials,
@@ -466,54 +477,64 @@ impl Host {
     }
 
     /// Completes a change: sets the new state, or after a failure removes all data of the swarm.
-    pub(super) fn settled(&self, outcome: Result<Arc<Active>>) -> Result<Arc<Active>> {
+    pub(super) fn finish_change(
+        &self,
+        outcome: Result<Arc<ActiveNode>>,
+    ) -> Result<Arc<ActiveNode>> {
         match outcome {
             Ok(active) => {
-                self.set(State::Active(active.clone()));
+                self.set_state(MembershipState::Active(active.clone()));
                 Ok(active)
             }
             Err(error) => {
-                if let Err(left) = self.forget() {
+                if let Err(left) = self.remove_swarm_data() {
                     tracing::warn!(
                         error = %left,
                         "cannot clean up all swarm files after a failed join"
                     );
                 }
-                self.set(State::Inactive);
+                self.set_state(MembershipState::Inactive);
                 Err(error)
             }
         }
     }
 
     /// Removes all data of the swarm from this host.
-    pub(super) fn forget(&self) -> Result<()> {
-        self.keys.forget();
+    pub(super) fn remove_swarm_data(&self) -> Result<()> {
+        self.keys.clear();
         self.keeper.forget();
-        self.data.forget()
+        self.data.remove_swarm_data()
     }
 
     /// Loads this node's certificate, with its private key decrypted.
-    pub(super) fn certificates(&self) -> Result<Option<CertificateFiles>> {
-        self.keeper.load(&self.keys.of_node(&self.data)?)
+    pub(super) fn load_certificates(&self) -> Result<Option<CertificateFiles>> {
+        self.keeper.load(&self.keys.node_wrapping_keys(&self.data)?)
     }
 
     pub(super) fn require_unlocked(&self) -> Result<()> {
-        match self.read() {
-            State::Locked(keys) => Err(keys::locked(&keys)),
+        match self.current_state() {
+            MembershipState::Locked(keys) => Err(keys::locked_error(&keys)),
             _ => Ok(()),
         }
     }
 
     pub(super) fn require_inactive(&self) -> Result<()> {
         self.require_unlocked()?;
-        if matches!(self.read(), State::Inactive) && self.data.node()?.is_none() {
+        if matches!(self.current_state(), MembershipState::Inactive)
+            && self.data.read_node()?.is_none()
+        {
             return Ok(());
         }
         Err(Error::precondition("This node is already part of a swarm.")
             .hint("use skep swarm leave to leave this swarm, then join another one"))
     }
 
-    pub(super) fn addresses(&self, listen: &str, advertise: &str, data: &str) -> Result<Addresses> {
+    pub(super) fn resolve_addresses(
+        &self,
+        listen: &str,
+        advertise: &str,
+        data: &str,
+    ) -> Result<Addresses> {
         let listen = if listen.is_empty() {
             &self.settings.listen_addr
         } else {
@@ -538,20 +559,18 @@ impl Host {
         skep_worker::without_engine(&skep_worker::hostname(&self.settings.hostname), "")
     }
 
-    pub(super) fn active(&self) -> Option<Arc<Active>> {
-        match self.read() {
-            State::Active(active) => Some(active),
+    pub(super) fn active(&self) -> Option<Arc<ActiveNode>> {
+        match self.current_state() {
+            MembershipState::Active(active) => Some(active),
             _ => None,
         }
     }
 
-    fn read(&self) -> State {
-        self.state
-            .read()
-            .clone()
+    fn current_state(&self) -> MembershipState {
+        self.state.read().clone()
     }
 
-    pub(super) fn set(&self, state: State) {
+    pub(super) fn set_state(&self, state: MembershipState) {
         *self.state.write() = state;
     }
 
@@ -559,7 +578,7 @@ impl Host {
         &self.settings
     }
 
-    pub(super) fn data(&self) -> &DataDir {
+    pub(super) fn data_dir(&self) -> &DataDir {
         &self.data
     }
 
@@ -567,17 +586,17 @@ impl Host {
         &self.keeper
     }
 
-    pub(super) fn keys(&self) -> &Keys {
+    pub(super) fn keys(&self) -> &KeyCache {
         &self.keys
     }
 
-    pub(super) fn end(&self) -> mpsc::Sender<()> {
+    pub(super) fn stop_sender(&self) -> mpsc::Sender<()> {
         self.end.clone()
     }
 
     /// Marks this node as removed from the swarm or unable to be in it.
-    pub(super) fn cast_out(&self, why: &str) {
-        self.set(State::Error(why.to_owned()));
+    pub(super) fn mark_removed(&self, why: &str) {
+        self.set_state(MembershipState::Error(why.to_owned()));
     }
 }
 

@@ -15,16 +15,20 @@ use tokio::sync::watch;
 use super::clock;
 
 /// Warns if the certificate has expired, and says why there is no new one yet.
-pub(super) fn warning(credentials: &Credentials, renewer: &Renewer) -> Option<String> {
+pub(super) fn expiry_warning(credentials: &Credentials, renewer: &Renewer) -> Option<String> {
     let trouble = renewer.trouble();
     let trouble = trouble.borrow();
     let error = trouble.as_ref()?;
-    clock::has_expired(credentials)
-        .then(|| format!("this node's certificate has expired and has not been renewed yet: {error}"))
+    clock::has_expired(credentials).then(|| {
+        format!("this node's certificate has expired and has not been renewed yet: {error}")
+    })
 }
 
 /// Waits until a renewal is refused because this node was removed.
-pub(super) async fn removed(trouble: &mut watch::Receiver<Option<Error>>, node_id: &str) -> Notice {
+pub(super) async fn wait_for_removal(
+    trouble: &mut watch::Receiver<Option<Error>>,
+    node_id: &str,
+) -> Notice {
     let refused = trouble.wait_for(|error| error.as_ref().is_some_and(|e| is_removal(e, node_id)));
     let why = refused
         .await
@@ -40,7 +44,7 @@ pub(super) async fn removed(trouble: &mut watch::Receiver<Option<Error>>, node_i
 }
 
 /// Returns the function with which this host's manager, if there is one, renews its own certificate.
-pub(super) fn own_issuer(manager: &Arc<Mutex<Option<Arc<Manager>>>>) -> Own {
+pub(super) fn local_issuer(manager: &Arc<Mutex<Option<Arc<Manager>>>>) -> Own {
     let manager = manager.clone();
     Arc::new(move |csr_pem, asked_for| {
         let manager = manager.lock();

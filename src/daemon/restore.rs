@@ -17,10 +17,10 @@ use skep_proto::{Code, Error, Result};
 use skep_worker::identity::CertificateFiles;
 use tonic::Streaming;
 
-use super::active::Active;
+use super::active::ActiveNode;
 use super::clock;
-use super::files::NodeFile;
-use super::node::{Addresses, Host, State, new_raft_id};
+use super::data_dir::NodeFile;
+use super::node::{Addresses, Host, MembershipState, new_raft_id};
 
 /// Timeout for the next chunk of a backup, which may come from a slow disk.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,26 +33,29 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const SESSION_PAUSE: Duration = Duration::from_millis(50);
 
 /// Complete backup, as received from the command line.
-pub struct Received {
+pub struct ReceivedBackup {
     options: RestoreOptions,
     head: BackupHead,
     world: World,
 }
 
-impl Received {
+impl ReceivedBackup {
     /// Receives a backup without changing anything on this host.
-    pub async fn of(mut requests: Streaming<RestoreRequest>) -> Result<Self> {
+    pub async fn from_stream(mut requests: Streaming<RestoreRequest>) -> Result<Self> {
         let mut options = None;
         let (mut decoder, mut head, mut world) = (Decoder::default(), None, World::default());
         loop {
             let next = tokio::time::timeout(PIECE_TIMEOUT, requests.message()).await;
             let next = next.map_err(|_| {
-                Error::new(Code::Timeout, "timed out waiting for the rest of the backup")
+                Error::new(
+                    Code::Timeout,
+                    "timed out waiting for the rest of the backup",
+                )
             })?;
             let Some(request) = next? else { break };
             options = options.or(request.options);
             decoder.push(&request.data);
-            while let Some(item) = decoder.item()? {
+            while let Some(item) = decoder.next_item()? {
                 match item {
                     Item::Head(found) => head = Some(found),
                     Item::Object(object) => world.load(Record {
@@ -78,10 +81,10 @@ impl Received {
 
 impl Host {
     /// Starts the swarm of a backup with this host as its only manager.
-    pub async fn restore(self: &Arc<Self>, received: Received) -> Result<RestoreResponse> {
+    pub async fn restore(self: &Arc<Self>, received: ReceivedBackup) -> Result<RestoreResponse> {
         let _changing = self.changing.lock().await;
         self.require_inactive()?;
-        let Received {
+        let ReceivedBackup {
             options,
             head,
             world,
@@ -90,7 +93,7 @@ impl Host {
             listen,
             advertise,
             data,
-        } = self.addresses(
+        } = self.resolve_addresses(
             &options.listen_addr,
             &options.advertise_addr,
             &options.data_path_addr,
@@ -129,9 +132,9 @@ impl Host {
             lost: restored.lost.clone(),
             awaited: restored.awaited.clone(),
         };
-        self.set(State::Pending);
+        self.set_state(MembershipState::Pending);
         let started = self.start_restored(&node, restored).await;
-        self.settled(started)?;
+        self.finish_change(started)?;
         tracing::warn!(
             version = head.version,
             "the swarm was restored from a backup"
@@ -143,9 +146,9 @@ impl Host {
         self: &Arc<Self>,
         node: &NodeFile,
         restored: identity::Restored,
-    ) -> Result<Arc<Active>> {
+    ) -> Result<Arc<ActiveNode>> {
         // A restore that was killed may have left files.
-        self.forget()?;
+        self.remove_swarm_data()?;
         let files = CertificateFiles {
             cert_pem: restored.cert_pem,
             key_pem: restored.key_pem,
@@ -153,8 +156,8 @@ impl Host {
         };
         let credentials = files.credentials()?;
         let config = Config::new(
-            self.data().raft(),
-            self.keys().open(self.data())?,
+            self.data_dir().raft_path(),
+            self.keys().open(self.data_dir())?,
             node.raft_id.unwrap_or_default(),
             node.node_id.clone(),
             node.advertise_addr.clone(),
@@ -164,14 +167,14 @@ impl Host {
         tokio::task::spawn_blocking(move || Consensus::restore(&config, term, &world))
             .await
             .map_err(|e| Error::internal(format!("failed to write the restored state: {e}")))??;
-        let active = Active::start(self.start(node.clone(), credentials)).await?;
+        let active = ActiveNode::start(self.start_params(node.clone(), credentials)).await?;
         let settled = async {
             if let Some(manager) = active.manager() {
                 manager.fresh_world(Instant::now() + LEAD_TIMEOUT).await?;
             }
             // Saves the node last, so that a crash before this leaves a host that is in no swarm.
             self.keeper().save(&files)?;
-            self.data().set_node(node)
+            self.data_dir().write_node(node)
         };
         if let Err(error) = settled.await {
             active.stop().await;
@@ -185,7 +188,7 @@ impl Host {
         {
             let _changing = self.changing.lock().await;
             self.require_unlocked()?;
-            let node = self.data().node()?.ok_or_else(|| {
+            let node = self.data_dir().read_node()?.ok_or_else(|| {
                 Error::precondition("This node is not part of a swarm")
                     .hint("join one with skep swarm join")
             })?;
@@ -199,23 +202,23 @@ impl Host {
                 ));
             }
             let files = self
-                .certificates()?
+                .load_certificates()?
                 .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
-            answers(&managers, &files.credentials()?).await?;
+            probe_managers(&managers, &files.credentials()?).await?;
             if let Some(active) = self.active() {
                 active.stop().await;
             }
-            self.data().set_node(&NodeFile { managers, ..node })?;
+            self.data_dir().write_node(&NodeFile { managers, ..node })?;
         }
         self.resume().await;
-        self.in_session().await
+        self.wait_for_session().await
     }
 
     /// Waits until this node has a session with the leader.
-    async fn in_session(&self) -> Result<()> {
+    async fn wait_for_session(&self) -> Result<()> {
         let deadline = Instant::now() + SESSION_TIMEOUT;
         loop {
-            let why = self.active().map(|active| active.without_session());
+            let why = self.active().map(|active| active.session_error());
             if why == Some(None) {
                 return Ok(());
             }
@@ -227,7 +230,9 @@ impl Host {
                 };
                 return Err(Error::new(
                     Code::Timeout,
-                    format!("this node saved the new address but has no session with it yet: {why}"),
+                    format!(
+                        "this node saved the new address but has no session with it yet: {why}"
+                    ),
                 )
                 .hint("the daemon keeps retrying; skep info shows its state"));
             }
@@ -237,7 +242,7 @@ impl Host {
 }
 
 /// Returns an error unless a manager of the node's swarm answers at one of the addresses.
-async fn answers(managers: &[String], credentials: &Credentials) -> Result<()> {
+async fn probe_managers(managers: &[String], credentials: &Credentials) -> Result<()> {
     let mut failures = Vec::new();
     // An expired certificate opens no connection. It is renewed once this node has the address.
     let trust = if clock::has_expired(credentials) {

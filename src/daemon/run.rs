@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_docker::{self as docker, Listener};
 use skep_proto::access::AccessLayer;
 use skep_proto::v1::images_server::ImagesServer;
 use skep_proto::v1::local_server::LocalServer;
@@ -13,12 +14,11 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tracing_subscriber::EnvFilter;
-use skep_docker::{self as docker, Listener};
 
-use super::files::DataDir;
-use super::local::{Gate, Local, control_server};
+use super::data_dir::DataDir;
+use super::local::{LocalService, ManagerProxy, control_server};
 use super::node::Host;
-use super::{Args, Settings, cut, docker_socket, metrics, socket, trim};
+use super::{Args, Settings, docker_socket, fault_injection, metrics, socket, trim};
 
 /// Timeout for a leadership transfer, and for the rest of the shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs this host's daemon until a signal or a drill stops it.
 pub async fn run(args: Args) -> Result<()> {
     let settings = Settings::resolve(args)?;
-    log(&settings)?;
+    init_logging(&settings)?;
     let data = DataDir::open(&settings.data_dir)?;
     let group = settings.group.as_deref();
     let listener = socket::bind("socket", &settings.socket, group).await?;
@@ -40,7 +40,7 @@ pub async fn run(args: Args) -> Result<()> {
     let docker_tcp = match &settings.docker_tcp {
         Some(tcp) => {
             let host = host.clone();
-            let config = tcp.config(Arc::new(move || host.trusted_roots()))?;
+            let config = tcp.server_config(Arc::new(move || host.trusted_roots()))?;
             Some(Listener::tcp(tcp.addr, config).await.map_err(|e| {
                 Error::precondition(format!("cannot listen on {}: {e}", tcp.addr)).at("docker-tcp")
             })?)
@@ -51,15 +51,15 @@ pub async fn run(args: Args) -> Result<()> {
         Some(addr) => Some(metrics::bind(addr).await?),
         None => None,
     };
-    if let Err(error) = cut::heal().await {
+    if let Err(error) = fault_injection::heal_partitions().await {
         tracing::debug!(%error, "no packet filter to clean up");
     }
     if let Some(listener) = metrics_listener {
         tokio::spawn(metrics::serve(listener, host.clone(), shutdown.clone()));
     }
-    let services = Routes::new(LocalServer::new(Local::new(host.clone())))
-        .add_service(control_server(Gate::new(host.clone())))
-        .add_service(ImagesServer::new(Gate::new(host.clone())))
+    let services = Routes::new(LocalServer::new(LocalService::new(host.clone())))
+        .add_service(control_server(ManagerProxy::new(host.clone())))
+        .add_service(ImagesServer::new(ManagerProxy::new(host.clone())))
         .prepare();
     let serve = tonic::transport::Server::builder()
         .layer(AccessLayer::new(|_| Ok(())))
@@ -87,11 +87,11 @@ pub async fn run(args: Args) -> Result<()> {
     tokio::spawn(skep_worker::check_host(
         settings.engine_socket.to_string_lossy().into_owned(),
     ));
-    tokio::spawn(trim::unused_code(shutdown.clone()));
+    tokio::spawn(trim::release_unused_code(shutdown.clone()));
     host.resume().await;
 
-    let mut terminate = listen(SignalKind::terminate())?;
-    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = register_signal(SignalKind::terminate())?;
+    let mut interrupt = register_signal(SignalKind::interrupt())?;
     let result = tokio::select! {
         _ = terminate.recv() => { tracing::info!("SIGTERM: stopping"); Ok(()) }
         _ = interrupt.recv() => { tracing::info!("SIGINT: stopping"); Ok(()) }
@@ -123,14 +123,15 @@ async fn stop(host: &Arc<Host>, shutdown: &CancellationToken, settings: &Setting
     tracing::info!("skep daemon stopped");
 }
 
-fn listen(kind: SignalKind) -> Result<tokio::signal::unix::Signal> {
+fn register_signal(kind: SignalKind) -> Result<tokio::signal::unix::Signal> {
     signal(kind).map_err(|e| Error::internal(format!("cannot register signal handlers: {e}")))
 }
 
-fn log(settings: &Settings) -> Result<()> {
+fn init_logging(settings: &Settings) -> Result<()> {
     let filter = EnvFilter::try_new(&settings.log_level).map_err(|e| {
-        Error::invalid("log-level", format!("{:?}: {e}", settings.log_level))
-            .hint("use error, warn, info, debug, trace, or a filter such as info,skep_manager=debug")
+        Error::invalid("log-level", format!("{:?}: {e}", settings.log_level)).hint(
+            "use error, warn, info, debug, trace, or a filter such as info,skep_manager=debug",
+        )
     })?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)

@@ -26,18 +26,20 @@ pub async fn bind(setting: &str, path: &Path, group: Option<&str>) -> Result<Uni
         None => None,
     };
     if let Some(dir) = path.parent() {
-        std::fs::create_dir_all(dir).map_err(|e| failed("cannot create the parent directory", &e))?;
+        std::fs::create_dir_all(dir)
+            .map_err(|e| failed("cannot create the parent directory", &e))?;
     }
     if UnixStream::connect(path).await.is_ok() {
-        return Err(
-            Error::precondition(format!("another daemon is listening on {}", path.display()))
-                .at(setting)
-                .hint(format!(
-                    "stop it, or start this one with a different --{setting} and --data-dir"
-                )),
-        );
+        return Err(Error::precondition(format!(
+            "another daemon is listening on {}",
+            path.display()
+        ))
+        .at(setting)
+        .hint(format!(
+            "stop it, or start this one with a different --{setting} and --data-dir"
+        )));
     }
-    clear(path).map_err(|e| failed("cannot remove the stale socket", &e))?;
+    clear_socket_path(path).map_err(|e| failed("cannot remove the stale socket", &e))?;
     let listener = UnixListener::bind(path).map_err(|e| failed("cannot bind the socket", &e))?;
     chown(path, None, gid).map_err(|e| failed("cannot set the socket's group", &e))?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))
@@ -47,7 +49,7 @@ pub async fn bind(setting: &str, path: &Path, group: Option<&str>) -> Result<Uni
 
 /// Frees the path of a socket. The engine creates a folder there for a container that mounts the socket
 /// while it is missing, as after a boot.
-fn clear(path: &Path) -> io::Result<()> {
+fn clear_socket_path(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Ok(found) if found.is_dir() => fs::remove_dir(path).or_else(|error| {

@@ -11,7 +11,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use skep_proto::{Error, Result};
 
-use super::clients::{Clients, SwarmRoots};
+use super::client_verifier::{ClientVerifier, SwarmRoots};
 
 /// Address and certificate files of the listener for Docker's API.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,16 +53,17 @@ impl DockerTcp {
                     Some(_) => "serving over TCP requires TLS with client certificates",
                     None => "the TLS options apply only to the Docker API over TCP",
                 };
-                Err(Error::invalid("docker-tcp", message)
-                    .hint("--docker-tcp IP:PORT, --tlscacert, --tlscert and --tlskey must be used \
-                         together"))
+                Err(Error::invalid("docker-tcp", message).hint(
+                    "--docker-tcp IP:PORT, --tlscacert, --tlscert and --tlskey must be used \
+                         together",
+                ))
             }
         }
     }
 
     /// Builds the TLS configuration from the current files. Contexts of the swarm with these `roots`
     /// are accepted, too.
-    pub fn config(&self, roots: SwarmRoots) -> Result<Arc<ServerConfig>> {
+    pub fn server_config(&self, roots: SwarmRoots) -> Result<Arc<ServerConfig>> {
         let unusable = |setting: &str, path: &Path, why: &dyn std::fmt::Display| {
             Error::invalid(setting, format!("{}: {why}", path.display()))
                 .hint("the file must be in PEM format, as written by openssl")
@@ -71,10 +72,10 @@ impl DockerTcp {
             let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
             let read: Vec<_> = read.map_err(|e| unusable(setting, path, &e))?;
             if read.is_empty() {
-Err(unusable(setting, path, &"no certificate found in the file"))
-} else {
-Ok(read)
-}
+                Err(unusable(setting, path, &"no certificate found in the file"))
+            } else {
+                Ok(read)
+            }
         };
         let mut trusted = RootCertStore::empty();
         for root in certificates("tlscacert", &self.ca)? {
@@ -89,7 +90,7 @@ Ok(read)
         let clients = clients
             .build()
             .map_err(|e| unusable("tlscacert", &self.ca, &e))?;
-        let clients = Arc::new(Clients::new(clients, provider.clone(), roots));
+        let clients = Arc::new(ClientVerifier::new(clients, provider.clone(), roots));
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|e| Error::internal(format!("cannot set up TLS: {e}")))?
@@ -134,7 +135,7 @@ mod tests {
             cert: file.clone(),
             key: file,
         };
-        let error = tcp.config(Arc::new(|| None)).unwrap_err();
+        let error = tcp.server_config(Arc::new(|| None)).unwrap_err();
         assert_eq!(error.field, "tlscacert");
         assert!(error.message.contains("ca.pem"), "{error}");
     }

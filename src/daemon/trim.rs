@@ -17,7 +17,7 @@ const EVERY: Duration = Duration::from_secs(30);
 /// Disables transparent huge pages for this process. Where the kernel uses them by default, they
 /// more than doubled the memory of a manager with 300 services: 67 MiB instead of 30. Called first,
 /// because memory that the allocator has used before stays as it is.
-pub fn small_pages() {
+pub fn disable_huge_pages() {
     if let Err(error) = set_thp_disable(true) {
         tracing::debug!(
             %error,
@@ -29,7 +29,7 @@ pub fn small_pages() {
 /// Drops the program's code and constants from resident memory, again and again. The kernel maps 64
 /// KiB around each page that is used, so with time most of the code counts as resident. The part that
 /// is still needed comes back from the page cache.
-pub async fn unused_code(shutdown: CancellationToken) {
+pub async fn release_unused_code(shutdown: CancellationToken) {
     let mut after = AFTER;
     while shutdown
         .run_until_cancelled(tokio::time::sleep(after))
@@ -38,8 +38,8 @@ pub async fn unused_code(shutdown: CancellationToken) {
     {
         after = EVERY;
         let maps = tokio::fs::read_to_string("/proc/self/maps").await;
-        let code = unused_code as fn(_) -> _ as usize;
-        for range in maps.iter().flat_map(|maps| clean(maps, code)) {
+        let code = release_unused_code as fn(_) -> _ as usize;
+        for range in maps.iter().flat_map(|maps| read_only_mappings(maps, code)) {
             if let Err(error) = unmap(&range) {
                 tracing::debug!(%error, "cannot release unused code pages");
                 return;
@@ -50,14 +50,14 @@ pub async fn unused_code(shutdown: CancellationToken) {
 
 /// Returns the mappings of the program that are never written: its code, which contains `addr`, and
 /// the constants at the beginning of its file. Those after the code are relocated at the start.
-fn clean(maps: &str, addr: usize) -> Vec<Range<usize>> {
+fn read_only_mappings(maps: &str, addr: usize) -> Vec<Range<usize>> {
     let mut before = None;
     for line in maps.lines() {
-        let Some(part) = Part::parse(line) else {
+        let Some(part) = Mapping::parse(line) else {
             continue;
         };
         if part.rights == "r-xp" && part.range.contains(&addr) {
-            let constants = before.filter(|before: &Part<'_>| {
+            let constants = before.filter(|before: &Mapping<'_>| {
                 before.rights == "r--p" && before.offset == 0 && before.file == part.file
             });
             let constants = constants.map(|constants| constants.range);
@@ -69,14 +69,14 @@ fn clean(maps: &str, addr: usize) -> Vec<Range<usize>> {
 }
 
 /// A mapping, from its line in `/proc/self/maps`.
-struct Part<'a> {
+struct Mapping<'a> {
     range: Range<usize>,
     rights: &'a str,
     offset: usize,
     file: &'a str,
 }
 
-impl<'a> Part<'a> {
+impl<'a> Mapping<'a> {
     fn parse(line: &'a str) -> Option<Self> {
         let number = |text| usize::from_str_radix(text, 16).ok();
         let mut words = line.split_ascii_whitespace();
@@ -109,25 +109,25 @@ mod tests {
 
     #[test]
     fn no_large_pages_are_given_from_then_on() {
-        small_pages();
+        disable_huge_pages();
         assert!(nix::sys::prctl::get_thp_disable().unwrap());
     }
 
     #[test]
     fn code_is_found_and_goes_on_to_run() {
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
-        let addr = clean as fn(_, _) -> _ as usize;
-        let found = clean(&maps, addr);
+        let addr = read_only_mappings as fn(_, _) -> _ as usize;
+        let found = read_only_mappings(&maps, addr);
         let [constants, code] = found.as_slice() else {
             panic!("{found:?}");
         };
         assert!(code.contains(&addr) && code.len() > 1 << 20, "{code:?}");
         // The linker may leave a page between them.
         assert!(constants.end <= code.start, "{found:?}");
-        assert!(clean(&maps, 1).is_empty());
+        assert!(read_only_mappings(&maps, 1).is_empty());
         for range in &found {
             unmap(range).unwrap();
         }
-        assert_eq!(clean(&maps, addr), found);
+        assert_eq!(read_only_mappings(&maps, addr), found);
     }
 }

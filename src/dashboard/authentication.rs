@@ -5,8 +5,8 @@
 
 use std::net::IpAddr;
 
-use parking_lot::Mutex;
 use hyper::header::{CONTENT_TYPE, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
+use parking_lot::Mutex;
 use skep_proto::{Error, Result};
 
 /// Header in which browsers say whether another site caused the request.
@@ -34,12 +34,12 @@ impl std::fmt::Debug for Authenticator {
 }
 
 /// Generates a secret of 128 bits.
-fn secret() -> String {
+fn generate_secret() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
 /// Compares in constant time, so that the time says nothing about the secret.
-fn is_same(given: &str, secret: &str) -> bool {
+fn constant_time_eq(given: &str, secret: &str) -> bool {
     let (given, secret) = (given.as_bytes(), secret.as_bytes());
     let differences = given
         .iter()
@@ -53,9 +53,9 @@ impl Authenticator {
         Self {
             port,
             names,
-            token: secret(),
+            token: generate_secret(),
             first: Mutex::new(None),
-            session: secret(),
+            session: generate_secret(),
         }
     }
 
@@ -65,20 +65,22 @@ impl Authenticator {
     }
 
     /// Returns a new token that is valid once.
-    pub fn once(&self) -> String {
-        let token = secret();
+    pub fn one_time_token(&self) -> String {
+        let token = generate_secret();
         let mut first = self.first.lock();
         *first = Some(token.clone());
         token
     }
 
     /// Exchanges a token for the cookie to set.
-    pub fn enter(&self, token: &str) -> Result<String> {
+    pub fn sign_in(&self, token: &str) -> Result<String> {
         let mut first = self.first.lock();
-        let is_first = first.as_ref().is_some_and(|first| is_same(token, first));
+        let is_first = first
+            .as_ref()
+            .is_some_and(|first| constant_time_eq(token, first));
         if is_first {
             *first = None;
-        } else if !is_same(token, &self.token) {
+        } else if !constant_time_eq(token, &self.token) {
             return Err(
                 Error::permission("the token is invalid or has already been used")
                     .hint("open the address that skep dashboard printed when it started"),
@@ -86,13 +88,13 @@ impl Authenticator {
         }
         Ok(format!(
             "{}={}; Path=/; HttpOnly; SameSite=Strict",
-            self.cookie(),
+            self.cookie_name(),
             self.session
         ))
     }
 
     /// Cookies are shared by all ports of a host, so the name has the port.
-    fn cookie(&self) -> String {
+    fn cookie_name(&self) -> String {
         format!("skep-{}", self.port)
     }
 
@@ -101,10 +103,12 @@ impl Authenticator {
         let text = |name: &HeaderName| match headers.get(name).map(|value| value.to_str()) {
             None => Ok(None),
             Some(Ok(text)) => Ok(Some(text)),
-            Some(Err(_)) => Err(Error::permission(format!("the {name} header is not valid text"))),
+            Some(Err(_)) => Err(Error::permission(format!(
+                "the {name} header is not valid text"
+            ))),
         };
         let host = text(&HOST)?.unwrap_or_default();
-        if headers.get_all(HOST).iter().count() != 1 || !self.is_ours(host) {
+        if headers.get_all(HOST).iter().count() != 1 || !self.is_allowed_host(host) {
             return Err(Error::permission(format!(
                 "this dashboard is not served under the name '{host}'"
             ))
@@ -116,14 +120,12 @@ impl Authenticator {
         if origin.is_some_and(|origin| !is_own(origin))
             || site.is_some_and(|site| !["same-origin", "none"].contains(&site))
         {
-            return Err(Error::permission(
-                "cross-origin requests are not allowed",
-            ));
+            return Err(Error::permission("cross-origin requests are not allowed"));
         }
         Ok(())
     }
 
-    fn is_ours(&self, host: &str) -> bool {
+    fn is_allowed_host(&self, host: &str) -> bool {
         let (name, port) = match host.rsplit_once(':') {
             Some((name, port)) if !port.ends_with(']') => (name, port.parse().ok()),
             _ => (host, Some(80)),
@@ -139,18 +141,18 @@ impl Authenticator {
 
     /// Checks the session cookie.
     pub fn check_session(&self, headers: &HeaderMap) -> Result<()> {
-        let wanted = self.cookie();
+        let wanted = self.cookie_name();
         let all = headers.get_all(COOKIE).iter();
         let mut pairs = all
             .filter_map(|value| value.to_str().ok())
             .flat_map(|text| text.split(';'))
             .filter_map(|pair| pair.trim().split_once('='));
-        if pairs.any(|(name, value)| name == wanted && is_same(value, &self.session)) {
-Ok(())
-} else {
-Err(Error::permission("this browser is not signed in")
+        if pairs.any(|(name, value)| name == wanted && constant_time_eq(value, &self.session)) {
+            Ok(())
+        } else {
+            Err(Error::permission("this browser is not signed in")
                 .hint("open the address that skep dashboard printed when it started"))
-}
+        }
     }
 }
 
@@ -249,12 +251,12 @@ mod tests {
     #[test]
     fn a_token_becomes_a_cookie_and_the_first_one_only_once() {
         let door = Authenticator::new(4000, None);
-        let once = door.once();
-        let cookie = door.enter(&once).unwrap();
-        assert!(door.enter(&once).is_err());
-        assert!(door.enter("").is_err());
-        assert!(door.enter(&door.token()[1..]).is_err());
-        assert_eq!(door.enter(door.token()).unwrap(), cookie);
+        let once = door.one_time_token();
+        let cookie = door.sign_in(&once).unwrap();
+        assert!(door.sign_in(&once).is_err());
+        assert!(door.sign_in("").is_err());
+        assert!(door.sign_in(&door.token()[1..]).is_err());
+        assert_eq!(door.sign_in(door.token()).unwrap(), cookie);
         assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"));
         let pair = cookie.split(';').next().unwrap();
         let sent = format!("other=1; {pair}");

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use skep_client::Client;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
@@ -10,7 +11,6 @@ use skep_proto::v1::{
     Task, TaskState, UpdateNode, UpdateService, Verdict, steer_update,
 };
 use skep_proto::{Error, Result};
-use skep_client::Client;
 
 use crate::ui::table::natural;
 
@@ -48,7 +48,7 @@ pub(super) enum Change {
     },
 }
 
-async fn verb(client: &Client, change: Change) -> Result<Verb> {
+async fn to_verb(client: &Client, change: Change) -> Result<Verb> {
     use steer_update::Action;
     let steer = |service, action: Action| {
         Verb::SteerUpdate(SteerUpdate {
@@ -95,25 +95,28 @@ async fn verb(client: &Client, change: Change) -> Result<Verb> {
 }
 
 /// Names the fields in warnings by their flags.
-fn in_flags(warnings: &[String]) -> Vec<String> {
-    let terms = skep_client::terms::Terms::flags([]);
-    warnings.iter().map(|w| terms.warning("", w)).collect()
+fn translate_warnings(warnings: &[String]) -> Vec<String> {
+    let terms = skep_client::terms::Terms::from_args([]);
+    warnings
+        .iter()
+        .map(|w| terms.translate_warning("", w))
+        .collect()
 }
 
 /// Applies a change.
-pub(super) async fn make(client: &Client, change: Change) -> Result<Value> {
-    let verb = verb(client, change).await?;
+pub(super) async fn apply_change(client: &Client, change: Change) -> Result<Value> {
+    let verb = to_verb(client, change).await?;
     let response = client.write(verb).await?;
-    Ok(json!({ "warnings": in_flags(&response.warnings) }))
+    Ok(json!({ "warnings": translate_warnings(&response.warnings) }))
 }
 
 /// Returns the dry run of a change.
 pub(super) async fn plan(client: &Client, change: Change) -> Result<Value> {
-    let verb = verb(client, change).await?;
-    Ok(planned(&client.plan(verb).await?))
+    let verb = to_verb(client, change).await?;
+    Ok(plan_json(&client.plan(verb).await?))
 }
 
-fn planned(plan: &PlanResponse) -> Value {
+fn plan_json(plan: &PlanResponse) -> Value {
     let tasks = plan.tasks.iter().map(|task| {
         json!({
             "action": task.action().word(),
@@ -144,28 +147,28 @@ fn planned(plan: &PlanResponse) -> Value {
         "volumes": volumes.collect::<Vec<_>>(),
         "verdicts": verdicts.collect::<Vec<_>>(),
         "unplaced": plan.unplaced,
-        "warnings": in_flags(&plan.warnings),
+        "warnings": translate_warnings(&plan.warnings),
         "rolling": plan.rolling,
     })
 }
 
 /// Reference to an object.
 #[derive(Debug, Deserialize)]
-pub(super) struct Of {
+pub(super) struct ObjectRef {
     pub of: String,
 }
 
 /// Explanation of why a service's tasks are, or are not, where they should be.
 #[derive(Debug, Serialize)]
-struct Why<'a> {
+struct ExplanationView<'a> {
     headline: &'a str,
     notes: &'a [String],
-    verdicts: Vec<Waiting<'a>>,
+    verdicts: Vec<PendingTasks<'a>>,
 }
 
 /// Tasks that wait for a node for the same reasons.
 #[derive(Debug, Serialize)]
-struct Waiting<'a> {
+struct PendingTasks<'a> {
     tasks: Vec<String>,
     summary: &'a str,
     refusals: Vec<Value>,
@@ -174,43 +177,43 @@ struct Waiting<'a> {
 }
 
 /// Explains why a service's tasks are, or are not, where they should be.
-pub(super) async fn explain(client: &Client, of: &Of) -> Result<Value> {
+pub(super) async fn explain(client: &Client, of: &ObjectRef) -> Result<Value> {
     if of.of.is_empty() {
         return Err(Error::invalid("of", "must not be empty"));
     }
     let explanation = client.explain(&of.of).await?;
-    Ok(json!(why(&explanation)))
+    Ok(json!(explanation_view(&explanation)))
 }
 
-fn why(explanation: &Explanation) -> Why<'_> {
+fn explanation_view(explanation: &Explanation) -> ExplanationView<'_> {
     let mut tasks: Vec<&Task> = explanation.tasks.iter().collect();
     tasks.sort_by(|a, b| natural(&a.short_name(), &b.short_name()));
-    let mut verdicts: Vec<Waiting<'_>> = Vec::new();
+    let mut verdicts: Vec<PendingTasks<'_>> = Vec::new();
     for task in tasks.iter().filter(|t| t.state() <= TaskState::Pending) {
         let Some(verdict) = &task.verdict else {
             continue;
         };
-        let same = |waiting: &&mut Waiting<'_>| {
+        let same = |waiting: &&mut PendingTasks<'_>| {
             waiting.summary == verdict.summary && waiting.verdict.refusals == verdict.refusals
         };
         match verdicts.iter_mut().find(same) {
             Some(waiting) => waiting.tasks.push(task.short_name()),
-            None => verdicts.push(Waiting {
+            None => verdicts.push(PendingTasks {
                 tasks: vec![task.short_name()],
                 summary: &verdict.summary,
-                refusals: refusals(verdict),
+                refusals: refusals_json(verdict),
                 verdict,
             }),
         }
     }
-    Why {
+    ExplanationView {
         headline: &explanation.headline,
         notes: &explanation.notes,
         verdicts,
     }
 }
 
-fn refusals(verdict: &Verdict) -> Vec<Value> {
+fn refusals_json(verdict: &Verdict) -> Vec<Value> {
     let refusals = verdict.refusals.iter().map(|refusal| {
         json!({
             "nodes": refusal.nodes,
@@ -224,13 +227,13 @@ fn refusals(verdict: &Verdict) -> Vec<Value> {
 }
 
 /// Returns the hosts' reports on the state of their networks.
-pub(super) async fn networks(client: &Client) -> Result<Value> {
+pub(super) async fn check_networks(client: &Client) -> Result<Value> {
     let mut hosts = client.check_networks().await?;
     hosts.sort_by(|a, b| natural(&a.hostname, &b.hostname));
-    Ok(json!({ "hosts": hosts.iter().map(host).collect::<Vec<_>>() }))
+    Ok(json!({ "hosts": hosts.iter().map(host_check_json).collect::<Vec<_>>() }))
 }
 
-fn host(host: &HostCheck) -> Value {
+fn host_check_json(host: &HostCheck) -> Value {
     let report = host.report.clone().unwrap_or_default();
     json!({
         "name": host.hostname,
@@ -286,7 +289,7 @@ mod tests {
             ],
             ..Explanation::default()
         };
-        let why = why(&explanation);
+        let why = explanation_view(&explanation);
         let names: Vec<&[String]> = why.verdicts.iter().map(|v| &*v.tasks).collect();
         assert_eq!(names, [&["web.2", "web.10"][..], &["web.3"]]);
     }

@@ -7,12 +7,12 @@ use futures_util::{Stream, stream};
 use hyper::body::Bytes;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use skep_client::Client;
 use skep_proto::{Error, Result};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
-use skep_client::Client;
 
-use super::answer::{self, fault};
+use super::response::{self, error_json};
 use crate::drill::{self, Manager, Mode, Options, Progress, Report, Sample};
 
 /// Validity period of the drill's certificate.
@@ -22,23 +22,23 @@ const TELL_INTERVAL: Duration = Duration::from_millis(80);
 
 /// Lets one drill run at a time.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Drills(Arc<Mutex<()>>);
+pub(super) struct DrillRunner(Arc<Mutex<()>>);
 
 /// A request for a drill.
 #[derive(Debug, Deserialize)]
 pub(super) struct DrillRequest {
-    mode: How,
+    mode: FailureMode,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum How {
+enum FailureMode {
     Kill,
     Stop,
     Cut,
 }
 
-impl Drills {
+impl DrillRunner {
     /// Starts a drill and streams its progress. The drill goes on if the viewer leaves, because it
     /// has to clean up.
     pub async fn run(
@@ -54,9 +54,9 @@ impl Drills {
         let managers = Manager::all(&nodes, credentials);
         let options = Options {
             mode: match wanted.mode {
-                How::Kill => Mode::Kill,
-                How::Stop => Mode::Stop,
-                How::Cut => Mode::Cut,
+                FailureMode::Kill => Mode::Kill,
+                FailureMode::Stop => Mode::Stop,
+                FailureMode::Cut => Mode::Cut,
             },
             ..Options::default()
         };
@@ -66,7 +66,7 @@ impl Drills {
             let _turn = turn;
             drill::run_watched(&managers, &options, 1, &watched).await
         });
-        let teller = Some(Teller {
+        let teller = Some(ProgressReporter {
             round,
             progress,
             began: Instant::now(),
@@ -77,34 +77,34 @@ impl Drills {
             let mut teller = teller?;
             tokio::time::sleep(TELL_INTERVAL).await;
             let is_over = teller.round.is_finished();
-            let mut message = teller.news();
+            let mut message = teller.next_update();
             if !is_over {
-                return Some((answer::line(&message), Some(teller)));
+                return Some((response::json_line(&message), Some(teller)));
             }
-            let (name, value) = result(teller.round.await);
+            let (name, value) = result_message(teller.round.await);
             message.insert(name.to_owned(), value);
-            Some((answer::line(&message), None))
+            Some((response::json_line(&message), None))
         }))
     }
 }
 
-fn result(round: Result<Result<Report>, tokio::task::JoinError>) -> (&'static str, Value) {
+fn result_message(round: Result<Result<Report>, tokio::task::JoinError>) -> (&'static str, Value) {
     match round {
         Ok(Ok(report)) => {
             let all = drill::json(&[report]);
             let first = all.get("rounds").and_then(|rounds| rounds.get(0));
             ("report", first.cloned().unwrap_or_default())
         }
-        Ok(Err(error)) => ("error", fault(&error)),
+        Ok(Err(error)) => ("error", error_json(&error)),
         Err(error) => {
             let error = Error::internal(format!("the drill was aborted: {error}"));
-            ("error", fault(&error))
+            ("error", error_json(&error))
         }
     }
 }
 
 /// Progress of a drill, as sent to the page. Times are in milliseconds since its start.
-struct Teller {
+struct ProgressReporter {
     round: JoinHandle<Result<Report>>,
     progress: Progress,
     began: Instant,
@@ -113,17 +113,17 @@ struct Teller {
     is_begun: bool,
 }
 
-impl Teller {
-    fn ms(&self, at: Instant) -> f64 {
+impl ProgressReporter {
+    fn elapsed_ms(&self, at: Instant) -> f64 {
         let ms = at.saturating_duration_since(self.began).as_secs_f64() * 1000.0;
         (ms * 10.0).round() / 10.0
     }
 
     /// Returns the progress since the last message.
-    fn news(&mut self) -> Map<String, Value> {
+    fn next_update(&mut self) -> Map<String, Value> {
         let mut message = Map::new();
         let mut tell = |name: &str, value: Value| drop(message.insert(name.to_owned(), value));
-        tell("now", json!(self.ms(Instant::now())));
+        tell("now", json!(self.elapsed_ms(Instant::now())));
         let clients = self.progress.clients();
         if !self.is_begun && !clients.is_empty() {
             self.is_begun = true;
@@ -133,13 +133,16 @@ impl Teller {
             tell("step", json!("Clients are writing and reading"));
         }
         if let Some(at) = self.progress.ended_at() {
-            tell("ended", json!(self.ms(at)));
-            tell("step", json!("The leader is gone; checking for lost writes"));
+            tell("ended", json!(self.elapsed_ms(at)));
+            tell(
+                "step",
+                json!("The leader is gone; checking for lost writes"),
+            );
         }
         let samples = self.progress.samples(self.seen);
         self.seen += samples.len();
         let call = |s: &Sample| {
-            let (started, ended) = (self.ms(s.started), self.ms(s.ended));
+            let (started, ended) = (self.elapsed_ms(s.started), self.elapsed_ms(s.ended));
             json!([s.client, started, ended, s.result.is_ok()])
         };
         tell("calls", samples.iter().map(call).collect());

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_client::{Changes, Client, Follower, Tasks, managers};
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use skep_client::{Changes, Client, Follower, Tasks, managers};
 
 use super::snapshot::{self, Delta, Snapshot};
 use super::view;
-use super::viewer::Board;
+use super::viewer::ViewerHub;
 
 /// Polling interval for state without events: the managers' reachability, and problems.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -20,16 +20,16 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const PAST: Duration = Duration::from_secs(3600);
 
 /// Keeps the viewers' state up to date while there are any; never returns.
-pub(super) async fn run(client: Arc<Client>, board: Arc<Board>) {
+pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
     let since = jiff::Timestamp::now() - PAST;
     let mut seen_ns = i64::try_from(since.as_nanosecond()).unwrap_or(0);
     loop {
-        board.watched().await;
+        board.wait_for_viewer().await;
         match follow(&client, &board, &mut seen_ns).await {
-            Ok(()) => board.close(),
+            Ok(()) => board.mark_stale(),
             Err(error) => {
                 tracing::debug!(%error, "cannot watch the swarm; retrying");
-                board.trouble(&error);
+                board.publish_error(&error);
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -37,12 +37,12 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<Board>) {
 }
 
 /// Follows the swarm until an error, or until there are no viewers.
-async fn follow(client: &Client, board: &Board, seen_ns: &mut i64) -> Result<()> {
+async fn follow(client: &Client, board: &ViewerHub, seen_ns: &mut i64) -> Result<()> {
     let mut follower = Follower::start(client, seen_ns).await?;
     let cluster = client.cluster().await?;
-    show(board, &follower.read(client).await?);
-    problems(client, board).await?;
-    board.open(cluster.spec.as_ref().map_or("", |s| s.name.as_str()));
+    publish_changes(board, &follower.read(client).await?);
+    publish_problems(client, board).await?;
+    board.publish_snapshot(cluster.spec.as_ref().map_or("", |s| s.name.as_str()));
 
     let mut look = interval(LOOK_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -51,23 +51,23 @@ async fn follow(client: &Client, board: &Board, seen_ns: &mut i64) -> Result<()>
         tokio::select! {
             changed = follower.changed() => {
                 changed?;
-                show(board, &follower.read(client).await?);
+                publish_changes(board, &follower.read(client).await?);
             }
             _ = look.tick() => {
                 // Stops only at the second check without viewers, because a page may be reloading.
-                if !is_watched && !board.is_watched() {
+                if !is_watched && !board.has_viewers() {
                     return Ok(());
                 }
-                is_watched = board.is_watched();
-                show(board, &managers(client).await?);
-                problems(client, board).await?;
+                is_watched = board.has_viewers();
+                publish_changes(board, &managers(client).await?);
+                publish_problems(client, board).await?;
             }
         }
     }
 }
 
-fn show(board: &Board, changes: &Changes) {
-    board.change(|snapshot, delta| {
+fn publish_changes(board: &ViewerHub, changes: &Changes) {
+    board.update(|snapshot, delta| {
         if let Some(nodes) = &changes.nodes {
             let each = nodes.found.iter().map(|n| (n.id(), view::Node::from(n)));
             snapshot.put(delta, snapshot::Kind::Node, &nodes.scope, each);
@@ -93,21 +93,21 @@ fn show(board: &Board, changes: &Changes) {
 
 fn put_tasks(snapshot: &mut Snapshot, delta: &mut Delta, tasks: &Tasks) {
     if tasks.all {
-        let gone = snapshot.with_tasks();
+        let gone = snapshot.services_with_tasks();
         for service in gone.iter().filter(|s| !tasks.by_service.contains_key(*s)) {
             snapshot.put_tasks::<view::Task<'_>>(delta, service, []);
         }
     }
     for (service, tasks) in &tasks.by_service {
-        let shown = view::tasks(tasks);
+        let shown = view::current_tasks(tasks);
         snapshot.put_tasks(delta, service, shown.iter().map(|t| (t.id(), t)));
     }
 }
 
 /// Reads the swarm's problems, and sends them to the viewers if they have changed.
-async fn problems(client: &Client, board: &Board) -> Result<()> {
+async fn publish_problems(client: &Client, board: &ViewerHub) -> Result<()> {
     let problems = client.explain("").await?.problems;
     let problems: Vec<view::Problem<'_>> = problems.iter().map(Into::into).collect();
-    board.change(|snapshot, delta| snapshot.put_problems(delta, &problems));
+    board.update(|snapshot, delta| snapshot.put_problems(delta, &problems));
     Ok(())
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use skep_client::Client;
 use skep_proto::v1::{Load, LoadPoint, LoadRequest, LoadResponse};
 use skep_proto::{Code, Result};
 use tokio::time::{Instant, sleep};
-use skep_client::Client;
 
 use super::snapshot;
-use super::viewer::Board;
+use super::viewer::ViewerHub;
 
 /// Interval of the newest measurements; workers measure about as often.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -26,12 +26,12 @@ const HOUR_NS: i64 = 3_600_000_000_000;
 const MINUTE_NS: i64 = 60_000_000_000;
 
 /// Sends load measurements to the viewers for as long as the process runs.
-pub(super) async fn run(client: Arc<Client>, board: Arc<Board>) {
+pub(super) async fn run(client: Arc<Client>, board: Arc<ViewerHub>) {
     let mut past_at: Option<Instant> = None;
     loop {
-        board.watched().await;
+        board.wait_for_viewer().await;
         let is_old = past_at.is_none_or(|at| at.elapsed() >= PAST_INTERVAL);
-        let pause = match tell(&client, &board, is_old).await {
+        let pause = match publish_load(&client, &board, is_old).await {
             Ok(()) => INTERVAL,
             Err(error) if error.code() == Code::Unsupported => UNKNOWN_INTERVAL,
             Err(error) => {
@@ -46,7 +46,7 @@ pub(super) async fn run(client: Arc<Client>, board: Arc<Board>) {
     }
 }
 
-async fn tell(client: &Client, board: &Board, past: bool) -> Result<()> {
+async fn publish_load(client: &Client, board: &ViewerHub, past: bool) -> Result<()> {
     let request = LoadRequest {
         past_ns: if past { HOUR_NS } else { 0 },
         step_ns: if past { MINUTE_NS } else { 0 },
@@ -57,72 +57,78 @@ async fn tell(client: &Client, board: &Board, past: bool) -> Result<()> {
     let now_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(0);
     let at = now_ns / 1_000_000;
     if past {
-board.put_past(&snapshot::json(&json!({ "at": at, "past": hours(&load) })))
-} else {
-board.put_load(&snapshot::json(&json!({ "at": at, "now": newest(&load) })))
-}
+        board.publish_load_history(&snapshot::to_json(
+            &json!({ "at": at, "past": load_histories(&load) }),
+        ))
+    } else {
+        board.publish_load(&snapshot::to_json(
+            &json!({ "at": at, "now": current_loads(&load) }),
+        ))
+    }
     Ok(())
 }
 
 /// Current load of one host, service or task.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-struct Now {
+struct CurrentLoad {
     cpu: f64,
     memory: i64,
     connections: f64,
 }
 
-impl From<&LoadPoint> for Now {
+impl From<&LoadPoint> for CurrentLoad {
     fn from(point: &LoadPoint) -> Self {
         Self {
-            cpu: rounded(point.nano_cpus as f64 / 1e9),
+            cpu: round_for_display(point.nano_cpus as f64 / 1e9),
             memory: point.memory_bytes,
-            connections: rounded(point.connections),
+            connections: round_for_display(point.connections),
         }
     }
 }
 
 /// Rounds to what the page shows, to keep messages short.
-fn rounded(value: f64) -> f64 {
+fn round_for_display(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }
 
-fn all(load: &LoadResponse) -> impl Iterator<Item = &Load> {
+fn all_loads(load: &LoadResponse) -> impl Iterator<Item = &Load> {
     load.services.iter().chain(&load.nodes)
 }
 
-fn newest(load: &LoadResponse) -> BTreeMap<&str, Now> {
-    let newest = all(load).filter_map(|l| Some((l.id.as_str(), l.points.last()?.into())));
+fn current_loads(load: &LoadResponse) -> BTreeMap<&str, CurrentLoad> {
+    let newest = all_loads(load).filter_map(|l| Some((l.id.as_str(), l.points.last()?.into())));
     newest.collect()
 }
 
 /// Load in steps of a minute, oldest first.
 #[derive(Debug, Default, PartialEq, Serialize)]
-struct Hour {
+struct LoadHistory {
     cpu: Vec<f64>,
     memory: Vec<i64>,
     connections: Vec<f64>,
 }
 
-fn hours(load: &LoadResponse) -> BTreeMap<&str, Hour> {
+fn load_histories(load: &LoadResponse) -> BTreeMap<&str, LoadHistory> {
     // Intervals end at the same times for all objects.
-    let ends = all(load).filter_map(|l| Some(l.points.last()?.at_ns));
+    let ends = all_loads(load).filter_map(|l| Some(l.points.last()?.at_ns));
     let end_ns = ends.max().unwrap_or_default();
-    let hours = all(load).filter(|l| !l.points.is_empty());
+    let hours = all_loads(load).filter(|l| !l.points.is_empty());
     hours
-        .map(|l| (l.id.as_str(), hour(&l.points, end_ns)))
+        .map(|l| (l.id.as_str(), load_history(&l.points, end_ns)))
         .collect()
 }
 
 /// Returns one value for each minute from the first point to `end_ns`; 0 where nothing was
 /// measured, because nothing ran.
-fn hour(points: &[LoadPoint], end_ns: i64) -> Hour {
+fn load_history(points: &[LoadPoint], end_ns: i64) -> LoadHistory {
     let minute = |point: &LoadPoint| (end_ns - point.at_ns + MINUTE_NS / 2) / MINUTE_NS;
     let by_minute: BTreeMap<i64, &LoadPoint> = points.iter().map(|p| (minute(p), p)).collect();
     let first = by_minute.keys().next_back().copied().unwrap_or_default();
-    let mut hour = Hour::default();
+    let mut hour = LoadHistory::default();
     for minute in (0..=first.min(HOUR_NS / MINUTE_NS)).rev() {
-        let now = by_minute.get(&minute).map(|point| Now::from(*point));
+        let now = by_minute
+            .get(&minute)
+            .map(|point| CurrentLoad::from(*point));
         hour.cpu.push(now.map_or(0.0, |now| now.cpu));
         hour.memory.push(now.map_or(0, |now| now.memory));
         hour.connections
@@ -133,19 +139,19 @@ fn hour(points: &[LoadPoint], end_ns: i64) -> Hour {
 
 /// A request for the load of a service's tasks.
 #[derive(Debug, Deserialize)]
-pub(super) struct Of {
+pub(super) struct TaskLoadRequest {
     of: String,
 }
 
 /// Returns the current load of a service's tasks by their ids.
-pub(super) async fn tasks(client: &Client, of: Of) -> Result<Value> {
+pub(super) async fn task_loads(client: &Client, of: TaskLoadRequest) -> Result<Value> {
     let request = LoadRequest {
         services: vec![of.of],
         ..LoadRequest::default()
     };
     let load = client.load(request).await?;
     let tasks = load.tasks.iter();
-    let tasks = tasks.filter_map(|l| Some((l.id.as_str(), Now::from(l.points.last()?))));
+    let tasks = tasks.filter_map(|l| Some((l.id.as_str(), CurrentLoad::from(l.points.last()?))));
     Ok(json!(tasks.collect::<BTreeMap<_, _>>()))
 }
 
@@ -170,10 +176,10 @@ mod tests {
             nodes: vec![load("a", vec![point(1, 3), point(0, 4)]), load("b", vec![])],
             ..LoadResponse::default()
         };
-        let hours = hours(&load);
+        let hours = load_histories(&load);
         assert_eq!(hours["ended"].cpu, [1.0, 0.0, 2.0, 0.0, 0.0]);
         assert_eq!(hours["a"].cpu, [3.0, 4.0]);
         assert!(!hours.contains_key("b"));
-        assert_eq!(newest(&load)["a"].cpu, 4.0);
+        assert_eq!(current_loads(&load)["a"].cpu, 4.0);
     }
 }

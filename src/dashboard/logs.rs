@@ -6,12 +6,12 @@ use std::sync::Arc;
 use futures_util::{Stream, stream};
 use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
+use skep_client::Client;
 use skep_proto::Result;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogSource, LogStream, LogsRequest, LogsResponse};
-use skep_client::Client;
 
-use super::answer;
+use super::response;
 
 /// Maximum earlier log lines per task.
 const TAIL_MAX: u64 = 2000;
@@ -25,7 +25,7 @@ pub(super) struct LogQuery {
 
 /// A log line, or why lines are missing.
 #[derive(Debug, Serialize)]
-struct Line<'a> {
+struct LogEntry<'a> {
     at: i64,
     task: &'a str,
     text: &'a str,
@@ -48,16 +48,16 @@ pub(super) async fn follow(
         stderr: true,
         ..LogsRequest::default()
     });
-    let state = Some((logs.await?, Names::default()));
+    let state = Some((logs.await?, TaskNames::default()));
     Ok(stream::unfold(state, |state| async move {
         let (mut logs, mut names) = state?;
         loop {
             let text = match logs.message().await {
-                Ok(Some(response)) => names.lines(response),
+                Ok(Some(response)) => names.format_lines(response),
                 Ok(None) => return None,
                 Err(status) => {
                     let error = skep_proto::Error::from(status).to_string();
-                    return Some((gap("", &error), None));
+                    return Some((gap_line("", &error), None));
                 }
             };
             if !text.is_empty() {
@@ -67,8 +67,8 @@ pub(super) async fn follow(
     }))
 }
 
-fn gap(host: &str, text: &str) -> Bytes {
-    answer::line(&Line {
+fn gap_line(host: &str, text: &str) -> Bytes {
+    response::json_line(&LogEntry {
         at: 0,
         task: host,
         text,
@@ -79,16 +79,16 @@ fn gap(host: &str, text: &str) -> Bytes {
 
 /// Names of the tasks that have sent log lines.
 #[derive(Debug, Default)]
-struct Names(BTreeMap<String, String>);
+struct TaskNames(BTreeMap<String, String>);
 
-impl Names {
-    fn lines(&mut self, response: LogsResponse) -> Bytes {
+impl TaskNames {
+    fn format_lines(&mut self, response: LogsResponse) -> Bytes {
         match response.item {
             Some(Item::Batch(batch)) => {
                 let mut all = Vec::new();
                 for line in &batch.lines {
                     let text = String::from_utf8_lossy(&line.data);
-                    all.extend_from_slice(&answer::line(&Line {
+                    all.extend_from_slice(&response::json_line(&LogEntry {
                         at: line.at_ns / 1_000_000,
                         task: self.0.get(&line.task_id).unwrap_or(&line.task_id),
                         text: text.trim_end_matches(['\n', '\r']),
@@ -99,16 +99,16 @@ impl Names {
                 all.into()
             }
             Some(Item::Source(source)) => {
-                self.0.insert(source.task_id.clone(), name(&source));
+                self.0.insert(source.task_id.clone(), source_name(&source));
                 Bytes::new()
             }
-            Some(Item::Gap(missing)) => gap(&missing.hostname, &missing.reason),
+            Some(Item::Gap(missing)) => gap_line(&missing.hostname, &missing.reason),
             None => Bytes::new(),
         }
     }
 }
 
-fn name(source: &LogSource) -> String {
+fn source_name(source: &LogSource) -> String {
     match source.slot {
         0 => format!("{}.{}", source.service_name, source.hostname),
         slot => format!("{}.{slot}", source.service_name),
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn lines_have_their_tasks_names_and_stay_text() {
-        let mut names = Names::default();
+        let mut names = TaskNames::default();
         let source = LogSource {
             task_id: "t1".into(),
             service_name: "web".into(),
@@ -131,7 +131,11 @@ mod tests {
             ..LogSource::default()
         };
         let response = |item| LogsResponse { item: Some(item) };
-        assert!(names.lines(response(Item::Source(source))).is_empty());
+        assert!(
+            names
+                .format_lines(response(Item::Source(source)))
+                .is_empty()
+        );
         let line = |task: &str, data: &[u8]| LogLine {
             task_id: task.into(),
             at_ns: 5_000_000,
@@ -141,7 +145,7 @@ mod tests {
         let batch = LogBatch {
             lines: vec![line("t1", b"<b>\xff\"\n"), line("t2", b"x")],
         };
-        let text = names.lines(response(Item::Batch(batch)));
+        let text = names.format_lines(response(Item::Batch(batch)));
         assert_eq!(
             String::from_utf8(text.to_vec()).unwrap(),
             "{\"at\":5,\"task\":\"web.3\",\"text\":\"<b>\u{fffd}\\\"\"}\n\
@@ -152,7 +156,7 @@ mod tests {
             reason: "down".into(),
             ..LogGap::default()
         };
-        let text = names.lines(response(Item::Gap(lost)));
+        let text = names.format_lines(response(Item::Gap(lost)));
         assert!(String::from_utf8_lossy(&text).contains(r#""gap":true"#));
     }
 }

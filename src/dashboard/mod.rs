@@ -4,7 +4,6 @@
 //! Invariant: an ordinary client of the control service. It has no rule of the swarm, and what
 //! users named reaches the page as JSON strings, never as markup.
 
-mod answer;
 mod authentication;
 mod calls;
 mod drills;
@@ -12,6 +11,7 @@ mod feed;
 mod loads;
 mod logs;
 mod page;
+mod response;
 mod serve;
 mod shells;
 mod snapshot;

@@ -1,6 +1,6 @@
 //! The page's files, which are part of the program.
 
-use super::answer::{self, Answer};
+use super::response::{self, HttpResponse};
 
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
@@ -43,9 +43,9 @@ const FILES: &[(&str, &str, &[u8])] = files![
 ];
 
 /// Returns the page's file at a path.
-pub(super) fn file(path: &str) -> Option<Answer> {
+pub(super) fn file(path: &str) -> Option<HttpResponse> {
     let (_, kind, content) = FILES.iter().find(|(name, _, _)| *name == path)?;
-    Some(answer::whole(kind, *content))
+    Some(response::from_bytes(kind, *content))
 }
 
 #[cfg(test)]

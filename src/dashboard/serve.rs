@@ -14,17 +14,17 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use skep_client::Client;
+use skep_client::stall::{StallExemption, WriteTimeoutStream};
 use skep_proto::{Code, Error, Result};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use skep_client::Client;
-use skep_client::stall::{Bounded, Patience};
 
-use super::answer::{self, Answer, refusal};
 use super::authentication::{Authenticator, check_json};
-use super::drills::Drills;
+use super::drills::DrillRunner;
+use super::response::{self, HttpResponse, from_error};
 use super::shells::Shells;
-use super::viewer::Board;
+use super::viewer::ViewerHub;
 use super::{calls, feed, loads, logs, page};
 
 /// Maximum concurrent connections; more wait to be accepted.
@@ -56,17 +56,17 @@ pub struct Dashboard {
     listener: TcpListener,
     /// Host and port for browsers.
     host: String,
-    room: Arc<Room>,
+    room: Arc<ServerState>,
 }
 
 /// State that the request handlers share.
 #[derive(Debug)]
-struct Room {
+struct ServerState {
     client: Arc<Client>,
     door: Authenticator,
-    board: Arc<Board>,
+    board: Arc<ViewerHub>,
     shells: Shells,
-    drills: Drills,
+    drills: DrillRunner,
     writable: bool,
 }
 
@@ -93,12 +93,12 @@ impl Dashboard {
         Ok(Self {
             listener,
             host,
-            room: Arc::new(Room {
+            room: Arc::new(ServerState {
                 client: Arc::new(client),
                 door: Authenticator::new(addr.port(), names),
-                board: Arc::new(Board::new(writable)),
+                board: Arc::new(ViewerHub::new(writable)),
                 shells: Shells::default(),
-                drills: Drills::default(),
+                drills: DrillRunner::default(),
                 writable,
             }),
         })
@@ -111,7 +111,7 @@ impl Dashboard {
 
     /// Returns a URL that admits one browser, once.
     pub fn url_once(&self) -> String {
-        self.url_with(&self.room.door.once())
+        self.url_with(&self.room.door.one_time_token())
     }
 
     fn url_with(&self, token: &str) -> String {
@@ -136,7 +136,7 @@ impl Dashboard {
             let room = self.room.clone();
             tokio::spawn(async move {
                 let _slot = slot;
-                if let Err(error) = converse(stream, room).await {
+                if let Err(error) = serve_connection(stream, room).await {
                     tracing::debug!(%error, "browser connection failed");
                 }
             });
@@ -144,14 +144,14 @@ impl Dashboard {
     }
 }
 
-async fn converse(stream: TcpStream, room: Arc<Room>) -> io::Result<()> {
+async fn serve_connection(stream: TcpStream, room: Arc<ServerState>) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let stream = Bounded::new(stream, Patience::default(), STALL_TIMEOUT);
+    let stream = WriteTimeoutStream::new(stream, StallExemption::default(), STALL_TIMEOUT);
     let service = service_fn(move |request| {
         let room = room.clone();
         async move {
-            let answer = room.answer(request).await;
-            Ok::<_, io::Error>(answer.unwrap_or_else(|error| refusal(&error)))
+            let answer = room.handle_request(request).await;
+            Ok::<_, io::Error>(answer.unwrap_or_else(|error| from_error(&error)))
         }
     });
     hyper::server::conn::http1::Builder::new()
@@ -167,31 +167,31 @@ struct Token {
     token: String,
 }
 
-impl Room {
-    async fn answer(&self, request: Request<Incoming>) -> Result<Answer> {
+impl ServerState {
+    async fn handle_request(&self, request: Request<Incoming>) -> Result<HttpResponse> {
         let (head, body) = request.into_parts();
         let path = head.uri.path().to_owned();
         let Some(call) = path.strip_prefix("/api/") else {
             // The page's files need no cookie, because they have no secrets.
             return match head.method {
-                Method::GET => page::file(&path).ok_or_else(|| nothing(&path)),
+                Method::GET => page::file(&path).ok_or_else(|| not_found_error(&path)),
                 _ => Err(Error::invalid("method", "must be GET")),
             };
         };
         self.door.check_origin(&head.headers)?;
         if call == "stream" && head.method == Method::GET {
             self.door.check_session(&head.headers)?;
-            let messages = self.board.clone().view();
-            return Ok(answer::stream("text/event-stream", messages));
+            let messages = self.board.clone().viewer_stream();
+            return Ok(response::stream("text/event-stream", messages));
         }
         if head.method != Method::POST {
             return Err(Error::invalid("method", "must be POST"));
         }
         check_json(&head.headers)?;
         if call == "enter" {
-            let Token { token } = read(body).await?;
-            let cookie = self.door.enter(&token)?;
-            let mut answer = answer::json(&json!({}));
+            let Token { token } = read_json(body).await?;
+            let cookie = self.door.sign_in(&token)?;
+            let mut answer = response::json(&json!({}));
             let cookie = HeaderValue::from_str(&cookie)
                 .map_err(|e| Error::internal(format!("cannot set the cookie: {e}")))?;
             answer.headers_mut().insert(SET_COOKIE, cookie);
@@ -201,14 +201,14 @@ impl Room {
         let client = &self.client;
         match call {
             "explain" => {
-                let value = calls::explain(client, &read(body).await?).await?;
-                return Ok(answer::json(&value));
+                let value = calls::explain(client, &read_json(body).await?).await?;
+                return Ok(response::json(&value));
             }
             "load" => {
-                let value = loads::tasks(client, read(body).await?).await?;
-                return Ok(answer::json(&value));
+                let value = loads::task_loads(client, read_json(body).await?).await?;
+                return Ok(response::json(&value));
             }
-            "networks" => return Ok(answer::json(&calls::networks(client).await?)),
+            "networks" => return Ok(response::json(&calls::check_networks(client).await?)),
             _ if !self.writable => {
                 return Err(Error::permission("this page is read-only")
                     .hint("to make changes, run skep dashboard without --listen"));
@@ -216,23 +216,27 @@ impl Room {
             _ => {}
         }
         Ok(match call {
-            "plan" => answer::json(&calls::plan(client, read(body).await?).await?),
-            "do" => answer::json(&calls::make(client, read(body).await?).await?),
-            "logs" => answer::lines(logs::follow(client, read(body).await?).await?),
-            "shell" => answer::lines(self.shells.open(client, read(body).await?).await?),
-            "type" => answer::json(&self.shells.input(read(body).await?).await?),
-            "drill" => answer::lines(self.drills.run(client, &read(body).await?).await?),
-            _ => return Err(nothing(&path)),
+            "plan" => response::json(&calls::plan(client, read_json(body).await?).await?),
+            "do" => response::json(&calls::apply_change(client, read_json(body).await?).await?),
+            "logs" => response::json_lines(logs::follow(client, read_json(body).await?).await?),
+            "shell" => {
+                response::json_lines(self.shells.open(client, read_json(body).await?).await?)
+            }
+            "type" => response::json(&self.shells.send_input(read_json(body).await?).await?),
+            "drill" => {
+                response::json_lines(self.drills.run(client, &read_json(body).await?).await?)
+            }
+            _ => return Err(not_found_error(&path)),
         })
     }
 }
 
-fn nothing(path: &str) -> Error {
+fn not_found_error(path: &str) -> Error {
     Error::new(Code::NotFound, format!("page not found: {path}"))
 }
 
 /// Reads a JSON body.
-async fn read<T: DeserializeOwned>(body: Incoming) -> Result<T> {
+async fn read_json<T: DeserializeOwned>(body: Incoming) -> Result<T> {
     let whole = Limited::new(body, BODY_BYTES_MAX).collect();
     let whole = tokio::time::timeout(REQUEST_TIMEOUT, whole).await;
     let whole = whole

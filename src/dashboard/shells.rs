@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::{Stream, stream};
 use hyper::body::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use skep_client::{Client, ContainerMessage, ContainerReceiver, ContainerSender};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ExecCommand, TerminalSize};
 use skep_proto::{Code, Error, Result};
-use skep_client::{Client, ContainerMessage, Listener, Speaker};
 
-use super::answer;
+use super::response;
 
 /// Maximum open shells.
 const SHELLS_MAX: usize = 32;
@@ -26,7 +26,7 @@ const START: &str = "command -v bash >/dev/null 2>&1 && exec bash; exec sh";
 
 /// The open shells, by their ids.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Shells(Arc<Mutex<BTreeMap<String, Speaker>>>);
+pub(super) struct Shells(Arc<Mutex<BTreeMap<String, ContainerSender>>>);
 
 /// A request for a shell.
 #[derive(Debug, Deserialize)]
@@ -38,7 +38,7 @@ pub(super) struct ShellRequest {
 
 /// Input of a shell: keys, a new size, or both.
 #[derive(Debug, Deserialize)]
-pub(super) struct Typed {
+pub(super) struct ShellInput {
     id: String,
     #[serde(default)]
     input: String,
@@ -64,7 +64,7 @@ impl From<Size> for TerminalSize {
 struct Shell {
     id: String,
     all: Shells,
-    from: Listener,
+    from: ContainerReceiver,
 }
 
 impl Drop for Shell {
@@ -74,7 +74,7 @@ impl Drop for Shell {
 }
 
 impl Shells {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Speaker>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, ContainerSender>> {
         self.0.lock()
     }
 
@@ -115,31 +115,31 @@ impl Shells {
         let state = (Some(first), Some(shell));
         Ok(stream::unfold(state, |(first, shell)| async move {
             if let Some(first) = first {
-                return Some((answer::line(&first), (None, shell)));
+                return Some((response::json_line(&first), (None, shell)));
             }
             let mut shell = shell?;
-            let (part, is_over) = part(shell.from.next().await);
+            let (part, is_over) = to_page_message(shell.from.next().await);
             let rest = if is_over { None } else { Some(shell) };
-            Some((answer::line(&part), (None, rest)))
+            Some((response::json_line(&part), (None, rest)))
         }))
     }
 
     /// Passes input to a shell.
-    pub async fn input(&self, typed: Typed) -> Result<Value> {
+    pub async fn send_input(&self, typed: ShellInput) -> Result<Value> {
         let speaker = self.lock().get(&typed.id).cloned();
         let speaker = speaker.ok_or_else(|| Error::precondition("this shell has exited"))?;
         if let Some(size) = typed.size {
             speaker.size(size.into()).await?;
         }
         if !typed.input.is_empty() {
-            speaker.data(typed.input.into_bytes()).await?;
+            speaker.send_data(typed.input.into_bytes()).await?;
         }
         Ok(json!({}))
     }
 }
 
 /// Returns a message for the page, and whether it is the last one.
-fn part(heard: Result<ContainerMessage>) -> (Value, bool) {
+fn to_page_message(heard: Result<ContainerMessage>) -> (Value, bool) {
     match heard {
         Ok(ContainerMessage::Data(data)) => {
             (json!({ "data": BASE64_STANDARD.encode(&data.data) }), false)
@@ -162,11 +162,11 @@ mod tests {
             data: vec![0, 255, 27].into(),
         };
         assert_eq!(
-            part(Ok(ContainerMessage::Data(data))),
+            to_page_message(Ok(ContainerMessage::Data(data))),
             (json!({"data": "AP8b"}), false)
         );
         assert_eq!(
-            part(Ok(ContainerMessage::End(3))),
+            to_page_message(Ok(ContainerMessage::End(3))),
             (json!({"exit": 3}), true)
         );
     }
@@ -174,7 +174,7 @@ mod tests {
     #[tokio::test]
     async fn input_for_an_unknown_shell_is_refused() {
         let typed = serde_json::from_str(r#"{"id":"x","input":"ls\r"}"#).unwrap();
-        let error = Shells::default().input(typed).await.unwrap_err();
+        let error = Shells::default().send_input(typed).await.unwrap_err();
         assert!(error.message.contains("exited"), "{error}");
     }
 }

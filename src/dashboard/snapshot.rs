@@ -24,7 +24,7 @@ pub(super) enum Kind {
 
 impl Kind {
     /// Returns the name of this kind's list in messages.
-    fn list(self) -> &'static str {
+    fn list_name(self) -> &'static str {
         match self {
             Self::Node => "nodes",
             Self::Service => "services",
@@ -55,7 +55,7 @@ pub(super) struct Delta {
 
 /// Returns a value as JSON on one line; `null` if it cannot be serialized, which the page's types
 /// always can.
-pub(super) fn json(value: &impl Serialize) -> String {
+pub(super) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_else(|_| "null".to_owned())
 }
 
@@ -65,18 +65,18 @@ impl Delta {
     }
 
     /// Returns a JSON object with these changes, and before them the fields in `more`.
-    pub fn text(&self, more: &[(&str, String)]) -> String {
+    pub fn to_json(&self, more: &[(&str, String)]) -> String {
         let mut fields: Vec<String> = Vec::new();
         let mut add = |name: &str, value: &str| fields.push(format!("\"{name}\":{value}"));
         for (name, value) in more {
             add(name, value);
         }
         for (kind, objects) in &self.changed {
-            add(kind.list(), &format!("[{}]", objects.join(",")));
+            add(kind.list_name(), &format!("[{}]", objects.join(",")));
         }
         if !self.gone.is_empty() {
-            let gone = self.gone.iter().map(|(kind, ids)| (kind.list(), ids));
-            add("gone", &json(&gone.collect::<BTreeMap<_, _>>()));
+            let gone = self.gone.iter().map(|(kind, ids)| (kind.list_name(), ids));
+            add("gone", &to_json(&gone.collect::<BTreeMap<_, _>>()));
         }
         if let Some(problems) = &self.problems {
             add("problems", problems);
@@ -87,14 +87,14 @@ impl Delta {
         format!("{{{}}}", fields.join(","))
     }
 
-    fn change(&mut self, table: &mut Table, kind: Kind, id: &str, object: String) {
+    fn record_change(&mut self, table: &mut Table, kind: Kind, id: &str, object: String) {
         if table.get(id) != Some(&object) {
             self.changed.entry(kind).or_default().push(object.clone());
             table.insert(id.to_owned(), object);
         }
     }
 
-    fn forget(&mut self, table: &mut Table, kind: Kind, id: String) {
+    fn record_removal(&mut self, table: &mut Table, kind: Kind, id: String) {
         if table.remove(&id).is_some() {
             self.gone.entry(kind).or_default().push(id);
         }
@@ -117,10 +117,10 @@ impl Snapshot {
         };
         for (id, object) in objects {
             absent.remove(id);
-            delta.change(table, kind, id, json(&object));
+            delta.record_change(table, kind, id, to_json(&object));
         }
         for id in absent.into_keys() {
-            delta.forget(table, kind, id);
+            delta.record_removal(table, kind, id);
         }
     }
 
@@ -134,13 +134,13 @@ impl Snapshot {
         let table = self.tables.entry(Kind::Task).or_default();
         let mut ids = Vec::new();
         for (id, task) in tasks {
-            delta.change(table, Kind::Task, id, json(&task));
+            delta.record_change(table, Kind::Task, id, to_json(&task));
             ids.push(id.to_owned());
         }
         ids.sort();
         for id in self.of_service.remove(service).unwrap_or_default() {
             if ids.binary_search(&id).is_err() {
-                delta.forget(table, Kind::Task, id);
+                delta.record_removal(table, Kind::Task, id);
             }
         }
         if !ids.is_empty() {
@@ -149,13 +149,13 @@ impl Snapshot {
     }
 
     /// Returns the services that have tasks.
-    pub fn with_tasks(&self) -> Vec<String> {
+    pub fn services_with_tasks(&self) -> Vec<String> {
         self.of_service.keys().cloned().collect()
     }
 
     /// Stores the list of problems, and adds it to `delta` if it has changed.
     pub fn put_problems(&mut self, delta: &mut Delta, problems: &impl Serialize) {
-        let problems = json(problems);
+        let problems = to_json(problems);
         if self.problems != problems {
             self.problems.clone_from(&problems);
             delta.problems = Some(problems);
@@ -164,7 +164,7 @@ impl Snapshot {
 
     /// Stores an event, and adds it to `delta`.
     pub fn put_event(&mut self, delta: &mut Delta, event: &impl Serialize) {
-        let event = json(event);
+        let event = to_json(event);
         if self.events.len() >= EVENTS_MAX {
             self.events.pop_front();
         }
@@ -173,7 +173,7 @@ impl Snapshot {
     }
 
     /// Returns the complete state as a delta, for a new viewer.
-    pub fn whole(&self) -> Delta {
+    pub fn to_full_delta(&self) -> Delta {
         let all = |(kind, table): (&Kind, &Table)| (*kind, table.values().cloned().collect());
         Delta {
             changed: self.tables.iter().map(all).collect(),
@@ -205,7 +205,7 @@ mod tests {
         let all = [object("a", 1), object("b", 1)];
         snapshot.put(&mut first, Kind::Node, &Scope::All, all.clone());
         assert_eq!(
-            first.text(&[("name", json(&"x"))]),
+            first.to_json(&[("name", to_json(&"x"))]),
             r#"{"name":"x","nodes":[{"id":"a","size":1},{"id":"b","size":1}]}"#
         );
         let mut same = Delta::default();
@@ -215,7 +215,7 @@ mod tests {
         let asked = Scope::Ids(vec!["a".to_owned(), "b".to_owned()]);
         snapshot.put(&mut next, Kind::Node, &asked, [object("b", 2)]);
         assert_eq!(
-            next.text(&[]),
+            next.to_json(&[]),
             r#"{"nodes":[{"id":"b","size":2}],"gone":{"nodes":["a"]}}"#
         );
     }
@@ -249,10 +249,10 @@ mod tests {
                     .collect();
                 let each = tasks.iter().map(|(id, size)| object(id, *size));
                 snapshot.put_tasks(&mut delta, &service.to_string(), each);
-                apply(&mut page, &delta.text(&[]));
+                apply(&mut page, &delta.to_json(&[]));
             }
             let mut fresh = BTreeMap::new();
-            apply(&mut fresh, &snapshot.whole().text(&[]));
+            apply(&mut fresh, &snapshot.to_full_delta().to_json(&[]));
             prop_assert_eq!(page, fresh);
         }
     }

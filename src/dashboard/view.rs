@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use skep_client::{Current, current};
+use skep_docker::json::action_word;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{self, TaskState};
-use skep_client::{Current, current};
-use skep_docker::json::action_word;
 
 /// Nanoseconds per millisecond.
 const MS: i64 = 1_000_000;
 
-fn cpus(nano: i64) -> f64 {
+fn nano_to_cpus(nano: i64) -> f64 {
     nano as f64 / 1e9
 }
 
@@ -67,7 +67,7 @@ impl<'a> From<&'a v1::Node> for Node<'a> {
                 .map_or("", |m| m.reachability().word()),
             state: node.state().word(),
             availability: node.availability().word(),
-            cpus: cpus(node.capacity().nano_cpus),
+            cpus: nano_to_cpus(node.capacity().nano_cpus),
             memory: node.capacity().memory_bytes,
             addr: status.map_or("", |s| s.addr.as_str()),
             engine: engine.map_or("", |e| e.version.as_str()),
@@ -141,7 +141,7 @@ impl<'a> From<&'a v1::Service> for Service<'a> {
         let limits = task
             .and_then(|t| t.resources.as_ref()?.limits.as_ref())
             .map(|l| Limits {
-                cpus: cpus(l.nano_cpus),
+                cpus: nano_to_cpus(l.nano_cpus),
                 memory: l.memory_bytes,
             });
         let runs = service.schedule_status.as_ref().map(|s| s.runs.as_slice());
@@ -229,11 +229,11 @@ fn is_zero(count: &u64) -> bool {
 }
 
 /// Returns the current tasks of one service.
-pub(super) fn tasks(all: &[v1::Task]) -> Vec<Task<'_>> {
-    current(all).iter().map(one).collect()
+pub(super) fn current_tasks(all: &[v1::Task]) -> Vec<Task<'_>> {
+    current(all).iter().map(task_view).collect()
 }
 
-fn one<'a>(shown: &Current<'a>) -> Task<'a> {
+fn task_view<'a>(shown: &Current<'a>) -> Task<'a> {
     let task = shown.task;
     let status = task.status.as_ref();
     Task {
@@ -244,10 +244,10 @@ fn one<'a>(shown: &Current<'a>) -> Task<'a> {
         state: task.state().into(),
         // For the page, a job's task that should complete counts as one that should run.
         desired: if task.wants_to_run() {
-TaskState::Running.into()
-} else {
-task.desired().into()
-},
+            TaskState::Running.into()
+        } else {
+            task.desired().into()
+        },
         since: status.map_or(0, |s| s.at_ns / MS),
         error: shown.error,
         waits: task.verdict.as_ref().map_or("", |v| v.summary.as_str()),
@@ -255,7 +255,7 @@ task.desired().into()
             .and_then(|s| s.container.as_ref())
             .map_or("", |c| c.health.as_str()),
         failures: shown.failures,
-        cpus: cpus(task.reserved().nano_cpus),
+        cpus: nano_to_cpus(task.reserved().nano_cpus),
         memory: task.reserved().memory_bytes,
     }
 }

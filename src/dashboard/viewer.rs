@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
 use futures_util::{Stream, stream};
 use hyper::body::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::Error;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast};
 
-use super::snapshot::{Delta, Snapshot, json};
+use super::snapshot::{Delta, Snapshot, to_json};
 
 /// Maximum messages queued for a viewer before it gets a new snapshot.
 const BEHIND_MAX: usize = 32;
@@ -20,17 +20,17 @@ const SIGN_INTERVAL: Duration = Duration::from_secs(15);
 
 /// State shared by all viewers.
 #[derive(Debug)]
-pub(super) struct Board {
+pub(super) struct ViewerHub {
     /// Whether viewers may change the swarm.
     writable: bool,
-    state: Mutex<State>,
+    state: Mutex<HubState>,
     /// Signals that a viewer has joined.
     joined: Notify,
     messages: broadcast::Sender<Bytes>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct HubState {
     snapshot: Snapshot,
     /// Name of the swarm; `None` until all objects are read, and while they are outdated.
     name: Option<String>,
@@ -41,11 +41,11 @@ struct State {
 }
 
 /// Formats a server-sent event. `data` is JSON on one line.
-fn message(event: &str, data: &str) -> Bytes {
+fn format_event(event: &str, data: &str) -> Bytes {
     format!("event: {event}\ndata: {data}\n\n").into()
 }
 
-impl Board {
+impl ViewerHub {
     pub fn new(writable: bool) -> Self {
         Self {
             writable,
@@ -55,21 +55,21 @@ impl Board {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, HubState> {
         self.state.lock()
     }
 
     /// Whether there are viewers.
-    pub fn is_watched(&self) -> bool {
+    pub fn has_viewers(&self) -> bool {
         self.messages.receiver_count() > 0
     }
 
     /// Waits until there is a viewer.
-    pub async fn watched(&self) {
+    pub async fn wait_for_viewer(&self) {
         loop {
             // Subscribes before the check, so that a viewer who joins in between is noticed.
             let joined = self.joined.notified();
-            if self.is_watched() {
+            if self.has_viewers() {
                 return;
             }
             joined.await;
@@ -77,7 +77,7 @@ impl Board {
     }
 
     /// Edits the known state, and sends the changes to the viewers.
-    pub fn change<T>(&self, edit: impl FnOnce(&mut Snapshot, &mut Delta) -> T) -> T {
+    pub fn update<T>(&self, edit: impl FnOnce(&mut Snapshot, &mut Delta) -> T) -> T {
         let mut state = self.lock();
         let mut delta = Delta::default();
         let result = edit(&mut state.snapshot, &mut delta);
@@ -87,13 +87,15 @@ impl Board {
         state.whole = None;
         // Before the first snapshot, a viewer has no state that a delta could change.
         if state.name.is_some() {
-            let _ = self.messages.send(message("delta", &delta.text(&[])));
+            let _ = self
+                .messages
+                .send(format_event("delta", &delta.to_json(&[])));
         }
         result
     }
 
     /// Sends the first snapshot to the viewers, once all objects are read.
-    pub fn open(&self, name: &str) {
+    pub fn publish_snapshot(&self, name: &str) {
         let mut state = self.lock();
         if state.name.as_deref() != Some(name) {
             state.name = Some(name.to_owned());
@@ -106,8 +108,8 @@ impl Board {
     }
 
     /// Stores the load of the past hour, as JSON, and sends it to the viewers.
-    pub fn put_past(&self, load: &str) {
-        let message = message("load", load);
+    pub fn publish_load_history(&self, load: &str) {
+        let message = format_event("load", load);
         let mut state = self.lock();
         state.past = Some(message.clone());
         // Viewers get load only after a snapshot, because the page ignores load of unknown objects.
@@ -117,37 +119,40 @@ impl Board {
     }
 
     /// Sends the newest load, as JSON, to the viewers.
-    pub fn put_load(&self, load: &str) {
+    pub fn publish_load(&self, load: &str) {
         if self.lock().name.is_some() {
-            let _ = self.messages.send(message("load", load));
+            let _ = self.messages.send(format_event("load", load));
         }
     }
 
     /// Marks the known state as outdated, because it is not updated without viewers.
-    pub fn close(&self) {
+    pub fn mark_stale(&self) {
         let mut state = self.lock();
         state.name = None;
         state.whole = None;
     }
 
     /// Sends the viewers the error that keeps their state from being updated.
-    pub fn trouble(&self, error: &Error) {
-        let text = json(&serde_json::json!({ "message": error.to_string() }));
-        let _ = self.messages.send(message("trouble", &text));
+    pub fn publish_error(&self, error: &Error) {
+        let text = to_json(&serde_json::json!({ "message": error.to_string() }));
+        let _ = self.messages.send(format_event("trouble", &text));
     }
 
-    fn snapshot(&self, state: &mut State) -> Option<Bytes> {
+    fn snapshot(&self, state: &mut HubState) -> Option<Bytes> {
         let name = state.name.as_ref()?;
         if state.whole.is_none() {
-            let more = [("name", json(name)), ("writable", json(&self.writable))];
-            let text = state.snapshot.whole().text(&more);
-            state.whole = Some(message("snapshot", &text));
+            let more = [
+                ("name", to_json(name)),
+                ("writable", to_json(&self.writable)),
+            ];
+            let text = state.snapshot.to_full_delta().to_json(&more);
+            state.whole = Some(format_event("snapshot", &text));
         }
         state.whole.clone()
     }
 
     /// Subscribes a viewer: returns the current state, if it is known, and all later messages.
-    fn join(&self) -> (Vec<Bytes>, broadcast::Receiver<Bytes>) {
+    fn subscribe(&self) -> (Vec<Bytes>, broadcast::Receiver<Bytes>) {
         let mut state = self.lock();
         let messages = self.messages.subscribe();
         let snapshot = self.snapshot(&mut state);
@@ -158,8 +163,8 @@ impl Board {
     }
 
     /// Returns the message stream of a new viewer. It ends only when the viewer disconnects.
-    pub fn view(self: Arc<Self>) -> impl Stream<Item = Bytes> + Send + 'static {
-        let (ready, messages) = self.join();
+    pub fn viewer_stream(self: Arc<Self>) -> impl Stream<Item = Bytes> + Send + 'static {
+        let (ready, messages) = self.subscribe();
         let viewer = Viewer {
             board: self,
             ready,
@@ -173,7 +178,7 @@ impl Board {
 }
 
 struct Viewer {
-    board: Arc<Board>,
+    board: Arc<ViewerHub>,
     /// Initial messages, in reverse order.
     ready: Vec<Bytes>,
     messages: broadcast::Receiver<Bytes>,
@@ -199,7 +204,9 @@ impl Viewer {
             match message {
                 Err(_) => return Some(Bytes::from_static(b":\n\n")),
                 Ok(Ok(message)) => return Some(message),
-                Ok(Err(RecvError::Lagged(_))) => (self.ready, self.messages) = self.board.join(),
+                Ok(Err(RecvError::Lagged(_))) => {
+                    (self.ready, self.messages) = self.board.subscribe()
+                }
                 Ok(Err(RecvError::Closed)) => return None,
             }
         }
@@ -214,8 +221,8 @@ mod tests {
     use super::super::snapshot::Kind;
     use super::*;
 
-    fn size(board: &Board, size: usize) {
-        board.change(|snapshot, delta| {
+    fn size(board: &ViewerHub, size: usize) {
+        board.update(|snapshot, delta| {
             let node = serde_json::json!({"id": "a", "size": size});
             snapshot.put(delta, Kind::Node, &Scope::All, [("a", node)]);
         });
@@ -228,10 +235,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_viewer_gets_a_snapshot_and_then_deltas() {
-        let board = Arc::new(Board::new(true));
-        let mut early = Box::pin(board.clone().view());
+        let board = Arc::new(ViewerHub::new(true));
+        let mut early = Box::pin(board.clone().viewer_stream());
         size(&board, 1);
-        board.open("default");
+        board.publish_snapshot("default");
         let first = next(&mut early).await;
         assert!(first.starts_with("event: snapshot\ndata: {"), "{first}");
         assert!(
@@ -245,15 +252,15 @@ mod tests {
             second,
             "event: delta\ndata: {\"nodes\":[{\"id\":\"a\",\"size\":2}]}\n\n"
         );
-        let mut late = Box::pin(board.clone().view());
+        let mut late = Box::pin(board.clone().viewer_stream());
         assert!(next(&mut late).await.contains(r#""size":2"#));
     }
 
     #[tokio::test]
     async fn a_slow_viewer_gets_a_new_snapshot_instead_of_a_backlog() {
-        let board = Arc::new(Board::new(false));
-        board.open("default");
-        let mut slow = Box::pin(board.clone().view());
+        let board = Arc::new(ViewerHub::new(false));
+        board.publish_snapshot("default");
+        let mut slow = Box::pin(board.clone().viewer_stream());
         assert!(next(&mut slow).await.starts_with("event: snapshot"));
         for at in 0..BEHIND_MAX * 3 {
             size(&board, at);
@@ -270,11 +277,11 @@ mod tests {
 
     #[tokio::test]
     async fn viewers_share_one_snapshot_until_it_changes_or_they_have_gone() {
-        let board = Arc::new(Board::new(false));
-        let whole = |board: &Board| board.lock().whole.as_ref().map(|whole| whole.as_ptr());
+        let board = Arc::new(ViewerHub::new(false));
+        let whole = |board: &ViewerHub| board.lock().whole.as_ref().map(|whole| whole.as_ptr());
         size(&board, 1);
-        board.open("default");
-        let mut viewers = [0; 2].map(|_| Box::pin(board.clone().view()));
+        board.publish_snapshot("default");
+        let mut viewers = [0; 2].map(|_| Box::pin(board.clone().viewer_stream()));
         for viewer in &mut viewers {
             let message = viewer.next().await.unwrap();
             assert_eq!(whole(&board), Some(message.as_ptr()));
@@ -283,7 +290,7 @@ mod tests {
         assert!(whole(&board).is_some(), "nothing has changed");
         size(&board, 2);
         assert_eq!(whole(&board), None);
-        let mut late = Box::pin(board.clone().view());
+        let mut late = Box::pin(board.clone().viewer_stream());
         assert!(next(&mut late).await.contains(r#""size":2"#));
         drop(viewers);
         assert!(whole(&board).is_some());
@@ -293,20 +300,20 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_is_waited_for_until_there_is_a_viewer() {
-        let board = Arc::new(Board::new(false));
-        assert!(!board.is_watched());
+        let board = Arc::new(ViewerHub::new(false));
+        assert!(!board.has_viewers());
         let wait = || {
             let board = board.clone();
-            tokio::spawn(async move { board.watched().await })
+            tokio::spawn(async move { board.wait_for_viewer().await })
         };
         let waiting = [wait(), wait()];
         tokio::task::yield_now().await;
-        let stream = board.clone().view();
+        let stream = board.clone().viewer_stream();
         for waiting in waiting {
             let noticed = tokio::time::timeout(Duration::from_secs(30), waiting).await;
             noticed.unwrap().unwrap();
         }
         drop(stream);
-        assert!(!board.is_watched());
+        assert!(!board.has_viewers());
     }
 }

@@ -108,7 +108,7 @@ const WORDS: &[&str] = &[
     "ü\u{0}",
 ];
 
-fn value() -> impl Strategy<Value = Value> {
+fn arbitrary_json() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Null),
         any::<bool>().prop_map(Value::from),
@@ -131,9 +131,9 @@ fn value() -> impl Strategy<Value = Value> {
 }
 
 /// Generates a service spec with plausible structure and arbitrary values.
-fn service() -> impl Strategy<Value = Value> {
-    let container = btree_map(prop::sample::select(NAMES), value(), 0..4);
-    let rest = btree_map(prop::sample::select(NAMES), value(), 0..4);
+fn arbitrary_service() -> impl Strategy<Value = Value> {
+    let container = btree_map(prop::sample::select(NAMES), arbitrary_json(), 0..4);
+    let rest = btree_map(prop::sample::select(NAMES), arbitrary_json(), 0..4);
     (container, rest).prop_map(|(container, rest)| {
         let mut spec = json!({ "TaskTemplate": { "ContainerSpec": { "Image": "i" } } });
         for (name, value) in container {
@@ -150,26 +150,26 @@ fn service() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn any_json_is_read_or_refused(value in value()) {
+    fn any_json_is_read_or_refused(value in arbitrary_json()) {
         fuzzing::request(value.to_string().as_bytes());
     }
 
     #[test]
-    fn a_service_that_is_shown_can_be_written_back(value in service(), minor in 24_u32..52) {
+    fn a_service_that_is_shown_can_be_written_back(value in arbitrary_service(), minor in 24_u32..52) {
         let mut value = value;
-        field_versions::leave_out(&mut value, Version(1, minor));
+        field_versions::strip_newer_fields(&mut value, Version(1, minor));
         fuzzing::service(&value);
     }
 
     #[test]
-    fn any_query_is_read_or_refused(text in ".{0,64}", filters in value()) {
-        let query = Query::of(Some(&text));
+    fn any_query_is_read_or_refused(text in ".{0,64}", filters in arbitrary_json()) {
+        let query = Query::parse(Some(&text));
         let _ = (query.filters(), query.time("since"), query.version("node"));
         let encoded: String = form_urlencoded::Serializer::new(String::new())
             .append_pair("filters", &filters.to_string())
             .append_pair("since", &text)
             .finish();
-        let query = Query::of(Some(&encoded));
+        let query = Query::parse(Some(&encoded));
         let _ = (query.filters(), query.time("since"));
     }
 

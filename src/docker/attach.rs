@@ -10,10 +10,10 @@ use skep_proto::objects::Identified;
 use super::body::{self, Incoming};
 use super::error::ApiError;
 use super::local_network::LocalNetwork;
-use super::networks::encoded;
+use super::networks::percent_encode;
 use super::response::ApiResult;
-use super::router::Call;
-use super::system::forwarded;
+use super::router::ApiCall;
+use super::system::forward_response;
 
 /// Names of the engine's predefined networks; empty means the default one.
 const OF_THE_ENGINE: [&str; 5] = ["", "default", "bridge", "host", "none"];
@@ -22,15 +22,15 @@ const OF_THE_ENGINE: [&str; 5] = ["", "default", "bridge", "host", "none"];
 const NETWORKS_MAX: usize = 256;
 
 /// Answers `POST /containers/create`.
-pub(super) async fn create(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let mut bytes = body::whole(sent).await?;
+pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let mut bytes = body::read_to_end(sent).await?;
     // The engine refuses a body that is not a valid container.
     if let Ok(mut wanted) = serde_json::from_slice::<Value>(&bytes) {
         let mut is_changed = false;
-        for name in networks(&wanted)? {
+        for name in requested_networks(&wanted)? {
             if let Some(local) = LocalNetwork::find(call.router.engine(), &name).await? {
                 local.check_attachable(&name)?;
-                is_changed |= local.name != name && rename(&mut wanted, &name, &local.name);
+                is_changed |= local.name != name && rename_network(&mut wanted, &name, &local.name);
                 let endpoints = wanted.pointer_mut("/NetworkingConfig/EndpointsConfig");
                 if let Some(endpoint) = endpoints.and_then(|all| all.get_mut(&local.name)) {
                     is_changed |= use_engine_id(endpoint, &local);
@@ -41,44 +41,46 @@ pub(super) async fn create(call: &Call<'_>, sent: Incoming) -> ApiResult {
             bytes = wanted.to_string().into_bytes();
         }
     }
-    act(call, &call.target, bytes).await
+    forward_to_engine(call, &call.target, bytes).await
 }
 
 /// Answers `POST /networks/{network}/connect`.
-pub(super) async fn connect(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let mut bytes = body::whole(sent).await?;
-    let Some(local) = LocalNetwork::find(call.router.engine(), call.argument()).await? else {
-        return act(call, &call.target, bytes).await;
+pub(super) async fn connect(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let mut bytes = body::read_to_end(sent).await?;
+    let Some(local) = LocalNetwork::find(call.router.engine(), call.path_param()).await? else {
+        return forward_to_engine(call, &call.target, bytes).await;
     };
-    local.check_attachable(call.argument())?;
+    local.check_attachable(call.path_param())?;
     if let Ok(mut wanted) = serde_json::from_slice::<Value>(&bytes)
         && let Some(endpoint) = wanted.get_mut("EndpointConfig")
         && use_engine_id(endpoint, &local)
     {
         bytes = wanted.to_string().into_bytes();
     }
-    let target = format!("/networks/{}/connect", encoded(&local.id));
-    act(call, &target, bytes).await
+    let target = format!("/networks/{}/connect", percent_encode(&local.id));
+    forward_to_engine(call, &target, bytes).await
 }
 
 /// Answers `POST /networks/{network}/disconnect`.
-pub(super) async fn disconnect(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let bytes = body::whole(sent).await?;
-    let Some(local) = LocalNetwork::find(call.router.engine(), call.argument()).await? else {
-        return act(call, &call.target, bytes).await;
+pub(super) async fn disconnect(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let bytes = body::read_to_end(sent).await?;
+    let Some(local) = LocalNetwork::find(call.router.engine(), call.path_param()).await? else {
+        return forward_to_engine(call, &call.target, bytes).await;
     };
-    let target = format!("/networks/{}/disconnect", encoded(&local.id));
-    act(call, &target, bytes).await
+    let target = format!("/networks/{}/disconnect", percent_encode(&local.id));
+    forward_to_engine(call, &target, bytes).await
 }
 
-async fn act(call: &Call<'_>, target: &str, bytes: Vec<u8>) -> ApiResult {
+async fn forward_to_engine(call: &ApiCall<'_>, target: &str, bytes: Vec<u8>) -> ApiResult {
     let engine = call.router.engine();
-    let response = engine.act(Method::POST, target, Bytes::from(bytes)).await?;
-    Ok(forwarded(response))
+    let response = engine
+        .send_slow(Method::POST, target, Bytes::from(bytes))
+        .await?;
+    Ok(forward_response(response))
 }
 
 /// Returns the networks that a container's create request names. Fails if they are too many.
-fn networks(wanted: &Value) -> Result<Vec<String>, ApiError> {
+fn requested_networks(wanted: &Value) -> Result<Vec<String>, ApiError> {
     let mode = wanted.pointer("/HostConfig/NetworkMode");
     let mode = mode.and_then(Value::as_str).map(str::to_owned);
     let endpoints = wanted.pointer("/NetworkingConfig/EndpointsConfig");
@@ -89,7 +91,7 @@ fn networks(wanted: &Value) -> Result<Vec<String>, ApiError> {
     all.sort_unstable();
     all.dedup();
     if all.len() > NETWORKS_MAX {
-        return Err(ApiError::bad(format!(
+        return Err(ApiError::bad_request(format!(
             "the container is on {} networks; at most {NETWORKS_MAX} are allowed",
             all.len()
         )));
@@ -98,7 +100,7 @@ fn networks(wanted: &Value) -> Result<Vec<String>, ApiError> {
 }
 
 /// Replaces a network's name or id in a create request by the engine's name for it.
-fn rename(wanted: &mut Value, from: &str, to: &str) -> bool {
+fn rename_network(wanted: &mut Value, from: &str, to: &str) -> bool {
     let mode = wanted.pointer_mut("/HostConfig/NetworkMode");
     if let Some(mode) = mode.filter(|mode| mode.as_str() == Some(from)) {
         *mode = json!(to);
@@ -132,14 +134,14 @@ mod tests {
             "HostConfig": {"NetworkMode": "abc"},
             "NetworkingConfig": {"EndpointsConfig": {"abc": {"Aliases": ["x"]}, "front": null}},
         });
-        assert_eq!(networks(&wanted).unwrap(), ["abc", "front"]);
-        rename(&mut wanted, "abc", "back");
-        assert_eq!(networks(&wanted).unwrap(), ["back", "front"]);
+        assert_eq!(requested_networks(&wanted).unwrap(), ["abc", "front"]);
+        rename_network(&mut wanted, "abc", "back");
+        assert_eq!(requested_networks(&wanted).unwrap(), ["back", "front"]);
         let aliases = wanted.pointer("/NetworkingConfig/EndpointsConfig/back/Aliases/0");
         assert_eq!(aliases, Some(&json!("x")));
         for mode in ["host", "container:web", "default"] {
             let wanted = json!({"HostConfig": {"NetworkMode": mode}});
-            assert_eq!(networks(&wanted), Ok(Vec::new()));
+            assert_eq!(requested_networks(&wanted), Ok(Vec::new()));
         }
     }
 
@@ -148,7 +150,7 @@ mod tests {
         let on = |count: usize| {
             let names = (0..count).map(|at| (format!("n{at}"), Value::Null));
             let endpoints: serde_json::Map<_, _> = names.collect();
-            networks(&json!({"NetworkingConfig": {"EndpointsConfig": endpoints}}))
+            requested_networks(&json!({"NetworkingConfig": {"EndpointsConfig": endpoints}}))
         };
         assert_eq!(on(NETWORKS_MAX).unwrap().len(), NETWORKS_MAX);
         let refused = on(NETWORKS_MAX + 1).unwrap_err();

@@ -29,19 +29,22 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) type Incoming = UnsyncBoxBody<Bytes, hyper::Error>;
 
 /// Parses a request's body.
-pub(super) async fn read<T: DeserializeOwned>(body: Incoming) -> Result<T, ApiError> {
-    parse(&whole(body).await?)
+pub(super) async fn read_json<T: DeserializeOwned>(body: Incoming) -> Result<T, ApiError> {
+    parse(&read_to_end(body).await?)
 }
 
 /// Parses a service spec, without the fields that API `version` does not have.
-pub(super) async fn service(body: Incoming, version: Version) -> Result<ServiceSpec, ApiError> {
-    let mut value = object(&whole(body).await?)?;
-    field_versions::leave_out(&mut value, version);
-    ServiceSpec::deserialize(CaseInsensitive(value)).map_err(|e| bad(&e))
+pub(super) async fn read_service_spec(
+    body: Incoming,
+    version: Version,
+) -> Result<ServiceSpec, ApiError> {
+    let mut value = parse_object(&read_to_end(body).await?)?;
+    field_versions::strip_newer_fields(&mut value, version);
+    ServiceSpec::deserialize(CaseInsensitive(value)).map_err(|e| invalid_json(&e))
 }
 
 /// Reads the complete body.
-pub(super) async fn whole(mut body: Incoming) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn read_to_end(mut body: Incoming) -> Result<Vec<u8>, ApiError> {
     let mut bytes = Vec::new();
     let mut length = 0_usize;
     loop {
@@ -55,8 +58,8 @@ pub(super) async fn whole(mut body: Incoming) -> Result<Vec<u8>, ApiError> {
                 ));
             }
         };
-        let frame =
-            frame.map_err(|e| ApiError::bad(format!("the request body ended early: {e}")))?;
+        let frame = frame
+            .map_err(|e| ApiError::bad_request(format!("the request body ended early: {e}")))?;
         let data = frame.into_data().unwrap_or_default();
         length = length.saturating_add(data.len());
         if length <= BYTES_MAX {
@@ -77,20 +80,22 @@ pub(super) async fn whole(mut body: Incoming) -> Result<Vec<u8>, ApiError> {
 /// Parses a JSON object as Go does, and so Docker: null means absent, and field names are
 /// case-insensitive.
 pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
-    T::deserialize(CaseInsensitive(object(bytes)?)).map_err(|e| bad(&e))
+    T::deserialize(CaseInsensitive(parse_object(bytes)?)).map_err(|e| invalid_json(&e))
 }
 
-fn bad(error: &serde_json::Error) -> ApiError {
-    ApiError::bad(format!("invalid JSON: {error}"))
+fn invalid_json(error: &serde_json::Error) -> ApiError {
+    ApiError::bad_request(format!("invalid JSON: {error}"))
 }
 
-fn object(bytes: &[u8]) -> Result<Value, ApiError> {
+fn parse_object(bytes: &[u8]) -> Result<Value, ApiError> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
-        return Err(ApiError::bad("got EOF while reading request body"));
+        return Err(ApiError::bad_request("got EOF while reading request body"));
     }
-    let mut value: Value = serde_json::from_slice(bytes).map_err(|e| bad(&e))?;
+    let mut value: Value = serde_json::from_slice(bytes).map_err(|e| invalid_json(&e))?;
     if !value.is_object() {
-        return Err(ApiError::bad("invalid JSON: the body is not an object"));
+        return Err(ApiError::bad_request(
+            "invalid JSON: the body is not an object",
+        ));
     }
     drop_nulls(&mut value);
     Ok(value)

@@ -36,9 +36,8 @@ impl<'de> Deserializer<'de> for CaseInsensitive {
         visitor: V,
     ) -> Result<V::Value, Error> {
         match self.0 {
-            Value::Object(fields) => {
-                CaseInsensitive(named(fields, known).into()).deserialize_any(visitor)
-            }
+            Value::Object(fields) => CaseInsensitive(normalise_field_names(fields, known).into())
+                .deserialize_any(visitor),
             other => other.deserialize_any(visitor),
         }
     }
@@ -83,7 +82,7 @@ impl<'de> IntoDeserializer<'de, Error> for CaseInsensitive {
 
 /// Maps field names to their `known` spelling and drops unknown ones. Of several spellings of one
 /// field, the exact one wins.
-fn named(fields: Map<String, Value>, known: &[&str]) -> Map<String, Value> {
+fn normalise_field_names(fields: Map<String, Value>, known: &[&str]) -> Map<String, Value> {
     let mut named = Map::new();
     for (name, value) in fields {
         let Some(meant) = known.iter().find(|meant| meant.eq_ignore_ascii_case(&name)) else {

@@ -12,20 +12,20 @@ use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use skep_client::engine::Engine;
+use skep_client::stall::{StallExemption, WriteTimeoutStream};
 use skep_proto::Error;
-use skep_proto::transport::Behalf;
+use skep_proto::transport::OnBehalfOf;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, split};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use skep_client::stall::{Bounded, Patience};
 
+use super::head::{MalformedRequest, PartialHead, RequestHead};
+use super::listener::{ClientStream, Listener};
 use super::relay::relay;
-use super::head::{Head, Malformed, PartialHead};
-use super::listener::{Client, Listener};
 use super::response::finish;
-use super::router::{Matched, Router};
-use super::routes::Reply;
-use super::wire::{PIECE_TIMEOUT, WireResponse, in_time};
+use super::router::{MatchedRoute, Router};
+use super::routes::ReplyMode;
+use super::wire::{PIECE_TIMEOUT, WireResponse, with_timeout};
 
 /// Maximum concurrent connections; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 4_096;
@@ -57,7 +57,7 @@ pub trait OtherApi: Send + Sync {
     fn serve(
         &self,
         stream: Box<dyn Stream>,
-        caller: Option<Behalf>,
+        caller: Option<OnBehalfOf>,
         engine: Engine,
     ) -> BoxFuture<'static, io::Result<()>>;
 }
@@ -87,7 +87,7 @@ pub async fn serve(listener: Listener, router: Arc<Router>, shutdown: Cancellati
             let _slot = slot;
             let served = async {
                 let (client, behalf) = client.handshake().await?;
-                serve_client(client, &router.seen_by(behalf)).await
+                serve_client(client, &router.for_caller(behalf)).await
             };
             if let Err(error) = served.await {
                 tracing::debug!(%error, "Docker client connection failed");
@@ -98,87 +98,89 @@ pub async fn serve(listener: Listener, router: Arc<Router>, shutdown: Cancellati
 
 /// Answers requests until one needs the connection for itself: a streamed one, or one for the
 /// engine.
-async fn serve_client(mut stream: Client, router: &Arc<Router>) -> io::Result<()> {
+async fn serve_client(mut stream: ClientStream, router: &Arc<Router>) -> io::Result<()> {
     let mut bytes = Vec::new();
     let head = loop {
         let first = tokio::time::timeout(HEAD_TIMEOUT, read_head(&mut stream, &mut bytes)).await;
         let head = match first {
-            Err(_) | Ok(Ok(First::Nothing)) => return Ok(()),
-            Ok(Ok(First::Head(head))) => head,
-            Ok(Ok(First::Malformed)) => return stream.write_all(BAD_REQUEST).await,
+            Err(_) | Ok(Ok(HeadOutcome::Nothing)) => return Ok(()),
+            Ok(Ok(HeadOutcome::Head(head))) => head,
+            Ok(Ok(HeadOutcome::Malformed)) => return stream.write_all(BAD_REQUEST).await,
             Ok(Err(error)) => return Err(error),
         };
-        if let Some(api) = router.other_api(head.path(), head.agent()) {
-            let stream = Box::new(unread(stream, bytes));
+        if let Some(api) = router.other_api(head.path(), head.user_agent()) {
+            let stream = Box::new(prepend_buffered(stream, bytes));
             let served = api.serve(stream, router.behalf(), router.engine().clone());
             return tokio::select! {
                 served = served => served,
-                () = router.refused() => Ok(()),
+                () = router.wait_until_denied() => Ok(()),
             };
         }
-        let Some(matched) = Matched::find(head.method(), head.path()) else {
+        let Some(matched) = MatchedRoute::find(head.method(), head.path()) else {
             break head;
         };
-        match head.plain_body() {
-            Some(length) if length <= PLAIN_BYTES_MAX && matched.reply() != Reply::Streamed => {
+        match head.plain_body_length() {
+            Some(length)
+                if length <= PLAIN_BYTES_MAX && matched.reply_mode() != ReplyMode::Streamed =>
+            {
                 let body = take_body(&mut stream, &mut bytes, head.length(), length).await?;
-                let turn = router.turn(&matched).await;
+                let turn = router.acquire_read_permit(&matched).await;
                 let response = match &turn {
-                    Ok(_) => router.respond_whole(&matched, &head, body).await,
+                    Ok(_) => router.respond_buffered(&matched, &head, body).await,
                     Err(error) => {
                         WireResponse::new(finish(Err(error.clone().into())), head.method()).await
                     }
                 };
                 response.write(&mut stream).await?;
             }
-            _ => return serve_last(stream, bytes, router, Ok(matched)).await,
+            _ => return serve_last_request(stream, bytes, router, Ok(matched)).await,
         }
     };
     tracing::debug!(request = %head, "relayed to Docker Engine");
-    let admitted = match router.admit().await {
+    let admitted = match router.check_access().await {
         Ok(()) => router.engine().connect().await,
         Err(error) => Err(error),
     };
     let mut engine = match admitted {
         Ok(engine) => engine,
-        Err(error) => return serve_last(stream, bytes, router, Err(error)).await,
+        Err(error) => return serve_last_request(stream, bytes, router, Err(error)).await,
     };
-    engine.write_all(&head.for_engine()).await?;
+    engine.write_all(&head.encode_for_engine()).await?;
     engine
         .write_all(bytes.get(head.length()..).unwrap_or_default())
         .await?;
     tokio::select! {
         relayed = relay(stream, engine) => relayed,
-        () = router.refused() => Ok(()),
+        () = router.wait_until_denied() => Ok(()),
     }
 }
 
 /// Returns the stream with the bytes in front of it that were read already.
-fn unread(stream: Client, bytes: Vec<u8>) -> impl Stream + 'static {
+fn prepend_buffered(stream: ClientStream, bytes: Vec<u8>) -> impl Stream + 'static {
     let (read, write) = split(stream);
     join(Cursor::new(bytes).chain(read), write)
 }
 
 /// Answers the last request of a connection: by its route, or with the error if the engine cannot
 /// be reached.
-async fn serve_last(
-    stream: Client,
+async fn serve_last_request(
+    stream: ClientStream,
     bytes: Vec<u8>,
     router: &Arc<Router>,
-    matched: Result<Matched, Error>,
+    matched: Result<MatchedRoute, Error>,
 ) -> io::Result<()> {
     let turn = match &matched {
-        Ok(matched) => router.turn(matched).await,
+        Ok(matched) => router.acquire_read_permit(matched).await,
         Err(_) => Ok(None),
     };
     // People read streams at their own pace.
-    let patience = Patience::default();
-    patience.set(matches!(&matched, Ok(matched) if matched.reply() == Reply::Streamed));
+    let patience = StallExemption::default();
+    patience.set(matches!(&matched, Ok(matched) if matched.reply_mode() == ReplyMode::Streamed));
     let matched = matched.and_then(|matched| match &turn {
         Ok(_) => Ok(matched),
         Err(error) => Err(error.clone()),
     });
-    let io = Bounded::new(unread(stream, bytes), patience, PIECE_TIMEOUT);
+    let io = WriteTimeoutStream::new(prepend_buffered(stream, bytes), patience, PIECE_TIMEOUT);
     let io = TokioIo::new(io);
     let service = service_fn(|request: Request<Incoming>| {
         let request = request.map(BodyExt::boxed_unsync);
@@ -200,20 +202,20 @@ async fn serve_last(
     tokio::select! {
         served = served => served.map_err(io::Error::other),
         // Also ends a stream that the engine has a part in, such as events.
-        () = router.refused() => Ok(()),
+        () = router.wait_until_denied() => Ok(()),
     }
 }
 
 /// Takes the first request out of `bytes`, which begin with its head, and returns its body.
 async fn take_body(
-    stream: &mut Client,
+    stream: &mut ClientStream,
     bytes: &mut Vec<u8>,
     head_length: usize,
     body_length: usize,
 ) -> io::Result<Bytes> {
     let end = head_length + body_length;
     while bytes.len() < end {
-        if in_time(stream.read_buf(bytes)).await? == 0 {
+        if with_timeout(stream.read_buf(bytes)).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
@@ -225,11 +227,11 @@ async fn take_body(
 }
 
 /// Result of reading a request's head.
-enum First {
+enum HeadOutcome {
     /// The connection was closed before the head was complete.
     Nothing,
     Malformed,
-    Head(Head),
+    Head(RequestHead),
 }
 
 const BAD_REQUEST: &[u8] =
@@ -237,17 +239,17 @@ const BAD_REQUEST: &[u8] =
     Connection: close\r\n\r\n400 Bad Request";
 
 /// Reads until `bytes` begin with a complete head.
-async fn read_head(stream: &mut Client, bytes: &mut Vec<u8>) -> io::Result<First> {
+async fn read_head(stream: &mut ClientStream, bytes: &mut Vec<u8>) -> io::Result<HeadOutcome> {
     let mut partial = PartialHead::default();
     loop {
         match partial.parse(bytes) {
-            Ok(Some(head)) => return Ok(First::Head(head)),
+            Ok(Some(head)) => return Ok(HeadOutcome::Head(head)),
             Ok(None) if bytes.len() < HEAD_BYTES_MAX => {}
-            Ok(None) | Err(Malformed) => return Ok(First::Malformed),
+            Ok(None) | Err(MalformedRequest) => return Ok(HeadOutcome::Malformed),
         }
         bytes.reserve(HEAD_BYTES);
         if stream.read_buf(bytes).await? == 0 {
-            return Ok(First::Nothing);
+            return Ok(HeadOutcome::Nothing);
         }
     }
 }

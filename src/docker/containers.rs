@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 
 use hyper::body::Bytes;
 use hyper::{Method, Response, StatusCode};
+use skep_client::term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
-use skep_client::term;
 
 use super::error::ApiError;
 use super::local_network::LocalNetwork;
 use super::networks::parse_list;
 use super::query::filters_json;
 use super::response::ApiResult;
-use super::router::Call;
-use super::system::forwarded;
+use super::router::ApiCall;
+use super::system::forward_response;
 
 /// Label that the containers of all tasks have.
 const TASK_LABEL: &str = "com.docker.swarm.task";
@@ -23,11 +23,11 @@ const TASK_LABEL: &str = "com.docker.swarm.task";
 const NETWORK_ID: &str = r#""NetworkID":""#;
 
 /// Answers `GET /containers/json`.
-pub(super) async fn list(call: &Call<'_>) -> ApiResult {
-    let networks = LocalNetwork::all(call.router.engine()).await?;
+pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
+    let networks = LocalNetwork::list(call.router.engine()).await?;
     let Ok(mut filters) = call.query.filters() else {
         // The engine says what is wrong.
-        return Ok(forwarded(get(call, &call.target).await?));
+        return Ok(forward_response(get_from_engine(call, &call.target).await?));
     };
     let is_task = take_is_task(&mut filters);
     if is_task == Some(true) {
@@ -35,7 +35,7 @@ pub(super) async fn list(call: &Call<'_>) -> ApiResult {
     }
     let on = networks.iter().filter(|local| {
         let mut terms = filters.iter();
-        terms.any(|term| term.key == "network" && local.is_called(&term.value))
+        terms.any(|term| term.key == "network" && local.matches_reference(&term.value))
     });
     let on: Vec<_> = on.map(|local| term("network", &local.id)).collect();
     filters.extend(on);
@@ -47,8 +47,8 @@ pub(super) async fn list(call: &Call<'_>) -> ApiResult {
         query.set("limit", "0");
         query.set("all", "1");
     }
-    let query = query.with("filters", &filters_json(&filters));
-    let mut response = get(call, &format!("{}?{query}", call.path())).await?;
+    let query = query.encode_with("filters", &filters_json(&filters));
+    let mut response = get_from_engine(call, &format!("{}?{query}", call.path())).await?;
     if is_task == Some(false) && response.status() == StatusCode::OK {
         let mut all = parse_list(response.body())?;
         let label = format!("/Labels/{TASK_LABEL}");
@@ -56,20 +56,24 @@ pub(super) async fn list(call: &Call<'_>) -> ApiResult {
         all.truncate(limit.unwrap_or(usize::MAX));
         *response.body_mut() = format!("{}\n", serde_json::Value::Array(all)).into();
     }
-    Ok(forwarded(response.map(|body| translate(body, &networks))))
+    Ok(forward_response(
+        response.map(|body| translate_networks(body, &networks)),
+    ))
 }
 
 /// Answers `GET /containers/{container}/json`.
-pub(super) async fn inspect(call: &Call<'_>) -> ApiResult {
-    let response = get(call, &call.target).await?;
-    let networks = LocalNetwork::all(call.router.engine()).await?;
-    Ok(forwarded(response.map(|body| translate(body, &networks))))
+pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
+    let response = get_from_engine(call, &call.target).await?;
+    let networks = LocalNetwork::list(call.router.engine()).await?;
+    Ok(forward_response(
+        response.map(|body| translate_networks(body, &networks)),
+    ))
 }
 
 /// Sends a request to the engine, which may take long to add up the sizes of containers.
-async fn get(call: &Call<'_>, target: &str) -> Result<Response<Bytes>, ApiError> {
+async fn get_from_engine(call: &ApiCall<'_>, target: &str) -> Result<Response<Bytes>, ApiError> {
     let engine = call.router.engine();
-    Ok(engine.act(Method::GET, target, Bytes::new()).await?)
+    Ok(engine.send_slow(Method::GET, target, Bytes::new()).await?)
 }
 
 /// Removes the filter `is-task` and returns its value. An invalid one stays, for the engine to
@@ -90,7 +94,7 @@ fn take_is_task(filters: &mut Vec<FilterTerm>) -> Option<bool> {
 /// Replaces the engine's ids and names of networks by the swarm's in the JSON of containers. Works
 /// on the text, so that all else stays as the engine wrote it; quotes in strings are escaped, so
 /// none of these can match.
-fn translate(body: Bytes, networks: &[LocalNetwork]) -> Bytes {
+fn translate_networks(body: Bytes, networks: &[LocalNetwork]) -> Bytes {
     let Ok(text) = std::str::from_utf8(&body) else {
         return body;
     };
@@ -123,7 +127,7 @@ mod tests {
     #[test]
     fn only_the_swarms_networks_are_translated() {
         let ingress = json!({"Id": "e1", "Name": "0.ingress", "Labels": {LABEL: "n1"}});
-        let networks = [LocalNetwork::read(&ingress).unwrap()];
+        let networks = [LocalNetwork::from_json(&ingress).unwrap()];
         let container = |name: &str, id: &str| {
             let text = json!({
                 "Labels": {"a": r#""NetworkID":"e1" "0.ingress":{"#, "0.ingress": "e1"},
@@ -132,7 +136,7 @@ mod tests {
             });
             Bytes::from(text.to_string())
         };
-        let translated = translate(container("0.ingress", "e1"), &networks);
+        let translated = translate_networks(container("0.ingress", "e1"), &networks);
         assert_eq!(translated, container("ingress", "n1"));
     }
 

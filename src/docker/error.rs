@@ -1,9 +1,9 @@
 //! Errors in Docker's format: its status codes, and the messages that clients and scripts match.
 
 use hyper::StatusCode;
+use skep_client::terms::Terms;
 use skep_proto::v1::SwarmState;
 use skep_proto::{Code, Error};
-use skep_client::terms::Terms;
 
 use crate::json::ConversionError;
 
@@ -23,7 +23,7 @@ impl ApiError {
     }
 
     /// Invalid parameter.
-    pub fn bad(message: impl Into<String>) -> Self {
+    pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
@@ -82,7 +82,7 @@ impl From<ConversionError> for ApiError {
 impl From<Error> for ApiError {
     /// Uses Swarm's message where it has one, else Skep's own with its hint.
     fn from(error: Error) -> Self {
-        let error = match Terms::Docker.error(&error) {
+        let error = match Terms::Docker.translate_error(&error) {
             // One request of `docker stack deploy` follows another, so the service is named.
             Some(mut error) if error.object.starts_with("service ") => {
                 error.field = format!("{}: {}", error.object, error.field);
@@ -109,9 +109,9 @@ impl From<Error> for ApiError {
             Code::NotFound => error.message,
             Code::Ambiguous => error.message,
             Code::Invalid if error.field.starts_with("filters") => error.message,
-            Code::OutOfSequence => rpc("Unknown", "update out of sequence"),
+            Code::OutOfSequence => format_rpc_error("Unknown", "update out of sequence"),
             Code::Exists => match error.object.split_once(' ') {
-                Some(("service", _)) => rpc(
+                Some(("service", _)) => format_rpc_error(
                     "AlreadyExists",
                     &format!(
                         "name conflicts with an existing object: {} already exists",
@@ -119,15 +119,17 @@ impl From<Error> for ApiError {
                     ),
                 ),
                 Some(("network", name)) => format!("network with name {name} already exists"),
-                Some(_) => rpc("AlreadyExists", &format!("{} already exists", error.object)),
-                None => rpc("AlreadyExists", &text),
+                Some(_) => {
+                    format_rpc_error("AlreadyExists", &format!("{} already exists", error.object))
+                }
+                None => format_rpc_error("AlreadyExists", &text),
             },
-            Code::Invalid => rpc("InvalidArgument", &text),
-            Code::Precondition => rpc("FailedPrecondition", &text),
-            Code::Permission => rpc("PermissionDenied", &text),
-            Code::Unsupported => rpc("Unimplemented", &text),
-            Code::Timeout => rpc("DeadlineExceeded", &text),
-            Code::Exhausted => rpc("ResourceExhausted", &text),
+            Code::Invalid => format_rpc_error("InvalidArgument", &text),
+            Code::Precondition => format_rpc_error("FailedPrecondition", &text),
+            Code::Permission => format_rpc_error("PermissionDenied", &text),
+            Code::Unsupported => format_rpc_error("Unimplemented", &text),
+            Code::Timeout => format_rpc_error("DeadlineExceeded", &text),
+            Code::Exhausted => format_rpc_error("ResourceExhausted", &text),
             Code::Unavailable | Code::NotManager | Code::Internal => text,
         };
         Self { status, message }
@@ -135,7 +137,7 @@ impl From<Error> for ApiError {
 }
 
 /// Formats a manager's error as the engine passes it on.
-fn rpc(code: &str, text: &str) -> String {
+fn format_rpc_error(code: &str, text: &str) -> String {
     format!("rpc error: code = {code} desc = {text}")
 }
 

@@ -10,7 +10,7 @@ use skep_proto::v1::{Event, WatchRequest};
 
 use super::error::ApiError;
 use super::events::EventFilters;
-use super::router::Call;
+use super::router::ApiCall;
 
 /// Swarm events that were already sent, by state version and object id.
 pub(super) type SentEvents = BTreeSet<(u64, String)>;
@@ -30,7 +30,7 @@ pub(super) struct EventHistory {
 
 impl EventHistory {
     /// Reads the past events that a request asks for.
-    pub async fn read(call: &Call<'_>, filters: &EventFilters) -> Result<Self, ApiError> {
+    pub async fn read(call: &ApiCall<'_>, filters: &EventFilters) -> Result<Self, ApiError> {
         let since = call.query.time("since")?;
         let until = call.query.time("until")?;
         let now = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX);
@@ -46,12 +46,17 @@ impl EventHistory {
         let engine = call.router.engine();
         let mut events = Vec::new();
         match engine
-            .ask(Method::GET, &ask(call.query.with("until", &seconds(end))))
+            .send_empty(
+                Method::GET,
+                &ask(call.query.encode_with("until", &format_timestamp(end))),
+            )
             .await
         {
             Ok(response) if response.status() == StatusCode::OK => {
                 let lines = response.body().split_inclusive(|byte| *byte == b'\n');
-                events.extend(lines.map(|line| (moment(line), response.body().slice_ref(line))));
+                events.extend(
+                    lines.map(|line| (event_time_ns(line), response.body().slice_ref(line))),
+                );
             }
             // The engine's error is returned by the next request to it.
             Ok(_) => return Ok(whole),
@@ -59,9 +64,9 @@ impl EventHistory {
             Err(_) => {}
         }
         let mut sent = SentEvents::new();
-        for event in of_the_swarm(call, filters, since.unwrap_or_default()).await {
+        for event in swarm_events(call, filters, since.unwrap_or_default()).await {
             if event.at_ns <= end
-                && let Some(line) = filters.line(&event)
+                && let Some(line) = filters.format_event(&event)
             {
                 events.push((event.at_ns, line));
             }
@@ -71,18 +76,20 @@ impl EventHistory {
         Ok(Self {
             lines: events.into_iter().map(|(_, line)| line).collect(),
             is_all: until.is_some_and(|until| until <= now),
-            rest: ask(call.query.with("since", &seconds(now.saturating_add(1)))),
+            rest: ask(call
+                .query
+                .encode_with("since", &format_timestamp(now.saturating_add(1)))),
             sent,
         })
     }
 }
 
 /// Returns the managers' event history; empty on a host that is not a manager.
-async fn of_the_swarm(call: &Call<'_>, filters: &EventFilters, since_ns: i64) -> Vec<Event> {
+async fn swarm_events(call: &ApiCall<'_>, filters: &EventFilters, since_ns: i64) -> Vec<Event> {
     let request = WatchRequest {
         since_ns: since_ns.max(1),
         past: true,
-        ..filters.request()
+        ..filters.to_watch_request()
     };
     let mut past = Vec::new();
     if let Ok(mut events) = call.router.client().watch(request).await {
@@ -94,7 +101,7 @@ async fn of_the_swarm(call: &Call<'_>, filters: &EventFilters, since_ns: i64) ->
 }
 
 /// Formats a timestamp as Docker's clients do: seconds with nine decimals.
-fn seconds(at_ns: i64) -> String {
+fn format_timestamp(at_ns: i64) -> String {
     format!(
         "{}.{:09}",
         at_ns.div_euclid(1_000_000_000),
@@ -103,13 +110,13 @@ fn seconds(at_ns: i64) -> String {
 }
 
 /// Returns the time of an engine event, Unix nanoseconds.
-fn moment(line: &[u8]) -> i64 {
+fn event_time_ns(line: &[u8]) -> i64 {
     #[derive(Deserialize)]
-    struct Timed {
+    struct TimedEvent {
         #[serde(rename = "timeNano")]
         at_ns: i64,
     }
-    serde_json::from_slice::<Timed>(line).map_or(0, |timed| timed.at_ns)
+    serde_json::from_slice::<TimedEvent>(line).map_or(0, |timed| timed.at_ns)
 }
 
 #[cfg(test)]
@@ -120,12 +127,13 @@ mod tests {
     #[test]
     fn a_moment_is_written_as_it_is_read() {
         for at_ns in [1, 999_999_999, 1_767_323_045_600_000_001] {
-            let query = Query::of(Some("since=5&x=a%20b")).with("since", &seconds(at_ns));
-            let query = Query::of(Some(&query));
+            let query = Query::parse(Some("since=5&x=a%20b"))
+                .encode_with("since", &format_timestamp(at_ns));
+            let query = Query::parse(Some(&query));
             assert_eq!(query.time("since"), Ok(Some(at_ns)));
             assert_eq!(query.get("x"), "a b");
         }
-        assert_eq!(moment(br#"{"Type":"container","timeNano":7}"#), 7);
-        assert_eq!(moment(b"what is this"), 0);
+        assert_eq!(event_time_ns(br#"{"Type":"container","timeNano":7}"#), 7);
+        assert_eq!(event_time_ns(b"what is this"), 0);
     }
 }

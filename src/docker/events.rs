@@ -9,19 +9,19 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
+use skep_client::{Client, term};
 use skep_proto::filters;
 use skep_proto::names::Words;
 use skep_proto::v1::{Event, FilterTerm, Kind, WatchRequest};
 use tokio::sync::mpsc;
 use tonic::Streaming;
-use skep_client::{Client, term};
 
 use super::error::ApiError;
 use super::event_history::{EventHistory, SentEvents};
-use super::local_network::NetworkEvents;
+use super::local_network::NetworkEventTranslator;
 use super::response::{self, ApiResponse, ApiResult};
-use super::router::Call;
-use super::system::forwarded;
+use super::router::ApiCall;
+use super::system::forward_response;
 use crate::json;
 
 /// Maximum queued swarm events for a slow client.
@@ -38,25 +38,25 @@ const REFUSAL_BYTES_MAX: usize = 64 << 10;
 
 /// Answers `GET /events`: streams the events since a given time, then new ones, forever or until a
 /// given time.
-pub(super) async fn merged(call: &Call<'_>) -> ApiResult {
+pub(super) async fn stream_events(call: &ApiCall<'_>) -> ApiResult {
     let filters = EventFilters::new(call.query.filters()?)?;
     let client = call.router.client().clone();
     // Subscribes before the response begins, so that no effect of the client's next request is
     // missed.
-    let first = watch(&client, &filters).await;
+    let first = watch_swarm(&client, &filters).await;
     let history = EventHistory::read(call, &filters).await?;
     if history.is_all {
-        return Ok(lines(call, stream::iter(history.lines)));
+        return Ok(json_lines_response(call, stream::iter(history.lines)));
     }
-    let engine = match call.router.engine().open(&history.rest).await {
+    let engine = match call.router.engine().get_streaming(&history.rest).await {
         Ok(response) if response.status() == StatusCode::OK => {
-            Some(Lines::new(response.into_body()))
+            Some(LineReader::new(response.into_body()))
         }
         Ok(response) => {
             let (parts, body) = response.into_parts();
             let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
             let body = body.map(|whole| whole.to_bytes()).unwrap_or_default();
-            return Ok(forwarded(Response::from_parts(parts, body)));
+            return Ok(forward_response(Response::from_parts(parts, body)));
         }
         // Without an engine, a manager still streams the swarm's events.
         Err(error) => match call.router.info().await {
@@ -68,30 +68,36 @@ pub(super) async fn merged(call: &Call<'_>) -> ApiResult {
     tokio::spawn(async move {
         tokio::select! {
             () = out.closed() => {}
-            () = follow(&client, &filters, first, &history.sent, &out) => {}
+            () = forward_swarm_events(&client, &filters, first, &history.sent, &out) => {}
         }
     });
     let merged = stream::unfold((engine, swarm), |(mut engine, mut swarm)| async move {
         let line = tokio::select! {
-            line = next(engine.as_mut()) => line,
+            line = next_engine_events(engine.as_mut()) => line,
             line = swarm.recv() => line,
         };
         Some((line?, (engine, swarm)))
     });
-    Ok(lines(call, stream::iter(history.lines).chain(merged)))
+    Ok(json_lines_response(
+        call,
+        stream::iter(history.lines).chain(merged),
+    ))
 }
 
 /// Returns a stream of events, one JSON object a line.
-fn lines(call: &Call<'_>, events: impl Stream<Item = Bytes> + Send + 'static) -> ApiResponse {
+fn json_lines_response(
+    call: &ApiCall<'_>,
+    events: impl Stream<Item = Bytes> + Send + 'static,
+) -> ApiResponse {
     let state = (
         events.boxed(),
-        NetworkEvents::new(call.router.engine().clone()),
+        NetworkEventTranslator::new(call.router.engine().clone()),
     );
     let events = stream::unfold(state, |(mut events, mut networks)| async move {
         let lines = networks.translate(events.next().await?).await;
         Some((lines, (events, networks)))
     });
-    let mut response = Response::new(response::stream(events));
+    let mut response = Response::new(response::streaming_body(events));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
@@ -99,7 +105,7 @@ fn lines(call: &Call<'_>, events: impl Stream<Item = Bytes> + Send + 'static) ->
 
 /// Returns the engine's next events. `None` ends the whole response, because `until` is reached or
 /// the engine stops.
-async fn next(engine: Option<&mut Lines>) -> Option<Bytes> {
+async fn next_engine_events(engine: Option<&mut LineReader>) -> Option<Bytes> {
     match engine {
         Some(lines) => lines.next().await,
         None => std::future::pending().await,
@@ -107,7 +113,7 @@ async fn next(engine: Option<&mut Lines>) -> Option<Bytes> {
 }
 
 /// Forwards the swarm's events except those in `told`; resubscribes when the watch breaks.
-async fn follow(
+async fn forward_swarm_events(
     client: &Client,
     filters: &EventFilters,
     mut watched: Option<Streaming<Event>>,
@@ -118,7 +124,7 @@ async fn follow(
         if let Some(mut events) = watched {
             while let Ok(Some(event)) = events.message().await {
                 if !sent.contains(&(event.version, event.id.clone()))
-                    && let Some(line) = filters.line(&event)
+                    && let Some(line) = filters.format_event(&event)
                     && out.send(line).await.is_err()
                 {
                     return;
@@ -126,12 +132,12 @@ async fn follow(
             }
         }
         tokio::time::sleep(AGAIN).await;
-        watched = watch(client, filters).await;
+        watched = watch_swarm(client, filters).await;
     }
 }
 
-async fn watch(client: &Client, filters: &EventFilters) -> Option<Streaming<Event>> {
-    let watched = client.watch(filters.request());
+async fn watch_swarm(client: &Client, filters: &EventFilters) -> Option<Streaming<Event>> {
+    let watched = client.watch(filters.to_watch_request());
     tokio::time::timeout(ASK_TIMEOUT, watched).await.ok()?.ok()
 }
 
@@ -151,7 +157,7 @@ impl EventFilters {
     }
 
     /// Builds the watch request. Only label filters go to the managers, which know the labels.
-    pub fn request(&self) -> WatchRequest {
+    pub fn to_watch_request(&self) -> WatchRequest {
         let labels = self.0.get("label").into_iter().flatten();
         WatchRequest {
             filters: labels.map(|label| term("label", label)).collect(),
@@ -160,7 +166,7 @@ impl EventFilters {
     }
 
     /// Returns the event as a line in Docker's format, or `None` if the filters exclude it.
-    pub fn line(&self, event: &Event) -> Option<Bytes> {
+    pub fn format_event(&self, event: &Event) -> Option<Bytes> {
         // Docker has no events for the swarm object itself.
         if event.missed != 0 || event.kind() == Kind::Cluster || !self.match_all(event) {
             return None;
@@ -195,14 +201,14 @@ fn matches(event: &Event, key: &str, value: &str) -> bool {
 }
 
 /// Line reader over a streamed response.
-struct Lines {
+struct LineReader {
     body: Incoming,
     read: Vec<u8>,
     /// Whether the rest of an oversized line is being skipped.
     skips: bool,
 }
 
-impl Lines {
+impl LineReader {
     fn new(body: Incoming) -> Self {
         Self {
             body,
@@ -267,7 +273,7 @@ mod tests {
 
     #[test]
     fn an_event_of_the_swarm_is_as_dockers() {
-        let line = filters(&[]).line(&event()).unwrap();
+        let line = filters(&[]).format_event(&event()).unwrap();
         assert_eq!(
             String::from_utf8_lossy(&line),
             concat!(
@@ -281,7 +287,7 @@ mod tests {
 
     #[test]
     fn filters_choose_among_the_swarms_events() {
-        let wants = |terms: &[(&str, &str)]| filters(terms).line(&event()).is_some();
+        let wants = |terms: &[(&str, &str)]| filters(terms).format_event(&event()).is_some();
         for wanted in [
             &[("type", "node"), ("type", "service")][..],
             &[("event", "update"), ("scope", "swarm")],
@@ -304,7 +310,7 @@ mod tests {
             kind: Kind::Cluster.into(),
             ..event()
         };
-        assert!(filters(&[]).line(&swarm).is_none());
+        assert!(filters(&[]).format_event(&swarm).is_none());
     }
 
     #[test]
@@ -313,7 +319,7 @@ mod tests {
         let keys: Vec<&str> = filters.0.keys().map(String::as_str).collect();
         assert_eq!(keys, ["label", "type"]);
         let labels = [term("label", "a"), term("label", "b=c")];
-        assert_eq!(filters.request().filters, labels);
+        assert_eq!(filters.to_watch_request().filters, labels);
         let many = vec![term("type", "node"); filters::TERMS_MAX + 1];
         let refused = EventFilters::new(many).unwrap_err();
         assert_eq!(refused.status, StatusCode::BAD_REQUEST);

@@ -4,22 +4,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
 use hyper::StatusCode;
 use hyper::upgrade::OnUpgrade;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use serde_json::json;
+use skep_client::{ContainerSender, ContainerStream};
 use skep_proto::Code;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{AttachStreams, ExecCommand, TerminalSize};
-use skep_client::{ContainerStream, Speaker};
 
 use super::body::{self, Incoming};
 use super::error::ApiError;
 use super::response::{ApiResult, empty, json};
-use super::router::Call;
-use super::stream::{Stream, open};
+use super::router::ApiCall;
+use super::stream::{AttachedStream, into_response};
 
 /// Maximum exec instances that are kept; beyond it the oldest that is not running is evicted.
 const COMMANDS_MAX: usize = 1_024;
@@ -36,35 +36,35 @@ fn new_id() -> String {
 
 /// Exec instances that were created over this socket.
 #[derive(Debug, Default)]
-pub(super) struct Commands(Mutex<Instances>);
+pub(super) struct ExecRegistry(Mutex<ExecInstances>);
 
 #[derive(Debug, Default)]
-struct Instances {
-    by_id: BTreeMap<String, Arc<Command>>,
+struct ExecInstances {
+    by_id: BTreeMap<String, Arc<ExecInstance>>,
     created: u64,
 }
 
 #[derive(Debug)]
-struct Command {
+struct ExecInstance {
     /// Creation order, for eviction.
     serial: u64,
     task_id: String,
     exec: ExecCommand,
-    state: Mutex<State>,
+    state: Mutex<ExecState>,
 }
 
 #[derive(Debug)]
-enum State {
+enum ExecState {
     Created,
     Starting,
-    Running(Speaker),
+    Running(ContainerSender),
     Ended(i32),
 }
 
 /// Body of the create request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Create {
+struct CreateExecBody {
     attach_stdin: bool,
     cmd: Vec<String>,
     console_size: Option<(u32, u32)>,
@@ -78,17 +78,17 @@ struct Create {
 /// Body of the start request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Start {
+struct StartExecBody {
     detach: bool,
     console_size: Option<(u32, u32)>,
 }
 
-impl Commands {
-    fn lock(&self) -> MutexGuard<'_, Instances> {
+impl ExecRegistry {
+    fn lock(&self) -> MutexGuard<'_, ExecInstances> {
         self.0.lock()
     }
 
-    fn find(&self, id: &str) -> Result<Arc<Command>, ApiError> {
+    fn find(&self, id: &str) -> Result<Arc<ExecInstance>, ApiError> {
         let found = self.lock().by_id.get(id).cloned();
         found.ok_or_else(|| {
             let message = format!("No such exec instance: {id}");
@@ -107,48 +107,50 @@ impl Commands {
             let Some(oldest) = oldest.map(|(id, _)| id.clone()) else {
                 return Err(ApiError::new(
                     StatusCode::TOO_MANY_REQUESTS,
-                    format!("too many exec commands are running through this API (limit \
-                         {COMMANDS_MAX})"),
+                    format!(
+                        "too many exec commands are running through this API (limit \
+                         {COMMANDS_MAX})"
+                    ),
                 ));
             };
             instances.by_id.remove(&oldest);
         }
         let id = new_id();
         instances.created += 1;
-        let command = Command {
+        let command = ExecInstance {
             serial: instances.created,
             task_id: task_id.to_owned(),
             exec,
-            state: Mutex::new(State::Created),
+            state: Mutex::new(ExecState::Created),
         };
         instances.by_id.insert(id.clone(), Arc::new(command));
         Ok(id)
     }
 }
 
-impl Command {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl ExecInstance {
+    fn state(&self) -> MutexGuard<'_, ExecState> {
         self.state.lock()
     }
 
     fn is_idle(&self) -> bool {
-        matches!(*self.state(), State::Created | State::Ended(_))
+        matches!(*self.state(), ExecState::Created | ExecState::Ended(_))
     }
 }
 
 /// Answers `POST /exec/{id}/resize`: sets the size of the command's terminal.
-pub(super) async fn resize(call: &Call<'_>) -> ApiResult {
-    let id = call.argument();
-    let command = call.router.commands().find(id)?;
+pub(super) async fn resize(call: &ApiCall<'_>) -> ApiResult {
+    let id = call.path_param();
+    let command = call.router.exec_registry().find(id)?;
     let side = |name: &str| {
         let text = call.query.get(name);
-        let bad = |_| ApiError::bad(format!("invalid value for {name}: {text:?}"));
+        let bad = |_| ApiError::bad_request(format!("invalid value for {name}: {text:?}"));
         text.parse::<u32>().map_err(bad)
     };
     let (rows, columns) = (side("h")?, side("w")?);
     let speaker = match &*command.state() {
-        State::Running(speaker) => Some(speaker.clone()),
-        State::Created | State::Starting | State::Ended(_) => None,
+        ExecState::Running(speaker) => Some(speaker.clone()),
+        ExecState::Created | ExecState::Starting | ExecState::Ended(_) => None,
     };
     let Some(speaker) = speaker else {
         return Err(ApiError::new(
@@ -162,19 +164,21 @@ pub(super) async fn resize(call: &Call<'_>) -> ApiResult {
 }
 
 /// Answers `GET /exec/{id}/json`.
-pub(super) async fn inspect(call: &Call<'_>) -> ApiResult {
-    let id = call.argument();
-    let command = call.router.commands().find(id)?;
-    json(StatusCode::OK, &shown(id, &command))
+pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
+    let id = call.path_param();
+    let command = call.router.exec_registry().find(id)?;
+    json(StatusCode::OK, &inspect_json(id, &command))
 }
 
 /// Answers `POST /tasks/{task}/exec`: creates an exec instance, without starting it.
-pub(super) async fn create(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let wanted: Create = body::read(sent).await?;
+pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let wanted: CreateExecBody = body::read_json(sent).await?;
     if wanted.cmd.is_empty() {
-        return Err(ApiError::bad("No exec command specified"));
+        return Err(ApiError::bad_request("No exec command specified"));
     }
-    let task = call.ask(|client| client.task(call.argument())).await?;
+    let task = call
+        .call_swarm(|client| client.task(call.path_param()))
+        .await?;
     let exec = ExecCommand {
         command: wanted.cmd,
         env: wanted.env,
@@ -183,68 +187,74 @@ pub(super) async fn create(call: &Call<'_>, sent: Incoming) -> ApiResult {
         privileged: wanted.privileged,
         stdin: wanted.attach_stdin,
         tty: wanted.tty,
-        size: wanted.console_size.map(size),
+        size: wanted.console_size.map(terminal_size),
     };
-    let id = call.router.commands().add(task.id(), exec)?;
+    let id = call.router.exec_registry().add(task.id(), exec)?;
     json(StatusCode::CREATED, &json!({ "Id": id }))
 }
 
-fn size((rows, columns): (u32, u32)) -> TerminalSize {
+fn terminal_size((rows, columns): (u32, u32)) -> TerminalSize {
     TerminalSize { rows, columns }
 }
 
 /// Answers `POST /exec/{id}/start`.
 pub(super) async fn start(
-    call: &Call<'_>,
+    call: &ApiCall<'_>,
     sent: Incoming,
     upgrade: Option<OnUpgrade>,
 ) -> ApiResult {
-    let id = call.argument();
-    let command = call.router.commands().find(id)?;
-    let wanted: Start = body::read(sent).await?;
+    let id = call.path_param();
+    let command = call.router.exec_registry().find(id)?;
+    let wanted: StartExecBody = body::read_json(sent).await?;
     {
         let mut state = command.state();
-        if !matches!(*state, State::Created) {
+        if !matches!(*state, ExecState::Created) {
             return Err(ApiError::new(
                 StatusCode::CONFLICT,
                 format!("exec command {id} has already run"),
             ));
         }
-        *state = State::Starting;
+        *state = ExecState::Starting;
     }
     let mut exec = command.exec.clone();
-    exec.size = wanted.console_size.map(size).or(exec.size);
-    let line = match reach(call, &command.task_id, What::Exec(exec)).await {
+    exec.size = wanted.console_size.map(terminal_size).or(exec.size);
+    let line = match open_task_stream(call, &command.task_id, What::Exec(exec)).await {
         Ok(reached) => reached,
         Err(error) => {
-            *command.state() = State::Created;
+            *command.state() = ExecState::Created;
             return Err(error);
         }
     };
-    *command.state() = State::Running(line.to.clone());
+    *command.state() = ExecState::Running(line.to.clone());
     let ended = {
         let command = command.clone();
-        move |code| *command.state() = State::Ended(code)
+        move |code| *command.state() = ExecState::Ended(code)
     };
-    let stream = Stream::new(line, ended);
+    let stream = AttachedStream::new(line, ended);
     if wanted.detach {
-        stream.ignore();
+        stream.discard_output();
         return Ok(empty(StatusCode::OK));
     }
-    Ok(open(stream, call.version, upgrade))
+    Ok(into_response(stream, call.version, upgrade))
 }
 
 /// Answers `POST /tasks/{task}/attach`: attaches to the task's main process.
-pub(super) async fn attach(call: &Call<'_>, upgrade: Option<OnUpgrade>) -> ApiResult {
-    let task = call.ask(|client| client.task(call.argument())).await?;
+pub(super) async fn attach(call: &ApiCall<'_>, upgrade: Option<OnUpgrade>) -> ApiResult {
+    let task = call
+        .call_swarm(|client| client.task(call.path_param()))
+        .await?;
     let stdin = call.query.flag("stdin");
     let attach = What::Attach(AttachStreams { stdin });
-    let line = reach(call, task.id(), attach).await?;
-    let stream = Stream::new(line, |_| {}).leaving();
-    Ok(open(stream, call.version, upgrade))
+    let line = open_task_stream(call, task.id(), attach).await?;
+    let stream = AttachedStream::new(line, |_| {}).stop_on_disconnect();
+    Ok(into_response(stream, call.version, upgrade))
 }
 
-async fn reach(call: &Call<'_>, task_id: &str, what: What) -> Result<ContainerStream, ApiError> {
+async fn open_task_stream(
+    call: &ApiCall<'_>,
+    task_id: &str,
+    what: What,
+) -> Result<ContainerStream, ApiError> {
     match call.router.client().reach(task_id, what).await {
         Ok(line) => Ok(line),
         // Docker's status for a container that does not run.
@@ -256,12 +266,12 @@ async fn reach(call: &Call<'_>, task_id: &str, what: What) -> Result<ContainerSt
 }
 
 /// Returns an exec instance in Docker's inspect format.
-fn shown(id: &str, command: &Command) -> serde_json::Value {
+fn inspect_json(id: &str, command: &ExecInstance) -> serde_json::Value {
     let exec = &command.exec;
     let (running, code) = match *command.state() {
-        State::Created => (false, None),
-        State::Starting | State::Running(_) => (true, None),
-        State::Ended(code) => (false, Some(code)),
+        ExecState::Created => (false, None),
+        ExecState::Starting | ExecState::Running(_) => (true, None),
+        ExecState::Ended(code) => (false, Some(code)),
     };
     let (program, arguments) = match exec.command.split_first() {
         Some((program, arguments)) => (program.as_str(), arguments),
@@ -291,15 +301,15 @@ fn shown(id: &str, command: &Command) -> serde_json::Value {
 
 #[cfg(test)]
 mod tests {
-    use super::super::router::Matched;
+    use super::super::router::MatchedRoute;
     use super::*;
 
     #[test]
     fn commands_that_run_are_not_forgotten_and_the_others_in_their_order() {
-        let commands = Commands::default();
+        let commands = ExecRegistry::default();
         let first = commands.add("t", ExecCommand::default()).unwrap();
         let second = commands.add("t", ExecCommand::default()).unwrap();
-        *commands.find(&first).unwrap().state() = State::Starting;
+        *commands.find(&first).unwrap().state() = ExecState::Starting;
         for _ in 2..=COMMANDS_MAX {
             commands.add("t", ExecCommand::default()).unwrap();
         }
@@ -307,7 +317,7 @@ mod tests {
         let error = commands.find(&second).unwrap_err();
         assert_eq!(error.status, StatusCode::NOT_FOUND);
         for command in commands.lock().by_id.values() {
-            *command.state() = State::Starting;
+            *command.state() = ExecState::Starting;
         }
         let error = commands.add("t", ExecCommand::default()).unwrap_err();
         assert_eq!(error.status, StatusCode::TOO_MANY_REQUESTS);
@@ -318,7 +328,7 @@ mod tests {
         let id = new_id();
         assert_eq!(id.len(), 64);
         assert_ne!(id, new_id());
-        assert!(Matched::find("POST", &format!("/v1.41/exec/{id}/start")).is_some());
+        assert!(MatchedRoute::find("POST", &format!("/v1.41/exec/{id}/start")).is_some());
     }
 
     #[test]
@@ -327,16 +337,16 @@ mod tests {
             command: vec!["sh".into(), "-c".into()],
             ..ExecCommand::default()
         };
-        let commands = Commands::default();
+        let commands = ExecRegistry::default();
         let id = commands.add("t", exec).unwrap();
         let command = commands.find(&id).unwrap();
-        let json = shown(&id, &command);
+        let json = inspect_json(&id, &command);
         assert_eq!(
             (&json["Running"], &json["ExitCode"]),
             (&false.into(), &json!(null))
         );
         assert_eq!(json["ProcessConfig"]["entrypoint"], "sh");
-        *command.state() = State::Ended(3);
-        assert_eq!(shown(&id, &command)["ExitCode"], 3);
+        *command.state() = ExecState::Ended(3);
+        assert_eq!(inspect_json(&id, &command)["ExitCode"], 3);
     }
 }

@@ -46,21 +46,23 @@ const SINCE: &[(Version, &[&str])] = &[
 ];
 
 /// Removes the fields that API `version` does not have.
-pub(super) fn leave_out(spec: &mut Value, version: Version) {
+pub(super) fn strip_newer_fields(spec: &mut Value, version: Version) {
     for (since, paths) in SINCE {
         if version < *since {
             for path in *paths {
-                remove(spec, path);
+                remove_field(spec, path);
             }
         }
     }
 }
 
-fn remove(value: &mut Value, path: &str) {
+fn remove_field(value: &mut Value, path: &str) {
     let (first, rest) = path.split_once('/').unwrap_or((path, ""));
     match value {
         Value::Array(values) if first == "*" => {
-            values.iter_mut().for_each(|value| remove(value, rest));
+            values
+                .iter_mut()
+                .for_each(|value| remove_field(value, rest));
         }
         // Field names are case-insensitive.
         Value::Object(fields) if rest.is_empty() => {
@@ -70,7 +72,7 @@ fn remove(value: &mut Value, path: &str) {
             let fields = fields.iter_mut();
             fields
                 .filter(|(name, _)| name.eq_ignore_ascii_case(first))
-                .for_each(|(_, value)| remove(value, rest));
+                .for_each(|(_, value)| remove_field(value, rest));
         }
         _ => {}
     }
@@ -98,7 +100,7 @@ mod tests {
         });
         let of = |version| {
             let mut spec = spec.clone();
-            leave_out(&mut spec, version);
+            strip_newer_fields(&mut spec, version);
             spec
         };
         assert_eq!(of(Version(1, 46)), spec);
@@ -111,7 +113,7 @@ mod tests {
         assert_eq!(container(Version(1, 39)), json!({"Mounts": mounts}));
         assert_eq!(of(Version(1, 40))["Mode"], json!({}));
         let mut small = json!({"mode": {"globaljob": {}}});
-        leave_out(&mut small, Version(1, 40));
+        strip_newer_fields(&mut small, Version(1, 40));
         assert_eq!(small, json!({"mode": {}}));
     }
 }

@@ -3,10 +3,10 @@
 use serde_json::Value;
 use skep_proto::v1;
 
-use super::head::{FIELDS_MAX, Head, PartialHead};
+use super::head::{FIELDS_MAX, PartialHead, RequestHead};
 use super::query::Query;
-use super::router::Matched;
-use super::swarm::Init;
+use super::router::MatchedRoute;
+use super::swarm::InitBody;
 use super::version::{NEWEST, Version};
 use super::{body, field_versions};
 use crate::json::cluster::ClusterSpec;
@@ -21,29 +21,33 @@ pub fn request(data: &[u8]) {
     let mut partial = PartialHead::default();
     let mut pieces = (1..=data.len()).filter_map(|end| data.get(..end));
     let head = pieces.find_map(|bytes| partial.parse(bytes).ok()?);
-    assert_eq!(head, Head::parse(data).ok().flatten());
+    assert_eq!(head, RequestHead::parse(data).ok().flatten());
     let mut sent = data;
-    if let Ok(Some(head)) = Head::parse(data) {
-        let _ = (head.plain_body(), Matched::find(head.method(), head.path()));
+    if let Ok(Some(head)) = RequestHead::parse(data) {
+        let _ = (
+            head.plain_body_length(),
+            MatchedRoute::find(head.method(), head.path()),
+        );
         // The engine takes more fields than clients may send, and gets one more than they sent.
         let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX + 1];
-        let relayed = httparse::Request::new(&mut fields).parse(&head.for_engine());
+        let relayed = httparse::Request::new(&mut fields).parse(&head.encode_for_engine());
         assert!(
             relayed.is_ok_and(|status| status.is_complete()),
             "the engine cannot parse the relayed request"
         );
         let (_, query) = head.target().split_once('?').unwrap_or_default();
-        let query = Query::of(Some(query));
+        let query = Query::parse(Some(query));
         let _ = (query.filters(), query.time("since"), query.version("node"));
         sent = data.get(head.length()..).unwrap_or_default();
     }
-    let _ = body::parse::<NodeSpec>(sent).map(|spec| spec.over(v1::NodeSpec::default()));
-    let _ = body::parse::<ClusterSpec>(sent).map(|spec| spec.over(v1::ClusterSpec::default()));
+    let _ = body::parse::<NodeSpec>(sent).map(|spec| spec.merge_onto(v1::NodeSpec::default()));
+    let _ =
+        body::parse::<ClusterSpec>(sent).map(|spec| spec.merge_onto(v1::ClusterSpec::default()));
     let _ = body::parse::<FileSpec>(sent).map(v1::FileSpec::try_from);
     let _ = body::parse::<NetworkSpec>(sent).map(v1::NetworkSpec::try_from);
-    let _ = body::parse::<Init>(sent).map(|init| init.request(NEWEST));
+    let _ = body::parse::<InitBody>(sent).map(|init| init.into_request(NEWEST));
     if let Ok(mut value) = body::parse::<Value>(sent) {
-        field_versions::leave_out(&mut value, Version(1, 41));
+        field_versions::strip_newer_fields(&mut value, Version(1, 41));
         service(&value);
     }
 }
@@ -52,7 +56,7 @@ pub fn request(data: &[u8]) {
 pub(super) fn service(value: &Value) {
     let read = |value: &Value| {
         let spec = body::parse::<ServiceSpec>(value.to_string().as_bytes()).ok()?;
-        spec.over(v1::ServiceSpec::default()).ok()
+        spec.merge_onto(v1::ServiceSpec::default()).ok()
     };
     let shown =
         |spec: &v1::ServiceSpec| serde_json::to_value(ServiceSpec::new(spec, View::Api)).ok();

@@ -18,7 +18,7 @@ pub(super) const FIELDS_MAX: usize = 256;
 
 /// A request line with its header fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct RequestHead {
     method: String,
     target: String,
     fields: Vec<(String, Vec<u8>)>,
@@ -36,12 +36,12 @@ pub(super) struct PartialHead {
     searched: usize,
     /// Number of bytes that were last parsed.
     parsed: usize,
-    line: Line,
+    line: HeadPosition,
 }
 
 /// Line in which the searched bytes end.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Line {
+enum HeadPosition {
     /// Before the request line, where empty lines are skipped.
     #[default]
     Leading,
@@ -53,14 +53,14 @@ enum Line {
 
 /// Error for bytes that are not an HTTP/1 request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Malformed;
+pub(super) struct MalformedRequest;
 
 impl PartialHead {
     /// Parses the head at the start of `bytes`, to which more may have been added since the last
     /// call; `None` while it is incomplete.
-    pub fn parse(&mut self, bytes: &[u8]) -> Result<Option<Head>, Malformed> {
-        if self.is_due(bytes) {
-            Head::parse(bytes)
+    pub fn parse(&mut self, bytes: &[u8]) -> Result<Option<RequestHead>, MalformedRequest> {
+        if self.should_parse(bytes) {
+            RequestHead::parse(bytes)
         } else {
             Ok(None)
         }
@@ -68,14 +68,14 @@ impl PartialHead {
 
     /// Whether the new bytes complete the head, or are more than those parsed before: parsing an
     /// incomplete head shows early that it is malformed.
-    fn is_due(&mut self, bytes: &[u8]) -> bool {
+    fn should_parse(&mut self, bytes: &[u8]) -> bool {
         let mut new = bytes.get(self.searched..).unwrap_or_default().iter();
         let is_complete = new.any(|byte| {
             let (line, is_end) = match (self.line, byte) {
-                (Line::New, b'\n') => (Line::New, true),
-                (Line::Begun, b'\n') => (Line::New, false),
+                (HeadPosition::New, b'\n') => (HeadPosition::New, true),
+                (HeadPosition::Begun, b'\n') => (HeadPosition::New, false),
                 (line, b'\r' | b'\n') => (line, false),
-                _ => (Line::Begun, false),
+                _ => (HeadPosition::Begun, false),
             };
             self.line = line;
             is_end
@@ -89,18 +89,18 @@ impl PartialHead {
     }
 }
 
-impl Head {
+impl RequestHead {
     /// Parses the head at the start of `bytes`; `None` while it is incomplete.
-    pub fn parse(bytes: &[u8]) -> Result<Option<Self>, Malformed> {
+    pub fn parse(bytes: &[u8]) -> Result<Option<Self>, MalformedRequest> {
         let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
         let mut request = httparse::Request::new(&mut fields);
         let length = match request.parse(bytes) {
             Ok(httparse::Status::Complete(length)) => length,
             Ok(httparse::Status::Partial) => return Ok(None),
-            Err(_) => return Err(Malformed),
+            Err(_) => return Err(MalformedRequest),
         };
         let (Some(method), Some(target)) = (request.method, request.path) else {
-            return Err(Malformed);
+            return Err(MalformedRequest);
         };
         Ok(Some(Self {
             method: method.to_owned(),
@@ -127,7 +127,7 @@ impl Head {
 
     /// Returns the path, without the query.
     pub fn path(&self) -> &str {
-        path(&self.target)
+        target_path(&self.target)
     }
 
     /// Returns the path and the query.
@@ -136,7 +136,7 @@ impl Head {
     }
 
     /// Returns the request with this head and a complete body.
-    pub fn request(&self, body: Bytes) -> Result<Request<Incoming>, ApiError> {
+    pub fn to_request(&self, body: Bytes) -> Result<Request<Incoming>, ApiError> {
         let mut request = Request::builder().method(self.method()).uri(self.target());
         for (name, value) in &self.fields {
             request = request.header(name.as_str(), value.as_slice());
@@ -144,11 +144,11 @@ impl Head {
         let body = Full::new(body).map_err(|never| match never {});
         request
             .body(body.boxed_unsync())
-            .map_err(|error| ApiError::bad(format!("malformed request: {error}")))
+            .map_err(|error| ApiError::bad_request(format!("malformed request: {error}")))
     }
 
     /// Returns the value of `User-Agent`; empty if there is none.
-    pub fn agent(&self) -> &[u8] {
+    pub fn user_agent(&self) -> &[u8] {
         let mut fields = self.fields.iter();
         let agent = fields.find(|(name, _)| name.eq_ignore_ascii_case("user-agent"));
         agent.map_or(&[], |(_, value)| value)
@@ -156,7 +156,7 @@ impl Head {
 
     /// Returns the body's length for a plain request: one with a known length, without an upgrade,
     /// that keeps the connection alive.
-    pub fn plain_body(&self) -> Option<usize> {
+    pub fn plain_body_length(&self) -> Option<usize> {
         let mut length = None;
         for (name, value) in &self.fields {
             let is = |other: &str| name.eq_ignore_ascii_case(other);
@@ -180,7 +180,7 @@ impl Head {
 
     /// Serializes the head with `Connection: close`, since the client's next request may be for
     /// Skep. All but hop-by-hop fields stay as received.
-    pub fn for_engine(&self) -> Vec<u8> {
+    pub fn encode_for_engine(&self) -> Vec<u8> {
         let (method, target, minor) = (&self.method, &self.target, u8::from(self.is_kept));
         let mut head = format!("{method} {target} HTTP/1.{minor}\r\n").into_bytes();
         for (name, value) in &self.fields {
@@ -215,7 +215,7 @@ impl Head {
 const HOP: &[&str] = &["connection", "keep-alive", "proxy-connection"];
 
 /// Returns the path of a request target, which may be an absolute URL.
-fn path(target: &str) -> &str {
+fn target_path(target: &str) -> &str {
     let target = match target.split_once("://") {
         Some((_, rest)) if !target.starts_with('/') => {
             rest.find('/').and_then(|at| rest.get(at..)).unwrap_or("/")
@@ -225,7 +225,7 @@ fn path(target: &str) -> &str {
     target.split('?').next().unwrap_or(target)
 }
 
-impl fmt::Display for Head {
+impl fmt::Display for RequestHead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.method, self.path())
     }
@@ -235,8 +235,8 @@ impl fmt::Display for Head {
 mod tests {
     use super::*;
 
-    fn head(text: &str) -> Head {
-        Head::parse(text.as_bytes()).unwrap().unwrap()
+    fn head(text: &str) -> RequestHead {
+        RequestHead::parse(text.as_bytes()).unwrap().unwrap()
     }
 
     #[test]
@@ -245,7 +245,7 @@ mod tests {
             "POST /v1.41/build?t=a%20b HTTP/1.1\r\nHost: docker\r\nX-REGISTRY-Config: e30=\r\n\
              connection: keep-alive\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nbody",
         );
-        let sent = String::from_utf8(head.for_engine()).unwrap();
+        let sent = String::from_utf8(head.encode_for_engine()).unwrap();
         assert_eq!(
             sent,
             "POST /v1.41/build?t=a%20b HTTP/1.1\r\nHost: docker\r\nX-REGISTRY-Config: e30=\r\n\
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_client_that_knows_neither_hosts_nor_chunks_keeps_its_version() {
-        let sent = head("GET /images/json HTTP/1.0\r\n\r\n").for_engine();
+        let sent = head("GET /images/json HTTP/1.0\r\n\r\n").encode_for_engine();
         assert!(sent.starts_with(b"GET /images/json HTTP/1.0\r\n"));
     }
 
@@ -266,13 +266,13 @@ mod tests {
         let head = head(
             "POST /exec/1/start HTTP/1.1\r\nConnection: keep-alive, Upgrade\r\nUpgrade: tcp\r\n\r\n",
         );
-        let sent = String::from_utf8(head.for_engine()).unwrap();
+        let sent = String::from_utf8(head.encode_for_engine()).unwrap();
         assert!(sent.ends_with("Upgrade: tcp\r\nConnection: Upgrade, close\r\n\r\n"));
     }
 
     #[test]
     fn a_connection_goes_on_after_a_plain_request_only() {
-        let plain = |fields: &str| head(&format!("GET /info {fields}\r\n\r\n")).plain_body();
+        let plain = |fields: &str| head(&format!("GET /info {fields}\r\n\r\n")).plain_body_length();
         assert_eq!(plain("HTTP/1.1"), Some(0));
         assert_eq!(plain("HTTP/1.1\r\nContent-Length: 12"), Some(12));
         assert_eq!(plain("HTTP/1.1\r\nconnection: Keep-Alive"), Some(0));
@@ -294,15 +294,22 @@ mod tests {
     fn a_head_may_come_in_pieces_and_has_to_be_one() {
         let whole = b"GET /info HTTP/1.1\r\nHost: d\r\n\r\n";
         for end in 0..whole.len() {
-            assert_eq!(Head::parse(&whole[..end]), Ok(None), "{end}");
+            assert_eq!(RequestHead::parse(&whole[..end]), Ok(None), "{end}");
         }
-        assert_eq!(Head::parse(whole).unwrap().unwrap().length(), whole.len());
+        assert_eq!(
+            RequestHead::parse(whole).unwrap().unwrap().length(),
+            whole.len()
+        );
         for bad in [
             "GET\0/ HTTP/1.1\r\n\r\n",
             "PRI * HTTP/2.0\r\n\r\n",
             "{}\r\n\r\n",
         ] {
-            assert_eq!(Head::parse(bad.as_bytes()), Err(Malformed), "{bad:?}");
+            assert_eq!(
+                RequestHead::parse(bad.as_bytes()),
+                Err(MalformedRequest),
+                "{bad:?}"
+            );
         }
     }
 
@@ -312,7 +319,7 @@ mod tests {
         for text in [long, "\r\n".repeat(500), "a: b\r\n".repeat(150)] {
             let mut partial = PartialHead::default();
             let ends = 1..=text.len();
-            let parsed = ends.filter(|end| partial.is_due(&text.as_bytes()[..*end]));
+            let parsed = ends.filter(|end| partial.should_parse(&text.as_bytes()[..*end]));
             assert!(parsed.count() <= 12, "{text:?}");
         }
     }
@@ -324,7 +331,7 @@ mod tests {
             "\r\n\n\r\nGET /info HTTP/1.1\nHost: d\n\r\n",
             "GET /info HTTP/1.0\n\n",
         ] {
-            let whole = Head::parse(text.as_bytes()).unwrap().unwrap();
+            let whole = RequestHead::parse(text.as_bytes()).unwrap().unwrap();
             let next = format!("{text}GET / HTTP/1.1\r\n\r\n");
             for size in 1..next.len() {
                 let mut partial = PartialHead::default();
@@ -337,13 +344,20 @@ mod tests {
             }
         }
         let malformed = PartialHead::default().parse(b"\x16\x03\x01");
-        assert_eq!(malformed, Err(Malformed), "no empty line is waited for");
+        assert_eq!(
+            malformed,
+            Err(MalformedRequest),
+            "no empty line is waited for"
+        );
     }
 
     #[test]
     fn a_target_may_name_its_host() {
-        assert_eq!(path("http://docker/v1.41/nodes?x=1"), "/v1.41/nodes");
-        assert_eq!(path("http://docker"), "/");
-        assert_eq!(path("/images/http://x/json"), "/images/http://x/json");
+        assert_eq!(target_path("http://docker/v1.41/nodes?x=1"), "/v1.41/nodes");
+        assert_eq!(target_path("http://docker"), "/");
+        assert_eq!(
+            target_path("/images/http://x/json"),
+            "/images/http://x/json"
+        );
     }
 }

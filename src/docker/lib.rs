@@ -14,6 +14,7 @@ mod arbitrary_input;
 mod attach;
 mod body;
 mod case_insensitive;
+mod compat;
 mod connection;
 mod containers;
 mod error;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
-use skep_proto::transport::{Behalf, Caller, Origin, Peer, tune};
+use skep_proto::transport::{Caller, OnBehalfOf, Origin, Peer, tune};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio_rustls::TlsAcceptor;
@@ -24,7 +24,7 @@ pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// Connection of an authenticated client.
-pub(super) type Client = Pin<Box<dyn Duplex>>;
+pub(super) type ClientStream = Pin<Box<dyn Duplex>>;
 
 /// API names for the audit log.
 const VIA_SOCKET: &str = "docker";
@@ -39,7 +39,7 @@ pub enum Listener {
 }
 
 /// Accepted connection before its TLS handshake.
-pub(super) enum Accepted {
+pub(super) enum PendingConnection {
     Local(tokio::net::UnixStream),
     Remote(TcpStream, SocketAddr, TlsAcceptor),
 }
@@ -50,12 +50,12 @@ impl Listener {
         Ok(Self::Tcp(TcpListener::bind(addr).await?, config.into()))
     }
 
-    pub(super) async fn accept(&self) -> io::Result<Accepted> {
+    pub(super) async fn accept(&self) -> io::Result<PendingConnection> {
         match self {
-            Self::Socket(listener) => Ok(Accepted::Local(listener.accept().await?.0)),
+            Self::Socket(listener) => Ok(PendingConnection::Local(listener.accept().await?.0)),
             Self::Tcp(listener, acceptor) => {
                 let (stream, remote) = listener.accept().await?;
-                Ok(Accepted::Remote(stream, remote, acceptor.clone()))
+                Ok(PendingConnection::Remote(stream, remote, acceptor.clone()))
             }
         }
     }
@@ -70,18 +70,18 @@ impl std::fmt::Debug for Listener {
     }
 }
 
-impl Accepted {
+impl PendingConnection {
     /// Completes the TLS handshake of a TCP client; a local client needs none. Returns the client's
     /// identity, too.
-    pub async fn handshake(self) -> io::Result<(Client, Behalf)> {
+    pub async fn handshake(self) -> io::Result<(ClientStream, OnBehalfOf)> {
         let (stream, remote, acceptor) = match self {
             Self::Local(stream) => {
                 let uid = stream.peer_cred().ok().map(|peer| peer.uid());
-                let behalf = Behalf {
+                let behalf = OnBehalfOf {
                     caller: Caller::Local,
                     origin: Origin::local(uid, VIA_SOCKET),
                 };
-                let client: Client = Box::pin(stream);
+                let client: ClientStream = Box::pin(stream);
                 return Ok((client, behalf));
             }
             Self::Remote(stream, remote, acceptor) => (stream, remote, acceptor),
@@ -92,8 +92,8 @@ impl Accepted {
         match handshake.await {
             Ok(Ok(stream)) => {
                 let shown = stream.get_ref().1.peer_certificates();
-                let behalf = identity(shown.and_then(<[_]>::first), remote);
-                let client: Client = Box::pin(stream);
+                let behalf = client_identity(shown.and_then(<[_]>::first), remote);
+                let client: ClientStream = Box::pin(stream);
                 Ok((client, behalf))
             }
             Ok(Err(error)) => {
@@ -107,7 +107,7 @@ impl Accepted {
 
 /// Returns the identity in a client's certificate. One of the swarm's has the rights of its context;
 /// one of the CA that the daemon was started with has all rights.
-fn identity(certificate: Option<&CertificateDer<'_>>, remote: SocketAddr) -> Behalf {
+fn client_identity(certificate: Option<&CertificateDer<'_>>, remote: SocketAddr) -> OnBehalfOf {
     let peer = certificate.and_then(Peer::from_certificate);
     let mut origin = Origin {
         from: Some(remote),
@@ -124,7 +124,7 @@ fn identity(certificate: Option<&CertificateDer<'_>>, remote: SocketAddr) -> Beh
             Caller::Local
         }
     };
-    Behalf { caller, origin }
+    OnBehalfOf { caller, origin }
 }
 
 fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
+use skep_client::engine::Engine;
 use skep_proto::names::{NETWORK_KIND_LABEL, NETWORK_NAME_LABEL};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Meta, Network, NetworkSpec, Subnet};
-use skep_client::engine::Engine;
 
 use super::error::ApiError;
-use super::networks::{encoded, parse_list};
+use super::networks::{parse_list, percent_encode};
 use crate::json::network::OVERLAY;
 
 /// Label of an engine's local network, with the id of the swarm network that it belongs to.
@@ -30,36 +30,36 @@ pub(super) struct LocalNetwork {
 
 impl LocalNetwork {
     /// Lists the local networks of the swarm.
-    pub async fn all(engine: &Engine) -> Result<Vec<Self>, ApiError> {
+    pub async fn list(engine: &Engine) -> Result<Vec<Self>, ApiError> {
         let filters = json!({ "label": [LABEL] }).to_string();
-        let target = format!("/networks?filters={}", encoded(&filters));
-        let response = engine.ask(Method::GET, &target).await?;
+        let target = format!("/networks?filters={}", percent_encode(&filters));
+        let response = engine.send_empty(Method::GET, &target).await?;
         let all = parse_list(response.body())?;
-        Ok(all.iter().filter_map(Self::read).collect())
+        Ok(all.iter().filter_map(Self::from_json).collect())
     }
 
     /// Looks up a local network by the engine's or the swarm's name or id for it; `None` if it is
     /// the engine's own or unknown.
     pub async fn find(engine: &Engine, reference: &str) -> Result<Option<Self>, ApiError> {
-        let target = format!("/networks/{}", encoded(reference));
-        let response = engine.ask(Method::GET, &target).await?;
+        let target = format!("/networks/{}", percent_encode(reference));
+        let response = engine.send_empty(Method::GET, &target).await?;
         if response.status() == StatusCode::OK {
             let found = serde_json::from_slice(response.body()).unwrap_or_default();
-            return Ok(Self::read(&found));
+            return Ok(Self::from_json(&found));
         }
-        let mut all = Self::all(engine).await?;
-        all.retain(|local| local.is_called(reference));
+        let mut all = Self::list(engine).await?;
+        all.retain(|local| local.matches_reference(reference));
         Ok(all.pop().filter(|_| all.is_empty()))
     }
 
     /// Whether `reference` is the swarm's name for the network, or a prefix of its id.
-    pub fn is_called(&self, reference: &str) -> bool {
+    pub fn matches_reference(&self, reference: &str) -> bool {
         !reference.is_empty()
             && (self.swarm.name() == reference || self.swarm.id().starts_with(reference))
     }
 
     /// Reads the engine's JSON of a network; `None` if it is not the swarm's.
-    pub fn read(network: &Value) -> Option<Self> {
+    pub fn from_json(network: &Value) -> Option<Self> {
         let text = |path| network.pointer(path).and_then(Value::as_str);
         let label = |key: &str| network.get("Labels")?.get(key)?.as_str();
         let (id, local_name) = (label(LABEL)?, text("/Name")?);
@@ -140,13 +140,13 @@ impl LocalNetwork {
 }
 
 /// Translator of the engine's events about local networks.
-pub(super) struct NetworkEvents {
+pub(super) struct NetworkEventTranslator {
     engine: Engine,
     /// The local networks, as of the last event about another one.
     known: Vec<LocalNetwork>,
 }
 
-impl NetworkEvents {
+impl NetworkEventTranslator {
     pub fn new(engine: Engine) -> Self {
         let known = Vec::new();
         Self { engine, known }
@@ -156,7 +156,7 @@ impl NetworkEvents {
     pub async fn translate(&mut self, lines: Bytes) -> Bytes {
         let mut translated = Vec::with_capacity(lines.len());
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
-            match self.event(line).await {
+            match self.translate_event(line).await {
                 Some(event) => translated.extend(format!("{event}\n").bytes()),
                 None => translated.extend(line),
             }
@@ -165,14 +165,14 @@ impl NetworkEvents {
     }
 
     /// Translates one event; `None` if it is about something else.
-    async fn event(&mut self, line: &[u8]) -> Option<Value> {
+    async fn translate_event(&mut self, line: &[u8]) -> Option<Value> {
         let is_of_bridge = std::str::from_utf8(line)
             .ok()?
             .contains(r#""type":"bridge""#);
         let mut event: Value = is_of_bridge.then(|| serde_json::from_slice(line).ok())??;
         let id = event.pointer("/Actor/ID")?.as_str()?.to_owned();
         if !self.known.iter().any(|local| local.id == id) {
-            self.known = LocalNetwork::all(&self.engine).await.ok()?;
+            self.known = LocalNetwork::list(&self.engine).await.ok()?;
         }
         let swarm = &self.known.iter().find(|local| local.id == id)?.swarm;
         for (path, value) in [
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     fn local(name: &str, labels: &Value, range: &str) -> Option<LocalNetwork> {
-        LocalNetwork::read(&json!({
+        LocalNetwork::from_json(&json!({
             "Id": "e1", "Name": name, "Labels": labels,
             "IPAM": {"Config": [{"Subnet": "10.9.0.0/24", "IPRange": range}]},
         }))

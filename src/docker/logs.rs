@@ -8,38 +8,44 @@ use hyper::Response;
 use hyper::body::Bytes;
 use hyper::header::CONTENT_TYPE;
 use skep_proto::Error;
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogLine, LogSource, LogStream, LogsRequest, LogsResponse, TaskSpec};
-use skep_proto::human;
 
 use super::error::ApiError;
 use super::query::Query;
 use super::response::{self, ApiResult};
-use super::router::Call;
-use super::stream::{STDERR, STDOUT, SYSTEM_ERROR, frame, kind};
+use super::router::ApiCall;
+use super::stream::{STDERR, STDOUT, SYSTEM_ERROR, content_type, write_frame};
 
 /// Prefix of a line's context attributes.
 const CONTEXT: &str = "com.docker.swarm";
 
 /// Answers `GET /services/{service}/logs`.
-pub(super) async fn of_service(call: &Call<'_>) -> ApiResult {
-    let options = Options::of(&call.query)?;
-    let service = call.ask(|client| client.service(call.argument())).await?;
+pub(super) async fn service_logs(call: &ApiCall<'_>) -> ApiResult {
+    let options = LogOptions::from_query(&call.query)?;
+    let service = call
+        .call_swarm(|client| client.service(call.path_param()))
+        .await?;
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-    print(call, options, service.id(), has_terminal(task)).await
+    stream_logs(call, options, service.id(), has_terminal(task)).await
 }
 
 /// Answers `GET /tasks/{task}/logs`.
-pub(super) async fn of_task(call: &Call<'_>) -> ApiResult {
-    let options = Options::of(&call.query)?;
-    let task = call.ask(|client| client.task(call.argument())).await?;
+pub(super) async fn task_logs(call: &ApiCall<'_>) -> ApiResult {
+    let options = LogOptions::from_query(&call.query)?;
+    let task = call
+        .call_swarm(|client| client.task(call.path_param()))
+        .await?;
     // A task record may outlive its service.
-    let service = call.ask(|client| client.service(&task.service_id)).await;
+    let service = call
+        .call_swarm(|client| client.service(&task.service_id))
+        .await;
     let template = service.as_ref().ok();
     let template = template.and_then(|s| s.template(task.template_version));
     let spec = template.and_then(|template| template.task.as_ref());
-    print(call, options, task.id(), has_terminal(spec)).await
+    stream_logs(call, options, task.id(), has_terminal(spec)).await
 }
 
 fn has_terminal(task: Option<&TaskSpec>) -> bool {
@@ -47,35 +53,40 @@ fn has_terminal(task: Option<&TaskSpec>) -> bool {
     container.is_some_and(|container| container.tty)
 }
 
-async fn print(call: &Call<'_>, options: Options, id: &str, terminal: bool) -> ApiResult {
-    let lines = match call.router.client().logs(options.request(id)).await {
+async fn stream_logs(
+    call: &ApiCall<'_>,
+    options: LogOptions,
+    id: &str,
+    terminal: bool,
+) -> ApiResult {
+    let lines = match call.router.client().logs(options.to_request(id)).await {
         Ok(lines) => lines,
         Err(error) => return Err(call.api_error(error).await),
     };
-    let printer = Printer::new(&options, !terminal);
+    let printer = LogFormatter::new(&options, !terminal);
     let state = Some((lines, printer));
     let pieces = stream::unfold(state, |state| async move {
         let (mut lines, mut printer) = state?;
         loop {
             let piece = match lines.message().await {
-                Ok(Some(response)) => printer.print(response),
-                Ok(None) => return Some((printer.end(None), None)),
-                Err(status) => return Some((printer.end(Some(&status.into())), None)),
+                Ok(Some(response)) => printer.format_response(response),
+                Ok(None) => return Some((printer.final_frame(None), None)),
+                Err(status) => return Some((printer.final_frame(Some(&status.into())), None)),
             };
             if !piece.is_empty() {
                 return Some((piece, Some((lines, printer))));
             }
         }
     });
-    let mut response = Response::new(response::stream(pieces));
+    let mut response = Response::new(response::streaming_body(pieces));
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, kind(!terminal, call.version));
+    headers.insert(CONTENT_TYPE, content_type(!terminal, call.version));
     Ok(response)
 }
 
 /// Options of a logs request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Options {
+struct LogOptions {
     follow: bool,
     tail: Option<u64>,
     since_ns: i64,
@@ -85,11 +96,11 @@ struct Options {
     details: bool,
 }
 
-impl Options {
-    fn of(query: &Query) -> Result<Self, ApiError> {
+impl LogOptions {
+    fn from_query(query: &Query) -> Result<Self, ApiError> {
         let (stdout, stderr) = (query.flag("stdout"), query.flag("stderr"));
         if !stdout && !stderr {
-            return Err(ApiError::bad(
+            return Err(ApiError::bad_request(
                 "Bad parameters: you must choose at least one stream",
             ));
         }
@@ -97,9 +108,11 @@ impl Options {
             "" | "all" => None,
             text => match text.parse::<i64>().map(u64::try_from) {
                 Ok(Ok(lines)) => Some(lines),
-                Ok(Err(_)) => return Err(ApiError::bad("negative tail values not supported")),
+                Ok(Err(_)) => {
+                    return Err(ApiError::bad_request("negative tail values not supported"));
+                }
                 Err(_) => {
-                    return Err(ApiError::bad(
+                    return Err(ApiError::bad_request(
                         "tail value must be a positive integer or \"all\"",
                     ));
                 }
@@ -116,7 +129,7 @@ impl Options {
         })
     }
 
-    fn request(&self, id: &str) -> LogsRequest {
+    fn to_request(self, id: &str) -> LogsRequest {
         LogsRequest {
             reference: id.to_owned(),
             follow: self.follow,
@@ -131,7 +144,7 @@ impl Options {
 }
 
 /// Formats log lines for Docker's clients.
-struct Printer {
+struct LogFormatter {
     framed: bool,
     timestamps: bool,
     details: bool,
@@ -140,8 +153,8 @@ struct Printer {
     gaps: Vec<String>,
 }
 
-impl Printer {
-    fn new(options: &Options, framed: bool) -> Self {
+impl LogFormatter {
+    fn new(options: &LogOptions, framed: bool) -> Self {
         Self {
             framed,
             timestamps: options.timestamps,
@@ -151,12 +164,12 @@ impl Printer {
         }
     }
 
-    fn print(&mut self, response: LogsResponse) -> Bytes {
+    fn format_response(&mut self, response: LogsResponse) -> Bytes {
         match response.item {
             Some(Item::Batch(batch)) => {
                 let mut out = Vec::new();
                 for line in &batch.lines {
-                    self.line(line, &mut out);
+                    self.write_line(line, &mut out);
                 }
                 out.into()
             }
@@ -167,10 +180,10 @@ impl Printer {
             Some(Item::Gap(gap)) => {
                 // Missing nodes are reported last, because clients stop at the first error.
                 let node = if gap.hostname.is_empty() {
-gap.node_id
-} else {
-gap.hostname
-};
+                    gap.node_id
+                } else {
+                    gap.hostname
+                };
                 self.gaps.push(format!("node {node}: {}", gap.reason));
                 Bytes::new()
             }
@@ -179,7 +192,7 @@ gap.hostname
     }
 
     /// Returns the final error frame: missing nodes, and why the stream ended early.
-    fn end(&self, error: Option<&Error>) -> Bytes {
+    fn final_frame(&self, error: Option<&Error>) -> Bytes {
         let mut why = Vec::new();
         if !self.gaps.is_empty() {
             why.push(format!(
@@ -192,19 +205,19 @@ gap.hostname
         let mut out = Vec::new();
         if !why.is_empty() {
             let text = format!("Error grabbing logs: {}\n", why.join("; "));
-            self.frame(SYSTEM_ERROR, text.as_bytes(), &mut out);
+            self.write_frame(SYSTEM_ERROR, text.as_bytes(), &mut out);
         }
         out.into()
     }
 
-    fn line(&self, line: &LogLine, out: &mut Vec<u8>) {
+    fn write_line(&self, line: &LogLine, out: &mut Vec<u8>) {
         let mut text = Vec::with_capacity(line.data.len() + 64);
         if self.timestamps {
             text.extend_from_slice(human::rfc3339_fixed(line.at_ns).as_bytes());
             text.push(b' ');
         }
         if self.details {
-            text.extend_from_slice(self.context(line).as_bytes());
+            text.extend_from_slice(self.format_details(line).as_bytes());
             text.push(b' ');
         }
         text.extend_from_slice(&line.data);
@@ -212,12 +225,12 @@ gap.hostname
             LogStream::Stdout => STDOUT,
             LogStream::Stderr => STDERR,
         };
-        self.frame(stream, &text, out);
+        self.write_frame(stream, &text, out);
     }
 
     /// Formats the logging driver's attributes and the line's source: pairs sorted by name and
     /// URL-encoded.
-    fn context(&self, line: &LogLine) -> String {
+    fn format_details(&self, line: &LogLine) -> String {
         let mut pairs = line.details.clone();
         if let Some(source) = self.sources.get(&line.task_id) {
             pairs.insert(format!("{CONTEXT}.node.id"), source.node_id.clone());
@@ -233,12 +246,12 @@ gap.hostname
         pairs.join(",")
     }
 
-    fn frame(&self, stream: u8, text: &[u8], out: &mut Vec<u8>) {
+    fn write_frame(&self, stream: u8, text: &[u8], out: &mut Vec<u8>) {
         if self.framed {
-frame(stream, text, out)
-} else {
-out.extend_from_slice(text)
-}
+            write_frame(stream, text, out)
+        } else {
+            out.extend_from_slice(text)
+        }
     }
 }
 
@@ -248,8 +261,8 @@ mod tests {
 
     use super::*;
 
-    fn options(query: &str) -> Result<Options, ApiError> {
-        Options::of(&Query::of(Some(query)))
+    fn options(query: &str) -> Result<LogOptions, ApiError> {
+        LogOptions::from_query(&Query::parse(Some(query)))
     }
 
     fn batch(lines: Vec<LogLine>) -> LogsResponse {
@@ -288,7 +301,7 @@ mod tests {
     #[test]
     fn lines_are_framed_and_say_who_printed_them() {
         let options = options("stdout=1&details=1&timestamps=1").unwrap();
-        let mut printer = Printer::new(&options, true);
+        let mut printer = LogFormatter::new(&options, true);
         let source = LogsResponse {
             item: Some(Item::Source(LogSource {
                 task_id: "t1".into(),
@@ -297,8 +310,8 @@ mod tests {
                 ..LogSource::default()
             })),
         };
-        assert!(printer.print(source).is_empty());
-        let out = printer.print(batch(vec![line(LogStream::Stderr, b"oops\n")]));
+        assert!(printer.format_response(source).is_empty());
+        let out = printer.format_response(batch(vec![line(LogStream::Stderr, b"oops\n")]));
         let text = "2026-01-02T03:04:05.600000000Z a+b=c%2Cd,com.docker.swarm.node.id=n1,\
                     com.docker.swarm.service.id=s1,com.docker.swarm.task.id=t1 oops\n";
         let length = u8::try_from(text.len()).unwrap();
@@ -308,26 +321,26 @@ mod tests {
 
     #[test]
     fn a_terminals_bytes_go_as_they_came() {
-        let mut printer = Printer::new(&options("stdout=1").unwrap(), false);
+        let mut printer = LogFormatter::new(&options("stdout=1").unwrap(), false);
         let lines = vec![
             line(LogStream::Stdout, b"a\r\n"),
             line(LogStream::Stdout, b"b"),
         ];
-        assert_eq!(printer.print(batch(lines)), &b"a\r\nb"[..]);
+        assert_eq!(printer.format_response(batch(lines)), &b"a\r\nb"[..]);
     }
 
     #[test]
     fn what_is_missing_is_said_last() {
-        let mut printer = Printer::new(&options("stdout=1").unwrap(), true);
-        assert!(printer.end(None).is_empty());
+        let mut printer = LogFormatter::new(&options("stdout=1").unwrap(), true);
+        assert!(printer.final_frame(None).is_empty());
         let gap = LogGap {
             hostname: "beta".into(),
             reason: "it has no connection".into(),
             ..LogGap::default()
         };
         let item = Some(Item::Gap(gap));
-        assert!(printer.print(LogsResponse { item }).is_empty());
-        let last = printer.end(Some(&Error::unavailable("it ended")));
+        assert!(printer.format_response(LogsResponse { item }).is_empty());
+        let last = printer.final_frame(Some(&Error::unavailable("it ended")));
         assert_eq!(last[0], SYSTEM_ERROR);
         let text = String::from_utf8_lossy(&last[8..]).into_owned();
         assert!(text.starts_with("Error grabbing logs: warning: incomplete log stream."));

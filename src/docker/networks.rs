@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
+use skep_client::engine::Engine;
+use skep_client::term;
+use skep_compose::OF_THE_ENGINE;
+use skep_compose::parse;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -12,53 +16,56 @@ use skep_proto::v1::{
     RemoveNetwork, ServiceSpec, SwarmState,
 };
 use skep_proto::{Code, Error};
-use skep_client::engine::Engine;
-use skep_client::term;
-use skep_compose::parse;
-use skep_compose::OF_THE_ENGINE;
 
 use super::body::{self, Incoming};
 use super::error::ApiError;
 use super::local_network::{LABEL, LocalNetwork};
 use super::query::filters_json;
 use super::response::{ApiResult, empty, json};
-use super::router::Call;
-use super::system::forwarded;
+use super::router::ApiCall;
+use super::system::forward_response;
 use crate::json::network;
 
 /// Length of an engine's network id, hex digits; ids of the swarm are shorter.
 const ENGINE_ID_LEN: usize = 64;
 
 /// Returns the swarm's networks that match the filters. A worker knows only those on its host.
-async fn of_the_swarm(call: &Call<'_>, filters: Vec<FilterTerm>) -> Result<Vec<Network>, ApiError> {
+async fn swarm_networks(
+    call: &ApiCall<'_>,
+    filters: Vec<FilterTerm>,
+) -> Result<Vec<Network>, ApiError> {
     let info = call.router.info().await?;
     if info.manager && info.state() == SwarmState::Active {
-        return call.ask(|client| client.networks(filters)).await;
+        return call.call_swarm(|client| client.networks(filters)).await;
     }
-    let here = LocalNetwork::all(call.router.engine()).await?.into_iter();
+    let here = LocalNetwork::list(call.router.engine()).await?.into_iter();
     let here = here.filter(|local| local.matches(&filters));
     Ok(here.map(|local| local.swarm).collect())
 }
 
 /// Answers `GET /networks`.
-pub(super) async fn list(call: &Call<'_>) -> ApiResult {
-    let response = call.router.engine().ask(Method::GET, &call.target).await?;
+pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
+    let response = call
+        .router
+        .engine()
+        .send_empty(Method::GET, &call.target)
+        .await?;
     if response.status() != StatusCode::OK {
-        return Ok(forwarded(response));
+        return Ok(forward_response(response));
     }
-    let networks = of_the_swarm(call, call.query.filters()?).await?;
+    let networks = swarm_networks(call, call.query.filters()?).await?;
     let mut shown: Vec<Value> = parse_list(response.body())?;
     shown.retain(|network| {
         let labels = network.get("Labels");
         labels.and_then(|labels| labels.get(LABEL)).is_none()
     });
     for network in &networks {
-        shown.push(value(&network::Network::from(network))?);
+        shown.push(to_json(&network::Network::from(network))?);
     }
     json(StatusCode::OK, &shown)
 }
 
-fn value(network: &network::Network) -> Result<Value, ApiError> {
+fn to_json(network: &network::Network) -> Result<Value, ApiError> {
     let written = serde_json::to_value(network);
     written.map_err(|e| Error::internal(format!("cannot serialise a network: {e}")).into())
 }
@@ -74,7 +81,7 @@ pub(super) fn parse_list(body: &[u8]) -> Result<Vec<Value>, ApiError> {
 
 /// Resolves `reference` to a network of the swarm; `None` if the engine has to answer. An id prefix
 /// counts only if the engine has no network that matches it.
-async fn resolve(call: &Call<'_>, reference: &str) -> Result<Option<Network>, ApiError> {
+async fn resolve(call: &ApiCall<'_>, reference: &str) -> Result<Option<Network>, ApiError> {
     let info = call.router.info().await?;
     if !info.manager || call.query.get("scope") == "local" {
         return Ok(None);
@@ -90,25 +97,32 @@ async fn resolve(call: &Call<'_>, reference: &str) -> Result<Option<Network>, Ap
     if found.id() == reference || found.name().eq_ignore_ascii_case(reference) {
         return Ok(Some(found));
     }
-    let target = format!("/networks/{}", encoded(reference));
-    let response = call.router.engine().ask(Method::GET, &target).await?;
+    let target = format!("/networks/{}", percent_encode(reference));
+    let response = call
+        .router
+        .engine()
+        .send_empty(Method::GET, &target)
+        .await?;
     Ok((response.status() == StatusCode::NOT_FOUND).then_some(found))
 }
 
-pub(super) fn encoded(text: &str) -> String {
+pub(super) fn percent_encode(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
 /// Replaces ids of the engine's predefined networks in a service spec by their names, because only
 /// this engine knows the ids. Sends one request for all, because only the managers limit how many
 /// networks a service has.
-pub(super) async fn name_own(engine: &Engine, spec: &mut ServiceSpec) -> Result<(), ApiError> {
+pub(super) async fn name_predefined_networks(
+    engine: &Engine,
+    spec: &mut ServiceSpec,
+) -> Result<(), ApiError> {
     if !attachments(spec).any(|attachment| is_engine_id(&attachment.network)) {
         return Ok(());
     }
     let filters = json!({ "type": ["builtin"] }).to_string();
-    let target = format!("/networks?filters={}", encoded(&filters));
-    let response = engine.ask(Method::GET, &target).await?;
+    let target = format!("/networks?filters={}", percent_encode(&filters));
+    let response = engine.send_empty(Method::GET, &target).await?;
     let known = parse_list(response.body()).unwrap_or_default();
     let names = known.iter().filter_map(|network| {
         let name = network.get("Name")?.as_str()?;
@@ -133,8 +147,8 @@ fn is_engine_id(id: &str) -> bool {
 }
 
 /// Answers `GET /networks/{reference}`.
-pub(super) async fn inspect(call: &Call<'_>) -> ApiResult {
-    let reference = call.argument();
+pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
+    let reference = call.path_param();
     // Swarm has its own ids for the engine's predefined networks, and clients use them in services.
     if call.query.get("scope") == "swarm" && OF_THE_ENGINE.contains(&reference) {
         let own = network::Network::predefined(reference);
@@ -147,24 +161,30 @@ pub(super) async fn inspect(call: &Call<'_>) -> ApiResult {
         && let Some(local) = LocalNetwork::find(call.router.engine(), reference).await?
     {
         found = if is_manager {
-resolve(call, local.swarm.id()).await?
-} else {
-Some(local.swarm)
-};
+            resolve(call, local.swarm.id()).await?
+        } else {
+            Some(local.swarm)
+        };
     }
     let Some(network) = found else {
-        let response = call.router.engine().ask(Method::GET, &call.target).await?;
-        return Ok(forwarded(response));
+        let response = call
+            .router
+            .engine()
+            .send_empty(Method::GET, &call.target)
+            .await?;
+        return Ok(forward_response(response));
     };
     let mut shown = network::Network::from(&network);
     if is_manager && call.query.flag("verbose") {
-        let services = call.ask(|client| client.services(Vec::new())).await?;
-        let tasks = call.ask(|client| client.tasks(Vec::new())).await?;
-        let nodes = call.ask(|client| client.nodes(Vec::new())).await?;
+        let services = call
+            .call_swarm(|client| client.services(Vec::new()))
+            .await?;
+        let tasks = call.call_swarm(|client| client.tasks(Vec::new())).await?;
+        let nodes = call.call_swarm(|client| client.nodes(Vec::new())).await?;
         shown = shown.with_members(&services, &tasks, &nodes);
     }
-    let mut shown = value(&shown)?;
-    if let Some(containers) = containers_here(call, network.id()).await?
+    let mut shown = to_json(&shown)?;
+    if let Some(containers) = local_containers(call, network.id()).await?
         && let Value::Object(fields) = &mut shown
     {
         fields.insert("Containers".to_owned(), containers);
@@ -177,11 +197,11 @@ Some(local.swarm)
 }
 
 /// Returns the containers of this host on a network of the swarm.
-async fn containers_here(call: &Call<'_>, id: &str) -> Result<Option<Value>, ApiError> {
+async fn local_containers(call: &ApiCall<'_>, id: &str) -> Result<Option<Value>, ApiError> {
     let engine = call.router.engine();
     let filters = json!({ "label": [format!("{LABEL}={id}")] }).to_string();
-    let target = format!("/networks?filters={}", encoded(&filters));
-    let response = engine.ask(Method::GET, &target).await?;
+    let target = format!("/networks?filters={}", percent_encode(&filters));
+    let response = engine.send_empty(Method::GET, &target).await?;
     let found = parse_list(response.body()).unwrap_or_default();
     let Some(here) = found
         .first()
@@ -189,57 +209,63 @@ async fn containers_here(call: &Call<'_>, id: &str) -> Result<Option<Value>, Api
     else {
         return Ok(None);
     };
-    let target = format!("/networks/{}", encoded(here));
-    let response = engine.ask(Method::GET, &target).await?;
+    let target = format!("/networks/{}", percent_encode(here));
+    let response = engine.send_empty(Method::GET, &target).await?;
     let local: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     let containers = local.get("Containers").cloned();
     Ok(containers.filter(|all| all.as_object().is_some_and(|all| !all.is_empty())))
 }
 
 /// Answers `POST /networks/create`.
-pub(super) async fn create(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let bytes = body::whole(sent).await?;
+pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let bytes = body::read_to_end(sent).await?;
     let wanted: network::NetworkSpec = body::parse(&bytes)?;
-    if !wanted.is_of_the_swarm() {
+    if !wanted.is_swarm_scoped() {
         let bytes = Bytes::from(bytes);
         let engine = call.router.engine();
-        return Ok(forwarded(
-            engine.send(Method::POST, &call.target, bytes).await?,
+        return Ok(forward_response(
+            engine.send_json(Method::POST, &call.target, bytes).await?,
         ));
     }
     let spec = NetworkSpec::try_from(wanted)?;
     let verb = CreateNetwork { spec: Some(spec) };
     let done = call
-        .ask(|client| client.write(Verb::CreateNetwork(verb)))
+        .call_swarm(|client| client.write(Verb::CreateNetwork(verb)))
         .await?;
     let answer = json!({ "Id": done.id, "Warning": done.warnings.join("; ") });
     json(StatusCode::CREATED, &answer)
 }
 
 /// Answers `DELETE /networks/{network}`.
-pub(super) async fn remove(call: &Call<'_>) -> ApiResult {
-    let Some(network) = resolve(call, call.argument()).await? else {
+pub(super) async fn remove(call: &ApiCall<'_>) -> ApiResult {
+    let Some(network) = resolve(call, call.path_param()).await? else {
         let engine = call.router.engine();
-        return Ok(forwarded(engine.ask(Method::DELETE, &call.target).await?));
+        return Ok(forward_response(
+            engine.send_empty(Method::DELETE, &call.target).await?,
+        ));
     };
     let verb = RemoveNetwork {
         network: network.id().to_owned(),
     };
-    call.ask(|client| client.write(Verb::RemoveNetwork(verb)))
+    call.call_swarm(|client| client.write(Verb::RemoveNetwork(verb)))
         .await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Answers `POST /networks/prune`.
-pub(super) async fn prune(call: &Call<'_>) -> ApiResult {
+pub(super) async fn prune(call: &ApiCall<'_>) -> ApiResult {
     let filters = call.query.filters()?;
     // Excludes the local networks behind the swarm's networks, so that no client prunes them.
     let engines = [filters.clone(), vec![term("label!", LABEL)]].concat();
-    let engines = encoded(&filters_json(&engines));
+    let engines = percent_encode(&filters_json(&engines));
     let target = format!("/networks/prune?filters={engines}");
-    let response = call.router.engine().ask(Method::POST, &target).await?;
+    let response = call
+        .router
+        .engine()
+        .send_empty(Method::POST, &target)
+        .await?;
     if response.status() != StatusCode::OK {
-        return Ok(forwarded(response));
+        return Ok(forward_response(response));
     }
     let response: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     let mut deleted = response
@@ -250,10 +276,10 @@ pub(super) async fn prune(call: &Call<'_>) -> ApiResult {
     let info = call.router.info().await?;
     if info.manager && info.state() == SwarmState::Active {
         let verb = PruneNetworks {
-            filters: moments(filters)?,
+            filters: convert_until_filters(filters)?,
         };
         let done = call
-            .ask(|client| client.write(Verb::PruneNetworks(verb)))
+            .call_swarm(|client| client.write(Verb::PruneNetworks(verb)))
             .await?;
         deleted.extend(done.related.into_iter().map(Value::String));
     }
@@ -263,11 +289,11 @@ pub(super) async fn prune(call: &Call<'_>) -> ApiResult {
 }
 
 /// Converts Docker's time formats in `until` filters to the managers' format.
-fn moments(filters: Vec<FilterTerm>) -> Result<Vec<FilterTerm>, ApiError> {
+fn convert_until_filters(filters: Vec<FilterTerm>) -> Result<Vec<FilterTerm>, ApiError> {
     let filters = filters.into_iter().map(|term| match term.key.as_str() {
-        "until" => parse::until(&term.value)
+        "until" => parse::until_filter(&term.value)
             .map(|value| FilterTerm { value, ..term })
-            .map_err(ApiError::bad),
+            .map_err(ApiError::bad_request),
         _ => Ok(term),
     });
     filters.collect()
@@ -312,7 +338,9 @@ mod tests {
             }),
             ..ServiceSpec::default()
         };
-        name_own(&Engine::at(&socket), &mut spec).await.unwrap();
+        name_predefined_networks(&Engine::from_socket(&socket), &mut spec)
+            .await
+            .unwrap();
         let names: Vec<&str> = attachments(&spec).map(|on| on.network.as_str()).collect();
         assert_eq!(names, ["back", "host", &id("b"), &id("c"), "host"]);
     }

@@ -1,10 +1,10 @@
 //! Pins a service's image to its digest. Since API version 1.30, clients resolve the digest
 //! themselves, or leave it out on purpose. For older clients Docker resolves it, and so does Skep.
 
-use skep_proto::image::name_tag;
+use skep_proto::image::make_tag_explicit;
 use skep_proto::v1::{ResolveImageRequest, ServiceSpec, TaskSpec};
 
-use super::router::Call;
+use super::router::ApiCall;
 use super::version::Version;
 
 /// First API version whose clients resolve the digest.
@@ -13,12 +13,12 @@ const CHOSEN_SINCE: Version = Version(1, 30);
 /// Resolves the digest for an old client. Returns a warning if the image cannot be found.
 ///
 /// `before` is the service's current spec.
-pub(super) async fn pin(
-    call: &Call<'_>,
+pub(super) async fn pin_digest(
+    call: &ApiCall<'_>,
     spec: &mut ServiceSpec,
     before: Option<&TaskSpec>,
 ) -> Option<String> {
-    name_tag(spec);
+    make_tag_explicit(spec);
     let task = spec.task.as_mut()?;
     let container = task.container.as_ref()?;
     if call.version >= CHOSEN_SINCE || container.image.is_empty() || container.image.contains('@') {
@@ -29,9 +29,9 @@ pub(super) async fn pin(
         registry_auth: container.registry_auth.clone(),
         local: false,
     };
-    let found = call.ask(|client| async move {
+    let found = call.call_swarm(|client| async move {
         let mut images = client.images()?;
-        client.bounded(images.resolve(request)).await
+        client.call_with_timeout(images.resolve(request)).await
     });
     let found = found.await.unwrap_or_default();
     if !found.is_known() {
@@ -41,6 +41,6 @@ pub(super) async fn pin(
             container.image
         ));
     }
-    found.settle(task, before);
+    found.pin_task(task, before);
     None
 }

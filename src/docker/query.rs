@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use skep_proto::v1::FilterTerm;
 use skep_client::term;
+use skep_proto::v1::FilterTerm;
 
 use super::error::ApiError;
 
@@ -15,7 +15,7 @@ pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
     /// Parses a query string, without its question mark.
-    pub fn of(text: Option<&str>) -> Self {
+    pub fn parse(text: Option<&str>) -> Self {
         Self(
             form_urlencoded::parse(text.unwrap_or_default().as_bytes())
                 .into_owned()
@@ -24,7 +24,7 @@ impl Query {
     }
 
     /// Returns the query string with `name` set to `value`.
-    pub fn with(&self, name: &str, value: &str) -> String {
+    pub fn encode_with(&self, name: &str, value: &str) -> String {
         let others = self.0.iter().filter(|(key, _)| key != name);
         form_urlencoded::Serializer::new(String::new())
             .extend_pairs(others)
@@ -51,7 +51,7 @@ impl Query {
         match self.get(name) {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
             "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-            other => Err(ApiError::bad(format!(
+            other => Err(ApiError::bad_request(format!(
                 "invalid value for {name}: {other}: strconv.ParseBool: parsing {other:?}: \
                  invalid syntax"
             ))),
@@ -68,7 +68,7 @@ impl Query {
     pub fn version(&self, of: &str) -> Result<u64, ApiError> {
         let text = self.get("version");
         text.parse().map_err(|_| {
-            ApiError::bad(format!(
+            ApiError::bad_request(format!(
                 "invalid {of} version '{text}': strconv.ParseUint: parsing {text:?}: invalid syntax"
             ))
         })
@@ -81,7 +81,7 @@ impl Query {
         if text.is_empty() {
             return Ok(None);
         }
-        let bad = || ApiError::bad(format!("invalid value for {name}: {text}"));
+        let bad = || ApiError::bad_request(format!("invalid value for {name}: {text}"));
         let (seconds, decimals) = text.split_once('.').unwrap_or((text, ""));
         let seconds: i64 = seconds.parse().map_err(|_| bad())?;
         if !decimals.chars().all(|c| c.is_ascii_digit()) {
@@ -104,9 +104,9 @@ impl Query {
         if text.is_empty() {
             return Ok(Vec::new());
         }
-        let bad = |why: &str| ApiError::bad(format!("invalid filter: {why}"));
-        let Value::Object(keys) =
-            serde_json::from_str(text).map_err(|e| bad(&format!("{text:?} is not valid JSON: {e}")))?
+        let bad = |why: &str| ApiError::bad_request(format!("invalid filter: {why}"));
+        let Value::Object(keys) = serde_json::from_str(text)
+            .map_err(|e| bad(&format!("{text:?} is not valid JSON: {e}")))?
         else {
             return Err(bad("expected a JSON object of lists"));
         };
@@ -148,7 +148,7 @@ mod tests {
         let encoded: String = form_urlencoded::Serializer::new(String::new())
             .append_pair("filters", text)
             .finish();
-        let terms = Query::of(Some(&encoded)).filters()?;
+        let terms = Query::parse(Some(&encoded)).filters()?;
         Ok(terms.into_iter().map(|t| (t.key, t.value)).collect())
     }
 
@@ -157,7 +157,7 @@ mod tests {
         let wanted = vec![("label".to_owned(), "a=b c".to_owned())];
         assert_eq!(filters(r#"{"label":["a=b c"]}"#), Ok(wanted.clone()));
         assert_eq!(filters(r#"{"label":{"a=b c":true}}"#), Ok(wanted));
-        assert_eq!(Query::of(None).filters().unwrap().len(), 0);
+        assert_eq!(Query::parse(None).filters().unwrap().len(), 0);
         for bad in ["{", "[]", r#"{"a":1}"#, r#"{"a":[1]}"#] {
             assert_eq!(filters(bad).unwrap_err().status.as_u16(), 400, "{bad}");
         }
@@ -165,21 +165,21 @@ mod tests {
 
     #[test]
     fn a_version_has_to_be_a_number() {
-        assert_eq!(Query::of(Some("version=12")).version("node"), Ok(12));
+        assert_eq!(Query::parse(Some("version=12")).version("node"), Ok(12));
         for text in ["", "version=", "version=-1", "version=x"] {
-            let fault = Query::of(Some(text)).version("node").unwrap_err();
+            let fault = Query::parse(Some(text)).version("node").unwrap_err();
             assert!(
                 fault.message.starts_with("invalid node version '"),
                 "{text}"
             );
         }
-        assert!(Query::of(Some("force=yes")).flag("force"));
-        assert!(!Query::of(Some("force=False")).flag("force"));
+        assert!(Query::parse(Some("force=yes")).flag("force"));
+        assert!(!Query::parse(Some("force=False")).flag("force"));
     }
 
     #[test]
     fn a_moment_is_read_to_the_nanosecond() {
-        let time = |text: &str| Query::of(Some(&format!("since={text}"))).time("since");
+        let time = |text: &str| Query::parse(Some(&format!("since={text}"))).time("since");
         assert_eq!(time(""), Ok(None));
         assert_eq!(time("5"), Ok(Some(5_000_000_000)));
         assert_eq!(time("5.000000001"), Ok(Some(5_000_000_001)));
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_flag_that_is_no_flag_is_named() {
-        let query = Query::of(Some("status=true&insertDefaults=maybe&x=1"));
+        let query = Query::parse(Some("status=true&insertDefaults=maybe&x=1"));
         assert_eq!(query.strict_flag("status"), Ok(true));
         assert_eq!(query.strict_flag("absent"), Ok(false));
         let fault = query.strict_flag("insertDefaults").unwrap_err();

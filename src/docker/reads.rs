@@ -8,7 +8,7 @@ use skep_proto::v1::{FilterTerm, Kind, Object, RootCa, Service, Task};
 
 use super::error::ApiError;
 use super::response::{ApiResult, json};
-use super::router::Call;
+use super::router::ApiCall;
 use super::version::Version;
 use crate::json::{self, NetworkIndex, View};
 
@@ -18,16 +18,16 @@ const STATUS_SINCE: Version = Version(1, 41);
 const NETWORKS_OF_TASKS_SINCE: Version = Version(1, 25);
 
 /// Answers `GET /swarm`.
-pub(super) async fn swarm(call: &Call<'_>) -> ApiResult {
-    let cluster = call.ask(|client| client.cluster()).await?;
+pub(super) async fn inspect_swarm(call: &ApiCall<'_>) -> ApiResult {
+    let cluster = call.call_swarm(|client| client.cluster()).await?;
     let shown = json::Cluster::new(&cluster, View::Api).with_tokens(&cluster);
     json(StatusCode::OK, &shown)
 }
 
 /// Answers `GET /nodes`.
-pub(super) async fn nodes(call: &Call<'_>) -> ApiResult {
+pub(super) async fn list_nodes(call: &ApiCall<'_>) -> ApiResult {
     let filters = call.query.filters()?;
-    let nodes = call.ask(|client| client.nodes(filters)).await?;
+    let nodes = call.call_swarm(|client| client.nodes(filters)).await?;
     let root = root_ca(call).await?;
     let shown: Vec<_> = nodes
         .iter()
@@ -37,46 +37,50 @@ pub(super) async fn nodes(call: &Call<'_>) -> ApiResult {
 }
 
 /// Answers `GET /nodes/{node}`.
-pub(super) async fn node(call: &Call<'_>) -> ApiResult {
-    let node = call.ask(|client| client.node(call.argument())).await?;
+pub(super) async fn inspect_node(call: &ApiCall<'_>) -> ApiResult {
+    let node = call
+        .call_swarm(|client| client.node(call.path_param()))
+        .await?;
     let root = root_ca(call).await?;
     json(StatusCode::OK, &json::Node::for_api(&node, root.as_ref()))
 }
 
-async fn root_ca(call: &Call<'_>) -> Result<Option<RootCa>, ApiError> {
-    Ok(call.ask(|client| client.cluster()).await?.root_ca)
+async fn root_ca(call: &ApiCall<'_>) -> Result<Option<RootCa>, ApiError> {
+    Ok(call.call_swarm(|client| client.cluster()).await?.root_ca)
 }
 
 /// Returns the swarm's networks if `is_needed`, else none.
-async fn networks(call: &Call<'_>, is_needed: bool) -> Result<NetworkIndex, ApiError> {
+async fn network_index(call: &ApiCall<'_>, is_needed: bool) -> Result<NetworkIndex, ApiError> {
     if !is_needed {
         return Ok(NetworkIndex::default());
     }
-    let networks = call.ask(|client| client.networks(Vec::new())).await?;
+    let networks = call
+        .call_swarm(|client| client.networks(Vec::new()))
+        .await?;
     Ok(NetworkIndex::new(networks))
 }
 
-fn is_on_any(service: &Service) -> bool {
+fn has_virtual_addresses(service: &Service) -> bool {
     !service.virtual_addresses.is_empty()
 }
 
 /// Answers `GET /services`.
-pub(super) async fn services(call: &Call<'_>) -> ApiResult {
+pub(super) async fn list_services(call: &ApiCall<'_>) -> ApiResult {
     let filters = call.query.filters()?;
     let with_status = call.version >= STATUS_SINCE && call.query.strict_flag("status")?;
-    let services = call.ask(|client| client.services(filters)).await?;
+    let services = call.call_swarm(|client| client.services(filters)).await?;
     let mut tasks: BTreeMap<String, Vec<Task>> = BTreeMap::new();
     if with_status && !services.is_empty() {
-        for task in call.ask(|client| client.tasks_to_count()).await? {
+        for task in call.call_swarm(|client| client.tasks_to_count()).await? {
             tasks.entry(task.service_id.clone()).or_default().push(task);
         }
     }
-    let networks = networks(call, services.iter().any(is_on_any)).await?;
+    let networks = network_index(call, services.iter().any(has_virtual_addresses)).await?;
     let shown: Vec<_> = services
         .iter()
         .map(|service| {
             let own = tasks.get(service.id()).into_iter().flatten();
-            let mut shown = for_version(service, &networks, call.version);
+            let mut shown = service_for_version(service, &networks, call.version);
             shown.service_status = with_status.then(|| json::ServiceStatus::new(service, own));
             shown
         })
@@ -85,9 +89,11 @@ pub(super) async fn services(call: &Call<'_>) -> ApiResult {
 }
 
 /// Answers `GET /services/{service}`.
-pub(super) async fn service(call: &Call<'_>) -> ApiResult {
+pub(super) async fn inspect_service(call: &ApiCall<'_>) -> ApiResult {
     let with_defaults = call.query.strict_flag("insertDefaults")?;
-    let mut service = call.ask(|client| client.service(call.argument())).await?;
+    let mut service = call
+        .call_swarm(|client| client.service(call.path_param()))
+        .await?;
     if with_defaults {
         let specs = service
             .spec
@@ -95,34 +101,41 @@ pub(super) async fn service(call: &Call<'_>) -> ApiResult {
             .chain(service.wording.as_deref_mut());
         specs.for_each(json::defaults::insert);
     }
-    let networks = networks(call, is_on_any(&service)).await?;
+    let networks = network_index(call, has_virtual_addresses(&service)).await?;
     json(
         StatusCode::OK,
-        &for_version(&service, &networks, call.version),
+        &service_for_version(&service, &networks, call.version),
     )
 }
 
 /// Converts a service for a client of API `version`.
-fn for_version(service: &Service, networks: &NetworkIndex, version: Version) -> json::Service {
+fn service_for_version(
+    service: &Service,
+    networks: &NetworkIndex,
+    version: Version,
+) -> json::Service {
     let shown = json::Service::for_api(service, networks);
     if version < NETWORKS_OF_TASKS_SINCE {
-shown.for_old_clients()
-} else {
-shown
-}
+        shown.for_old_clients()
+    } else {
+        shown
+    }
 }
 
 /// Answers `GET /tasks`.
-pub(super) async fn tasks(call: &Call<'_>) -> ApiResult {
+pub(super) async fn list_tasks(call: &ApiCall<'_>) -> ApiResult {
     let filters = call.query.filters()?;
-    let tasks = call.ask(|client| client.tasks(filters)).await?;
+    let tasks = call.call_swarm(|client| client.tasks(filters)).await?;
     let services = if tasks.is_empty() {
         BTreeMap::new()
     } else {
-        by_id(call.ask(|client| client.services(Vec::new())).await?)
+        index_by_id(
+            call.call_swarm(|client| client.services(Vec::new()))
+                .await?,
+        )
     };
     let is_on_any = tasks.iter().any(|task| !task.addresses.is_empty());
-    let networks = networks(call, is_on_any).await?;
+    let networks = network_index(call, is_on_any).await?;
     let shown: Vec<_> = tasks
         .iter()
         .map(|task| json::Task::for_api(task, services.get(&task.service_id), &networks))
@@ -130,7 +143,7 @@ pub(super) async fn tasks(call: &Call<'_>) -> ApiResult {
     json(StatusCode::OK, &shown)
 }
 
-fn by_id(services: Vec<Service>) -> BTreeMap<String, Service> {
+fn index_by_id(services: Vec<Service>) -> BTreeMap<String, Service> {
     services
         .into_iter()
         .map(|service| (service.id().to_owned(), service))
@@ -138,39 +151,45 @@ fn by_id(services: Vec<Service>) -> BTreeMap<String, Service> {
 }
 
 /// Answers `GET /tasks/{task}`.
-pub(super) async fn task(call: &Call<'_>) -> ApiResult {
-    let task = call.ask(|client| client.task(call.argument())).await?;
+pub(super) async fn inspect_task(call: &ApiCall<'_>) -> ApiResult {
+    let task = call
+        .call_swarm(|client| client.task(call.path_param()))
+        .await?;
     // A task record may outlive its service.
-    let service = call.ask(|client| client.service(&task.service_id)).await;
-    let networks = networks(call, !task.addresses.is_empty()).await?;
+    let service = call
+        .call_swarm(|client| client.service(&task.service_id))
+        .await;
+    let networks = network_index(call, !task.addresses.is_empty()).await?;
     let shown = json::Task::for_api(&task, service.as_ref().ok(), &networks);
     json(StatusCode::OK, &shown)
 }
 
 /// Answers `GET /secrets` and `GET /configs`.
-pub(super) async fn files(call: &Call<'_>, kind: Kind) -> ApiResult {
+pub(super) async fn list_files(call: &ApiCall<'_>, kind: Kind) -> ApiResult {
     let mut filters = call.query.filters()?;
     // Docker's `names` filter of secrets matches whole names; `name` matches a prefix.
     let mut whole = Vec::new();
     if kind == Kind::Secret {
         (whole, filters) = filters.into_iter().partition(|term| term.key == "names");
     }
-    let objects = call.ask(|client| client.list(kind, filters)).await?;
+    let objects = call.call_swarm(|client| client.list(kind, filters)).await?;
     let shown: Vec<_> = objects
         .iter()
         .filter_map(|object| json::File::new(object, View::Api))
-        .filter(|file| whole.is_empty() || is_among(file.name(), &whole))
+        .filter(|file| whole.is_empty() || matches_name_filter(file.name(), &whole))
         .collect();
     json(StatusCode::OK, &shown)
 }
 
-fn is_among(name: &str, whole: &[FilterTerm]) -> bool {
+fn matches_name_filter(name: &str, whole: &[FilterTerm]) -> bool {
     whole.iter().any(|term| term.value == name)
 }
 
 /// Answers `GET /secrets/{secret}` and `GET /configs/{config}`.
-pub(super) async fn file(call: &Call<'_>, kind: Kind) -> ApiResult {
-    let object: Object = call.ask(|client| client.get(kind, call.argument())).await?;
+pub(super) async fn inspect_file(call: &ApiCall<'_>, kind: Kind) -> ApiResult {
+    let object: Object = call
+        .call_swarm(|client| client.get(kind, call.path_param()))
+        .await?;
     match json::File::new(&object, View::Api) {
         Some(file) => json(StatusCode::OK, &file),
         None => Err(ApiError::not_found()),

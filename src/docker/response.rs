@@ -4,7 +4,7 @@ use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
-pub(crate) use skep_client::body::{Body, stream, whole};
+pub(crate) use skep_client::body::{Body, full_body, streaming_body};
 
 use super::error::ApiError;
 use super::version::NEWEST;
@@ -24,7 +24,7 @@ pub(super) fn json<T: Serialize>(status: StatusCode, value: &T) -> ApiResult {
         )
     })?;
     body.push(b'\n');
-    let mut response = Response::new(whole(body));
+    let mut response = Response::new(full_body(body));
     *response.status_mut() = status;
     response
         .headers_mut()
@@ -34,7 +34,7 @@ pub(super) fn json<T: Serialize>(status: StatusCode, value: &T) -> ApiResult {
 
 /// Returns a response without a body.
 pub(super) fn empty(status: StatusCode) -> ApiResponse {
-    let mut response = Response::new(whole(Bytes::new()));
+    let mut response = Response::new(full_body(Bytes::new()));
     *response.status_mut() = status;
     response
 }

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
 use hyper::StatusCode;
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::v1::StateMark;
 use skep_proto::{Error, Result};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -30,19 +30,19 @@ type MarkSender = oneshot::Sender<Result<StateMark>>;
 /// Cache of responses by request target.
 #[derive(Debug)]
 pub(super) struct ResponseCache {
-    shared: Arc<Shared>,
+    shared: Arc<CacheState>,
     requests: mpsc::Sender<MarkSender>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
-    entries: Mutex<Entries>,
+struct CacheState {
+    entries: Mutex<CacheEntries>,
     /// Signals the first entry in an empty cache, which starts the idle timer.
     first: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Entries {
+struct CacheEntries {
     /// Responses by request target, with the newest state marker that was known before each was
     /// made.
     by_target: HashMap<String, (Option<StateMark>, WireResponse)>,
@@ -66,14 +66,14 @@ impl ResponseCache {
         M: FnMut() -> F + Send + 'static,
     {
         let (requests, received) = mpsc::channel(ASKING_MAX);
-        let shared = Arc::new(Shared::default());
-        tokio::spawn(run_checks(shared.clone(), idle, newest, received));
+        let shared = Arc::new(CacheState::default());
+        tokio::spawn(run_quorum_checks(shared.clone(), idle, newest, received));
         Self { shared, requests }
     }
 
     /// Returns the cached response to `target` if it is still valid, else `new`. Fails if a cached
     /// response cannot be checked, since no quorum confirms the newest state.
-    pub async fn get_or_make(
+    pub async fn get_or_compute(
         &self,
         target: &str,
         new: impl Future<Output = WireResponse>,
@@ -83,7 +83,7 @@ impl ResponseCache {
             (entries.by_target.get(target).cloned(), entries.newest)
         };
         if let Some((from, response)) = cached {
-            mark = Some(self.mark().await?);
+            mark = Some(self.latest_mark().await?);
             if mark == from {
                 return Ok(response);
             }
@@ -99,7 +99,7 @@ impl ResponseCache {
         Ok(response)
     }
 
-    async fn mark(&self) -> Result<StateMark> {
+    async fn latest_mark(&self) -> Result<StateMark> {
         let stopped = || Error::unavailable("this daemon is stopping");
         let (sender, receiver) = oneshot::channel();
         self.requests.send(sender).await.map_err(|_| stopped())?;
@@ -107,19 +107,19 @@ impl ResponseCache {
     }
 }
 
-impl Shared {
-    fn entries(&self) -> MutexGuard<'_, Entries> {
+impl CacheState {
+    fn entries(&self) -> MutexGuard<'_, CacheEntries> {
         self.entries.lock()
     }
 }
 
-impl Entries {
+impl CacheEntries {
     /// Stores a response; returns whether it is the only entry.
     fn insert(&mut self, target: &str, mark: Option<StateMark>, response: &WireResponse) -> bool {
         if let Some((_, old)) = self.by_target.remove(target) {
-            self.bytes -= target.len() + old.bytes();
+            self.bytes -= target.len() + old.size_bytes();
         }
-        let bytes = target.len() + response.bytes();
+        let bytes = target.len() + response.size_bytes();
         if self.bytes + bytes > BYTES_MAX {
             self.clear();
         }
@@ -140,8 +140,8 @@ impl Entries {
 
 /// Runs quorum checks, one for all reads that wait, and clears the cache when it is idle. Ends when
 /// all senders are dropped.
-async fn run_checks<F, M>(
-    shared: Arc<Shared>,
+async fn run_quorum_checks<F, M>(
+    shared: Arc<CacheState>,
     idle: Duration,
     mut newest: M,
     mut received: mpsc::Receiver<MarkSender>,
@@ -162,7 +162,7 @@ async fn run_checks<F, M>(
             }
         }
         // Clients settle into two alternating batches: one is served while the other's check runs.
-        gather(&mut received, &mut round, (sizes.0 + sizes.1) / 2).await;
+        fill_batch(&mut received, &mut round, (sizes.0 + sizes.1) / 2).await;
         sizes = (sizes.1, round.len());
         let mark = newest().await;
         if let Ok(mark) = &mark {
@@ -177,7 +177,7 @@ async fn run_checks<F, M>(
 /// Waits briefly until the batch has the `expected` size. Clients that are answered together ask
 /// again together; without the wait, the first of them would get a quorum check alone, and the
 /// others would wait for it to end.
-async fn gather(
+async fn fill_batch(
     received: &mut mpsc::Receiver<MarkSender>,
     round: &mut Vec<MarkSender>,
     expected: usize,
@@ -228,7 +228,7 @@ mod tests {
                 let answer = json(StatusCode::OK, &format!("{target}{version}"));
                 WireResponse::new(finish(answer), "GET").await
             };
-            let said = cache.get_or_make(target, made).await.unwrap();
+            let said = cache.get_or_compute(target, made).await.unwrap();
             (self.made.load(Ordering::SeqCst) - before, said)
         }
     }
@@ -264,12 +264,12 @@ mod tests {
         for _ in 0..3 {
             requests.send(oneshot::channel().0).await.unwrap();
         }
-        gather(&mut received, &mut round, 1).await;
+        fill_batch(&mut received, &mut round, 1).await;
         assert_eq!(round.len(), 1, "nobody else is expected");
-        gather(&mut received, &mut round, 3).await;
+        fill_batch(&mut received, &mut round, 3).await;
         assert_eq!(round.len(), 4);
         let limit = Duration::from_secs(30);
-        let alone = gather(&mut received, &mut round, 9);
+        let alone = fill_batch(&mut received, &mut round, 9);
         tokio::time::timeout(limit, alone).await.unwrap();
         assert_eq!(round.len(), 4, "it goes on without them");
     }
@@ -299,7 +299,7 @@ mod tests {
             swarm.read(&cache, &format!("{n}{long}")).await;
             let entries = cache.shared.entries();
             let held = entries.by_target.iter();
-            let bytes: usize = held.map(|(t, (_, said))| t.len() + said.bytes()).sum();
+            let bytes: usize = held.map(|(t, (_, said))| t.len() + said.size_bytes()).sum();
             assert_eq!(entries.bytes, bytes);
             assert!((1..=BYTES_MAX).contains(&bytes));
         }

@@ -9,26 +9,26 @@ use hyper::body::Bytes;
 use hyper::header::{HeaderMap, UPGRADE};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request};
+use skep_client::Client;
+use skep_client::engine::{Engine, split_version};
 use skep_proto::shares::Shares;
-use skep_proto::transport::{Behalf, Caller, PeerRole};
+use skep_proto::transport::{Caller, OnBehalfOf, PeerRole};
 use skep_proto::v1::InfoResponse;
 use skep_proto::{Code, Error};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::service::Routes;
-use skep_client::engine::{Engine, split_version};
-use skep_client::Client;
 
 use super::body::Incoming;
+use super::connection::OtherApi;
 use super::error::ApiError;
-use super::exec::Commands;
-use super::head::Head;
+use super::exec::ExecRegistry;
+use super::head::RequestHead;
 use super::query::Query;
 use super::response::{ApiResponse, ApiResult, finish};
 use super::response_cache::ResponseCache;
-use super::routes::{ANY, ROUTES, Reply, Route};
+use super::routes::{ANY, ROUTES, ReplyMode, Route};
 use super::version::{NEWEST, Version};
 use super::wire::WireResponse;
-use super::connection::OtherApi;
 
 /// Timeout for calls to the swarm, as in Docker.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -46,29 +46,29 @@ pub struct Router {
     /// Daemon client with the rights of the API's client.
     client: Arc<Client>,
     /// The API's client; `None` for the daemon itself.
-    behalf: Option<Behalf>,
+    behalf: Option<OnBehalfOf>,
     /// Whether the API's client has a context, which may be revoked.
     is_context: bool,
-    shared: Arc<Shared>,
+    shared: Arc<RouterState>,
 }
 
 /// Parts of the API that all clients share.
-struct Shared {
+struct RouterState {
     daemon: Routes,
     /// Daemon client with the daemon's own rights, for information that is not restricted.
     own: Arc<Client>,
-    commands: Commands,
+    commands: ExecRegistry,
     cache: ResponseCache,
     reads: Shares<String>,
     other_api: Option<Box<dyn OtherApi>>,
 }
 
 /// Turn of a read, which ends when this is dropped.
-pub(super) type Turn = OwnedSemaphorePermit;
+pub(super) type ReadPermit = OwnedSemaphorePermit;
 
 /// A request's route, with the values in its path.
 #[derive(Clone)]
-pub(super) struct Matched {
+pub(super) struct MatchedRoute {
     route: &'static Route,
     /// API version, if the path has one.
     version: Option<String>,
@@ -76,7 +76,7 @@ pub(super) struct Matched {
     arguments: Vec<String>,
 }
 
-impl Matched {
+impl MatchedRoute {
     /// Finds the route of a request; `None` if it is for the engine.
     pub fn find(method: &str, path: &str) -> Option<Self> {
         let (version, path) = split_version(path);
@@ -87,16 +87,16 @@ impl Matched {
             .map_or((path, None), |(f, r)| (f, Some(r)));
         let rest = rest
             .into_iter()
-            .flat_map(|rest| rest.split('/').map(decoded));
+            .flat_map(|rest| rest.split('/').map(decode_segment));
         let segments: Vec<Cow<'_, str>> = [Cow::from(first)].into_iter().chain(rest).collect();
         // The engine may know API versions that Skep does not, and has the containers.
-        let is_known = version.is_none_or(|version| Version::requested(version).is_ok());
+        let is_known = version.is_none_or(|version| Version::parse_supported(version).is_ok());
         if !is_known && method == "GET" && first == "containers" {
             return None;
         }
         ROUTES.iter().find_map(|route| {
             let is_method = [ANY, method].contains(&route.method);
-            let arguments = is_method.then(|| arguments(route.path, &segments))??;
+            let arguments = is_method.then(|| match_pattern(route.path, &segments))??;
             Some(Self {
                 route,
                 version: version.map(str::to_owned),
@@ -105,7 +105,7 @@ impl Matched {
         })
     }
 
-    pub fn reply(&self) -> Reply {
+    pub fn reply_mode(&self) -> ReplyMode {
         self.route.reply
     }
 
@@ -113,16 +113,16 @@ impl Matched {
     /// the host to see whether it answers, and get that at once.
     fn is_read(&self) -> bool {
         let is_of_host = ["_ping", "version", "info"].contains(&self.route.path);
-        self.route.method == "GET" && self.route.reply != Reply::Streamed && !is_of_host
+        self.route.method == "GET" && self.route.reply != ReplyMode::Streamed && !is_of_host
     }
 }
 
-fn decoded(segment: &str) -> Cow<'_, str> {
+fn decode_segment(segment: &str) -> Cow<'_, str> {
     percent_encoding::percent_decode_str(segment).decode_utf8_lossy()
 }
 
 /// Returns what the wildcards of `pattern` stand for in a path; `None` if it does not match.
-fn arguments(pattern: &str, segments: &[Cow<'_, str>]) -> Option<Vec<String>> {
+fn match_pattern(pattern: &str, segments: &[Cow<'_, str>]) -> Option<Vec<String>> {
     let mut arguments = Vec::new();
     let mut segments = segments.iter();
     for part in pattern.split('/') {
@@ -142,23 +142,27 @@ fn arguments(pattern: &str, segments: &[Cow<'_, str>]) -> Option<Vec<String>> {
 
 impl Router {
     /// Creates the API for the engine at `engine_socket` and the daemon's own services.
-    pub fn new(engine_socket: &Path, daemon: Routes, other_api: Option<Box<dyn OtherApi>>) -> Arc<Self> {
-        let client = Arc::new(Client::inside(daemon.clone(), CALL_TIMEOUT));
+    pub fn new(
+        engine_socket: &Path,
+        daemon: Routes,
+        other_api: Option<Box<dyn OtherApi>>,
+    ) -> Arc<Self> {
+        let client = Arc::new(Client::in_process(daemon.clone(), CALL_TIMEOUT));
         let marks = client.clone();
         let newest_mark = move || {
             let client = marks.clone();
             async move { client.mark().await }
         };
-        let engine = Engine::at(engine_socket);
+        let engine = Engine::from_socket(engine_socket);
         Arc::new(Self {
             engine,
             client: client.clone(),
             behalf: None,
             is_context: false,
-            shared: Arc::new(Shared {
+            shared: Arc::new(RouterState {
                 daemon,
                 own: client,
-                commands: Commands::default(),
+                commands: ExecRegistry::default(),
                 cache: ResponseCache::new(newest_mark),
                 reads: Shares::new(READS_MAX),
                 other_api,
@@ -168,17 +172,17 @@ impl Router {
 
     /// Returns the API as an authenticated client sees it. The host's engine has no roles, so that
     /// only administrators may use it beyond reading what `docker info` shows.
-    pub(super) fn seen_by(&self, behalf: Behalf) -> Arc<Self> {
+    pub(super) fn for_caller(&self, behalf: OnBehalfOf) -> Arc<Self> {
         let context = match &behalf.caller {
             Caller::Certified(peer, _) => Some(peer.role),
             Caller::Local | Caller::Unknown(_) => None,
         };
         let mut engine = self.engine.clone();
         if context.is_some_and(|role| role != PeerRole::Operator) {
-            engine = engine.guarded();
+            engine = engine.restrict_access();
         }
         let daemon = self.shared.daemon.clone();
-        let client = Client::inside_for(Some(behalf.clone()), daemon, CALL_TIMEOUT);
+        let client = Client::in_process_for(Some(behalf.clone()), daemon, CALL_TIMEOUT);
         Arc::new(Self {
             engine,
             client: Arc::new(client),
@@ -190,22 +194,22 @@ impl Router {
 
     /// Refuses a client whose context is revoked or has expired. Every request begins with it,
     /// because some of them do not reach the managers.
-    pub(super) async fn admit(&self) -> Result<(), Error> {
+    pub(super) async fn check_access(&self) -> Result<(), Error> {
         if self.is_context {
-self.client.mark().await.map(|_| ())
-} else {
-Ok(())
-}
+            self.client.mark().await.map(|_| ())
+        } else {
+            Ok(())
+        }
     }
 
     /// Waits until the client may no longer use an open connection.
-    pub(super) async fn refused(&self) {
+    pub(super) async fn wait_until_denied(&self) {
         if !self.is_context {
             std::future::pending::<()>().await;
         }
         loop {
             tokio::time::sleep(AGAIN).await;
-            if let Err(error) = self.admit().await
+            if let Err(error) = self.check_access().await
                 && error.code() == Code::Permission
             {
                 return;
@@ -215,12 +219,19 @@ Ok(())
 
     /// Waits for the turn of a context's read, which lasts until the client has taken the answer. Other
     /// requests and clients need none.
-    pub(super) async fn turn(&self, matched: &Matched) -> Result<Option<Turn>, Error> {
+    pub(super) async fn acquire_read_permit(
+        &self,
+        matched: &MatchedRoute,
+    ) -> Result<Option<ReadPermit>, Error> {
         let caller = self.behalf.as_ref().map(|behalf| &behalf.caller);
         let Some(Caller::Certified(peer, _)) = caller.filter(|_| matched.is_read()) else {
             return Ok(None);
         };
-        let turn = self.shared.reads.of(peer.node_id.clone()).acquire_owned();
+        let turn = self
+            .shared
+            .reads
+            .semaphore_for(peer.node_id.clone())
+            .acquire_owned();
         // Boxed, so that the future of an idle connection stays small.
         let turn = Box::pin(tokio::time::timeout(CALL_TIMEOUT, turn)).await;
         turn.ok().and_then(Result::ok).map(Some).ok_or_else(|| {
@@ -228,7 +239,8 @@ Ok(())
                 "{} already has {READS_MAX} requests whose responses are pending or unread",
                 peer.node_id
             );
-            Error::new(Code::Exhausted, message).hint("read those responses, or close their connections")
+            Error::new(Code::Exhausted, message)
+                .hint("read those responses, or close their connections")
         })
     }
 
@@ -243,7 +255,7 @@ Ok(())
     }
 
     /// Returns the exec instances that clients have created in tasks' containers.
-    pub(super) fn commands(&self) -> &Commands {
+    pub(super) fn exec_registry(&self) -> &ExecRegistry {
         &self.shared.commands
     }
 
@@ -254,7 +266,7 @@ Ok(())
     }
 
     /// Returns the API's client; `None` for the daemon itself.
-    pub(super) fn behalf(&self) -> Option<Behalf> {
+    pub(super) fn behalf(&self) -> Option<OnBehalfOf> {
         self.behalf.clone()
     }
 
@@ -265,25 +277,25 @@ Ok(())
 
     /// Answers a request whose body is complete with a whole response, from the cache where
     /// possible.
-    pub(super) async fn respond_whole(
+    pub(super) async fn respond_buffered(
         &self,
-        matched: &Matched,
-        head: &Head,
+        matched: &MatchedRoute,
+        head: &RequestHead,
         body: Bytes,
     ) -> WireResponse {
         // Boxed, so that the future of an idle connection stays small.
         let new = Box::pin(async {
-            let result = match head.request(body) {
+            let result = match head.to_request(body) {
                 Ok(request) => self.handle(matched, request).await,
                 Err(error) => Err(error),
             };
             WireResponse::new(finish(result), head.method()).await
         });
-        if self.is_context || matched.reply() != Reply::Cached {
+        if self.is_context || matched.reply_mode() != ReplyMode::Cached {
             return new.await;
         }
         let key = self.cache_key(head.target());
-        match self.shared.cache.get_or_make(&key, new).await {
+        match self.shared.cache.get_or_compute(&key, new).await {
             Ok(response) => response,
             Err(error) => {
                 let error = self.api_error(error).await;
@@ -305,14 +317,14 @@ Ok(())
     /// Answers a request, with a stream where its route has one.
     pub(super) async fn respond(
         &self,
-        matched: &Matched,
+        matched: &MatchedRoute,
         request: Request<Incoming>,
     ) -> ApiResponse {
         finish(self.handle(matched, request).await)
     }
 
-    async fn handle(&self, matched: &Matched, mut request: Request<Incoming>) -> ApiResult {
-        if let Err(error) = self.admit().await {
+    async fn handle(&self, matched: &MatchedRoute, mut request: Request<Incoming>) -> ApiResult {
+        if let Err(error) = self.check_access().await {
             return Err(self.api_error(error).await);
         }
         let upgrade = request
@@ -322,10 +334,10 @@ Ok(())
         let (head, body) = request.into_parts();
         let version = matched.version.as_deref();
         let target = head.uri.path_and_query();
-        let call = Call {
+        let call = ApiCall {
             router: self,
-            version: version.map_or(Ok(NEWEST), Version::requested)?,
-            query: Query::of(head.uri.query()),
+            version: version.map_or(Ok(NEWEST), Version::parse_supported)?,
+            query: Query::parse(head.uri.query()),
             method: head.method,
             target: target.map_or("/", |target| target.as_str()).to_owned(),
             arguments: &matched.arguments,
@@ -346,7 +358,7 @@ Ok(())
 }
 
 /// A request with its parsed parameters.
-pub(super) struct Call<'a> {
+pub(super) struct ApiCall<'a> {
     pub router: &'a Router,
     pub version: Version,
     pub query: Query,
@@ -364,9 +376,9 @@ pub(super) struct Payload {
     pub upgrade: Option<OnUpgrade>,
 }
 
-impl Call<'_> {
+impl ApiCall<'_> {
     /// Returns what the first wildcard of the route's path stands for.
-    pub fn argument(&self) -> &str {
+    pub fn path_param(&self) -> &str {
         self.arguments.first().map_or("", String::as_str)
     }
 
@@ -376,7 +388,10 @@ impl Call<'_> {
     }
 
     /// Calls the swarm; converts its error to Docker's response.
-    pub async fn ask<'c, T, F>(&'c self, asked: impl FnOnce(&'c Client) -> F) -> Result<T, ApiError>
+    pub async fn call_swarm<'c, T, F>(
+        &'c self,
+        asked: impl FnOnce(&'c Client) -> F,
+    ) -> Result<T, ApiError>
     where
         F: Future<Output = Result<T, Error>>,
     {
@@ -408,35 +423,35 @@ mod tests {
                 cluster_id: "c".to_owned(),
                 not_after_ns: i64::MAX,
             };
-            api.seen_by(Behalf {
+            api.for_caller(OnBehalfOf {
                 caller: Caller::Certified(peer, ([10, 0, 0, 1], 1).into()),
                 origin: Origin::local(None, "docker-tcp"),
             })
         };
         let (ann, bob) = (seen_by("ann"), seen_by("bob"));
-        let read = Matched::find("GET", "/services").unwrap();
+        let read = MatchedRoute::find("GET", "/services").unwrap();
         let mut turns = Vec::new();
         for _ in 0..READS_MAX {
-            turns.push(ann.turn(&read).await.unwrap().unwrap());
+            turns.push(ann.acquire_read_permit(&read).await.unwrap().unwrap());
         }
         // On another connection.
         let again = seen_by("ann");
-        let mut next = std::pin::pin!(again.turn(&read));
+        let mut next = std::pin::pin!(again.acquire_read_permit(&read));
         let soon = tokio::time::timeout(Duration::from_millis(50), &mut next);
         assert!(soon.await.is_err());
-        assert!(bob.turn(&read).await.unwrap().is_some());
-        let write = Matched::find("POST", "/services/create").unwrap();
-        assert!(ann.turn(&write).await.unwrap().is_none());
-        let ping = Matched::find("GET", "/_ping").unwrap();
-        assert!(ann.turn(&ping).await.unwrap().is_none());
-        assert!(api.turn(&read).await.unwrap().is_none());
+        assert!(bob.acquire_read_permit(&read).await.unwrap().is_some());
+        let write = MatchedRoute::find("POST", "/services/create").unwrap();
+        assert!(ann.acquire_read_permit(&write).await.unwrap().is_none());
+        let ping = MatchedRoute::find("GET", "/_ping").unwrap();
+        assert!(ann.acquire_read_permit(&ping).await.unwrap().is_none());
+        assert!(api.acquire_read_permit(&read).await.unwrap().is_none());
         turns.pop();
         assert!(next.await.unwrap().is_some());
     }
 
-    fn found(method: &str, path: &str) -> Option<(&'static str, Reply, Vec<String>)> {
-        let matched = Matched::find(method, path)?;
-        Some((matched.route.path, matched.reply(), matched.arguments))
+    fn found(method: &str, path: &str) -> Option<(&'static str, ReplyMode, Vec<String>)> {
+        let matched = MatchedRoute::find(method, path)?;
+        Some((matched.route.path, matched.reply_mode(), matched.arguments))
     }
 
     #[test]
@@ -493,7 +508,7 @@ mod tests {
 
     #[test]
     fn only_responses_from_the_replicated_state_are_cached() {
-        use Reply::{Cached, Streamed, Whole};
+        use ReplyMode::{Cached, Streamed, Whole};
         for (path, reply) in [
             ("/v1.41/services", Cached),
             ("/services/web", Cached),
@@ -529,7 +544,7 @@ mod tests {
                 route.method
             };
             let path = route.path.replace("/**", "/x/y/z").replace('*', "1");
-            let matched = Matched::find(method, &format!("/v1.41/{path}")).unwrap();
+            let matched = MatchedRoute::find(method, &format!("/v1.41/{path}")).unwrap();
             assert!(std::ptr::eq(matched.route, &ROUTES[at]), "{method} {path}");
         }
     }

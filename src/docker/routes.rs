@@ -6,12 +6,12 @@ use skep_proto::v1::Kind;
 
 use super::error::ApiError;
 use super::response::ApiResult;
-use super::router::{Call, Payload};
+use super::router::{ApiCall, Payload};
 use super::{attach, containers, events, exec, logs, networks, reads, swarm, system, writes};
 
 /// Way in which a response is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reply {
+pub(super) enum ReplyMode {
     /// Whole, and cached until the swarm's state changes: it depends on nothing else.
     Cached,
     /// Whole; the connection stays open for the next request.
@@ -21,7 +21,7 @@ pub(super) enum Reply {
 }
 
 /// Function that answers one request.
-pub(super) type Handler = for<'a> fn(&'a Call<'a>, Payload) -> BoxFuture<'a, ApiResult>;
+pub(super) type Handler = for<'a> fn(&'a ApiCall<'a>, Payload) -> BoxFuture<'a, ApiResult>;
 
 pub(super) struct Route {
     /// HTTP method, such as `GET`; [`ANY`] for all.
@@ -30,13 +30,18 @@ pub(super) struct Route {
     /// begins with `x`, and `**` at the end for any number of them. The handler gets what they
     /// stand for as arguments.
     pub path: &'static str,
-    pub reply: Reply,
+    pub reply: ReplyMode,
     pub handler: Handler,
 }
 
 pub(super) const ANY: &str = "*";
 
-const fn route(method: &'static str, path: &'static str, reply: Reply, handler: Handler) -> Route {
+const fn route(
+    method: &'static str,
+    path: &'static str,
+    reply: ReplyMode,
+    handler: Handler,
+) -> Route {
     Route {
         method,
         path,
@@ -57,13 +62,13 @@ macro_rules! to {
 }
 
 /// Answers any other request for a resource that is Skep's alone with 404.
-const fn no_other(method: &'static str, path: &'static str) -> Route {
-    route(method, path, Reply::Whole, |_, _| {
+const fn not_found_route(method: &'static str, path: &'static str) -> Route {
+    route(method, path, ReplyMode::Whole, |_, _| {
         Box::pin(async { Err(ApiError::not_found()) })
     })
 }
 
-use Reply::{Cached, Streamed, Whole};
+use ReplyMode::{Cached, Streamed, Whole};
 
 /// All routes; the first one that matches counts. All have the same API versions, see
 /// [`super::version`].
@@ -73,57 +78,57 @@ pub(super) static ROUTES: &[Route] = &[
     route("GET",    "_ping",                 Whole,    to!(system::ping)),
     route("HEAD",   "_ping",                 Whole,    to!(system::ping)),
     route("GET",    "version",               Whole,    to!(system::version)),
-    no_other("HEAD",   "version"),
+    not_found_route("HEAD",   "version"),
     route("GET",    "info",                  Whole,    to!(system::info)),
-    no_other("HEAD",   "info"),
-    route("GET",    "events",                Streamed, to!(events::merged)),
-    no_other("HEAD",   "events"),
+    not_found_route("HEAD",   "info"),
+    route("GET",    "events",                Streamed, to!(events::stream_events)),
+    not_found_route("HEAD",   "events"),
     // Requests about the swarm, and this host's membership.
-    route("GET",    "swarm",                 Whole,    to!(reads::swarm)),
+    route("GET",    "swarm",                 Whole,    to!(reads::inspect_swarm)),
     route("GET",    "swarm/unlockkey",       Whole,    to!(swarm::unlock_key)),
     route("POST",   "swarm/init",            Whole,    to!(swarm::init; body)),
     route("POST",   "swarm/join",            Whole,    to!(swarm::join; body)),
     route("POST",   "swarm/leave",           Whole,    to!(swarm::leave)),
     route("POST",   "swarm/update",          Whole,    to!(swarm::update; body)),
     route("POST",   "swarm/unlock",          Whole,    to!(swarm::unlock; body)),
-    no_other(ANY,      "swarm/**"),
+    not_found_route(ANY,      "swarm/**"),
     // Nodes: their response depends on more than the replicated state.
-    route("GET",    "nodes",                 Whole,    to!(reads::nodes)),
-    route("GET",    "nodes/*",               Whole,    to!(reads::node)),
+    route("GET",    "nodes",                 Whole,    to!(reads::list_nodes)),
+    route("GET",    "nodes/*",               Whole,    to!(reads::inspect_node)),
     route("POST",   "nodes/*/update",        Whole,    to!(writes::update_node; body)),
     route("DELETE", "nodes/*",               Whole,    to!(writes::remove_node)),
-    no_other(ANY,      "nodes/**"),
-    route("GET",    "services",              Cached,   to!(reads::services)),
-    route("GET",    "services/*",            Cached,   to!(reads::service)),
-    route("GET",    "services/*/logs",       Streamed, to!(logs::of_service)),
+    not_found_route(ANY,      "nodes/**"),
+    route("GET",    "services",              Cached,   to!(reads::list_services)),
+    route("GET",    "services/*",            Cached,   to!(reads::inspect_service)),
+    route("GET",    "services/*/logs",       Streamed, to!(logs::service_logs)),
     route("POST",   "services/create",       Whole,    to!(writes::create_service; body)),
     route("POST",   "services/*/update",     Whole,    to!(writes::update_service; body)),
     route("DELETE", "services/*",            Whole,    to!(writes::remove_service)),
-    no_other(ANY,      "services/**"),
-    route("GET",    "tasks",                 Cached,   to!(reads::tasks)),
-    route("GET",    "tasks/*",               Cached,   to!(reads::task)),
-    route("GET",    "tasks/*/logs",          Streamed, to!(logs::of_task)),
+    not_found_route(ANY,      "services/**"),
+    route("GET",    "tasks",                 Cached,   to!(reads::list_tasks)),
+    route("GET",    "tasks/*",               Cached,   to!(reads::inspect_task)),
+    route("GET",    "tasks/*/logs",          Streamed, to!(logs::task_logs)),
     route("POST",   "tasks/*/exec",          Whole,    to!(exec::create; body)),
     route("POST",   "tasks/*/attach",        Streamed, to!(exec::attach; upgrade)),
-    no_other(ANY,      "tasks/**"),
+    not_found_route(ANY,      "tasks/**"),
     // Commands in tasks' containers, see `exec::ID_PREFIX`.
     route("POST",   "exec/skep*/start",      Streamed, to!(exec::start; body, upgrade)),
     route("POST",   "exec/skep*/resize",     Whole,    to!(exec::resize)),
     route("GET",    "exec/skep*/json",       Whole,    to!(exec::inspect)),
-    no_other(ANY,      "exec/skep*/**"),
+    not_found_route(ANY,      "exec/skep*/**"),
     // Not cached, because the audit log shows who read them.
-    route("GET",    "secrets",               Whole,    to!(reads::files, Kind::Secret)),
-    route("GET",    "secrets/*",             Whole,    to!(reads::file, Kind::Secret)),
+    route("GET",    "secrets",               Whole,    to!(reads::list_files, Kind::Secret)),
+    route("GET",    "secrets/*",             Whole,    to!(reads::inspect_file, Kind::Secret)),
     route("POST",   "secrets/create",        Whole,    to!(writes::create_file, Kind::Secret; body)),
     route("POST",   "secrets/*/update",      Whole,    to!(writes::update_file, Kind::Secret; body)),
     route("DELETE", "secrets/*",             Whole,    to!(writes::remove_file, Kind::Secret)),
-    no_other(ANY,      "secrets/**"),
-    route("GET",    "configs",               Cached,   to!(reads::files, Kind::Config)),
-    route("GET",    "configs/*",             Cached,   to!(reads::file, Kind::Config)),
+    not_found_route(ANY,      "secrets/**"),
+    route("GET",    "configs",               Cached,   to!(reads::list_files, Kind::Config)),
+    route("GET",    "configs/*",             Cached,   to!(reads::inspect_file, Kind::Config)),
     route("POST",   "configs/create",        Whole,    to!(writes::create_file, Kind::Config; body)),
     route("POST",   "configs/*/update",      Whole,    to!(writes::update_file, Kind::Config; body)),
     route("DELETE", "configs/*",             Whole,    to!(writes::remove_file, Kind::Config)),
-    no_other(ANY,      "configs/**"),
+    not_found_route(ANY,      "configs/**"),
     // Networks are the swarm's or this host's, and containers may be on either.
     route("GET",    "networks",              Whole,    to!(networks::list)),
     route("GET",    "networks/*",            Whole,    to!(networks::inspect)),
@@ -132,7 +137,7 @@ pub(super) static ROUTES: &[Route] = &[
     route("POST",   "networks/*/connect",    Whole,    to!(attach::connect; body)),
     route("POST",   "networks/*/disconnect", Whole,    to!(attach::disconnect; body)),
     route("DELETE", "networks/*",            Whole,    to!(networks::remove)),
-    no_other(ANY,      "networks/**"),
+    not_found_route(ANY,      "networks/**"),
     route("POST",   "containers/create",     Whole,    to!(attach::create; body)),
     route("GET",    "containers/json",       Whole,    to!(containers::list)),
     route("GET",    "containers/*/json",     Whole,    to!(containers::inspect)),

@@ -9,8 +9,8 @@ use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue, UPGRADE};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use skep_client::{ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
-use skep_client::{ContainerMessage, ContainerStream, Listener, Speaker};
 
 use super::response::{self, ApiResponse};
 use super::version::Version;
@@ -29,16 +29,16 @@ pub(super) const STDERR: u8 = 2;
 pub(super) const SYSTEM_ERROR: u8 = 3;
 
 /// Returns the stream's media type.
-pub(super) fn kind(framed: bool, version: Version) -> HeaderValue {
+pub(super) fn content_type(framed: bool, version: Version) -> HeaderValue {
     HeaderValue::from_static(if framed && version >= MULTIPLEXED_SINCE {
-MULTIPLEXED
-} else {
-RAW
-})
+        MULTIPLEXED
+    } else {
+        RAW
+    })
 }
 
 /// Appends a frame: stream number, three zero bytes, length, data.
-pub(super) fn frame(stream: u8, text: &[u8], out: &mut Vec<u8>) {
+pub(super) fn write_frame(stream: u8, text: &[u8], out: &mut Vec<u8>) {
     let length = u32::try_from(text.len()).unwrap_or(u32::MAX);
     out.extend_from_slice(&[stream, 0, 0, 0]);
     out.extend_from_slice(&length.to_be_bytes());
@@ -46,17 +46,17 @@ pub(super) fn frame(stream: u8, text: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Streams of a container, with a callback for its exit code.
-pub(super) struct Stream {
+pub(super) struct AttachedStream {
     tty: bool,
     /// Whether to stop when the client disconnects. Otherwise output is read to its end, for the
     /// exit code.
     leaves: bool,
-    to: Speaker,
-    from: Listener,
+    to: ContainerSender,
+    from: ContainerReceiver,
     ended: Option<Box<dyn FnOnce(i32) + Send>>,
 }
 
-impl Stream {
+impl AttachedStream {
     pub fn new(line: ContainerStream, ended: impl FnOnce(i32) + Send + 'static) -> Self {
         Self {
             tty: line.names.tty,
@@ -68,13 +68,13 @@ impl Stream {
     }
 
     /// Stops when the client disconnects, because nobody needs the exit code.
-    pub fn leaving(mut self) -> Self {
+    pub fn stop_on_disconnect(mut self) -> Self {
         self.leaves = true;
         self
     }
 
     /// Discards the output in the background, until the process ends.
-    pub fn ignore(mut self) {
+    pub fn discard_output(mut self) {
         tokio::spawn(async move { while self.next().await.is_some() {} });
     }
 
@@ -85,11 +85,11 @@ impl Stream {
             Ok(ContainerMessage::Data(data)) => {
                 let stream = if data.stderr { STDERR } else { STDOUT };
                 let mut out = Vec::with_capacity(data.data.len() + 8);
-                frame(stream, &data.data, &mut out);
+                write_frame(stream, &data.data, &mut out);
                 Some(out.into())
             }
             Ok(ContainerMessage::End(code)) => {
-                self.end(code);
+                self.report_exit(code);
                 None
             }
             Err(error) => {
@@ -99,7 +99,7 @@ impl Stream {
         }
     }
 
-    fn end(&mut self, code: i32) {
+    fn report_exit(&mut self, code: i32) {
         if let Some(ended) = self.ended.take() {
             ended(code);
         }
@@ -109,18 +109,22 @@ impl Stream {
 /// Exit code that is reported if the stream broke before the process ended.
 const LOST: i32 = 137;
 
-impl Drop for Stream {
+impl Drop for AttachedStream {
     fn drop(&mut self) {
-        self.end(LOST);
+        self.report_exit(LOST);
     }
 }
 
 /// Returns the response that carries the container's streams.
-pub(super) fn open(stream: Stream, version: Version, upgrade: Option<OnUpgrade>) -> ApiResponse {
-    let kind = kind(!stream.tty, version);
+pub(super) fn into_response(
+    stream: AttachedStream,
+    version: Version,
+    upgrade: Option<OnUpgrade>,
+) -> ApiResponse {
+    let kind = content_type(!stream.tty, version);
     let mut answer = match upgrade {
         Some(upgrade) => {
-            tokio::spawn(converse(stream, upgrade));
+            tokio::spawn(copy_upgraded(stream, upgrade));
             let mut answer = response::empty(StatusCode::SWITCHING_PROTOCOLS);
             let headers = answer.headers_mut();
             headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -131,7 +135,7 @@ pub(super) fn open(stream: Stream, version: Version, upgrade: Option<OnUpgrade>)
             let pieces = stream::unfold(stream, |mut stream| async move {
                 Some((stream.next().await?, stream))
             });
-            Response::new(response::stream(pieces))
+            Response::new(response::streaming_body(pieces))
         }
     };
     answer.headers_mut().insert(CONTENT_TYPE, kind);
@@ -139,7 +143,7 @@ pub(super) fn open(stream: Stream, version: Version, upgrade: Option<OnUpgrade>)
 }
 
 /// Copies data in both directions over the upgraded connection.
-async fn converse(mut stream: Stream, upgrade: OnUpgrade) {
+async fn copy_upgraded(mut stream: AttachedStream, upgrade: OnUpgrade) {
     let client = match upgrade.await {
         Ok(client) => client,
         Err(error) => {
@@ -153,7 +157,7 @@ async fn converse(mut stream: Stream, upgrade: OnUpgrade) {
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(length @ 1..) = read.read(&mut piece).await {
             let data = piece.get(..length).unwrap_or_default().to_vec();
-            if to.data(data).await.is_err() {
+            if to.send_data(data).await.is_err() {
                 break;
             }
         }

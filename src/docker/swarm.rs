@@ -13,7 +13,7 @@ use skep_proto::v1::{
 use super::body::{self, Incoming};
 use super::error::ApiError;
 use super::response::{ApiResult, empty, json};
-use super::router::Call;
+use super::router::ApiCall;
 use super::version::Version;
 use crate::json::cluster;
 
@@ -25,26 +25,26 @@ const DATA_PATH_PORT_SINCE: Version = Version(1, 40);
 const SUBNET_BITS: u32 = 24;
 
 /// Answers `GET /swarm/unlockkey`; the key is empty if autolock is off.
-pub(super) async fn unlock_key(call: &Call<'_>) -> ApiResult {
-    let key = call.ask(|client| client.unlock_key()).await?;
+pub(super) async fn unlock_key(call: &ApiCall<'_>) -> ApiResult {
+    let key = call.call_swarm(|client| client.unlock_key()).await?;
     json(StatusCode::OK, &json!({ "UnlockKey": key }))
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Unlock {
+struct UnlockBody {
     unlock_key: String,
 }
 
 /// Answers `POST /swarm/unlock`.
-pub(super) async fn unlock(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let wanted: Unlock = body::read(sent).await?;
+pub(super) async fn unlock(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let wanted: UnlockBody = body::read_json(sent).await?;
     let request = UnlockRequest {
         key: wanted.unlock_key,
     };
-    call.ask(|client| async move {
+    call.call_swarm(|client| async move {
         let mut local = client.local("unlock")?;
-        client.bounded(local.unlock(request)).await
+        client.call_with_timeout(local.unlock(request)).await
     })
     .await?;
     Ok(empty(StatusCode::OK))
@@ -52,7 +52,7 @@ pub(super) async fn unlock(call: &Call<'_>, sent: Incoming) -> ApiResult {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct Init {
+pub(super) struct InitBody {
     listen_addr: String,
     advertise_addr: String,
     data_path_addr: String,
@@ -67,7 +67,7 @@ pub(super) struct Init {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Join {
+struct JoinBody {
     listen_addr: String,
     advertise_addr: String,
     data_path_addr: String,
@@ -76,10 +76,10 @@ struct Join {
     availability: String,
 }
 
-impl Init {
+impl InitBody {
     /// Converts to the daemon's request, for a client of API `version`.
-    pub(super) fn request(self, version: Version) -> Result<InitRequest, ApiError> {
-        let mut spec = self.spec.over(ClusterSpec::default())?;
+    pub(super) fn into_request(self, version: Version) -> Result<InitRequest, ApiError> {
+        let mut spec = self.spec.merge_onto(ClusterSpec::default())?;
         spec.autolock |= self.auto_lock_managers;
         spec.subnet_bits = SUBNET_BITS;
         if version >= POOLS_SINCE {
@@ -96,55 +96,57 @@ impl Init {
             advertise_addr: self.advertise_addr,
             force_new_cluster: self.force_new_cluster,
             spec: Some(spec),
-            availability: availability(&self.availability)?.into(),
+            availability: parse_availability(&self.availability)?.into(),
             data_path_addr: self.data_path_addr,
         })
     }
 }
 
 /// Answers `POST /swarm/init`.
-pub(super) async fn init(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let wanted: Init = body::read(sent).await?;
+pub(super) async fn init(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let wanted: InitBody = body::read_json(sent).await?;
     if !wanted.force_new_cluster {
-        check_in_no_swarm(call).await?;
+        check_not_in_swarm(call).await?;
     }
-    let request = wanted.request(call.version)?;
+    let request = wanted.into_request(call.version)?;
     let done = call
-        .ask(|client| async move {
+        .call_swarm(|client| async move {
             let mut local = client.local("init")?;
-            client.bounded(local.init(request)).await
+            client.call_with_timeout(local.init(request)).await
         })
         .await?;
     json(StatusCode::OK, &done.node_id)
 }
 
 /// Answers `POST /swarm/join`.
-pub(super) async fn join(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let wanted: Join = body::read(sent).await?;
-    check_in_no_swarm(call).await?;
+pub(super) async fn join(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let wanted: JoinBody = body::read_json(sent).await?;
+    check_not_in_swarm(call).await?;
     let request = JoinRequest {
         listen_addr: wanted.listen_addr,
         advertise_addr: wanted.advertise_addr,
         remote_addrs: wanted.remote_addrs,
         token: wanted.join_token,
-        availability: availability(&wanted.availability)?.into(),
+        availability: parse_availability(&wanted.availability)?.into(),
         data_path_addr: wanted.data_path_addr,
     };
-    call.ask(|client| async move {
+    call.call_swarm(|client| async move {
         let mut local = client.local("join")?;
-        client.bounded(local.join(request)).await
+        client.call_with_timeout(local.join(request)).await
     })
     .await?;
     Ok(empty(StatusCode::OK))
 }
 
 /// Answers `POST /swarm/leave`.
-pub(super) async fn leave(call: &Call<'_>) -> ApiResult {
+pub(super) async fn leave(call: &ApiCall<'_>) -> ApiResult {
     let force = call.query.flag("force");
     let left = call
-        .ask(|client| async move {
+        .call_swarm(|client| async move {
             let mut local = client.local("leave")?;
-            client.to_the_end(local.leave(LeaveRequest { force })).await
+            client
+                .call_without_timeout(local.leave(LeaveRequest { force }))
+                .await
         })
         .await;
     match left {
@@ -159,15 +161,15 @@ pub(super) async fn leave(call: &Call<'_>) -> ApiResult {
 }
 
 /// Answers `POST /swarm/update`.
-pub(super) async fn update(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let wanted: cluster::ClusterSpec = body::read(sent).await?;
+pub(super) async fn update(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let wanted: cluster::ClusterSpec = body::read_json(sent).await?;
     let version = call.query.version("swarm")?;
     let rotate_worker_token = call.query.strict_flag("rotateWorkerToken")?;
     let rotate_manager_token = call.query.strict_flag("rotateManagerToken")?;
     let rotate_unlock_key = call.query.strict_flag("rotateManagerUnlockKey")?;
-    let cluster = call.ask(|client| client.cluster()).await?;
-    let rotation = wanted.rotation(&cluster);
-    let spec = wanted.over(cluster.spec.unwrap_or_default())?;
+    let cluster = call.call_swarm(|client| client.cluster()).await?;
+    let rotation = wanted.requested_rotation(&cluster);
+    let spec = wanted.merge_onto(cluster.spec.unwrap_or_default())?;
     let verb = UpdateCluster {
         version,
         rotate_worker_token,
@@ -178,17 +180,17 @@ pub(super) async fn update(call: &Call<'_>, sent: Incoming) -> ApiResult {
         ..UpdateCluster::default()
     };
     // Updates the spec before the rotation, so that the new certificates follow it.
-    call.ask(|client| client.renew(Verb::UpdateCluster(verb)))
+    call.call_swarm(|client| client.renew(Verb::UpdateCluster(verb)))
         .await?;
     if let Some(rotation) = rotation {
-        call.ask(|client| client.write(Verb::RotateRootCa(rotation)))
+        call.call_swarm(|client| client.write(Verb::RotateRootCa(rotation)))
             .await?;
     }
     Ok(empty(StatusCode::OK))
 }
 
 /// Fails if this host is in a swarm.
-async fn check_in_no_swarm(call: &Call<'_>) -> Result<(), ApiError> {
+async fn check_not_in_swarm(call: &ApiCall<'_>) -> Result<(), ApiError> {
     match call.router.info().await?.state() {
         SwarmState::Inactive => Ok(()),
         _ => Err(ApiError::new(
@@ -199,11 +201,11 @@ async fn check_in_no_swarm(call: &Call<'_>) -> Result<(), ApiError> {
     }
 }
 
-fn availability(word: &str) -> Result<Availability, ApiError> {
+fn parse_availability(word: &str) -> Result<Availability, ApiError> {
     match word {
         "" => Ok(Availability::Active),
         _ => Availability::from_word(word)
-            .ok_or_else(|| ApiError::bad(format!("invalid Availability: {word:?}"))),
+            .ok_or_else(|| ApiError::bad_request(format!("invalid Availability: {word:?}"))),
     }
 }
 
@@ -212,8 +214,8 @@ mod tests {
     use super::*;
 
     fn founded(version: Version, sent: &str) -> ClusterSpec {
-        let wanted: Init = body::parse(sent.as_bytes()).unwrap();
-        wanted.request(version).unwrap().spec.unwrap()
+        let wanted: InitBody = body::parse(sent.as_bytes()).unwrap();
+        wanted.into_request(version).unwrap().spec.unwrap()
     }
 
     #[test]

@@ -10,8 +10,8 @@ use skep_proto::v1::{InfoResponse, SwarmState};
 use skep_proto::{Error, Result};
 
 use super::error::ApiError;
-use super::response::{ApiResponse, ApiResult, error_response, json, whole};
-use super::router::Call;
+use super::response::{ApiResponse, ApiResult, error_response, full_body, json};
+use super::router::ApiCall;
 use super::version::{NEWEST, Version};
 use crate::json;
 
@@ -19,11 +19,18 @@ const API_VERSION: &str = "api-version";
 
 /// Answers a ping with the engine's response and this host's state in the swarm. Without an engine
 /// the ping fails, but its headers still have that state.
-pub(super) async fn ping(call: &Call<'_>) -> ApiResult {
+pub(super) async fn ping(call: &ApiCall<'_>) -> ApiResult {
     let router = call.router;
-    let swarm = router.info().await.map_or("error", |info| state(&info));
-    let mut response = match router.engine().ask(call.method.clone(), call.path()).await {
-        Ok(response) => forwarded(response),
+    let swarm = router
+        .info()
+        .await
+        .map_or("error", |info| swarm_header_value(&info));
+    let mut response = match router
+        .engine()
+        .send_empty(call.method.clone(), call.path())
+        .await
+    {
+        Ok(response) => forward_response(response),
         Err(error) => error_response(&error.into()),
     };
     let headers = response.headers_mut();
@@ -38,15 +45,19 @@ pub(super) async fn ping(call: &Call<'_>) -> ApiResult {
 }
 
 /// Returns the engine's versions; the API version is capped at the newest that Skep supports.
-pub(super) async fn version(call: &Call<'_>) -> ApiResult {
-    let response = call.router.engine().ask(Method::GET, call.path()).await?;
+pub(super) async fn version(call: &ApiCall<'_>) -> ApiResult {
+    let response = call
+        .router
+        .engine()
+        .send_empty(Method::GET, call.path())
+        .await?;
     if response.status() != StatusCode::OK {
-        return Ok(forwarded(response));
+        return Ok(forward_response(response));
     }
-    let mut fields = parse(response.body())?;
+    let mut fields = parse_object(response.body())?;
     let spoken = fields.get("ApiVersion").and_then(Value::as_str);
     if spoken.and_then(Version::parse).is_none_or(|v| v <= NEWEST) {
-        return Ok(forwarded(response));
+        return Ok(forward_response(response));
     }
     let newest = Value::String(NEWEST.to_string());
     fields.set("ApiVersion", newest.clone());
@@ -61,12 +72,16 @@ pub(super) async fn version(call: &Call<'_>) -> ApiResult {
 }
 
 /// Returns the engine's info with Skep's swarm in place of its own.
-pub(super) async fn info(call: &Call<'_>) -> ApiResult {
-    let response = call.router.engine().ask(Method::GET, call.path()).await?;
+pub(super) async fn info(call: &ApiCall<'_>) -> ApiResult {
+    let response = call
+        .router
+        .engine()
+        .send_empty(Method::GET, call.path())
+        .await?;
     if response.status() != StatusCode::OK {
-        return Ok(forwarded(response));
+        return Ok(forward_response(response));
     }
-    let mut fields = parse(response.body())?;
+    let mut fields = parse_object(response.body())?;
     let mut info = call.router.info().await?;
     let mut cluster = None;
     if info.manager {
@@ -83,7 +98,7 @@ pub(super) async fn info(call: &Call<'_>) -> ApiResult {
 }
 
 /// Returns the value of a ping's `Swarm` header.
-fn state(info: &InfoResponse) -> &'static str {
+fn swarm_header_value(info: &InfoResponse) -> &'static str {
     match info.state() {
         SwarmState::Inactive => "inactive",
         SwarmState::Pending => "pending",
@@ -95,15 +110,15 @@ fn state(info: &InfoResponse) -> &'static str {
 }
 
 /// Passes on the engine's response without its connection-specific headers.
-pub(super) fn forwarded(response: Response<Bytes>) -> ApiResponse {
-    let mut response = response.map(whole);
+pub(super) fn forward_response(response: Response<Bytes>) -> ApiResponse {
+    let mut response = response.map(full_body);
     for name in [CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, DATE] {
         response.headers_mut().remove(name);
     }
     response
 }
 
-fn parse(body: &[u8]) -> Result<Fields, ApiError> {
+fn parse_object(body: &[u8]) -> Result<OrderedFields, ApiError> {
     serde_json::from_slice(body).map_err(|e| {
         ApiError::new(
             StatusCode::BAD_GATEWAY,
@@ -114,9 +129,9 @@ fn parse(body: &[u8]) -> Result<Fields, ApiError> {
 
 /// JSON object that keeps the order of its fields.
 #[derive(Debug, PartialEq)]
-struct Fields(Vec<(String, Value)>);
+struct OrderedFields(Vec<(String, Value)>);
 
-impl Fields {
+impl OrderedFields {
     fn get(&self, name: &str) -> Option<&Value> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, v)| v)
     }
@@ -136,31 +151,31 @@ impl Fields {
     }
 }
 
-impl Serialize for Fields {
+impl Serialize for OrderedFields {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().map(|(key, value)| (key, value)))
     }
 }
 
-impl<'de> Deserialize<'de> for Fields {
+impl<'de> Deserialize<'de> for OrderedFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct InOrder;
-        impl<'de> Visitor<'de> for InOrder {
-            type Value = Fields;
+        struct OrderedFieldsVisitor;
+        impl<'de> Visitor<'de> for OrderedFieldsVisitor {
+            type Value = OrderedFields;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str("an object")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<OrderedFields, A::Error> {
                 let mut fields = Vec::new();
                 while let Some(field) = map.next_entry()? {
                     fields.push(field);
                 }
-                Ok(Fields(fields))
+                Ok(OrderedFields(fields))
             }
         }
-        deserializer.deserialize_map(InOrder)
+        deserializer.deserialize_map(OrderedFieldsVisitor)
     }
 }
 
@@ -170,22 +185,26 @@ mod tests {
 
     #[test]
     fn one_field_is_replaced_and_the_others_stay_where_they_are() {
-        let mut fields = parse(br#"{"ID":"x","Swarm":{"NodeID":""},"NCPU":2,"A":null}"#).unwrap();
+        let mut fields =
+            parse_object(br#"{"ID":"x","Swarm":{"NodeID":""},"NCPU":2,"A":null}"#).unwrap();
         fields.set("Swarm", Value::Bool(true));
         assert_eq!(
             serde_json::to_string(&fields).unwrap(),
             r#"{"ID":"x","Swarm":true,"NCPU":2,"A":null}"#
         );
-        assert_eq!(parse(b"[]").unwrap_err().status, StatusCode::BAD_GATEWAY);
+        assert_eq!(
+            parse_object(b"[]").unwrap_err().status,
+            StatusCode::BAD_GATEWAY
+        );
     }
 
     #[test]
     fn a_ping_has_this_hosts_state_in_the_swarm() {
         let mut info = InfoResponse::default();
-        assert_eq!(state(&info), "inactive");
+        assert_eq!(swarm_header_value(&info), "inactive");
         info.set_state(SwarmState::Active);
-        assert_eq!(state(&info), "active/worker");
+        assert_eq!(swarm_header_value(&info), "active/worker");
         info.manager = true;
-        assert_eq!(state(&info), "active/manager");
+        assert_eq!(swarm_header_value(&info), "active/manager");
     }
 }

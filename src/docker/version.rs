@@ -18,17 +18,17 @@ impl Version {
     }
 
     /// Parses the version that a client asks for; fails if Skep does not support it.
-    pub fn requested(text: &str) -> Result<Self, ApiError> {
+    pub fn parse_supported(text: &str) -> Result<Self, ApiError> {
         let version = Self::parse(text)
-            .ok_or_else(|| ApiError::bad(format!("invalid version number: {text}")))?;
+            .ok_or_else(|| ApiError::bad_request(format!("invalid version number: {text}")))?;
         if version < OLDEST {
-            return Err(ApiError::bad(format!(
+            return Err(ApiError::bad_request(format!(
                 "client version {version} is too old. Minimum supported API version is {OLDEST}, \
                  please upgrade your client to a newer version"
             )));
         }
         if version > NEWEST {
-            return Err(ApiError::bad(format!(
+            return Err(ApiError::bad_request(format!(
                 "client version {version} is too new. Maximum supported API version is {NEWEST}"
             )));
         }
@@ -60,13 +60,13 @@ mod tests {
 
     #[test]
     fn unsupported_versions_are_refused_with_dockers_message() {
-        assert_eq!(Version::requested("1.41"), Ok(Version(1, 41)));
-        let old = Version::requested("1.23").unwrap_err();
+        assert_eq!(Version::parse_supported("1.41"), Ok(Version(1, 41)));
+        let old = Version::parse_supported("1.23").unwrap_err();
         assert!(
             old.message
                 .contains("too old. Minimum supported API version is 1.24")
         );
-        let new = Version::requested("1.99").unwrap_err();
+        let new = Version::parse_supported("1.99").unwrap_err();
         assert!(
             new.message
                 .ends_with("Maximum supported API version is 1.51")

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
 use tokio::io::AsyncWriteExt;
 
-use super::listener::Client;
+use super::listener::ClientStream;
 use super::response::ApiResponse;
 
 /// Timeout for the next chunk of a request, and for the client to take more of a response.
@@ -21,7 +21,7 @@ pub(super) const PIECE_TIMEOUT: Duration = Duration::from_mins(1);
 const JOINED_BYTES_MAX: usize = 32 << 10;
 
 /// Waits for one chunk of a transfer, with a timeout.
-pub(super) async fn in_time<T>(piece: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(super) async fn with_timeout<T>(piece: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
     let piece = tokio::time::timeout(PIECE_TIMEOUT, piece).await;
     piece.unwrap_or_else(timed_out)
@@ -46,7 +46,7 @@ impl WireResponse {
         let status = parts.status;
         let mut head = format!("HTTP/1.1 {status}\r\n").into_bytes();
         for (name, value) in &parts.headers {
-            title_case(name, &mut head);
+            write_title_case(name, &mut head);
             head.extend_from_slice(b": ");
             head.extend_from_slice(value.as_bytes());
             head.extend_from_slice(b"\r\n");
@@ -68,12 +68,12 @@ impl WireResponse {
     }
 
     /// Returns the size of head and body, bytes.
-    pub fn bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         self.head.len() + self.body.len()
     }
 
     /// Sends the response with the present time.
-    pub async fn write(&self, stream: &mut Client) -> io::Result<()> {
+    pub async fn write(&self, stream: &mut ClientStream) -> io::Result<()> {
         let mut first =
             Vec::with_capacity(self.head.len() + 64 + self.body.len().min(JOINED_BYTES_MAX));
         first.extend_from_slice(&self.head);
@@ -87,18 +87,18 @@ impl WireResponse {
         if is_joined {
             first.extend_from_slice(&self.body);
         }
-        in_time(stream.write_all(&first)).await?;
+        with_timeout(stream.write_all(&first)).await?;
         if !is_joined {
             for piece in self.body.chunks(JOINED_BYTES_MAX * 8) {
-                in_time(stream.write_all(piece)).await?;
+                with_timeout(stream.write_all(piece)).await?;
             }
         }
-        in_time(stream.flush()).await
+        with_timeout(stream.flush()).await
     }
 }
 
 /// Writes a header name in title case, as Docker does.
-fn title_case(name: &HeaderName, into: &mut Vec<u8>) {
+fn write_title_case(name: &HeaderName, into: &mut Vec<u8>) {
     let mut begins = true;
     for byte in name.as_str().bytes() {
         into.push(if begins {

@@ -15,48 +15,51 @@ use skep_proto::v1::{
 use super::body::{self, Incoming};
 use super::error::ApiError;
 use super::networks;
-use super::pin::pin;
+use super::pin::pin_digest;
 use super::response::{ApiResult, empty, json};
-use super::router::Call;
-use crate::json::{Form, file, node};
+use super::router::ApiCall;
+use crate::json::{RoundTripDetails, file, node};
 
 /// Header with registry credentials; Skep stores its value unchanged.
 const REGISTRY_AUTH: &str = "x-registry-auth";
 
 /// Writes with a new object version, even if nothing changes.
-async fn write(call: &Call<'_>, verb: Verb) -> Result<WriteResponse, ApiError> {
-    call.ask(|client| client.renew(verb)).await
+async fn write(call: &ApiCall<'_>, verb: Verb) -> Result<WriteResponse, ApiError> {
+    call.call_swarm(|client| client.renew(verb)).await
 }
 
 /// Converts a client's spec, so that the client reads it back as it wrote it. `base` supplies the
 /// fields that Docker's API lacks.
-fn convert(wanted: crate::json::ServiceSpec, base: ServiceSpec) -> Result<ServiceSpec, ApiError> {
-    let form = Form::new(&wanted);
-    let mut spec = wanted.over(base)?;
+fn convert_spec(
+    wanted: crate::json::ServiceSpec,
+    base: ServiceSpec,
+) -> Result<ServiceSpec, ApiError> {
+    let form = RoundTripDetails::new(&wanted);
+    let mut spec = wanted.merge_onto(base)?;
     form.store(&mut spec);
     Ok(spec)
 }
 
 /// Answers `POST /services/create`.
-pub(super) async fn create_service(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let wanted = body::service(sent, call.version).await?;
-    let mut spec = convert(wanted, ServiceSpec::default())?;
-    networks::name_own(call.router.engine(), &mut spec).await?;
+pub(super) async fn create_service(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let wanted = body::read_service_spec(sent, call.version).await?;
+    let mut spec = convert_spec(wanted, ServiceSpec::default())?;
+    networks::name_predefined_networks(call.router.engine(), &mut spec).await?;
     set_registry_auth(&mut spec, &call.headers)?;
-    let unpinned = pin(call, &mut spec, None).await;
+    let unpinned = pin_digest(call, &mut spec, None).await;
     let verb = CreateService { spec: Some(spec) };
     let mut done = write(call, Verb::CreateService(verb)).await?;
     done.warnings.extend(unpinned);
-    let answer = json!({ "ID": done.id, "Warnings": warnings(&done) });
+    let answer = json!({ "ID": done.id, "Warnings": translate_warnings(&done) });
     json(StatusCode::CREATED, &answer)
 }
 
 /// Answers `POST /services/{service}/update`.
-pub(super) async fn update_service(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let wanted = body::service(sent, call.version).await?;
+pub(super) async fn update_service(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let wanted = body::read_service_spec(sent, call.version).await?;
     let version = call.query.version("service")?;
     let service = call
-        .ask(|client| client.service_at(call.argument(), version))
+        .call_swarm(|client| client.service_at(call.path_param(), version))
         .await?;
     let rollback = match call.query.get("rollback") {
         "" | "none" => false,
@@ -73,8 +76,8 @@ pub(super) async fn update_service(call: &Call<'_>, sent: Incoming) -> ApiResult
     // object version differs and the update is refused.
     let old = service.spec.unwrap_or_default();
     let before = old.task.clone();
-    let mut spec = convert(wanted, old)?;
-    networks::name_own(call.router.engine(), &mut spec).await?;
+    let mut spec = convert_spec(wanted, old)?;
+    networks::name_predefined_networks(call.router.engine(), &mut spec).await?;
     set_registry_auth(&mut spec, &call.headers)?;
     match call.query.get("registryAuthFrom") {
         "" | "spec" => {}
@@ -93,10 +96,10 @@ pub(super) async fn update_service(call: &Call<'_>, sent: Incoming) -> ApiResult
         }
     }
     let unpinned = if rollback {
-None
-} else {
-pin(call, &mut spec, before.as_ref()).await
-};
+        None
+    } else {
+        pin_digest(call, &mut spec, before.as_ref()).await
+    };
     let verb = UpdateService {
         service: service_id,
         version,
@@ -106,14 +109,15 @@ pin(call, &mut spec, before.as_ref()).await
     };
     let mut done = write(call, Verb::UpdateService(verb)).await?;
     done.warnings.extend(unpinned);
-    let answer = json!({ "Warnings": warnings(&done) });
+    let answer = json!({ "Warnings": translate_warnings(&done) });
     json(StatusCode::OK, &answer)
 }
 
 /// Returns the warnings about a service, with the names of Docker's fields; null if there are none.
-fn warnings(done: &WriteResponse) -> Option<Vec<String>> {
+fn translate_warnings(done: &WriteResponse) -> Option<Vec<String>> {
     let service = skep_client::service_name_in(done);
-    let translate = |warning: &String| skep_client::terms::Terms::Docker.warning(service, warning);
+    let translate =
+        |warning: &String| skep_client::terms::Terms::Docker.translate_warning(service, warning);
     (!done.warnings.is_empty()).then(|| done.warnings.iter().map(translate).collect())
 }
 
@@ -123,7 +127,7 @@ fn set_registry_auth(spec: &mut ServiceSpec, headers: &HeaderMap) -> Result<(), 
     };
     let auth = auth
         .to_str()
-        .map_err(|_| ApiError::bad("X-Registry-Auth is not valid base64-encoded text"))?;
+        .map_err(|_| ApiError::bad_request("X-Registry-Auth is not valid base64-encoded text"))?;
     // The credentials are for the main image, and so for every container from its registry.
     let registry = |container: &ContainerSpec| skep_proto::registry::registry(&container.image);
     let main = spec.container().map(registry).filter(|_| !auth.is_empty());
@@ -136,45 +140,51 @@ fn set_registry_auth(spec: &mut ServiceSpec, headers: &HeaderMap) -> Result<(), 
 }
 
 /// Answers `DELETE /services/{service}`.
-pub(super) async fn remove_service(call: &Call<'_>) -> ApiResult {
-    let service = call.argument().to_owned();
+pub(super) async fn remove_service(call: &ApiCall<'_>) -> ApiResult {
+    let service = call.path_param().to_owned();
     write(call, Verb::RemoveService(RemoveService { service })).await?;
     Ok(empty(StatusCode::OK))
 }
 
 /// Answers `DELETE /nodes/{node}`.
-pub(super) async fn remove_node(call: &Call<'_>) -> ApiResult {
-    let node = call.argument();
+pub(super) async fn remove_node(call: &ApiCall<'_>) -> ApiResult {
+    let node = call.path_param();
     let verb = RemoveNode {
         node: node.to_owned(),
         force: call.query.flag("force"),
     };
     // Waits for a recent demotion to finish, so that the node can be removed; its error is
     // ignored, since the removal reports what is wrong.
-    let _ = call.ask(|client| client.demoted(node)).await;
+    let _ = call
+        .call_swarm(|client| client.wait_for_demotion(node))
+        .await;
     write(call, Verb::RemoveNode(verb)).await?;
     Ok(empty(StatusCode::OK))
 }
 
 /// Answers `POST /nodes/{node}/update`.
-pub(super) async fn update_node(call: &Call<'_>, sent: Incoming) -> ApiResult {
-    let wanted: node::NodeSpec = body::read(sent).await?;
+pub(super) async fn update_node(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
+    let wanted: node::NodeSpec = body::read_json(sent).await?;
     let version = call.query.version("node")?;
-    let node = call.ask(|client| client.node(call.argument())).await?;
+    let node = call
+        .call_swarm(|client| client.node(call.path_param()))
+        .await?;
     let node_id = &node.id().to_owned();
     let verb = UpdateNode {
         node: node_id.clone(),
         version,
-        spec: Some(wanted.over(node.spec.unwrap_or_default())?),
+        spec: Some(wanted.merge_onto(node.spec.unwrap_or_default())?),
     };
     write(call, Verb::UpdateNode(verb)).await?;
-    let _ = call.ask(|client| client.demoted(node_id)).await;
+    let _ = call
+        .call_swarm(|client| client.wait_for_demotion(node_id))
+        .await;
     Ok(empty(StatusCode::OK))
 }
 
 /// Answers `POST /secrets/create` and `POST /configs/create`.
-pub(super) async fn create_file(call: &Call<'_>, kind: Kind, sent: Incoming) -> ApiResult {
-    let spec: FileSpec = body::read::<file::FileSpec>(sent).await?.try_into()?;
+pub(super) async fn create_file(call: &ApiCall<'_>, kind: Kind, sent: Incoming) -> ApiResult {
+    let spec: FileSpec = body::read_json::<file::FileSpec>(sent).await?.try_into()?;
     let verb = CreateFile {
         kind: kind.into(),
         spec: Some(spec),
@@ -184,11 +194,11 @@ pub(super) async fn create_file(call: &Call<'_>, kind: Kind, sent: Incoming) -> 
 }
 
 /// Answers `POST /secrets/{secret}/update` and `POST /configs/{config}/update`.
-pub(super) async fn update_file(call: &Call<'_>, kind: Kind, sent: Incoming) -> ApiResult {
-    let spec: FileSpec = body::read::<file::FileSpec>(sent).await?.try_into()?;
+pub(super) async fn update_file(call: &ApiCall<'_>, kind: Kind, sent: Incoming) -> ApiResult {
+    let spec: FileSpec = body::read_json::<file::FileSpec>(sent).await?.try_into()?;
     let verb = UpdateFile {
         kind: kind.into(),
-        reference: call.argument().to_owned(),
+        reference: call.path_param().to_owned(),
         version: call.query.version(kind.word())?,
         spec: Some(spec),
         keep_services: false,
@@ -198,10 +208,10 @@ pub(super) async fn update_file(call: &Call<'_>, kind: Kind, sent: Incoming) -> 
 }
 
 /// Answers `DELETE /secrets/{secret}` and `DELETE /configs/{config}`.
-pub(super) async fn remove_file(call: &Call<'_>, kind: Kind) -> ApiResult {
+pub(super) async fn remove_file(call: &ApiCall<'_>, kind: Kind) -> ApiResult {
     let verb = RemoveFile {
         kind: kind.into(),
-        reference: call.argument().to_owned(),
+        reference: call.path_param().to_owned(),
     };
     write(call, Verb::RemoveFile(verb)).await?;
     Ok(empty(StatusCode::NO_CONTENT))

@@ -12,7 +12,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::Manager;
-use super::round::{find, is_running, list, nodes};
+use super::round::{find_manager, is_running, list_nodes, list_objects};
 
 /// Duration of the cut after each renewal.
 const LEASE: Duration = Duration::from_secs(10);
@@ -55,17 +55,17 @@ impl HostDrill {
     /// Prepares the loss of `node`, and changes nothing. The leader makes further checks when the
     /// drill runs.
     pub async fn prepare(managers: &[Manager], all: &[Node], node: Node) -> Result<Self> {
-        let leader = find(managers, check(all, &node)?)?.clone();
-        let mut tasks = tasks(&leader, "node", [node.id()]).await?;
+        let leader = find_manager(managers, check_safe_to_isolate(all, &node)?)?.clone();
+        let mut tasks = list_tasks(&leader, "node", [node.id()]).await?;
         // The tasks of global services have no slot, and stay.
         tasks.retain(|task| is_running(task) && task.slot != 0);
         tasks.sort_by_key(Task::short_name);
         if tasks.is_empty() {
             let name = node.hostname();
-            return Err(
-                Error::precondition(format!("{name} has no running task that could be rescheduled"))
-                    .hint("choose another host: skep node ps NODE shows its tasks"),
-            );
+            return Err(Error::precondition(format!(
+                "{name} has no running task that could be rescheduled"
+            ))
+            .hint("choose another host: skep node ps NODE shows its tasks"));
         }
         Ok(Self {
             leader,
@@ -93,7 +93,7 @@ impl HostDrill {
             let is_left_over = |task: &Task| {
                 task.node_id == self.node.id() && !task.is_terminal() && !task.wants_to_run()
             };
-            if self.is(&nodes, NodeState::Ready) && !tasks.iter().any(is_left_over) {
+            if self.has_state(&nodes, NodeState::Ready) && !tasks.iter().any(is_left_over) {
                 report.back_after = Some(healed_at.elapsed());
             }
         }
@@ -119,7 +119,7 @@ impl HostDrill {
             }
             let (nodes, tasks) = self.observe().await?;
             let elapsed = cut_at.elapsed();
-            if self.is(&nodes, NodeState::Down) {
+            if self.has_state(&nodes, NodeState::Down) {
                 report.down_after.get_or_insert(elapsed);
             }
             for (old, outcome) in self.tasks.iter().zip(&mut report.tasks) {
@@ -142,11 +142,11 @@ impl HostDrill {
     /// Returns all nodes, and the tasks of the affected services.
     async fn observe(&self) -> Result<(Vec<Node>, Vec<Task>)> {
         let services = self.tasks.iter().map(|task| task.service_id.as_str());
-        let tasks = tasks(&self.leader, "service", services.collect::<Vec<_>>()).await?;
-        Ok((nodes(&self.leader).await?, tasks))
+        let tasks = list_tasks(&self.leader, "service", services.collect::<Vec<_>>()).await?;
+        Ok((list_nodes(&self.leader).await?, tasks))
     }
 
-    fn is(&self, nodes: &[Node], state: NodeState) -> bool {
+    fn has_state(&self, nodes: &[Node], state: NodeState) -> bool {
         nodes
             .iter()
             .any(|node| node.id() == self.node.id() && node.state() == state)
@@ -179,7 +179,7 @@ impl HostDrill {
 
 /// Refuses to cut off a node that is not ready, or a manager that the quorum may need. Returns the
 /// leader's node id.
-fn check<'a>(all: &'a [Node], node: &Node) -> Result<&'a str> {
+fn check_safe_to_isolate<'a>(all: &'a [Node], node: &Node) -> Result<&'a str> {
     let name = node.hostname();
     if node.state() != NodeState::Ready {
         return Err(Error::precondition(format!("{name} is not ready"))
@@ -205,7 +205,7 @@ fn check<'a>(all: &'a [Node], node: &Node) -> Result<&'a str> {
         .ok_or_else(|| Error::precondition("the swarm has no leader"))
 }
 
-async fn tasks<'a>(
+async fn list_tasks<'a>(
     manager: &Manager,
     key: &str,
     values: impl IntoIterator<Item = &'a str>,
@@ -216,7 +216,7 @@ async fn tasks<'a>(
     };
     let values: std::collections::BTreeSet<&str> = values.into_iter().collect();
     let filters = values.into_iter().map(term).collect();
-    let objects = list(manager, Kind::Task, filters).await?;
+    let objects = list_objects(manager, Kind::Task, filters).await?;
     let tasks = objects.into_iter().filter_map(|o| match o.object {
         Some(object::Object::Task(task)) => Some(task),
         _ => None,

@@ -54,7 +54,7 @@ pub struct Client {
 }
 
 /// A running load.
-pub struct Load {
+pub struct LoadGenerator {
     /// Clients, indexed by client number.
     pub clients: Vec<Client>,
     samples: Arc<Mutex<Vec<Sample>>>,
@@ -62,7 +62,7 @@ pub struct Load {
     tasks: TaskTracker,
 }
 
-impl Load {
+impl LoadGenerator {
     /// Starts the clients at `managers`. The names of created services begin with `prefix`.
     pub fn start(managers: &[Manager], options: &Options, prefix: &str) -> Self {
         let mut load = Self {
@@ -79,7 +79,7 @@ impl Load {
                         at: manager.hostname.clone(),
                         call,
                     });
-                    load.tasks.spawn(client(
+                    load.tasks.spawn(run_client(
                         number,
                         call,
                         manager.clone(),
@@ -96,15 +96,13 @@ impl Load {
     }
 
     /// Returns the shared log, to which the clients append their calls.
-    pub fn log(&self) -> Arc<Mutex<Vec<Sample>>> {
+    pub fn sample_log(&self) -> Arc<Mutex<Vec<Sample>>> {
         self.samples.clone()
     }
 
     /// Returns a copy of the calls made so far.
     pub fn samples(&self) -> Vec<Sample> {
-        self.samples
-            .lock()
-            .clone()
+        self.samples.lock().clone()
     }
 
     /// Stops each client after its current call; returns all calls.
@@ -115,7 +113,7 @@ impl Load {
     }
 }
 
-async fn client(
+async fn run_client(
     number: usize,
     call: Call,
     manager: Manager,
@@ -127,7 +125,7 @@ async fn client(
     for round in 0_u64.. {
         let started = Instant::now();
         let result = match call {
-            Call::Write => write(&manager, format!("{prefix}-{round}")).await,
+            Call::Write => create_service(&manager, format!("{prefix}-{round}")).await,
             Call::Read => read_leader(&manager).await,
         };
         let sample = Sample {
@@ -152,7 +150,7 @@ async fn client(
 }
 
 /// Returns the request that creates a service without replicas.
-pub(super) fn creation(name: String) -> WriteRequest {
+pub(super) fn create_request(name: String) -> WriteRequest {
     let spec = ServiceSpec {
         name: name.clone(),
         task: Some(TaskSpec {
@@ -172,8 +170,8 @@ pub(super) fn creation(name: String) -> WriteRequest {
     }
 }
 
-async fn write(manager: &Manager, name: String) -> Result<String> {
-    let mut request = tonic::Request::new(creation(name.clone()));
+async fn create_service(manager: &Manager, name: String) -> Result<String> {
+    let mut request = tonic::Request::new(create_request(name.clone()));
     request.set_timeout(CALL_TIMEOUT);
     manager.control().write(request).await?;
     Ok(name)

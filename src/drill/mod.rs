@@ -30,8 +30,8 @@ pub use round::{run, run_watched};
 pub use timeline::label;
 
 pub(crate) use host::{HostDrill, HostReport};
-pub(crate) use partition::{Minority, Reaction};
-pub(crate) use report::show;
+pub(crate) use partition::{MinorityReport, Reaction};
+pub(crate) use report::format_duration;
 pub(crate) use round::run_round;
 
 /// Way in which the leader fails.

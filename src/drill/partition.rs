@@ -7,7 +7,7 @@ use skep_proto::{Code, Error};
 use tonic::{Request, Status};
 
 use super::Manager;
-use super::load::creation;
+use super::load::create_request;
 
 /// Timeout of a call to the minority; it has to end well before the cut does.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ pub(crate) enum Reaction {
 
 impl Reaction {
     /// Returns the word for reports.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Refused => "refused",
             Self::Answered => "answered",
@@ -36,7 +36,7 @@ impl Reaction {
 
 /// Observations on the cut-off manager.
 #[derive(Debug, Default)]
-pub(crate) struct Minority {
+pub(crate) struct MinorityReport {
     /// Reactions during the cut, by the kind of call.
     pub reactions: Vec<(&'static str, Reaction)>,
     /// Whether it had every write of the majority after the cut.
@@ -56,32 +56,32 @@ pub(super) async fn probe(manager: &Manager, prefix: &str) -> Vec<(&'static str,
         })),
         ..WriteRequest::default()
     };
-    let create = creation(format!("{prefix}-minority"));
+    let create = create_request(format!("{prefix}-minority"));
     let (mut reader, mut writer) = (manager.control(), manager.control());
     // The removal goes first, so that it does not just wait behind an entry that cannot commit.
     let mut remover = manager.control();
     let (read, removal, write) = tokio::join!(
-        reader.list(timed(list)),
-        remover.write(timed(remove)),
+        reader.list(with_deadline(list)),
+        remover.write(with_deadline(remove)),
         async {
             tokio::time::sleep(PROBE_TIMEOUT / 10).await;
-            writer.write(timed(create)).await
+            writer.write(with_deadline(create)).await
         },
     );
     vec![
-        ("read", reaction(read.err())),
-        ("write", reaction(write.err())),
-        ("lookup", reaction(removal.err())),
+        ("read", classify_reaction(read.err())),
+        ("write", classify_reaction(write.err())),
+        ("lookup", classify_reaction(removal.err())),
     ]
 }
 
-fn timed<T>(message: T) -> Request<T> {
+fn with_deadline<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(PROBE_TIMEOUT);
     request
 }
 
-fn reaction(failure: Option<Status>) -> Reaction {
+fn classify_reaction(failure: Option<Status>) -> Reaction {
     match failure {
         None => Reaction::Answered,
         // Only the manager's own errors have details.
@@ -99,12 +99,12 @@ mod tests {
 
     #[test]
     fn only_the_managers_own_word_counts_as_a_refusal() {
-        let own = |error: Error| reaction(Some(error.into()));
+        let own = |error: Error| classify_reaction(Some(error.into()));
         assert_eq!(own(Error::unavailable("no quorum")), Reaction::Refused);
         assert_eq!(own(Error::not_found("service", "web")), Reaction::Answered);
-        assert_eq!(reaction(None), Reaction::Answered);
+        assert_eq!(classify_reaction(None), Reaction::Answered);
         assert_eq!(
-            reaction(Some(Status::cancelled("timeout"))),
+            classify_reaction(Some(Status::cancelled("timeout"))),
             Reaction::Silent
         );
     }

@@ -9,17 +9,17 @@ use super::load::{Client, Sample};
 
 /// Progress of one round of a drill; clones share its state.
 #[derive(Debug, Clone, Default)]
-pub struct Progress(Arc<Mutex<State>>);
+pub struct Progress(Arc<Mutex<ProgressState>>);
 
 #[derive(Debug, Default)]
-struct State {
+struct ProgressState {
     clients: Vec<Client>,
     samples: Arc<Mutex<Vec<Sample>>>,
     ended_at: Option<Instant>,
 }
 
 impl Progress {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ProgressState> {
         self.0.lock()
     }
 
@@ -31,7 +31,7 @@ impl Progress {
     }
 
     /// Sets the time of the leader's failure.
-    pub(super) fn end(&self, at: Instant) {
+    pub(super) fn set_ended_at(&self, at: Instant) {
         self.lock().ended_at = Some(at);
     }
 

@@ -60,7 +60,7 @@ pub struct ClientReport {
 }
 
 impl ClientReport {
-    pub(super) fn of(
+    pub(super) fn from_samples(
         number: usize,
         client: &Client,
         samples: &[Sample],
@@ -122,15 +122,15 @@ pub fn json(reports: &[Report]) -> Value {
         .collect();
     value!({
         "rounds": rounds,
-        "first_write_after_ms": spread(reports, |r| r.first_write_after),
-        "first_read_after_ms": spread(reports, |r| r.first_read_after),
-        "new_leader_after_ms": spread(reports, |r| r.new_leader_after),
+        "first_write_after_ms": spread_json(reports, |r| r.first_write_after),
+        "first_read_after_ms": spread_json(reports, |r| r.first_read_after),
+        "new_leader_after_ms": spread_json(reports, |r| r.new_leader_after),
         "writes_lost": reports.iter().map(|r| r.writes_lost).sum::<usize>(),
         "tasks_changed": reports.iter().map(|r| r.tasks_changed).sum::<usize>(),
     })
 }
 
-fn spread(reports: &[Report], of: impl Fn(&Report) -> Option<Duration>) -> Value {
+fn spread_json(reports: &[Report], of: impl Fn(&Report) -> Option<Duration>) -> Value {
     let mut ms: Vec<f64> = reports
         .iter()
         .filter_map(of)
@@ -157,7 +157,7 @@ fn median(sorted: &[f64]) -> Option<f64> {
 /// Formats one round as text: the measured times, then the timeline.
 pub fn text(report: &Report, columns: usize) -> String {
     let mut out = String::new();
-    let time = |d: Option<Duration>| d.map_or_else(|| "never".to_owned(), show);
+    let time = |d: Option<Duration>| d.map_or_else(|| "never".to_owned(), format_duration);
     let _ = writeln!(
         out,
         "Round {}: leader {} {}",
@@ -194,7 +194,7 @@ pub fn text(report: &Report, columns: usize) -> String {
             "manager back",
             report.back_after.map_or_else(
                 || "not yet".to_owned(),
-                |d| format!("{} after the clients", show(d)),
+                |d| format!("{} after the clients", format_duration(d)),
             ),
         ),
     ];
@@ -208,7 +208,7 @@ pub fn text(report: &Report, columns: usize) -> String {
         .max()
         .unwrap_or_default();
     let wide = report.clients.iter().map(|c| c.at.len()).max().unwrap_or(0);
-    let window = Window::around(report.ended_at, longest, columns.saturating_sub(wide + 30));
+    let window = Window::for_failure(report.ended_at, longest, columns.saturating_sub(wide + 30));
     let _ = writeln!(out);
     for (number, client) in report.clients.iter().enumerate() {
         let _ = writeln!(
@@ -216,8 +216,8 @@ pub fn text(report: &Report, columns: usize) -> String {
             "  {:<wide$} {:<6} {} gap {}{}",
             client.at,
             label(client.call),
-            window.row(&report.samples, number),
-            show(client.longest_gap),
+            window.draw_row(&report.samples, number),
+            format_duration(client.longest_gap),
             if client.failed > 0 {
                 format!(", {} failed", client.failed)
             } else {
@@ -234,8 +234,8 @@ pub fn text(report: &Report, columns: usize) -> String {
 /// Summarizes several rounds: minimum, median and maximum of each measured time.
 pub fn summary(reports: &[Report]) -> String {
     let mut out = format!("{} rounds (median, least to most)\n", reports.len());
-    type Figure = fn(&Report) -> Option<Duration>;
-    let figures: [(&str, Figure); 4] = [
+    type ReportMetric = fn(&Report) -> Option<Duration>;
+    let figures: [(&str, ReportMetric); 4] = [
         ("new leader after", |r| r.new_leader_after),
         ("first write after", |r| r.first_write_after),
         ("first read after", |r| r.first_read_after),
@@ -252,9 +252,9 @@ pub fn summary(reports: &[Report]) -> String {
             let _ = writeln!(
                 out,
                 "  {name:<18} {} ({} to {})",
-                show(*median),
-                show(*least),
-                show(*most)
+                format_duration(*median),
+                format_duration(*least),
+                format_duration(*most)
             );
         }
     }
@@ -271,7 +271,7 @@ pub fn summary(reports: &[Report]) -> String {
 }
 
 /// Formats a duration for reports.
-pub(crate) fn show(d: Duration) -> String {
+pub(crate) fn format_duration(d: Duration) -> String {
     let ms = d.as_secs_f64() * 1000.0;
     if ms < 1000.0 {
         format!("{ms:.0} ms")
@@ -309,7 +309,7 @@ mod tests {
             at: "n".into(),
             call: Call::Read,
         };
-        let report = ClientReport::of(0, &client, &samples, at(510));
+        let report = ClientReport::from_samples(0, &client, &samples, at(510));
         assert_eq!(report.longest_gap, Duration::from_millis(69));
         assert_eq!(report.served, 3);
     }

@@ -12,8 +12,8 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::check::{Survivors, plan};
-use super::load::{Call, Load, Sample};
-use super::partition::{Minority, probe};
+use super::load::{Call, LoadGenerator, Sample};
+use super::partition::{MinorityReport, probe};
 use super::progress::Progress;
 use super::report::{ClientReport, Report};
 use super::{Manager, Mode, Options};
@@ -46,11 +46,11 @@ pub(crate) async fn run_round(
     options: &Options,
     round: u32,
     progress: &Progress,
-    mut minority: Option<&mut Minority>,
+    mut minority: Option<&mut MinorityReport>,
 ) -> Result<Report> {
-    let plan = plan_by_any(managers).await?;
-    let leader = find(managers, &plan.leader)?;
-    if options.mode == Mode::Cut && is_here(&leader.addr) {
+    let plan = plan_via_any_manager(managers).await?;
+    let leader = find_manager(managers, &plan.leader)?;
+    if options.mode == Mode::Cut && is_local_addr(&leader.addr) {
         return Err(Error::precondition(format!(
             "the leader {} is on this host: partitioning its network would also cut off the drill",
             leader.hostname
@@ -65,25 +65,25 @@ pub(crate) async fn run_round(
     let witness = survivors
         .first()
         .ok_or_else(|| Error::precondition("no other manager would be left without the leader"))?;
-    let tasks_before = running(witness).await?;
+    let tasks_before = running_tasks(witness).await?;
     let prefix = format!("skep-drill-{:08x}-{round}", rand::random::<u32>());
 
-    let load = Load::start(&survivors, options, &prefix);
-    progress.begin(load.clients.clone(), load.log());
+    let load = LoadGenerator::start(&survivors, options, &prefix);
+    progress.begin(load.clients.clone(), load.sample_log());
     tokio::time::sleep(options.settle).await;
-    let end = match end(leader, plan.term, options).await {
+    let end = match take_down_leader(leader, plan.term, options).await {
         Ok(end) => end,
         Err(error) => {
             load.stop().await;
-            clean(witness, &prefix).await;
+            remove_drill_services(witness, &prefix).await;
             return Err(error);
         }
     };
-    progress.end(end.at);
+    progress.set_ended_at(end.at);
     if let Some(minority) = &mut minority {
         minority.reactions = probe(leader, &prefix).await;
     }
-    let served = wait_served(&load, end.gone_at, &leader.node_id, options.patience).await;
+    let served = wait_until_served(&load, end.gone_at, &leader.node_id, options.patience).await;
     tokio::time::sleep(options.settle).await;
     let clients = load.clients.clone();
     let samples = load.stop().await;
@@ -94,17 +94,19 @@ pub(crate) async fn run_round(
         .filter(|s| s.call == Call::Write)
         .filter_map(|s| s.result.as_ref().ok())
         .collect();
-    let kept: BTreeSet<String> = services(witness, &prefix).await?.into_iter().collect();
+    let kept: BTreeSet<String> = list_services(witness, &prefix).await?.into_iter().collect();
     let lost = acknowledged.iter().filter(|n| !kept.contains(**n)).count();
-    let back = wait_back(witness, &leader.node_id, options.patience).await;
+    let back = wait_for_return(witness, &leader.node_id, options.patience).await;
     if let Some(minority) = minority.filter(|_| back.is_some()) {
-        let names = services(leader, &prefix).await.map(BTreeSet::from_iter);
+        let names = list_services(leader, &prefix)
+            .await
+            .map(BTreeSet::from_iter);
         minority.caught_up = names.is_ok_and(|names| names.is_superset(&kept));
     }
-    let tasks_after = running(witness).await?;
-    clean(witness, &prefix).await;
+    let tasks_after = running_tasks(witness).await?;
+    remove_drill_services(witness, &prefix).await;
 
-    let new_leader_id = first_after(&samples, Call::Read, end.gone_at, |s| {
+    let new_leader_id = first_success_after(&samples, Call::Read, end.gone_at, |s| {
         s.result.as_ref().is_ok_and(|l| *l != leader.node_id)
     });
     let new_leader = new_leader_id
@@ -117,17 +119,17 @@ pub(crate) async fn run_round(
         old_leader: leader.hostname.clone(),
         new_leader,
         new_leader_after: new_leader_id.map(|s| s.ended - end.at),
-        first_write_after: after(&samples, Call::Write, end),
-        first_read_after: after(&samples, Call::Read, end),
+        first_write_after: recovery_time(&samples, Call::Write, end),
+        first_read_after: recovery_time(&samples, Call::Read, end),
         clients: clients
             .iter()
             .enumerate()
-            .map(|(number, client)| ClientReport::of(number, client, &samples, end.at))
+            .map(|(number, client)| ClientReport::from_samples(number, client, &samples, end.at))
             .collect(),
         writes_acknowledged: acknowledged.len(),
         writes_lost: lost,
         tasks_watched: tasks_before.len(),
-        tasks_changed: changed(&tasks_before, &tasks_after),
+        tasks_changed: count_changed_tasks(&tasks_before, &tasks_after),
         back_after: back,
         ended_at: end.at,
         samples,
@@ -136,7 +138,7 @@ pub(crate) async fn run_round(
 
 /// Times of the leader's failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct End {
+struct FailureTimes {
     /// Start of all durations that are measured in the round.
     at: Instant,
     /// The old leader answers no call that is sent after this time.
@@ -144,7 +146,7 @@ struct End {
 }
 
 /// Returns the first successful call sent after the leader had gone that `good` accepts.
-fn first_after(
+fn first_success_after(
     samples: &[Sample],
     call: Call,
     gone_at: Instant,
@@ -158,14 +160,14 @@ fn first_after(
 
 /// Returns how long after the leader's failure the new leader first served a call. Counts only
 /// calls sent after the old leader had gone, which it cannot have served.
-fn after(samples: &[Sample], call: Call, end: End) -> Option<Duration> {
-    first_after(samples, call, end.gone_at, |_| true).map(|s| s.ended - end.at)
+fn recovery_time(samples: &[Sample], call: Call, end: FailureTimes) -> Option<Duration> {
+    first_success_after(samples, call, end.gone_at, |_| true).map(|s| s.ended - end.at)
 }
 
 /// Ends the leader of `term`. Time counts from the request for a process, which ends at once; for a
 /// cut it counts from the leader's confirmation, because installing the packet filter takes a
 /// while.
-async fn end(leader: &Manager, term: u64, options: &Options) -> Result<End> {
+async fn take_down_leader(leader: &Manager, term: u64, options: &Options) -> Result<FailureTimes> {
     let mode = match options.mode {
         Mode::Kill => end_manager_request::Mode::Kill,
         Mode::Stop => end_manager_request::Mode::Stop,
@@ -182,11 +184,11 @@ async fn end(leader: &Manager, term: u64, options: &Options) -> Result<End> {
     let answer = leader.control().end_manager(request).await;
     let gone_at = Instant::now();
     match answer {
-        Ok(_) if options.mode == Mode::Cut => Ok(End {
+        Ok(_) if options.mode == Mode::Cut => Ok(FailureTimes {
             at: gone_at,
             gone_at,
         }),
-        Ok(_) => Ok(End {
+        Ok(_) => Ok(FailureTimes {
             at: told_at,
             gone_at,
         }),
@@ -203,7 +205,7 @@ async fn end(leader: &Manager, term: u64, options: &Options) -> Result<End> {
                 )
                 && status.details().is_empty() =>
         {
-            Ok(End {
+            Ok(FailureTimes {
                 at: told_at,
                 gone_at,
             })
@@ -213,8 +215,8 @@ async fn end(leader: &Manager, term: u64, options: &Options) -> Result<End> {
 }
 
 /// Waits until the new leader has served every client.
-async fn wait_served(
-    load: &Load,
+async fn wait_until_served(
+    load: &LoadGenerator,
     gone_at: Instant,
     old_leader: &str,
     patience: Duration,
@@ -244,10 +246,10 @@ async fn wait_served(
 
 /// Waits until the old leader's node is reachable again, because a supervisor has restarted it or
 /// its network is back. `None` on timeout.
-async fn wait_back(witness: &Manager, node_id: &str, patience: Duration) -> Option<Duration> {
+async fn wait_for_return(witness: &Manager, node_id: &str, patience: Duration) -> Option<Duration> {
     let began = Instant::now();
     while began.elapsed() < patience {
-        let is_back = nodes(witness).await.is_ok_and(|nodes| {
+        let is_back = list_nodes(witness).await.is_ok_and(|nodes| {
             nodes.iter().any(|n| {
                 n.id() == node_id
                     && n.manager
@@ -264,7 +266,10 @@ async fn wait_back(witness: &Manager, node_id: &str, patience: Duration) -> Opti
     None
 }
 
-fn changed(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> usize {
+fn count_changed_tasks(
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) -> usize {
     let gone = before
         .iter()
         .filter(|(id, c)| after.get(*id) != Some(c))
@@ -274,8 +279,8 @@ fn changed(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) 
 }
 
 /// Returns the running tasks with their container ids.
-async fn running(manager: &Manager) -> Result<BTreeMap<String, String>> {
-    let objects = list(manager, Kind::Task, Vec::new()).await?;
+async fn running_tasks(manager: &Manager) -> Result<BTreeMap<String, String>> {
+    let objects = list_objects(manager, Kind::Task, Vec::new()).await?;
     Ok(objects
         .into_iter()
         .filter_map(|o| match o.object {
@@ -296,11 +301,11 @@ pub(super) fn is_running(task: &Task) -> bool {
 
 /// Finds the leader and the survivors by the first manager that knows of enough survivors. Others may be
 /// down, or may not have reached all managers yet since they were started.
-async fn plan_by_any(managers: &[Manager]) -> Result<Survivors> {
+async fn plan_via_any_manager(managers: &[Manager]) -> Result<Survivors> {
     let mut refused = None;
     let mut why = Error::precondition("the swarm has no managers");
     for manager in managers {
-        match nodes(manager).await {
+        match list_nodes(manager).await {
             Ok(nodes) => match plan(&nodes) {
                 Ok(plan) => return Ok(plan),
                 Err(error) => refused = Some(error),
@@ -311,8 +316,8 @@ async fn plan_by_any(managers: &[Manager]) -> Result<Survivors> {
     Err(refused.unwrap_or(why))
 }
 
-pub(super) async fn nodes(manager: &Manager) -> Result<Vec<Node>> {
-    let objects = list(manager, Kind::Node, Vec::new()).await?;
+pub(super) async fn list_nodes(manager: &Manager) -> Result<Vec<Node>> {
+    let objects = list_objects(manager, Kind::Node, Vec::new()).await?;
     Ok(objects
         .into_iter()
         .filter_map(|o| match o.object {
@@ -322,12 +327,12 @@ pub(super) async fn nodes(manager: &Manager) -> Result<Vec<Node>> {
         .collect())
 }
 
-async fn services(manager: &Manager, prefix: &str) -> Result<Vec<String>> {
+async fn list_services(manager: &Manager, prefix: &str) -> Result<Vec<String>> {
     let filter = FilterTerm {
         key: "name".into(),
         value: prefix.into(),
     };
-    let objects = list(manager, Kind::Service, vec![filter]).await?;
+    let objects = list_objects(manager, Kind::Service, vec![filter]).await?;
     Ok(objects
         .into_iter()
         .filter_map(|o| match o.object {
@@ -337,7 +342,7 @@ async fn services(manager: &Manager, prefix: &str) -> Result<Vec<String>> {
         .collect())
 }
 
-pub(super) async fn list(
+pub(super) async fn list_objects(
     manager: &Manager,
     kind: Kind,
     filters: Vec<FilterTerm>,
@@ -352,8 +357,8 @@ pub(super) async fn list(
 }
 
 /// Removes the services that the load created.
-async fn clean(manager: &Manager, prefix: &str) {
-    let Ok(names) = services(manager, prefix).await else {
+async fn remove_drill_services(manager: &Manager, prefix: &str) {
+    let Ok(names) = list_services(manager, prefix).await else {
         tracing::warn!(prefix, "cannot remove the drill's services");
         return;
     };
@@ -371,13 +376,13 @@ async fn clean(manager: &Manager, prefix: &str) {
 }
 
 /// Whether `addr` belongs to this host, tested by binding a socket to it.
-fn is_here(addr: &str) -> bool {
+fn is_local_addr(addr: &str) -> bool {
     let addrs = addr.to_socket_addrs().into_iter().flatten();
     let mut own = addrs.map(|addr| UdpSocket::bind((addr.ip(), 0)).is_ok());
     own.any(|own| own)
 }
 
-pub(super) fn find<'a>(managers: &'a [Manager], node_id: &str) -> Result<&'a Manager> {
+pub(super) fn find_manager<'a>(managers: &'a [Manager], node_id: &str) -> Result<&'a Manager> {
     managers
         .iter()
         .find(|m| m.node_id == node_id)
@@ -390,9 +395,9 @@ mod tests {
 
     #[test]
     fn a_host_knows_its_own_addresses_from_others() {
-        assert!(is_here("127.0.0.1:2377"));
-        assert!(!is_here("192.0.2.1:2377"));
-        assert!(!is_here("no address"));
+        assert!(is_local_addr("127.0.0.1:2377"));
+        assert!(!is_local_addr("192.0.2.1:2377"));
+        assert!(!is_local_addr("no address"));
     }
 
     #[test]
@@ -413,12 +418,12 @@ mod tests {
             call(25, 30, false),
             call(31, 90, true),
         ];
-        let end = End {
+        let end = FailureTimes {
             at: at(10),
             gone_at: at(20),
         };
-        let first = after(&samples, Call::Write, end);
+        let first = recovery_time(&samples, Call::Write, end);
         assert_eq!(first, Some(Duration::from_millis(80)));
-        assert_eq!(after(&samples, Call::Read, end), None);
+        assert_eq!(recovery_time(&samples, Call::Read, end), None);
     }
 }

@@ -42,7 +42,7 @@ pub struct Window {
 impl Window {
     /// Chooses a range around the leader's failure: twice the longest wait after it, and a third of
     /// that before it.
-    pub fn around(ended_at: Instant, longest: Duration, columns: usize) -> Self {
+    pub fn for_failure(ended_at: Instant, longest: Duration, columns: usize) -> Self {
         let after = (longest * 2).max(Duration::from_millis(100));
         let before = after / 3;
         Self {
@@ -61,7 +61,7 @@ impl Window {
     }
 
     /// Draws the row of one client.
-    pub fn row(&self, samples: &[Sample], client: usize) -> String {
+    pub fn draw_row(&self, samples: &[Sample], client: usize) -> String {
         let mut cells = vec![Cell::Idle; self.columns];
         let mine = samples
             .iter()
@@ -120,7 +120,7 @@ mod tests {
             to: at(100),
             columns: 10,
         };
-        assert_eq!(window.row(&samples, 0), "██·····█x ");
-        assert_eq!(window.row(&samples, 1), "          ");
+        assert_eq!(window.draw_row(&samples, 0), "██·····█x ");
+        assert_eq!(window.draw_row(&samples, 1), "          ");
     }
 }

@@ -18,50 +18,52 @@ pub(super) const ROWS: &[(&str, Func)] = &[
 
 /// Template functions for the header line: all but `pad` return their first argument unchanged.
 pub(super) const HEADERS: &[(&str, Func)] = &[
-    ("json", first),
-    ("join", first),
-    ("upper", first),
-    ("lower", first),
-    ("title", first),
-    ("split", first),
+    ("json", first_arg),
+    ("join", first_arg),
+    ("upper", first_arg),
+    ("lower", first_arg),
+    ("title", first_arg),
+    ("split", first_arg),
     ("pad", pad),
-    ("truncate", first),
+    ("truncate", first_arg),
 ];
 
 /// Maximum padding, so that a typing error does not flood the terminal.
 const PAD_MAX: usize = 1_000;
 
-fn first(args: &[Value]) -> Result<Value, FuncError> {
+fn first_arg(args: &[Value]) -> Result<Value, FuncError> {
     args.first()
         .cloned()
         .ok_or_else(|| FuncError::AtLeastXArgs("function".into(), 1))
 }
 
-fn text(name: &str, args: &[Value], at: usize) -> Result<String, FuncError> {
+fn string_arg(name: &str, args: &[Value], at: usize) -> Result<String, FuncError> {
     match args.get(at) {
         Some(value) => Ok(value.to_string()),
         None => Err(FuncError::ExactlyXArgs(name.to_owned(), at + 1)),
     }
 }
 
-fn number(name: &str, args: &[Value], at: usize) -> Result<usize, FuncError> {
+fn count_arg(name: &str, args: &[Value], at: usize) -> Result<usize, FuncError> {
     match args.get(at) {
         Some(Value::Number(n)) => n
             .as_u64()
             .and_then(|n| usize::try_from(n).ok())
             .ok_or_else(|| FuncError::Generic(format!("{name}: {n} is not a valid count"))),
-        Some(other) => Err(FuncError::Generic(format!("{name}: {other} is not a number"))),
+        Some(other) => Err(FuncError::Generic(format!(
+            "{name}: {other} is not a number"
+        ))),
         None => Err(FuncError::ExactlyXArgs(name.to_owned(), at + 1)),
     }
 }
 
 fn json(args: &[Value]) -> Result<Value, FuncError> {
-    let value = first(args)?;
+    let value = first_arg(args)?;
     Ok(Value::String(to_json(&value).to_string()))
 }
 
 fn join(args: &[Value]) -> Result<Value, FuncError> {
-    let separator = text("join", args, 1)?;
+    let separator = string_arg("join", args, 1)?;
     match args.first() {
         Some(Value::Array(items)) => {
             let items: Vec<String> = items.iter().map(ToString::to_string).collect();
@@ -74,17 +76,17 @@ fn join(args: &[Value]) -> Result<Value, FuncError> {
 }
 
 fn upper(args: &[Value]) -> Result<Value, FuncError> {
-    Ok(Value::String(text("upper", args, 0)?.to_uppercase()))
+    Ok(Value::String(string_arg("upper", args, 0)?.to_uppercase()))
 }
 
 fn lower(args: &[Value]) -> Result<Value, FuncError> {
-    Ok(Value::String(text("lower", args, 0)?.to_lowercase()))
+    Ok(Value::String(string_arg("lower", args, 0)?.to_lowercase()))
 }
 
 fn title(args: &[Value]) -> Result<Value, FuncError> {
     let mut begins = true;
     let mut titled = String::new();
-    for c in text("title", args, 0)?.chars() {
+    for c in string_arg("title", args, 0)?.chars() {
         if begins {
             titled.extend(c.to_uppercase());
         } else {
@@ -96,14 +98,14 @@ fn title(args: &[Value]) -> Result<Value, FuncError> {
 }
 
 fn split(args: &[Value]) -> Result<Value, FuncError> {
-    let (whole, separator) = (text("split", args, 0)?, text("split", args, 1)?);
+    let (whole, separator) = (string_arg("split", args, 0)?, string_arg("split", args, 1)?);
     let parts = whole.split(separator.as_str()).map(Value::from);
     Ok(Value::Array(parts.collect()))
 }
 
 fn pad(args: &[Value]) -> Result<Value, FuncError> {
-    let middle = text("pad", args, 0)?;
-    let (before, after) = (number("pad", args, 1)?, number("pad", args, 2)?);
+    let middle = string_arg("pad", args, 0)?;
+    let (before, after) = (count_arg("pad", args, 1)?, count_arg("pad", args, 2)?);
     if middle.is_empty() {
         return Ok(Value::String(middle));
     }
@@ -116,6 +118,9 @@ fn pad(args: &[Value]) -> Result<Value, FuncError> {
 }
 
 fn truncate(args: &[Value]) -> Result<Value, FuncError> {
-    let (whole, length) = (text("truncate", args, 0)?, number("truncate", args, 1)?);
+    let (whole, length) = (
+        string_arg("truncate", args, 0)?,
+        count_arg("truncate", args, 1)?,
+    );
     Ok(Value::String(whole.chars().take(length).collect()))
 }

@@ -55,7 +55,11 @@ impl Listing {
 
     /// Appends a row.
     pub fn push(&mut self, cells: Vec<String>) {
-        debug_assert_eq!(cells.len(), self.columns.len(), "expected one cell per column");
+        debug_assert_eq!(
+            cells.len(),
+            self.columns.len(),
+            "expected one cell per column"
+        );
         self.rows.push(cells);
     }
 
@@ -63,13 +67,13 @@ impl Listing {
     pub fn render(&self, format: Option<&str>) -> Result<String> {
         match format.map(str::trim) {
             None | Some("" | "table") => Ok(self.default_table()),
-            Some("json") => Ok(self.lines(|row| row.json())?.concat()),
+            Some("json") => Ok(self.render_lines(|row| row.to_json())?.concat()),
             Some(format) => match format.strip_prefix("table ") {
-                Some(template) => self.table(template.trim_start()),
+                Some(template) => self.custom_table(template.trim_start()),
                 None => {
                     let template = Template::parse(format)?;
-                    self.check(format)?;
-                    Ok(self.lines(|row| template.render(row))?.concat())
+                    self.check_fields(format)?;
+                    Ok(self.render_lines(|row| template.render(row))?.concat())
                 }
             },
         }
@@ -93,7 +97,7 @@ impl Listing {
         table::columns(&table)
     }
 
-    fn table(&self, template: &str) -> Result<String> {
+    fn custom_table(&self, template: &str) -> Result<String> {
         let headers: Vec<&str> = self.columns.iter().map(|c| c.header).collect();
         let row = Row {
             columns: self.columns,
@@ -101,15 +105,15 @@ impl Listing {
         };
         let head = Template::parse_for_headers(template)?.render(&row)?;
         let template = Template::parse(template)?;
-        let mut table = vec![cells(&head)];
-        for line in self.lines(|row| template.render(row))? {
-            table.push(cells(line.trim_end_matches('\n')));
+        let mut table = vec![split_cells(&head)];
+        for line in self.render_lines(|row| template.render(row))? {
+            table.push(split_cells(line.trim_end_matches('\n')));
         }
         Ok(table::columns(&table))
     }
 
     /// Refuses an unknown field even if there are no rows.
-    fn check(&self, template: &str) -> Result<()> {
+    fn check_fields(&self, template: &str) -> Result<()> {
         let empty = vec![""; self.columns.len()];
         let row = Row {
             columns: self.columns,
@@ -122,7 +126,10 @@ impl Listing {
     }
 
     /// Renders a line per row, newline included.
-    fn lines(&self, line: impl Fn(&Row<'_, String>) -> Result<String>) -> Result<Vec<String>> {
+    fn render_lines(
+        &self,
+        line: impl Fn(&Row<'_, String>) -> Result<String>,
+    ) -> Result<Vec<String>> {
         let rows = self.rows.iter().map(|cells| Row {
             columns: self.columns,
             cells,
@@ -138,7 +145,7 @@ struct Row<'a, T> {
 }
 
 impl<T: Serialize> Row<'_, T> {
-    fn json(&self) -> Result<String> {
+    fn to_json(&self) -> Result<String> {
         let value = serde_json::to_value(self);
         value
             .map(|value| value.to_string())
@@ -156,7 +163,7 @@ impl<T: Serialize> Serialize for Row<'_, T> {
     }
 }
 
-fn cells(line: &str) -> Vec<String> {
+fn split_cells(line: &str) -> Vec<String> {
     line.split('\t').map(str::to_owned).collect()
 }
 

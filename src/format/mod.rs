@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 
 use gtmpl_ng::{Context, Value as Go};
 use serde::Serialize;
-use skep_proto::{Error, Result};
 use skep_proto::suggest;
+use skep_proto::{Error, Result};
 
 pub use listing::{Column, Listing};
 
@@ -53,16 +53,17 @@ impl Template {
 
     /// Renders the template for `value`. An unknown field of a struct is an error.
     pub fn render<T: Serialize + ?Sized>(&self, value: &T) -> Result<String> {
-        let seen = value::seen(value)
-            .map_err(|e| Error::internal(format!("failed to convert the value for the template: {e}")))?;
+        let seen = value::to_template_value(value).map_err(|e| {
+            Error::internal(format!("failed to convert the value for the template: {e}"))
+        })?;
         let wrong = |what: String| {
             Error::invalid("--format", what).hint("--format json shows the available fields")
         };
-        let plain = Context::from(value::plain(&seen));
+        let plain = Context::from(value::strip_omitted_fields(&seen));
         // Renders with all fields first, because only complete structs can tell an unknown field
         // from an omitted one.
         if let Err(error) = self.0.render(&Context::from(seen.clone()))
-            && let Some(unknown) = unknown(&error.to_string(), &seen)
+            && let Some(unknown) = describe_unknown_field(&error.to_string(), &seen)
         {
             return Err(wrong(unknown));
         }
@@ -72,27 +73,31 @@ impl Template {
 }
 
 /// Describes an unknown field and suggests the nearest one; `None` for any other error.
-fn unknown(error: &str, seen: &Go) -> Option<String> {
+fn describe_unknown_field(error: &str, seen: &Go) -> Option<String> {
     let (_, rest) = error.split_once("no field `")?;
     let (field, _) = rest.split_once('`')?;
     let mut known = BTreeSet::new();
-    fields(seen, &mut known);
+    collect_field_names(seen, &mut known);
     let known: Vec<&str> = known.into_iter().collect();
     let meant = suggest::nearest(field, &known);
     let meant = meant.map_or_else(String::new, |near| format!("; did you mean {near}?"));
     Some(format!("unknown field {field:?}{meant}"))
 }
 
-fn fields<'a>(value: &'a Go, names: &mut BTreeSet<&'a str>) {
+fn collect_field_names<'a>(value: &'a Go, names: &mut BTreeSet<&'a str>) {
     match value {
         Go::Object(entries) => {
             for (name, entry) in entries {
                 names.insert(name);
-                fields(entry, names);
+                collect_field_names(entry, names);
             }
         }
-        Go::Map(entries) => entries.values().for_each(|entry| fields(entry, names)),
-        Go::Array(items) => items.iter().for_each(|item| fields(item, names)),
+        Go::Map(entries) => entries
+            .values()
+            .for_each(|entry| collect_field_names(entry, names)),
+        Go::Array(items) => items
+            .iter()
+            .for_each(|item| collect_field_names(item, names)),
         _ => {}
     }
 }

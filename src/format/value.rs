@@ -13,21 +13,21 @@ type Error = serde_json::Error;
 type Result = std::result::Result<Go, Error>;
 
 /// Converts a value to the form that templates access.
-pub(super) fn seen<T: Serialize + ?Sized>(value: &T) -> Result {
+pub(super) fn to_template_value<T: Serialize + ?Sized>(value: &T) -> Result {
     value.serialize(TemplateSerializer)
 }
 
 /// Removes the fields that JSON omits, for printing.
-pub(super) fn plain(value: &Go) -> Go {
+pub(super) fn strip_omitted_fields(value: &Go) -> Go {
     match value {
         Go::Object(entries) | Go::Map(entries) => Go::Map(
             entries
                 .iter()
                 .filter(|(_, value)| !matches!(value, Go::NoValue))
-                .map(|(key, value)| (key.clone(), plain(value)))
+                .map(|(key, value)| (key.clone(), strip_omitted_fields(value)))
                 .collect(),
         ),
-        Go::Array(items) => Go::Array(items.iter().map(plain).collect()),
+        Go::Array(items) => Go::Array(items.iter().map(strip_omitted_fields).collect()),
         value => value.clone(),
     }
 }
@@ -67,13 +67,13 @@ macro_rules! scalars {
 impl Serializer for TemplateSerializer {
     type Ok = Go;
     type Error = Error;
-    type SerializeSeq = Items;
-    type SerializeTuple = Items;
-    type SerializeTupleStruct = Items;
-    type SerializeTupleVariant = Items;
-    type SerializeMap = Entries;
-    type SerializeStruct = Entries;
-    type SerializeStructVariant = Entries;
+    type SerializeSeq = SeqSerializer;
+    type SerializeTuple = SeqSerializer;
+    type SerializeTupleStruct = SeqSerializer;
+    type SerializeTupleVariant = SeqSerializer;
+    type SerializeMap = MapSerializer;
+    type SerializeStruct = MapSerializer;
+    type SerializeStructVariant = MapSerializer;
 
     scalars! {
         serialize_bool: bool => Go::Bool,
@@ -106,7 +106,7 @@ impl Serializer for TemplateSerializer {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
-        seen(value)
+        to_template_value(value)
     }
 
     fn serialize_unit(self) -> Result {
@@ -122,7 +122,7 @@ impl Serializer for TemplateSerializer {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result {
-        seen(value)
+        to_template_value(value)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -132,23 +132,26 @@ impl Serializer for TemplateSerializer {
         variant: &'static str,
         value: &T,
     ) -> Result {
-        Ok(Go::Map(HashMap::from([(variant.to_owned(), seen(value)?)])))
+        Ok(Go::Map(HashMap::from([(
+            variant.to_owned(),
+            to_template_value(value)?,
+        )])))
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> std::result::Result<Items, Error> {
-        Ok(Items::default())
+    fn serialize_seq(self, _: Option<usize>) -> std::result::Result<SeqSerializer, Error> {
+        Ok(SeqSerializer::default())
     }
 
-    fn serialize_tuple(self, _: usize) -> std::result::Result<Items, Error> {
-        Ok(Items::default())
+    fn serialize_tuple(self, _: usize) -> std::result::Result<SeqSerializer, Error> {
+        Ok(SeqSerializer::default())
     }
 
     fn serialize_tuple_struct(
         self,
         _: &'static str,
         _: usize,
-    ) -> std::result::Result<Items, Error> {
-        Ok(Items::default())
+    ) -> std::result::Result<SeqSerializer, Error> {
+        Ok(SeqSerializer::default())
     }
 
     fn serialize_tuple_variant(
@@ -157,19 +160,23 @@ impl Serializer for TemplateSerializer {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> std::result::Result<Items, Error> {
-        Ok(Items {
+    ) -> std::result::Result<SeqSerializer, Error> {
+        Ok(SeqSerializer {
             variant: Some(variant),
-            ..Items::default()
+            ..SeqSerializer::default()
         })
     }
 
-    fn serialize_map(self, _: Option<usize>) -> std::result::Result<Entries, Error> {
-        Ok(Entries::default())
+    fn serialize_map(self, _: Option<usize>) -> std::result::Result<MapSerializer, Error> {
+        Ok(MapSerializer::default())
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> std::result::Result<Entries, Error> {
-        Ok(Entries::default())
+    fn serialize_struct(
+        self,
+        _: &'static str,
+        _: usize,
+    ) -> std::result::Result<MapSerializer, Error> {
+        Ok(MapSerializer::default())
     }
 
     fn serialize_struct_variant(
@@ -178,16 +185,16 @@ impl Serializer for TemplateSerializer {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> std::result::Result<Entries, Error> {
-        Ok(Entries {
+    ) -> std::result::Result<MapSerializer, Error> {
+        Ok(MapSerializer {
             variant: Some(variant),
-            ..Entries::default()
+            ..MapSerializer::default()
         })
     }
 }
 
 /// Wraps the content of an enum variant in a map with the variant's name.
-fn below(variant: Option<&str>, value: Go) -> Go {
+fn wrap_in_variant(variant: Option<&str>, value: Go) -> Go {
     match variant {
         Some(variant) => Go::Map(HashMap::from([(variant.to_owned(), value)])),
         None => value,
@@ -195,24 +202,24 @@ fn below(variant: Option<&str>, value: Go) -> Go {
 }
 
 #[derive(Default)]
-struct Items {
+struct SeqSerializer {
     variant: Option<&'static str>,
     items: Vec<Go>,
 }
 
 macro_rules! items {
     ($($kind:ident $add:ident,)*) => {
-        $(impl ser::$kind for Items {
+        $(impl ser::$kind for SeqSerializer {
             type Ok = Go;
             type Error = Error;
 
             fn $add<T: Serialize + ?Sized>(&mut self, value: &T) -> std::result::Result<(), Error> {
-                self.items.push(seen(value)?);
+                self.items.push(to_template_value(value)?);
                 Ok(())
             }
 
             fn end(self) -> Result {
-                Ok(below(self.variant, Go::Array(self.items)))
+                Ok(wrap_in_variant(self.variant, Go::Array(self.items)))
             }
         })*
     };
@@ -226,18 +233,18 @@ items! {
 }
 
 #[derive(Default)]
-struct Entries {
+struct MapSerializer {
     variant: Option<&'static str>,
     key: String,
     entries: HashMap<String, Go>,
 }
 
-impl ser::SerializeMap for Entries {
+impl ser::SerializeMap for MapSerializer {
     type Ok = Go;
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> std::result::Result<(), Error> {
-        self.key = match seen(key)? {
+        self.key = match to_template_value(key)? {
             Go::String(key) => key,
             key => key.to_string(),
         };
@@ -249,7 +256,7 @@ impl ser::SerializeMap for Entries {
         value: &T,
     ) -> std::result::Result<(), Error> {
         let key = std::mem::take(&mut self.key);
-        self.entries.insert(key, seen(value)?);
+        self.entries.insert(key, to_template_value(value)?);
         Ok(())
     }
 
@@ -260,7 +267,7 @@ impl ser::SerializeMap for Entries {
 
 macro_rules! fields {
     ($($kind:ident,)*) => {
-        $(impl ser::$kind for Entries {
+        $(impl ser::$kind for MapSerializer {
             type Ok = Go;
             type Error = Error;
 
@@ -269,7 +276,7 @@ macro_rules! fields {
                 key: &'static str,
                 value: &T,
             ) -> std::result::Result<(), Error> {
-                self.entries.insert(key.to_owned(), seen(value)?);
+                self.entries.insert(key.to_owned(), to_template_value(value)?);
                 Ok(())
             }
 
@@ -279,7 +286,7 @@ macro_rules! fields {
             }
 
             fn end(self) -> Result {
-                Ok(below(self.variant, Go::Object(self.entries)))
+                Ok(wrap_in_variant(self.variant, Go::Object(self.entries)))
             }
         })*
     };

@@ -41,8 +41,10 @@ impl<T> ByLabel<T> {
 
     /// Returns everything that a selector may select, in order: what has the rarest of the labels that
     /// it asks for. The other conditions are not checked.
-    pub fn near<'a>(&'a self, selector: &Labels) -> impl Iterator<Item = &'a T> + use<'a, T> {
-        let asked = selector.asked().map(|(key, values)| self.with(key, values));
+    pub fn candidates<'a>(&'a self, selector: &Labels) -> impl Iterator<Item = &'a T> + use<'a, T> {
+        let asked = selector
+            .required_labels()
+            .map(|(key, values)| self.positions_with(key, values));
         let rarest = asked.min_by_key(|lists| lists.iter().map(|list| list.len()).sum::<usize>());
         let places: Cow<'a, [usize]> = match rarest.as_deref() {
             None => Cow::Borrowed(&self.all),
@@ -58,7 +60,7 @@ impl<T> ByLabel<T> {
     }
 
     /// Returns the places of what has one of some values at a key, a list for each value; `None`: any.
-    fn with(&self, key: &str, values: Option<&[String]>) -> Vec<&[usize]> {
+    fn positions_with(&self, key: &str, values: Option<&[String]>) -> Vec<&[usize]> {
         let Some(known) = self.places.get(key) else {
             return Vec::new();
         };
@@ -109,7 +111,7 @@ mod tests {
             ("other", &[]),
         ] {
             let labels = Labels::parse(selector).unwrap();
-            let found: Vec<usize> = index.near(&labels).copied().collect();
+            let found: Vec<usize> = index.candidates(&labels).copied().collect();
             assert_eq!(found, near, "{selector}");
         }
     }

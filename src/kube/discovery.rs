@@ -15,11 +15,13 @@ pub fn groups() -> Value {
     let named = kinds::groups()
         .into_iter()
         .filter(|(group, _)| !group.is_empty());
-    let groups: Vec<Value> = named.map(|(name, version)| group(name, version)).collect();
+    let groups: Vec<Value> = named
+        .map(|(name, version)| group_entry(name, version))
+        .collect();
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
-fn group(name: &str, version: &str) -> Value {
+fn group_entry(name: &str, version: &str) -> Value {
     let version = json!({"groupVersion": format!("{name}/{version}"), "version": version});
     json!({"name": name, "versions": [version], "preferredVersion": version})
 }
@@ -29,7 +31,7 @@ pub fn one_group(name: &str) -> Option<Value> {
     let (name, version) = kinds::groups()
         .into_iter()
         .find(|(group, _)| *group == name)?;
-    let mut document = group(name, version);
+    let mut document = group_entry(name, version);
     let fields = document.as_object_mut()?;
     fields.insert("kind".to_owned(), json!("APIGroup"));
     fields.insert("apiVersion".to_owned(), json!("v1"));
@@ -41,7 +43,7 @@ pub fn resources(group: &str, version: &str) -> Option<Value> {
     let of_group = KINDS
         .iter()
         .filter(|k| (k.group, k.version) == (group, version));
-    let resources: Vec<Value> = of_group.flat_map(resource).collect();
+    let resources: Vec<Value> = of_group.flat_map(resource_entries).collect();
     (!resources.is_empty()).then(|| {
         json!({
             "kind": "APIResourceList",
@@ -53,7 +55,7 @@ pub fn resources(group: &str, version: &str) -> Option<Value> {
 }
 
 /// Returns the entries of a resource and its subresources.
-fn resource(kind: &Kind) -> Vec<Value> {
+fn resource_entries(kind: &Kind) -> Vec<Value> {
     let categories: &[&str] = if kind.is_in_all { &["all"] } else { &[] };
     let whole = json!({
         "name": kind.plural,

@@ -31,7 +31,7 @@ impl Failure {
     }
 
     /// Request that cannot be understood.
-    pub fn bad(message: impl Into<String>) -> Self {
+    pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(400, "BadRequest", message)
     }
 
@@ -46,7 +46,7 @@ impl Failure {
         Self::new(405, "MethodNotAllowed", what)
     }
 
-    fn about(mut self, kind: &Kind, name: &str) -> Self {
+    fn with_object(mut self, kind: &Kind, name: &str) -> Self {
         self.details = json!({"name": name, "group": kind.group, "kind": kind.plural});
         self
     }
@@ -54,13 +54,13 @@ impl Failure {
     /// Object that does not exist.
     pub fn not_found(kind: &Kind, name: &str) -> Self {
         let message = format!("{} {name:?} not found", kind.resource());
-        Self::new(404, "NotFound", message).about(kind, name)
+        Self::new(404, "NotFound", message).with_object(kind, name)
     }
 
     /// Name that is taken.
     pub fn exists(kind: &Kind, name: &str) -> Self {
         let message = format!("{} {name:?} already exists", kind.resource());
-        Self::new(409, "AlreadyExists", message).about(kind, name)
+        Self::new(409, "AlreadyExists", message).with_object(kind, name)
     }
 
     /// Object that was changed since the client read it.
@@ -70,7 +70,7 @@ impl Failure {
              apply your changes to the latest version and try again",
             kind.resource()
         );
-        Self::new(409, "Conflict", message).about(kind, name)
+        Self::new(409, "Conflict", message).with_object(kind, name)
     }
 
     /// Object that is not the one that a client means to delete or change.
@@ -79,7 +79,7 @@ impl Failure {
             "Operation cannot be fulfilled on {} {name:?}: Precondition failed: {why}",
             kind.resource()
         );
-        Self::new(409, "Conflict", message).about(kind, name)
+        Self::new(409, "Conflict", message).with_object(kind, name)
     }
 
     /// Version that a watch cannot go on from.
@@ -167,6 +167,6 @@ mod tests {
         );
         let general = Failure::invalid(deployments, "web", "", "no");
         assert!(general.status().get("details").is_none());
-        assert!(Failure::bad("x").status().get("details").is_none());
+        assert!(Failure::bad_request("x").status().get("details").is_none());
     }
 }

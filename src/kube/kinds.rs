@@ -1,5 +1,7 @@
 //! Resources that are served, with their names and verbs.
 
+pub use crate::compat::kinds::*;
+
 /// A resource of the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kind {
@@ -43,17 +45,21 @@ const SCALE: &[Part] = &[Part {
 }];
 
 const OF_PODS: &[Part] = &[
-    part("log", "Pod", &["get"]),
-    part("exec", "PodExecOptions", &["create", "get"]),
-    part("attach", "PodAttachOptions", &["create", "get"]),
-    part("portforward", "PodPortForwardOptions", &["create", "get"]),
+    subresource("log", "Pod", &["get"]),
+    subresource("exec", "PodExecOptions", &["create", "get"]),
+    subresource("attach", "PodAttachOptions", &["create", "get"]),
+    subresource("portforward", "PodPortForwardOptions", &["create", "get"]),
     Part {
         group: "policy",
-        ..part("eviction", "Eviction", &["create"])
+        ..subresource("eviction", "Eviction", &["create"])
     },
 ];
 
-const fn part(name: &'static str, kind: &'static str, verbs: &'static [&'static str]) -> Part {
+const fn subresource(
+    name: &'static str,
+    kind: &'static str,
+    verbs: &'static [&'static str],
+) -> Part {
     Part {
         name,
         group: "",
@@ -64,7 +70,7 @@ const fn part(name: &'static str, kind: &'static str, verbs: &'static [&'static 
 }
 
 /// Defines a namespaced resource that can be written; the other ones differ in some fields.
-const fn kind(
+const fn namespaced_kind(
     group: &'static str,
     version: &'static str,
     [plural, singular, kind]: [&'static str; 3],
@@ -85,10 +91,10 @@ const fn kind(
 }
 
 /// Defines a resource without namespaces that can be written.
-const fn of_cluster(group: &'static str, names: [&'static str; 3]) -> Kind {
+const fn cluster_kind(group: &'static str, names: [&'static str; 3]) -> Kind {
     Kind {
         is_namespaced: false,
-        ..kind(group, "v1", names, &[])
+        ..namespaced_kind(group, "v1", names, &[])
     }
 }
 
@@ -100,31 +106,31 @@ pub const KINDS: &[Kind] = &[
     Kind {
         is_in_all: true,
         parts: OF_PODS,
-        ..kind("", "v1", ["pods", "pod", "Pod"], &["po"])
+        ..namespaced_kind("", "v1", ["pods", "pod", "Pod"], &["po"])
     },
     Kind {
         is_in_all: true,
-        ..kind("", "v1", ["services", "service", "Service"], &["svc"])
+        ..namespaced_kind("", "v1", ["services", "service", "Service"], &["svc"])
     },
     Kind {
         verbs: READ,
-        ..kind("", "v1", ["endpoints", "endpoints", "Endpoints"], &["ep"])
+        ..namespaced_kind("", "v1", ["endpoints", "endpoints", "Endpoints"], &["ep"])
     },
-    kind("", "v1", ["configmaps", "configmap", "ConfigMap"], &["cm"]),
-    kind("", "v1", ["secrets", "secret", "Secret"], &[]),
-    kind(
+    namespaced_kind("", "v1", ["configmaps", "configmap", "ConfigMap"], &["cm"]),
+    namespaced_kind("", "v1", ["secrets", "secret", "Secret"], &[]),
+    namespaced_kind(
         "",
         "v1",
         ["resourcequotas", "resourcequota", "ResourceQuota"],
         &["quota"],
     ),
-    kind(
+    namespaced_kind(
         "",
         "v1",
         ["serviceaccounts", "serviceaccount", "ServiceAccount"],
         &["sa"],
     ),
-    kind(
+    namespaced_kind(
         "",
         "v1",
         [
@@ -136,21 +142,21 @@ pub const KINDS: &[Kind] = &[
     ),
     Kind {
         verbs: READ,
-        ..kind("", "v1", ["events", "event", "Event"], &["ev"])
+        ..namespaced_kind("", "v1", ["events", "event", "Event"], &["ev"])
     },
     Kind {
         is_namespaced: false,
-        ..kind("", "v1", ["namespaces", "namespace", "Namespace"], &["ns"])
+        ..namespaced_kind("", "v1", ["namespaces", "namespace", "Namespace"], &["ns"])
     },
     Kind {
         is_namespaced: false,
         verbs: &["get", "list", "patch", "update", "watch"],
-        ..kind("", "v1", ["nodes", "node", "Node"], &["no"])
+        ..namespaced_kind("", "v1", ["nodes", "node", "Node"], &["no"])
     },
     Kind {
         is_in_all: true,
         parts: SCALE,
-        ..kind(
+        ..namespaced_kind(
             "apps",
             "v1",
             ["deployments", "deployment", "Deployment"],
@@ -160,7 +166,7 @@ pub const KINDS: &[Kind] = &[
     Kind {
         is_in_all: true,
         parts: SCALE,
-        ..kind(
+        ..namespaced_kind(
             "apps",
             "v1",
             ["statefulsets", "statefulset", "StatefulSet"],
@@ -169,7 +175,7 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         is_in_all: true,
-        ..kind(
+        ..namespaced_kind(
             "apps",
             "v1",
             ["daemonsets", "daemonset", "DaemonSet"],
@@ -179,7 +185,7 @@ pub const KINDS: &[Kind] = &[
     Kind {
         is_in_all: true,
         verbs: READ,
-        ..kind(
+        ..namespaced_kind(
             "apps",
             "v1",
             ["replicasets", "replicaset", "ReplicaSet"],
@@ -188,7 +194,7 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         verbs: READ,
-        ..kind(
+        ..namespaced_kind(
             "apps",
             "v1",
             [
@@ -201,13 +207,13 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         is_in_all: true,
-        ..kind("batch", "v1", ["jobs", "job", "Job"], &[])
+        ..namespaced_kind("batch", "v1", ["jobs", "job", "Job"], &[])
     },
     Kind {
         is_in_all: true,
-        ..kind("batch", "v1", ["cronjobs", "cronjob", "CronJob"], &["cj"])
+        ..namespaced_kind("batch", "v1", ["cronjobs", "cronjob", "CronJob"], &["cj"])
     },
-    kind(
+    namespaced_kind(
         "autoscaling",
         "v2",
         [
@@ -217,7 +223,7 @@ pub const KINDS: &[Kind] = &[
         ],
         &["hpa"],
     ),
-    kind(
+    namespaced_kind(
         "policy",
         "v1",
         [
@@ -227,31 +233,31 @@ pub const KINDS: &[Kind] = &[
         ],
         &["pdb"],
     ),
-    kind(
+    namespaced_kind(
         "networking.k8s.io",
         "v1",
         ["ingresses", "ingress", "Ingress"],
         &["ing"],
     ),
-    kind(
+    namespaced_kind(
         "networking.k8s.io",
         "v1",
         ["networkpolicies", "networkpolicy", "NetworkPolicy"],
         &["netpol"],
     ),
-    of_cluster(
+    cluster_kind(
         "networking.k8s.io",
         ["ingressclasses", "ingressclass", "IngressClass"],
     ),
-    kind(RBAC, "v1", ["roles", "role", "Role"], &[]),
-    kind(
+    namespaced_kind(RBAC, "v1", ["roles", "role", "Role"], &[]),
+    namespaced_kind(
         RBAC,
         "v1",
         ["rolebindings", "rolebinding", "RoleBinding"],
         &[],
     ),
-    of_cluster(RBAC, ["clusterroles", "clusterrole", "ClusterRole"]),
-    of_cluster(
+    cluster_kind(RBAC, ["clusterroles", "clusterrole", "ClusterRole"]),
+    cluster_kind(
         RBAC,
         [
             "clusterrolebindings",
@@ -261,7 +267,7 @@ pub const KINDS: &[Kind] = &[
     ),
     Kind {
         verbs: READ,
-        ..kind(
+        ..namespaced_kind(
             "discovery.k8s.io",
             "v1",
             ["endpointslices", "endpointslice", "EndpointSlice"],
@@ -271,7 +277,7 @@ pub const KINDS: &[Kind] = &[
     Kind {
         is_namespaced: false,
         verbs: &["create"],
-        ..kind(
+        ..namespaced_kind(
             "authorization.k8s.io",
             "v1",
             [
@@ -285,7 +291,7 @@ pub const KINDS: &[Kind] = &[
     Kind {
         is_namespaced: false,
         verbs: &["get", "list"],
-        ..kind(
+        ..namespaced_kind(
             "metrics.k8s.io",
             "v1beta1",
             ["nodes", "", "NodeMetrics"],
@@ -294,7 +300,7 @@ pub const KINDS: &[Kind] = &[
     },
     Kind {
         verbs: &["get", "list"],
-        ..kind("metrics.k8s.io", "v1beta1", ["pods", "", "PodMetrics"], &[])
+        ..namespaced_kind("metrics.k8s.io", "v1beta1", ["pods", "", "PodMetrics"], &[])
     },
 ];
 
@@ -338,7 +344,7 @@ pub fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
 }
 
 /// Returns the resource with this `kind` in objects.
-pub fn named(kind: &str) -> Option<&'static Kind> {
+pub fn find_by_kind(kind: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|k| k.kind == kind)
 }
 
@@ -371,7 +377,7 @@ mod tests {
         let deployments = find("apps", "v1", "deployments").unwrap();
         assert_eq!(deployments.resource(), "deployments.apps");
         assert_eq!(deployments.api_version(), "apps/v1");
-        let pods = named("Pod").unwrap();
+        let pods = find_by_kind("Pod").unwrap();
         assert_eq!(
             (pods.qualified().as_str(), pods.api_version().as_str()),
             ("Pod", "v1")

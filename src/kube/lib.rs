@@ -16,6 +16,7 @@
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 pub mod api;
 pub mod by_label;
+mod compat;
 pub mod discovery;
 pub mod failure;
 pub mod gzip;

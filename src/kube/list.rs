@@ -9,7 +9,7 @@ use crate::table::{self, Include};
 /// Rows of a table: their kind, the part of each object that they contain, and the present time in
 /// Unix seconds.
 #[derive(Debug, Clone, Copy)]
-struct Rows {
+struct RowOptions {
     kind: &'static str,
     include: Include,
     now: i64,
@@ -19,14 +19,14 @@ struct Rows {
 #[derive(Debug)]
 pub struct List {
     body: Vec<u8>,
-    rows: Option<Rows>,
+    rows: Option<RowOptions>,
     is_empty: bool,
     version: u64,
 }
 
 impl List {
     /// Begins a list of objects. `version` is the state's, from which a watch continues.
-    pub fn of_objects(kind: &Kind, version: u64) -> Self {
+    pub fn for_objects(kind: &Kind, version: u64) -> Self {
         let head = json!({
             "kind": format!("{}List", kind.kind),
             "apiVersion": kind.api_version(),
@@ -35,13 +35,13 @@ impl List {
     }
 
     /// Begins a table of objects.
-    pub fn of_rows(kind: &Kind, version: u64, include: Include, now: i64) -> Self {
+    pub fn for_table(kind: &Kind, version: u64, include: Include, now: i64) -> Self {
         let head = json!({
             "kind": "Table",
             "apiVersion": "meta.k8s.io/v1",
-            "columnDefinitions": table::definitions(kind.kind),
+            "columnDefinitions": table::column_definitions(kind.kind),
         });
-        let rows = Rows {
+        let rows = RowOptions {
             kind: kind.kind,
             include,
             now,
@@ -49,7 +49,7 @@ impl List {
         Self::begin(&head, "rows", Some(rows), version)
     }
 
-    fn begin(head: &Value, items: &str, rows: Option<Rows>, version: u64) -> Self {
+    fn begin(head: &Value, items: &str, rows: Option<RowOptions>, version: u64) -> Self {
         let mut body = head.to_string().into_bytes();
         // Goes on within the object.
         body.pop();
@@ -108,11 +108,11 @@ mod tests {
 
     #[test]
     fn a_list_is_the_json_of_its_objects() {
-        let kind = kinds::named("Pod").unwrap();
-        let mut list = List::of_objects(kind, 7);
-        let empty = read(List::of_objects(kind, 7));
+        let kind = kinds::find_by_kind("Pod").unwrap();
+        let mut list = List::for_objects(kind, 7);
+        let empty = read(List::for_objects(kind, 7));
         assert_eq!(empty["items"], json!([]));
-        let mut page = List::of_objects(kind, 7);
+        let mut page = List::for_objects(kind, 7);
         page.push(pod("a"));
         let page: Value = serde_json::from_slice(&page.finish(Some("x"))).unwrap();
         let metadata = json!({"resourceVersion": "7", "continue": "x"});
@@ -132,10 +132,10 @@ mod tests {
 
     #[test]
     fn a_table_is_the_one_that_a_watch_begins_with() {
-        let kind = kinds::named("Pod").unwrap();
+        let kind = kinds::find_by_kind("Pod").unwrap();
         let items = [pod("a"), pod("b")];
         for include in [Include::None, Include::Metadata, Include::Object] {
-            let mut list = List::of_rows(kind, 7, include, 5);
+            let mut list = List::for_table(kind, 7, include, 5);
             items.iter().cloned().for_each(|item| list.push(item));
             let mut wanted = table::table("Pod", &items, include, 5, true);
             wanted["metadata"] = json!({"resourceVersion": "7"});

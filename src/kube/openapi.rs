@@ -16,14 +16,14 @@ pub const V2_TYPE: &str = "application/com.github.proto-openapi.spec.v2.v1.0+pro
 /// Returns the index of version 3. `hash` identifies the documents' content to caches.
 pub fn index(hash: &str) -> Value {
     let paths = kinds::groups().into_iter().map(|(group, version)| {
-        let path = path(group, version);
+        let path = group_version_path(group, version);
         let url = format!("/openapi/v3/{path}?hash={hash}");
         (path, json!({ "serverRelativeURL": url }))
     });
     json!({ "paths": paths.collect::<Map<_, _>>() })
 }
 
-fn path(group: &str, version: &str) -> String {
+fn group_version_path(group: &str, version: &str) -> String {
     match group {
         "" => format!("api/{version}"),
         group => format!("apis/{group}/{version}"),
@@ -35,7 +35,7 @@ fn path(group: &str, version: &str) -> String {
 pub fn document(wanted: &str) -> Option<Value> {
     let (group, version) = kinds::groups()
         .into_iter()
-        .find(|(group, version)| path(group, version) == wanted)?;
+        .find(|(group, version)| group_version_path(group, version) == wanted)?;
     let kinds = KINDS
         .iter()
         .filter(|k| (k.group, k.version) == (group, version));
@@ -43,7 +43,7 @@ pub fn document(wanted: &str) -> Option<Value> {
     let mut schemas = Map::new();
     let mut needed = BTreeSet::new();
     for kind in kinds {
-        let about = identity(kind);
+        let about = group_version_kind(kind);
         let space = if kind.is_namespaced {
             "/namespaces/{namespace}"
         } else {
@@ -57,12 +57,12 @@ pub fn document(wanted: &str) -> Option<Value> {
             "x-kubernetes-group-version-kind": about,
             "parameters": parameters,
             "responses": {"200": {"description": "OK", "content": {"application/json": {
-                "schema": reference(kind.kind),
+                "schema": schema_ref(kind.kind),
             }}}},
         });
         let path = format!("/{wanted}{space}/{}/{{name}}", kind.plural);
         paths.insert(path, json!({ "patch": operation }));
-        let mut fields = message(kind.kind, &mut needed);
+        let mut fields = message_schema(kind.kind, &mut needed);
         if let Value::Object(fields) = &mut fields {
             let about = json!([about]);
             fields.insert("x-kubernetes-group-version-kind".to_owned(), about);
@@ -71,7 +71,7 @@ pub fn document(wanted: &str) -> Option<Value> {
     }
     while let Some(name) = needed.pop_first() {
         if !schemas.contains_key(name) {
-            let fields = message(name, &mut needed);
+            let fields = message_schema(name, &mut needed);
             schemas.insert(name.to_owned(), fields);
         }
     }
@@ -83,19 +83,19 @@ pub fn document(wanted: &str) -> Option<Value> {
     }))
 }
 
-fn identity(kind: &Kind) -> Value {
+fn group_version_kind(kind: &Kind) -> Value {
     json!({"group": kind.group, "version": kind.version, "kind": kind.kind})
 }
 
-fn reference(name: &str) -> Value {
+fn schema_ref(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
 /// Returns a message's schema, and adds the messages that it refers to.
-fn message(name: &str, needed: &mut BTreeSet<&'static str>) -> Value {
+fn message_schema(name: &str, needed: &mut BTreeSet<&'static str>) -> Value {
     let mut properties = Map::new();
-    add(name, &mut properties, needed);
-    if kinds::named(name).is_some() {
+    add_properties(name, &mut properties, needed);
+    if kinds::find_by_kind(name).is_some() {
         for own in ["apiVersion", "kind"] {
             properties.insert(own.to_owned(), json!({"type": "string"}));
         }
@@ -103,16 +103,20 @@ fn message(name: &str, needed: &mut BTreeSet<&'static str>) -> Value {
     json!({"type": "object", "description": name, "properties": properties})
 }
 
-fn add(name: &str, properties: &mut Map<String, Value>, needed: &mut BTreeSet<&'static str>) {
+fn add_properties(
+    name: &str,
+    properties: &mut Map<String, Value>,
+    needed: &mut BTreeSet<&'static str>,
+) {
     for field in schema::fields(name) {
         match field.of {
-            Type::Message(inner) if field.name == "^" => add(inner, properties, needed),
-            _ => drop(properties.insert(field.name.to_owned(), property(field, needed))),
+            Type::Message(inner) if field.name == "^" => add_properties(inner, properties, needed),
+            _ => drop(properties.insert(field.name.to_owned(), property_schema(field, needed))),
         }
     }
 }
 
-fn property(field: &Field, needed: &mut BTreeSet<&'static str>) -> Value {
+fn property_schema(field: &Field, needed: &mut BTreeSet<&'static str>) -> Value {
     let one = match field.of {
         Type::Text | Type::Quantity | Type::IntOrText => json!({"type": "string"}),
         Type::Bytes => json!({"type": "string", "format": "byte"}),
@@ -122,7 +126,7 @@ fn property(field: &Field, needed: &mut BTreeSet<&'static str>) -> Value {
         Type::Any => json!({"type": "object"}),
         Type::Message(name) => {
             needed.insert(name);
-            reference(name)
+            schema_ref(name)
         }
     };
     match field.shape {

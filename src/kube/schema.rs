@@ -54,7 +54,7 @@ pub struct Field {
 
 static MESSAGES: LazyLock<BTreeMap<&'static str, Vec<Field>>> = LazyLock::new(|| {
     let lines = include_str!("schema/fields.txt").lines();
-    lines.filter_map(message).collect()
+    lines.filter_map(parse_message).collect()
 });
 
 /// Returns the fields of a message; none if it is unknown.
@@ -75,12 +75,15 @@ pub fn field(message: &str, name: &str) -> Option<&'static Field> {
     })
 }
 
-fn message(line: &'static str) -> Option<(&'static str, Vec<Field>)> {
+fn parse_message(line: &'static str) -> Option<(&'static str, Vec<Field>)> {
     let (name, fields) = line.split_once(' ')?;
-    Some((name, fields.split(' ').map(parse).collect::<Option<_>>()?))
+    Some((
+        name,
+        fields.split(' ').map(parse_field).collect::<Option<_>>()?,
+    ))
 }
 
-fn parse(text: &'static str) -> Option<Field> {
+fn parse_field(text: &'static str) -> Option<Field> {
     let (number, rest) = text.split_once(':')?;
     let (name, kind) = rest.split_once(':')?;
     let (kind, merge_key) = match kind.split_once('@') {

@@ -4,8 +4,8 @@ use std::fmt::{self, Write};
 
 use serde_json::Value;
 
-use crate::schema::{self, Shape, Type};
 use crate::at;
+use crate::schema::{self, Shape, Type};
 use crate::text;
 
 /// Maximum conditions of a selector, with the values of their sets: each object is compared with all of
@@ -29,7 +29,7 @@ fn check_length(selector: &str) -> Result<(), String> {
 
 /// Checks the size of an object's selector: a `LabelSelector`, or the labels that a Service asks for.
 pub fn check_size(selector: &Value) -> Result<(), String> {
-    let (parts, bytes) = size(selector);
+    let (parts, bytes) = measure_value(selector);
     if parts > PARTS_MAX {
         return Err(format!(
             "has {parts} conditions and values; at most {PARTS_MAX} are allowed"
@@ -44,15 +44,15 @@ pub fn check_size(selector: &Value) -> Result<(), String> {
 }
 
 /// Returns how many scalars are in a value, and the size of its texts and keys, bytes.
-fn size(value: &Value) -> (usize, usize) {
+fn measure_value(value: &Value) -> (usize, usize) {
     let sum = |(a, b): (usize, usize), (c, d): (usize, usize)| (a + c, b + d);
     match value {
         Value::Object(fields) => {
             let fields = fields.iter();
-            let sizes = fields.map(|(key, value)| sum(size(value), (0, key.len())));
+            let sizes = fields.map(|(key, value)| sum(measure_value(value), (0, key.len())));
             sizes.fold((0, 0), sum)
         }
-        Value::Array(items) => items.iter().map(size).fold((0, 0), sum),
+        Value::Array(items) => items.iter().map(measure_value).fold((0, 0), sum),
         Value::String(text) => (1, text.len()),
         _ => (1, 0),
     }
@@ -60,7 +60,7 @@ fn size(value: &Value) -> (usize, usize) {
 
 /// Condition on one label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Term {
+struct LabelRequirement {
     key: String,
     /// Allowed values, or forbidden ones if `is_not`; `None`: any value, so that the label exists.
     values: Option<Vec<String>>,
@@ -69,12 +69,12 @@ struct Term {
 
 /// Conditions on labels, all of which have to hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Labels(Vec<Term>);
+pub struct Labels(Vec<LabelRequirement>);
 
 impl<'a> FromIterator<(&'a str, &'a str)> for Labels {
     /// Asks for each of these labels, with its value.
     fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(labels: I) -> Self {
-        let terms = labels.into_iter().map(|(key, value)| Term {
+        let terms = labels.into_iter().map(|(key, value)| LabelRequirement {
             key: key.to_owned(),
             values: Some(vec![value.to_owned()]),
             is_not: false,
@@ -97,21 +97,21 @@ impl Labels {
                 c == ',' && depth == 0
             });
             let (one, next) = rest.split_at(end.unwrap_or(rest.len()));
-            terms.push(term(one.trim())?);
+            terms.push(parse_requirement(one.trim())?);
             rest = next.strip_prefix(',').unwrap_or(next).trim_start();
         }
         Ok(Self(terms))
     }
 
     /// Reads a `LabelSelector` of an object (`matchLabels` and `matchExpressions`).
-    pub fn of(selector: &Value) -> Self {
-        let Self(equal) = Self::of_service(selector.get("matchLabels"));
+    pub fn from_label_selector(selector: &Value) -> Self {
+        let Self(equal) = Self::from_service_selector(selector.get("matchLabels"));
         let sets = selector.get("matchExpressions").and_then(Value::as_array);
         let sets = sets.into_iter().flatten().map(|set| {
             let operator = text(set, "/operator");
             let values = set.get("values").and_then(Value::as_array);
             let values = values.into_iter().flatten().filter_map(Value::as_str);
-            Term {
+            LabelRequirement {
                 key: text(set, "/key").to_owned(),
                 values: matches!(operator, "In" | "NotIn")
                     .then(|| values.map(str::to_owned).collect()),
@@ -122,7 +122,7 @@ impl Labels {
     }
 
     /// Reads the selector of a Service: the labels that its pods have.
-    pub fn of_service(selector: Option<&Value>) -> Self {
+    pub fn from_service_selector(selector: Option<&Value>) -> Self {
         let labels = selector.and_then(Value::as_object).into_iter().flatten();
         let labels = labels.map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default()));
         labels.collect()
@@ -130,7 +130,7 @@ impl Labels {
 
     /// Returns the labels that everything selected has: each key with its possible values, or `None` if
     /// any will do.
-    pub fn asked(&self) -> impl Iterator<Item = (&str, Option<&[String]>)> {
+    pub fn required_labels(&self) -> impl Iterator<Item = (&str, Option<&[String]>)> {
         let asked = self.0.iter().filter(|term| !term.is_not);
         asked.map(|term| (term.key.as_str(), term.values.as_deref()))
     }
@@ -141,7 +141,7 @@ impl Labels {
     }
 
     /// Whether an object's labels (`None` or null: it has none) fulfil the conditions.
-    pub fn fit(&self, labels: Option<&Value>) -> bool {
+    pub fn matches(&self, labels: Option<&Value>) -> bool {
         self.0.iter().all(|term| {
             let value = labels
                 .and_then(|l| l.get(&term.key))
@@ -156,7 +156,7 @@ impl Labels {
     }
 }
 
-fn term(text: &str) -> Result<Term, String> {
+fn parse_requirement(text: &str) -> Result<LabelRequirement, String> {
     let made = |key: &str, values: Option<Vec<&str>>, is_not| {
         let key = key.trim();
         let is_key = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
@@ -169,7 +169,7 @@ fn term(text: &str) -> Result<Term, String> {
             return Err(format!("unable to parse requirement: {text:?}"));
         }
         let values = values.map(|all| all.into_iter().map(|v| v.trim().to_owned()).collect());
-        Ok(Term {
+        Ok(LabelRequirement {
             key: key.to_owned(),
             values,
             is_not,
@@ -204,7 +204,7 @@ fn term(text: &str) -> Result<Term, String> {
 
 /// Condition on one field.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Condition {
+struct FieldRequirement {
     path: String,
     /// The path as a JSON pointer.
     pointer: String,
@@ -215,7 +215,7 @@ struct Condition {
 
 /// Conditions on fields, all of which have to hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Fields(Vec<Condition>);
+pub struct Fields(Vec<FieldRequirement>);
 
 impl Fields {
     /// Parses a selector such as `metadata.name=web,status.phase!=Failed`.
@@ -233,7 +233,7 @@ impl Fields {
                 }
             };
             let path = path.trim();
-            Ok(Condition {
+            Ok(FieldRequirement {
                 path: path.to_owned(),
                 pointer: format!("/{}", path.replace('.', "/")),
                 value: value.trim().to_owned(),
@@ -244,20 +244,20 @@ impl Fields {
     }
 
     /// Returns the value that a field must have, if there is such a condition.
-    pub fn wanted(&self, path: &str) -> Option<&str> {
+    pub fn required_value(&self, path: &str) -> Option<&str> {
         let found = self.0.iter().find(|one| one.path == path && !one.is_not);
         found.map(|one| one.value.as_str())
     }
 
     /// Returns the first field that objects of the schema's `message` do not have. A condition on it
     /// would silently select nothing.
-    pub fn unknown(&self, message: &str) -> Option<&str> {
+    pub fn first_unknown_field(&self, message: &str) -> Option<&str> {
         let mut paths = self.0.iter().map(|one| one.path.as_str());
-        paths.find(|path| !schema::fields(message).is_empty() && !is_known(message, path))
+        paths.find(|path| !schema::fields(message).is_empty() && !is_known_field(message, path))
     }
 
     /// Whether the object fulfils the conditions; an absent field is an empty text.
-    pub fn fit(&self, object: &Value) -> bool {
+    pub fn matches(&self, object: &Value) -> bool {
         self.0.iter().all(|one| {
             let is_equal = match at(object, &one.pointer) {
                 Some(Value::String(text)) => *text == one.value,
@@ -271,9 +271,9 @@ impl Fields {
 
 /// Text that something is expected to be printed as. Printing ends at the first difference, because a
 /// selector may name a field with a large object.
-struct Expected<'a>(&'a str);
+struct ExpectedText<'a>(&'a str);
 
-impl Write for Expected<'_> {
+impl Write for ExpectedText<'_> {
     fn write_str(&mut self, printed: &str) -> fmt::Result {
         self.0 = self.0.strip_prefix(printed).ok_or(fmt::Error)?;
         Ok(())
@@ -281,11 +281,11 @@ impl Write for Expected<'_> {
 }
 
 fn is_printed_as(value: &Value, text: &str) -> bool {
-    let mut rest = Expected(text);
+    let mut rest = ExpectedText(text);
     write!(rest, "{value}").is_ok() && rest.0.is_empty()
 }
 
-fn is_known(message: &str, path: &str) -> bool {
+fn is_known_field(message: &str, path: &str) -> bool {
     let (name, rest) = match path.split_once('.') {
         Some((name, rest)) => (name, Some(rest)),
         None => (path, None),
@@ -293,7 +293,7 @@ fn is_known(message: &str, path: &str) -> bool {
     let field = schema::field(message, name);
     match (field.map(|field| (field.of, field.shape)), rest) {
         (None, None) => ["apiVersion", "kind"].contains(&name),
-        (Some((Type::Message(inner), Shape::One)), Some(rest)) => is_known(inner, rest),
+        (Some((Type::Message(inner), Shape::One)), Some(rest)) => is_known_field(inner, rest),
         // The schema does not tell what is in a status, and a map may have any key.
         (Some((Type::Any, _) | (_, Shape::Map)), _) | (Some(_), None) => true,
         (_, Some(_)) => false,
@@ -322,7 +322,7 @@ mod tests {
             ("x.io/y=", true),
         ] {
             let parsed = Labels::parse(selector).unwrap();
-            assert_eq!(parsed.fit(Some(&labels)), fits, "{selector}");
+            assert_eq!(parsed.matches(Some(&labels)), fits, "{selector}");
         }
         for bad in [
             "=a",
@@ -340,33 +340,33 @@ mod tests {
 
     #[test]
     fn an_objects_selector_is_read() {
-        let selector = Labels::of(&json!({
+        let selector = Labels::from_label_selector(&json!({
             "matchLabels": {"app": "web"},
             "matchExpressions": [
                 {"key": "tier", "operator": "In", "values": ["a"]},
                 {"key": "old", "operator": "DoesNotExist"},
             ],
         }));
-        assert!(selector.fit(Some(&json!({"app": "web", "tier": "a"}))));
-        assert!(!selector.fit(Some(&json!({"app": "web", "tier": "a", "old": ""}))));
-        assert!(!selector.fit(None));
+        assert!(selector.matches(Some(&json!({"app": "web", "tier": "a"}))));
+        assert!(!selector.matches(Some(&json!({"app": "web", "tier": "a", "old": ""}))));
+        assert!(!selector.matches(None));
     }
 
     #[test]
     fn fields_are_selected_by_their_path() {
         let pod = json!({"metadata": {"name": "a"}, "spec": {"nodeName": "n", "on": true}});
-        let fits = |selector: &str| Fields::parse(selector).unwrap().fit(&pod);
+        let fits = |selector: &str| Fields::parse(selector).unwrap().matches(&pod);
         assert!(fits(
             "metadata.name=a,spec.nodeName==n,status.phase!=Failed,spec.on=true"
         ));
         assert!(!fits("spec.nodeName!=n") && !fits("metadata.name=b"));
         assert!(Fields::parse("metadata.name").is_err());
         let selector = Fields::parse("metadata.name=a").unwrap();
-        assert_eq!(selector.wanted("metadata.name"), Some("a"));
+        assert_eq!(selector.required_value("metadata.name"), Some("a"));
 
         let unknown = |selector: &str| {
             let fields = Fields::parse(selector).unwrap();
-            fields.unknown("Pod").map(str::to_owned)
+            fields.first_unknown_field("Pod").map(str::to_owned)
         };
         let known = "metadata.name=a,metadata.labels.app=b,spec.nodeName=n,status.phase!=Failed";
         assert_eq!(unknown(known), None);
@@ -391,7 +391,7 @@ mod tests {
             ("none=null", false),
         ] {
             let parsed = Fields::parse(selector).unwrap();
-            assert_eq!(parsed.fit(&object), fits, "{selector}");
+            assert_eq!(parsed.matches(&object), fits, "{selector}");
         }
     }
 
@@ -422,8 +422,8 @@ mod tests {
     proptest! {
         #[test]
         fn any_selector_is_read_or_refused(text in "[a(),!=in ü]{0,24}") {
-            let _ = Labels::parse(&text).map(|s| s.fit(None));
-            let _ = Fields::parse(&text).map(|s| s.fit(&json!({})));
+            let _ = Labels::parse(&text).map(|s| s.matches(None));
+            let _ = Fields::parse(&text).map(|s| s.matches(&json!({})));
         }
     }
 }

@@ -47,7 +47,7 @@ impl Reader {
 
     /// Returns the next message; `None` while it is incomplete.
     pub fn message(&mut self) -> Result<Option<Message>, Malformed> {
-        while let Some((head, payload)) = self.frame()? {
+        while let Some((head, payload)) = self.next_frame()? {
             let is_last = head & 0x80 != 0;
             match head & 0x0f {
                 0x8 => return Ok(Some(Message::Close)),
@@ -75,7 +75,7 @@ impl Reader {
     }
 
     /// Removes the next frame; returns its first byte and its payload.
-    fn frame(&mut self) -> Result<Option<(u8, Vec<u8>)>, Malformed> {
+    fn next_frame(&mut self) -> Result<Option<(u8, Vec<u8>)>, Malformed> {
         let [head, short, rest @ ..] = self.bytes.as_slice() else {
             return Ok(None);
         };
@@ -113,7 +113,7 @@ impl Reader {
     }
 }
 
-fn frame(head: u8, payload: &[&[u8]]) -> Vec<u8> {
+fn encode_frame(head: u8, payload: &[&[u8]]) -> Vec<u8> {
     let length: usize = payload.iter().map(|part| part.len()).sum();
     let mut out = vec![0x80 | head];
     match (u8::try_from(length), u16::try_from(length)) {
@@ -134,22 +134,22 @@ fn frame(head: u8, payload: &[&[u8]]) -> Vec<u8> {
 
 /// Returns the frame of a message on a channel.
 pub fn data(channel: u8, payload: &[u8]) -> Vec<u8> {
-    frame(0x2, &[&[channel], payload])
+    encode_frame(0x2, &[&[channel], payload])
 }
 
 /// Returns the frame of a message without a channel, as tunnels use them.
 pub fn binary(payload: &[u8]) -> Vec<u8> {
-    frame(0x2, &[payload])
+    encode_frame(0x2, &[payload])
 }
 
 /// Returns the answer to a ping.
 pub fn pong(payload: &[u8]) -> Vec<u8> {
-    frame(0xa, &[payload])
+    encode_frame(0xa, &[payload])
 }
 
 /// Returns the frame that ends the connection in order.
 pub fn close() -> Vec<u8> {
-    frame(0x8, &[&1000_u16.to_be_bytes()])
+    encode_frame(0x8, &[&1000_u16.to_be_bytes()])
 }
 
 #[cfg(test)]
@@ -160,7 +160,7 @@ mod tests {
 
     /// Encodes a frame as clients do, with a mask.
     fn masked(head: u8, payload: &[u8]) -> Vec<u8> {
-        let mut out = frame(head & 0x7f, &[payload]);
+        let mut out = encode_frame(head & 0x7f, &[payload]);
         out[0] = head;
         let start = out.len() - payload.len();
         out[1] |= 0x80;

@@ -12,11 +12,14 @@ const REPORTED_MAX: usize = 20;
 pub fn check(message: &str, object: &Value) -> Result<Vec<String>, String> {
     let mut unknown = Vec::new();
     let Value::Object(fields) = object else {
-        return Err(format!("expected an object, got {}", word(object)));
+        return Err(format!(
+            "expected an object, got {}",
+            json_type_name(object)
+        ));
     };
     for (name, value) in fields {
         if name != "apiVersion" && name != "kind" {
-            entry(message, "", name, value, &mut unknown)?;
+            check_field(message, "", name, value, &mut unknown)?;
         }
     }
     Ok(unknown)
@@ -49,7 +52,7 @@ pub fn prune(message: &str, object: &mut Value) {
     }
 }
 
-fn entry(
+fn check_field(
     message: &str,
     before: &str,
     name: &str,
@@ -61,37 +64,43 @@ fn entry(
         before => format!("{before}.{name}"),
     };
     // An object within another one, such as a volume claim template, may say what it is.
-    let says_type = ["apiVersion", "kind"].contains(&name) && kinds::named(message).is_some();
+    let says_type =
+        ["apiVersion", "kind"].contains(&name) && kinds::find_by_kind(message).is_some();
     match schema::field(message, name) {
         None if says_type => {}
         None if unknown.len() < REPORTED_MAX => unknown.push(path),
         None => {}
         Some(_) if value.is_null() => {}
         Some(field) => match (field.shape, value) {
-            (Shape::One, value) => one(field, &path, value, unknown)?,
+            (Shape::One, value) => check_value(field, &path, value, unknown)?,
             (Shape::List, Value::Array(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    one(field, &format!("{path}[{index}]"), item, unknown)?;
+                    check_value(field, &format!("{path}[{index}]"), item, unknown)?;
                 }
             }
             (Shape::Map, Value::Object(entries)) => {
                 for (key, entry) in entries {
-                    one(field, &format!("{path}[{key}]"), entry, unknown)?;
+                    check_value(field, &format!("{path}[{key}]"), entry, unknown)?;
                 }
             }
-            (Shape::List, value) => return Err(wrong(&path, "a list", value)),
-            (Shape::Map, value) => return Err(wrong(&path, "an object", value)),
+            (Shape::List, value) => return Err(type_mismatch(&path, "a list", value)),
+            (Shape::Map, value) => return Err(type_mismatch(&path, "an object", value)),
         },
     }
     Ok(())
 }
 
-fn one(field: &Field, path: &str, value: &Value, unknown: &mut Vec<String>) -> Result<(), String> {
+fn check_value(
+    field: &Field,
+    path: &str,
+    value: &Value,
+    unknown: &mut Vec<String>,
+) -> Result<(), String> {
     let wanted = match (field.of, value) {
         (Type::Any, _) | (_, Value::Null) => return Ok(()),
         (Type::Message(inner), Value::Object(fields)) => {
             for (name, value) in fields {
-                entry(inner, path, name, value, unknown)?;
+                check_field(inner, path, name, value, unknown)?;
             }
             return Ok(());
         }
@@ -107,14 +116,14 @@ fn one(field: &Field, path: &str, value: &Value, unknown: &mut Vec<String>) -> R
         (Type::Quantity, _) => "a quantity",
         (Type::Text | Type::Bytes | Type::Time, _) => "a string",
     };
-    Err(wrong(path, wanted, value))
+    Err(type_mismatch(path, wanted, value))
 }
 
-fn wrong(path: &str, wanted: &str, value: &Value) -> String {
-    format!("{path}: expected {wanted}, got {}", word(value))
+fn type_mismatch(path: &str, wanted: &str, value: &Value) -> String {
+    format!("{path}: expected {wanted}, got {}", json_type_name(value))
 }
 
-fn word(value: &Value) -> &'static str {
+fn json_type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",

@@ -29,7 +29,7 @@ pub enum Include {
 
 impl Include {
     /// Parses the parameter `includeObject`.
-    pub fn of(word: &str) -> Self {
+    pub fn parse(word: &str) -> Self {
         match word {
             "None" => Self::None,
             "Object" => Self::Object,
@@ -39,8 +39,8 @@ impl Include {
 }
 
 /// Returns the definitions of a kind's columns.
-pub(crate) fn definitions(kind: &str) -> Value {
-    let definitions = columns::of(kind).iter().map(|column| {
+pub(crate) fn column_definitions(kind: &str) -> Value {
+    let definitions = columns::for_kind(kind).iter().map(|column| {
         json!({
             "name": column.name,
             "type": column.of,
@@ -54,7 +54,7 @@ pub(crate) fn definitions(kind: &str) -> Value {
 
 /// Returns an object's row.
 pub(crate) fn row(kind: &str, mut item: Value, include: Include, now: i64) -> Value {
-    let columns = columns::of(kind).iter();
+    let columns = columns::for_kind(kind).iter();
     let cells = columns.map(|column| (column.cell)(&item, now)).collect();
     let mut row = Map::from_iter([("cells".to_owned(), Value::Array(cells))]);
     let object = match include {
@@ -78,10 +78,10 @@ pub(crate) fn row(kind: &str, mut item: Value, include: Include, now: i64) -> Va
 /// all events of a watch but the first. [`crate::list`] writes long tables.
 pub fn table(kind: &str, items: &[Value], include: Include, now: i64, has_columns: bool) -> Value {
     let definitions = if has_columns {
-definitions(kind)
-} else {
-json!([])
-};
+        column_definitions(kind)
+    } else {
+        json!([])
+    };
     let rows = items
         .iter()
         .map(|item| row(kind, item.clone(), include, now));
@@ -96,15 +96,15 @@ json!([])
 }
 
 /// Formats the time since an RFC 3339 timestamp, such as `5m12s`.
-fn since(at: &str, now: i64) -> String {
+fn format_age(at: &str, now: i64) -> String {
     match at.parse::<jiff::Timestamp>() {
-        Ok(at) => duration(now.saturating_sub(at.as_second())),
+        Ok(at) => format_duration(now.saturating_sub(at.as_second())),
         Err(_) => "<unknown>".to_owned(),
     }
 }
 
 /// Formats a duration as Kubernetes does: two units while it is short, then one.
-fn duration(seconds: i64) -> String {
+fn format_duration(seconds: i64) -> String {
     let seconds = seconds.max(0);
     let (minutes, hours, days) = (seconds / 60, seconds / 3_600, seconds / 86_400);
     let two = |big: i64, unit: char, small: i64, small_unit: char| match small {
@@ -125,7 +125,7 @@ fn duration(seconds: i64) -> String {
 }
 
 /// Returns the text at a pointer, or `<none>`.
-fn or_none(value: &Value, pointer: &str) -> String {
+fn text_or_none(value: &Value, pointer: &str) -> String {
     match text(value, pointer) {
         "" => "<none>".to_owned(),
         text => text.to_owned(),
@@ -328,7 +328,7 @@ mod tests {
             (-1, "0s"),
         ];
         for (seconds, text) in all {
-            assert_eq!(duration(seconds), text);
+            assert_eq!(format_duration(seconds), text);
         }
     }
 

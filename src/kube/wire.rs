@@ -49,22 +49,24 @@ impl std::error::Error for Malformed {}
 pub fn decode(body: &[u8]) -> Result<Value, Malformed> {
     let rest = body.strip_prefix(MAGIC).ok_or(Malformed::NoMagic)?;
     let (mut api_version, mut kind, mut raw) = ("", "", &[][..]);
-    for part in Parts(rest) {
+    for part in RawFields(rest) {
         match part? {
-            (1, Part::Bytes(bytes)) => {
-                for part in Parts(bytes) {
+            (1, RawValue::Bytes(bytes)) => {
+                for part in RawFields(bytes) {
                     match part? {
-                        (1, Part::Bytes(bytes)) => api_version = text("apiVersion", bytes)?,
-                        (2, Part::Bytes(bytes)) => kind = text("kind", bytes)?,
+                        (1, RawValue::Bytes(bytes)) => {
+                            api_version = decode_text("apiVersion", bytes)?
+                        }
+                        (2, RawValue::Bytes(bytes)) => kind = decode_text("kind", bytes)?,
                         _ => {}
                     }
                 }
             }
-            (2, Part::Bytes(bytes)) => raw = bytes,
+            (2, RawValue::Bytes(bytes)) => raw = bytes,
             _ => {}
         }
     }
-    let mut object = message(kind, raw, 0)?;
+    let mut object = decode_message(kind, raw, 0)?;
     object.insert("apiVersion".to_owned(), json!(api_version));
     object.insert("kind".to_owned(), json!(kind));
     Ok(Value::Object(object))
@@ -72,16 +74,16 @@ pub fn decode(body: &[u8]) -> Result<Value, Malformed> {
 
 /// A field's undecoded value.
 #[derive(Debug, Clone, Copy)]
-enum Part<'a> {
+enum RawValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
 /// Iterator over the fields of a message; ends after the first error.
-struct Parts<'a>(&'a [u8]);
+struct RawFields<'a>(&'a [u8]);
 
-impl<'a> Parts<'a> {
-    fn varint(&mut self) -> Result<u64, Malformed> {
+impl<'a> RawFields<'a> {
+    fn read_varint(&mut self) -> Result<u64, Malformed> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let (byte, rest) = self.0.split_first().ok_or(Malformed::Truncated)?;
@@ -94,7 +96,7 @@ impl<'a> Parts<'a> {
         Err(Malformed::Truncated)
     }
 
-    fn take(&mut self, length: u64) -> Result<&'a [u8], Malformed> {
+    fn read_bytes(&mut self, length: u64) -> Result<&'a [u8], Malformed> {
         let length = usize::try_from(length).map_err(|_| Malformed::Truncated)?;
         let (taken, rest) = self
             .0
@@ -104,31 +106,31 @@ impl<'a> Parts<'a> {
         Ok(taken)
     }
 
-    fn part(&mut self) -> Result<(u32, Part<'a>), Malformed> {
-        let tag = self.varint()?;
+    fn read_field(&mut self) -> Result<(u32, RawValue<'a>), Malformed> {
+        let tag = self.read_varint()?;
         let number = u32::try_from(tag >> 3).map_err(|_| Malformed::Truncated)?;
         let part = match tag & 7 {
-            0 => Part::Number(self.varint()?),
-            1 => Part::Bytes(self.take(8)?),
+            0 => RawValue::Number(self.read_varint()?),
+            1 => RawValue::Bytes(self.read_bytes(8)?),
             2 => {
-                let length = self.varint()?;
-                Part::Bytes(self.take(length)?)
+                let length = self.read_varint()?;
+                RawValue::Bytes(self.read_bytes(length)?)
             }
-            5 => Part::Bytes(self.take(4)?),
+            5 => RawValue::Bytes(self.read_bytes(4)?),
             _ => return Err(Malformed::Truncated),
         };
         Ok((number, part))
     }
 }
 
-impl<'a> Iterator for Parts<'a> {
-    type Item = Result<(u32, Part<'a>), Malformed>;
+impl<'a> Iterator for RawFields<'a> {
+    type Item = Result<(u32, RawValue<'a>), Malformed>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
             return None;
         }
-        let part = self.part();
+        let part = self.read_field();
         if part.is_err() {
             self.0 = &[];
         }
@@ -136,57 +138,57 @@ impl<'a> Iterator for Parts<'a> {
     }
 }
 
-fn text<'a>(field: &'static str, bytes: &'a [u8]) -> Result<&'a str, Malformed> {
+fn decode_text<'a>(field: &'static str, bytes: &'a [u8]) -> Result<&'a str, Malformed> {
     std::str::from_utf8(bytes).map_err(|_| Malformed::NoText(field))
 }
 
-fn message(name: &str, bytes: &[u8], depth: usize) -> Result<Map<String, Value>, Malformed> {
+fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Result<Map<String, Value>, Malformed> {
     if depth > DEPTH_MAX {
         return Err(Malformed::TooDeep);
     }
     let fields = schema::fields(name);
     let mut object = Map::new();
-    for part in Parts(bytes) {
+    for part in RawFields(bytes) {
         let (number, part) = part?;
         let Some(field) = fields.iter().find(|f| f.number == number) else {
             continue;
         };
-        put(&mut object, field, part, depth)?;
+        insert_field(&mut object, field, part, depth)?;
     }
     Ok(object)
 }
 
 /// Adds a field to its object.
-fn put(
+fn insert_field(
     object: &mut Map<String, Value>,
     field: &'static Field,
-    part: Part<'_>,
+    part: RawValue<'_>,
     depth: usize,
 ) -> Result<(), Malformed> {
     match (field.shape, field.of, part) {
         (_, Type::Any, _) => {}
-        (Shape::One, Type::Message(inner), Part::Bytes(bytes)) if field.name == "^" => {
-            object.extend(message(inner, bytes, depth + 1)?);
+        (Shape::One, Type::Message(inner), RawValue::Bytes(bytes)) if field.name == "^" => {
+            object.extend(decode_message(inner, bytes, depth + 1)?);
         }
         (Shape::One, ..) => {
-            let value = value(field, part, depth)?;
+            let value = decode_value(field, part, depth)?;
             if field.is_optional || !is_zero(&value) {
                 object.insert(field.name.to_owned(), value);
             }
         }
         (Shape::List, ..) => {
-            let value = value(field, part, depth)?;
+            let value = decode_value(field, part, depth)?;
             let list = object.entry(field.name).or_insert_with(|| json!([]));
             if let Value::Array(items) = list {
                 items.push(value);
             }
         }
-        (Shape::Map, _, Part::Bytes(bytes)) => {
+        (Shape::Map, _, RawValue::Bytes(bytes)) => {
             let (mut key, mut entry) = ("", None);
-            for part in Parts(bytes) {
+            for part in RawFields(bytes) {
                 match part? {
-                    (1, Part::Bytes(bytes)) => key = text(field.name, bytes)?,
-                    (2, part) => entry = Some(value(field, part, depth)?),
+                    (1, RawValue::Bytes(bytes)) => key = decode_text(field.name, bytes)?,
+                    (2, part) => entry = Some(decode_value(field, part, depth)?),
                     _ => {}
                 }
             }
@@ -202,53 +204,53 @@ fn put(
 }
 
 /// Decodes a single value, an item of a list or an entry of a map.
-fn value(field: &'static Field, part: Part<'_>, depth: usize) -> Result<Value, Malformed> {
+fn decode_value(
+    field: &'static Field,
+    part: RawValue<'_>,
+    depth: usize,
+) -> Result<Value, Malformed> {
     Ok(match (field.of, part) {
-        (Type::Bool, Part::Number(number)) => json!(number != 0),
+        (Type::Bool, RawValue::Number(number)) => json!(number != 0),
         // Negative numbers are sign-extended to 64 bits, whatever the field's size.
-        (Type::Int, Part::Number(number)) => json!(number.cast_signed()),
-        (Type::Text, Part::Bytes(bytes)) => json!(text(field.name, bytes)?),
-        (Type::Bytes, Part::Bytes(bytes)) => json!(BASE64_STANDARD.encode(bytes)),
-        (Type::Message(inner), Part::Bytes(bytes)) => {
-            Value::Object(message(inner, bytes, depth + 1)?)
+        (Type::Int, RawValue::Number(number)) => json!(number.cast_signed()),
+        (Type::Text, RawValue::Bytes(bytes)) => json!(decode_text(field.name, bytes)?),
+        (Type::Bytes, RawValue::Bytes(bytes)) => json!(BASE64_STANDARD.encode(bytes)),
+        (Type::Message(inner), RawValue::Bytes(bytes)) => {
+            Value::Object(decode_message(inner, bytes, depth + 1)?)
         }
-        (Type::Quantity, Part::Bytes(bytes)) => {
+        (Type::Quantity, RawValue::Bytes(bytes)) => {
             let mut amount = "";
-            for part in Parts(bytes) {
-                if let (1, Part::Bytes(bytes)) = part? {
-                    amount = text(field.name, bytes)?;
+            for part in RawFields(bytes) {
+                if let (1, RawValue::Bytes(bytes)) = part? {
+                    amount = decode_text(field.name, bytes)?;
                 }
             }
             json!(amount)
         }
-        (Type::IntOrText, Part::Bytes(bytes)) => int_or_text(field, bytes)?,
-        (Type::Time, Part::Bytes(bytes)) => time(bytes)?,
+        (Type::IntOrText, RawValue::Bytes(bytes)) => decode_int_or_string(field, bytes)?,
+        (Type::Time, RawValue::Bytes(bytes)) => decode_time(bytes)?,
         _ => return Err(Malformed::WrongType(field.name)),
     })
 }
 
-fn int_or_text(field: &'static Field, bytes: &[u8]) -> Result<Value, Malformed> {
+fn decode_int_or_string(field: &'static Field, bytes: &[u8]) -> Result<Value, Malformed> {
     let (mut is_text, mut number, mut word) = (false, 0, "");
-    for part in Parts(bytes) {
+    for part in RawFields(bytes) {
         match part? {
-            (1, Part::Number(kind)) => is_text = kind != 0,
-            (2, Part::Number(value)) => number = value.cast_signed(),
-            (3, Part::Bytes(bytes)) => word = text(field.name, bytes)?,
+            (1, RawValue::Number(kind)) => is_text = kind != 0,
+            (2, RawValue::Number(value)) => number = value.cast_signed(),
+            (3, RawValue::Bytes(bytes)) => word = decode_text(field.name, bytes)?,
             _ => {}
         }
     }
-    Ok(if is_text {
-json!(word)
-} else {
-json!(number)
-})
+    Ok(if is_text { json!(word) } else { json!(number) })
 }
 
 /// Decodes a time; null if it is unset or out of range.
-fn time(bytes: &[u8]) -> Result<Value, Malformed> {
+fn decode_time(bytes: &[u8]) -> Result<Value, Malformed> {
     let mut seconds = 0;
-    for part in Parts(bytes) {
-        if let (1, Part::Number(number)) = part? {
+    for part in RawFields(bytes) {
+        if let (1, RawValue::Number(number)) = part? {
             seconds = number.cast_signed();
         }
     }

@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::{Availability, NodeState, TaskState};
-use skep_proto::human;
 
 use super::gauges::{STEPS, cpus};
 use super::line::{GAP, Line, Side, Tone};
@@ -340,10 +340,10 @@ fn note(swarm: &Swarm, row: &Row) -> (Tone, String) {
         Row::Host(host) => (Tone::Warning, host.message.clone()),
         Row::Service(service) if !service.update.is_empty() => {
             let tone = if service.is_update_stuck {
-Tone::Bad
-} else {
-Tone::Warning
-};
+                Tone::Bad
+            } else {
+                Tone::Warning
+            };
             (tone, service.update.clone())
         }
         Row::Service(service) if service.is_stopped => (Tone::Quiet, "stopped".to_owned()),

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use skep_proto::v1::LoadRequest;
 use skep_proto::human;
+use skep_proto::v1::LoadRequest;
 
 use super::columns::{Row, age, bytes, cpu_share, curve, task_state};
 use super::gauges::{STEP_NS, STEPS};
@@ -118,10 +118,10 @@ impl Detail {
         let mut lines: VecDeque<Line> = VecDeque::new();
         for entry in self.log.iter().rev().skip(self.back) {
             let name = if has_names && !entry.task.is_empty() {
-format!("{} ", entry.task)
-} else {
-String::new()
-};
+                format!("{} ", entry.task)
+            } else {
+                String::new()
+            };
             let text = format!("{name}{}", entry.text);
             let pieces = wrap(&one_line(&text), width.max(1));
             for piece in pieces.iter().rev() {

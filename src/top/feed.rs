@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_client::{Client, Follower, managers};
 use skep_proto::v1::LoadRequest;
 use skep_proto::{Code, Result};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use skep_client::{Client, Follower, managers};
 
 use super::gauges::{STEP_NS, STEPS};
 use super::screen::News;

@@ -134,10 +134,10 @@ impl Line {
             let text = cut(text, left);
             left -= width(&text).min(left);
             let text = if look.unicode {
-text
-} else {
-text.chars().map(ascii).collect()
-};
+                text
+            } else {
+                text.chars().map(ascii).collect()
+            };
             match look.code(*tone) {
                 "" => out.push_str(&text),
                 code => out.extend(["\x1b[", code, "m", &text, "\x1b[0m"]),

@@ -179,10 +179,10 @@ impl List {
         let fields: Vec<Field> = fields.filter(|f| f.has_order()).collect();
         let at = fields.iter().position(|f| *f == self.sort).unwrap_or(0);
         let next = if is_right {
-at + 1
-} else {
-at + fields.len() - 1
-};
+            at + 1
+        } else {
+            at + fields.len() - 1
+        };
         if let Some(field) = fields.get(next % fields.len().max(1)) {
             (self.sort, self.is_reverse) = (*field, false);
         }
@@ -206,10 +206,10 @@ at + fields.len() - 1
         for (at, row) in rows {
             let line = columns::cells(&columns, swarm, row, now_ns);
             lines.push(if at == self.at {
-line.toned(Tone::Chosen, width)
-} else {
-line
-});
+                line.toned(Tone::Chosen, width)
+            } else {
+                line
+            });
         }
         if self.rows.is_empty() {
             let text = match (self.filter.as_str(), &self.of) {

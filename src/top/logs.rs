@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use skep_client::Client;
 use skep_proto::Result;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogSource, LogStream, LogsRequest, LogsResponse};
 use tokio::sync::mpsc::Sender;
-use skep_client::Client;
 
 use super::detail::LogLine;
 use super::line::Tone;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossterm::event::{Event, KeyEventKind};
+use skep_client::Client;
 use skep_proto::v1::ScaleService;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::{Error, Result};
@@ -11,7 +12,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval, sleep_until};
-use skep_client::Client;
 
 use super::line::Look;
 use super::screen::{Ask, News, Screen};
@@ -154,7 +154,8 @@ impl Session {
                     News::Done(format!("Scaling to {replicas}."))
                 }
                 Ok(response) => News::Refused(
-                    skep_client::terms::Terms::flags([]).warning("", &response.warnings.join("; ")),
+                    skep_client::terms::Terms::from_args([])
+                        .translate_warning("", &response.warnings.join("; ")),
                 ),
                 Err(error) if error.hint.is_empty() => News::Refused(error.to_string()),
                 Err(error) => News::Refused(format!("{error} ({})", error.hint)),

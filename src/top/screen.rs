@@ -1,9 +1,9 @@
 //! State of the screen, changed by keys and data; it returns lines to draw and requests.
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
-use skep_proto::v1::{LoadRequest, LoadResponse};
 use skep_client::Changes;
 use skep_proto::human;
+use skep_proto::v1::{LoadRequest, LoadResponse};
 
 use super::columns::{Field, Row};
 use super::detail::{About, Detail, LogLine};
@@ -63,7 +63,7 @@ enum Mode {
 
 /// A list or details that were opened from another list.
 #[derive(Debug)]
-enum Place {
+enum NestedView {
     List(Box<List>, String),
     Detail(Box<Detail>),
 }
@@ -73,7 +73,7 @@ pub(super) struct Screen {
     pub swarm: Swarm,
     tabs: [List; 3],
     tab: usize,
-    inside: Vec<Place>,
+    inside: Vec<NestedView>,
     mode: Mode,
     message: Option<(Tone, String)>,
     trouble: Option<String>,
@@ -103,15 +103,15 @@ impl Screen {
 
     fn list(&mut self) -> Option<&mut List> {
         match self.inside.last_mut() {
-            Some(Place::List(list, _)) => Some(list),
-            Some(Place::Detail(_)) => None,
+            Some(NestedView::List(list, _)) => Some(list),
+            Some(NestedView::Detail(_)) => None,
             None => self.tabs.get_mut(self.tab),
         }
     }
 
     fn detail(&mut self) -> Option<&mut Detail> {
         match self.inside.last_mut() {
-            Some(Place::Detail(detail)) => Some(detail),
+            Some(NestedView::Detail(detail)) => Some(detail),
             _ => None,
         }
     }
@@ -152,7 +152,7 @@ impl Screen {
         }
         self.tabs.iter_mut().for_each(List::refresh);
         for place in &mut self.inside {
-            if let Place::List(list, _) = place {
+            if let NestedView::List(list, _) = place {
                 list.refresh();
             }
         }
@@ -166,7 +166,7 @@ impl Screen {
         match services.find(|s| s.id == wanted || s.name == wanted) {
             Some(service) => {
                 let (of, name) = (Of::TasksOfService(service.id.clone()), service.name.clone());
-                self.inside = vec![Place::List(Box::new(List::new(of)), name)];
+                self.inside = vec![NestedView::List(Box::new(List::new(of)), name)];
             }
             None => self.message = Some((Tone::Bad, format!("Service {wanted} not found."))),
         }
@@ -318,13 +318,13 @@ impl Screen {
             return;
         };
         let name = row.name(&self.swarm);
-        let list = |of| Place::List(Box::new(List::new(of)), name.clone());
+        let list = |of| NestedView::List(Box::new(List::new(of)), name.clone());
         self.inside.push(match &row {
             Row::Service(service) => list(Of::TasksOfService(service.id.clone())),
             Row::Host(host) => list(Of::TasksOnHost(host.id.clone())),
             Row::Task(task) => {
                 let detail = Detail::new(About::Task(task.id.clone()), name);
-                Place::Detail(Box::new(detail))
+                NestedView::Detail(Box::new(detail))
             }
         });
     }
@@ -334,7 +334,7 @@ impl Screen {
             Some(Row::Service(service)) => {
                 let about = About::Service(service.id.clone());
                 let detail = Detail::new(about, service.name.clone());
-                self.inside.push(Place::Detail(Box::new(detail)));
+                self.inside.push(NestedView::Detail(Box::new(detail)));
             }
             Some(Row::Task(_)) => self.open(),
             Some(Row::Host(_)) | None => {}
@@ -383,8 +383,8 @@ impl Screen {
         let body = match (&self.mode, self.inside.last_mut()) {
             (Mode::Help, _) => help(),
             _ if !self.has_data => vec![Line::new(Tone::Quiet, "Loading the swarm…")],
-            (_, Some(Place::Detail(detail))) => detail.draw(swarm, size, now_ns),
-            (_, Some(Place::List(list, _))) => {
+            (_, Some(NestedView::Detail(detail))) => detail.draw(swarm, size, now_ns),
+            (_, Some(NestedView::List(list, _))) => {
                 list.update(swarm);
                 list.draw(swarm, size, now_ns)
             }
@@ -443,16 +443,16 @@ impl Screen {
         let mut line = Line::default();
         for (at, name) in TABS.iter().enumerate() {
             let tone = if at == self.tab {
-Tone::Chosen
-} else {
-Tone::Plain
-};
+                Tone::Chosen
+            } else {
+                Tone::Plain
+            };
             line.push(tone, &format!(" {} {name} ", at + 1));
         }
         for place in &self.inside {
             let title = match place {
-                Place::List(_, title) => title,
-                Place::Detail(detail) => &detail.title,
+                NestedView::List(_, title) => title,
+                NestedView::Detail(detail) => &detail.title,
             };
             line.push(Tone::Quiet, " > ");
             line.push(Tone::Strong, title);

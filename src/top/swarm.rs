@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use skep_client::{Changes, Current, Part, Scope, Tasks, current};
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State as UpdateState;
 use skep_proto::v1::{self, Availability, NodeState, TaskState, Verdict};
-use skep_client::{Changes, Current, Part, Scope, Tasks, current};
 
 use super::gauges::Gauges;
 
@@ -104,10 +104,10 @@ impl Swarm {
             self.uncount(service);
             let shown: Vec<Arc<Task>> = current(all).iter().map(|t| Arc::new(task(t))).collect();
             if shown.is_empty() {
-self.tasks.remove(service)
-} else {
-self.tasks.insert(service.clone(), shown)
-};
+                self.tasks.remove(service)
+            } else {
+                self.tasks.insert(service.clone(), shown)
+            };
             if !tasks.all {
                 self.count(service);
             }

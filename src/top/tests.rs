@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use skep_client::{Changes, Part, Scope, Tasks};
 use skep_proto::v1::{
     ContainerSpec, Load, LoadPoint, LoadResponse, ManagerStatus, Meta, Node, NodeDescription,
     NodeState, NodeStatus, Refusal, Replicated, Service, ServiceSpec, Task, TaskSpec, TaskState,
     TaskStatus, Verdict, service_spec,
 };
-use skep_client::{Changes, Part, Scope, Tasks};
 
 use super::detail::LogLine;
 use super::gauges::STEP_NS;
@@ -73,10 +73,10 @@ fn task(service: &str, name: &str, slot: u64, node: &str) -> Task {
         desired: TaskState::Running.into(),
         status: Some(TaskStatus {
             state: if is_placed {
-TaskState::Running.into()
-} else {
-TaskState::Pending.into()
-},
+                TaskState::Running.into()
+            } else {
+                TaskState::Pending.into()
+            },
             at_ns: NOW - 300_000_000_000 * slot as i64,
             ..TaskStatus::default()
         }),

@@ -29,7 +29,7 @@ pub struct Full {
     shown: Vec<String>,
 }
 
-fn switch_over() -> io::Result<()> {
+fn enter_full_screen() -> io::Result<()> {
     terminal::enable_raw_mode()?;
     IN_USE.store(true, Ordering::SeqCst);
     // Disables line wrap, so that a character drawn wider than expected does not shift the next
@@ -43,7 +43,7 @@ fn switch_over() -> io::Result<()> {
     )
 }
 
-fn switch_back() {
+fn restore_terminal() {
     if IN_USE.swap(false, Ordering::SeqCst) {
         // Ignores an error, which means that the terminal is gone.
         let _ = execute!(
@@ -64,13 +64,13 @@ impl Full {
             let before = std::panic::take_hook();
             std::panic::set_hook(Box::new(move |panic| {
                 // Restores the terminal first, so that the panic message stays readable.
-                switch_back();
+                restore_terminal();
                 before(panic);
             }));
         });
         let full = Self { shown: Vec::new() };
         // On an error, `full` is dropped, which restores the terminal.
-        switch_over()?;
+        enter_full_screen()?;
         Ok(full)
     }
 
@@ -99,7 +99,9 @@ impl Full {
     /// Draws the lines that have changed.
     pub fn draw(&mut self, ui: &mut Ui, lines: Vec<String>) -> io::Result<()> {
         if !IN_USE.load(Ordering::SeqCst) {
-            return Err(io::Error::other("the terminal was restored after an internal error"));
+            return Err(io::Error::other(
+                "the terminal was restored after an internal error",
+            ));
         }
         let mut bytes = Vec::new();
         for (row, line) in lines.iter().enumerate() {
@@ -128,17 +130,17 @@ impl Full {
     /// Restores the terminal and suspends this process, as Ctrl-Z does; returns to full-screen mode
     /// when the shell resumes the process.
     pub fn suspend(&mut self) -> io::Result<()> {
-        switch_back();
+        restore_terminal();
         // Stop the whole process group, like Ctrl-Z, so that a calling script stops too.
         kill(Pid::from_raw(0), Signal::SIGTSTP)?;
         self.forget();
-        switch_over()
+        enter_full_screen()
     }
 }
 
 impl Drop for Full {
     fn drop(&mut self) {
-        switch_back();
+        restore_terminal();
     }
 }
 

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use skep_proto::Error;
 use skep_client::terms::Terms;
+use skep_proto::Error;
 
 use plain::plain;
 pub use progress::Progress;
@@ -77,7 +77,7 @@ impl Ui {
                 Color::Auto => err_tty && !plain,
             },
             fixed_now_ns: None,
-            terms: Terms::flags(std::env::args_os().filter_map(|arg| arg.into_string().ok())),
+            terms: Terms::from_args(std::env::args_os().filter_map(|arg| arg.into_string().ok())),
         }
     }
 
@@ -93,7 +93,7 @@ impl Ui {
             color: false,
             columns,
             fixed_now_ns: Some(now_ns),
-            terms: Terms::flags([]),
+            terms: Terms::from_args([]),
         };
         (ui, captured)
     }
@@ -126,10 +126,10 @@ impl Ui {
     /// Writes data to stdout, unchanged except that control characters are escaped on a terminal.
     pub fn data(&mut self, text: &str) -> io::Result<()> {
         if self.out_tty {
-self.bytes(plain(text).as_bytes())
-} else {
-self.bytes(text.as_bytes())
-}
+            self.bytes(plain(text).as_bytes())
+        } else {
+            self.bytes(text.as_bytes())
+        }
     }
 
     /// Writes a line of data to stdout.
@@ -157,19 +157,19 @@ self.bytes(text.as_bytes())
 
     /// Prints a status message.
     pub fn status(&mut self, text: &str) {
-        self.note(&format!("{}\n", plain(text)));
+        self.write_stderr(&format!("{}\n", plain(text)));
     }
 
     /// Prints a warning: the operation succeeded, but not entirely as intended.
     pub fn warning(&mut self, text: &str) {
         let label = self.styled(Style::Warning, "Warning:");
-        self.note(&format!("{label} {}\n", plain(text)));
+        self.write_stderr(&format!("{label} {}\n", plain(text)));
     }
 
     /// Prints the managers' warnings about a service, in the user's terms.
     pub(crate) fn service_warnings(&mut self, service: &str, warnings: &[String]) {
         for warning in warnings {
-            self.warning(&self.terms.warning(service, warning));
+            self.warning(&self.terms.translate_warning(service, warning));
         }
     }
 
@@ -181,25 +181,25 @@ self.bytes(text.as_bytes())
     /// Prints a hint about what to do next.
     pub fn hint(&mut self, text: &str) {
         let label = self.styled(Style::Hint, "Hint:");
-        self.note(&format!("{label} {}\n", plain(text)));
+        self.write_stderr(&format!("{label} {}\n", plain(text)));
     }
 
     /// Prints an error with its object, its field and its hint.
     pub fn error(&mut self, error: &Error) {
         let label = self.styled(Style::Error, "Error:");
-        let translated = self.terms.error(error);
+        let translated = self.terms.translate_error(error);
         // A short name of a service may be part of any word in the message.
         let mention = if translated.is_some() && error.object.starts_with("service ") {
-error.object.as_str()
-} else {
-name_of(&error.object)
-};
+            error.object.as_str()
+        } else {
+            name_of(&error.object)
+        };
         let error = translated.as_ref().unwrap_or(error);
         let mut text = error.to_string();
         if !text.contains(mention) {
             text = format!("{}: {text}", error.object);
         }
-        self.note(&format!("{label} {}\n", plain(&text)));
+        self.write_stderr(&format!("{label} {}\n", plain(&text)));
         if !error.hint.is_empty() {
             let hint = error.hint.clone();
             self.hint(&hint);
@@ -212,7 +212,7 @@ name_of(&error.object)
     }
 
     /// Writes to stderr, and ignores errors because there is nowhere left to report them.
-    fn note(&mut self, text: &str) {
+    fn write_stderr(&mut self, text: &str) {
         let _ = self.out.flush();
         let _ = self.err.write_all(text.as_bytes());
         let _ = self.err.flush();
@@ -263,9 +263,7 @@ impl Buffer {
 
 impl Write for Buffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0
-            .lock()
-            .extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

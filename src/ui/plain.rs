@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 /// Escapes control characters except newlines and tabs.
 pub fn plain(text: &str) -> Cow<'_, str> {
-    spelled(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))
+    escape_matching(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))
 }
 
 /// Escapes control characters and replaces line breaks and tabs by spaces, for table cells and
@@ -15,20 +15,20 @@ pub fn one_line(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     let spaced = text.replace("\r\n", " ").replace(['\n', '\t', '\r'], " ");
-    Cow::Owned(spelled(&spaced, is_control).into_owned())
+    Cow::Owned(escape_matching(&spaced, is_control).into_owned())
 }
 
-fn spelled(text: &str, is_odd: impl Fn(char) -> bool) -> Cow<'_, str> {
+fn escape_matching(text: &str, is_odd: impl Fn(char) -> bool) -> Cow<'_, str> {
     if !text.contains(&is_odd) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len() + 16);
     for c in text.chars() {
         if is_odd(c) {
-out.extend(c.escape_unicode())
-} else {
-out.push(c)
-}
+            out.extend(c.escape_unicode())
+        } else {
+            out.push(c)
+        }
     }
     Cow::Owned(out)
 }

@@ -16,11 +16,11 @@ const BAR: usize = 50;
 #[derive(Debug)]
 pub struct Progress<'a> {
     ui: &'a mut Ui,
-    display: Display,
+    display: DisplayMode,
 }
 
 #[derive(Debug)]
-enum Display {
+enum DisplayMode {
     Quiet,
     /// Last printed text of each row, so that only changes are printed.
     Lines(BTreeMap<String, String>),
@@ -37,14 +37,14 @@ impl<'a> Progress<'a> {
         // Earlier output must appear above the rows.
         let _ = ui.flush();
         let display = match (quiet, ui.err_tty) {
-            (true, _) => Display::Quiet,
-            (false, false) => Display::Lines(BTreeMap::new()),
+            (true, _) => DisplayMode::Quiet,
+            (false, false) => DisplayMode::Lines(BTreeMap::new()),
             (false, true) => {
                 let target = ProgressDrawTarget::stderr_with_hz(REDRAWS_PER_SECOND);
                 let screen = MultiProgress::with_draw_target(target);
-                let overall = screen.add(row());
-                let footer = screen.add(row());
-                Display::Rows {
+                let overall = screen.add(new_row_bar());
+                let footer = screen.add(new_row_bar());
+                DisplayMode::Rows {
                     screen,
                     rows: BTreeMap::new(),
                     overall,
@@ -63,19 +63,19 @@ impl<'a> Progress<'a> {
     /// Sets the text of the first row.
     pub fn overall(&mut self, text: &str) {
         match &self.display {
-            Display::Rows { overall, .. } => overall.set_message(one_line(text).into_owned()),
-            _ => self.line("", text),
+            DisplayMode::Rows { overall, .. } => overall.set_message(one_line(text).into_owned()),
+            _ => self.print_if_changed("", text),
         }
     }
 
     /// Replaces the rows between the first and the last, ordered by key; removes absent ones.
     pub fn rows(&mut self, texts: &BTreeMap<String, String>) {
         match &mut self.display {
-            Display::Quiet => {}
-            Display::Lines(last) => {
+            DisplayMode::Quiet => {}
+            DisplayMode::Lines(last) => {
                 last.retain(|key, _| key.is_empty() || key == "footer" || texts.contains_key(key))
             }
-            Display::Rows {
+            DisplayMode::Rows {
                 screen,
                 rows,
                 overall,
@@ -93,7 +93,7 @@ impl<'a> Progress<'a> {
                 for (key, text) in texts {
                     let bar = rows
                         .entry(key.clone())
-                        .or_insert_with(|| screen.insert_after(&above, row()));
+                        .or_insert_with(|| screen.insert_after(&above, new_row_bar()));
                     bar.set_message(one_line(text).into_owned());
                     above = bar.clone();
                 }
@@ -101,26 +101,26 @@ impl<'a> Progress<'a> {
             }
         }
         for (key, text) in texts {
-            self.line(key, text);
+            self.print_if_changed(key, text);
         }
     }
 
     /// Sets the text of the last row.
     pub fn footer(&mut self, text: &str) {
         match &self.display {
-            Display::Rows { footer, .. } => footer.set_message(one_line(text).into_owned()),
-            _ => self.line("footer", text),
+            DisplayMode::Rows { footer, .. } => footer.set_message(one_line(text).into_owned()),
+            _ => self.print_if_changed("footer", text),
         }
     }
 
     /// Whether rows are redrawn in place, so that bars make sense.
     pub fn is_live(&self) -> bool {
-        matches!(self.display, Display::Rows { .. })
+        matches!(self.display, DisplayMode::Rows { .. })
     }
 
     /// Ends the display and leaves its last state on the screen.
     pub fn end(self) {
-        if let Display::Rows {
+        if let DisplayMode::Rows {
             rows,
             overall,
             footer,
@@ -133,8 +133,8 @@ impl<'a> Progress<'a> {
         }
     }
 
-    fn line(&mut self, key: &str, text: &str) {
-        let Display::Lines(last) = &mut self.display else {
+    fn print_if_changed(&mut self, key: &str, text: &str) {
+        let DisplayMode::Lines(last) = &mut self.display else {
             return;
         };
         if text.is_empty() || last.get(key).is_some_and(|l| l == text) {
@@ -146,7 +146,7 @@ impl<'a> Progress<'a> {
     }
 }
 
-fn row() -> ProgressBar {
+fn new_row_bar() -> ProgressBar {
     // The template is a constant; if it failed to parse, the default style would show the message
     // too.
     let style = ProgressStyle::with_template("{wide_msg}")

@@ -7,19 +7,19 @@ use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 /// Reads a secret: the first line without its line break, and at most `bytes_max` bytes.
 pub fn read(prompt: &str, bytes_max: u64) -> io::Result<String> {
     if !io::stdin().is_terminal() {
-        return line(io::stdin().lock(), bytes_max);
+        return read_bounded_line(io::stdin().lock(), bytes_max);
     }
     let mut shown = io::stderr();
     write!(shown, "{prompt}")?;
     shown.flush()?;
-    let quiet = Quiet::begin()?;
-    let read = line(io::stdin().lock(), bytes_max);
+    let quiet = NoEchoGuard::begin()?;
+    let read = read_bounded_line(io::stdin().lock(), bytes_max);
     drop(quiet);
     writeln!(shown)?;
     read
 }
 
-fn line(from: impl BufRead, bytes_max: u64) -> io::Result<String> {
+fn read_bounded_line(from: impl BufRead, bytes_max: u64) -> io::Result<String> {
     let mut text = String::new();
     from.take(bytes_max).read_line(&mut text)?;
     let end = text.trim_end_matches(['\r', '\n']).len();
@@ -28,9 +28,9 @@ fn line(from: impl BufRead, bytes_max: u64) -> io::Result<String> {
 }
 
 /// Disables echo on the terminal at stdin until it is dropped.
-struct Quiet(Termios);
+struct NoEchoGuard(Termios);
 
-impl Quiet {
+impl NoEchoGuard {
     fn begin() -> io::Result<Self> {
         let before = tcgetattr(io::stdin())?;
         let mut quiet = before.clone();
@@ -40,7 +40,7 @@ impl Quiet {
     }
 }
 
-impl Drop for Quiet {
+impl Drop for NoEchoGuard {
     fn drop(&mut self) {
         let _ = tcsetattr(io::stdin(), SetArg::TCSAFLUSH, &self.0);
     }
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn the_first_line_is_taken_without_its_end() {
-        let read = |text: &str| line(text.as_bytes(), 16).unwrap();
+        let read = |text: &str| read_bounded_line(text.as_bytes(), 16).unwrap();
         assert_eq!(read("key\r\nmore"), "key");
         assert_eq!(read("key"), "key");
         assert_eq!(read(""), "");

@@ -65,7 +65,7 @@ pub fn ellipsis(text: &str, max: usize) -> String {
 
 /// Natural sort order: runs of digits compare as numbers, `web2` before `web10`.
 pub fn natural(a: &str, b: &str) -> std::cmp::Ordering {
-    let (mut left, mut right) = (chunks(a).into_iter(), chunks(b).into_iter());
+    let (mut left, mut right) = (split_chunks(a).into_iter(), split_chunks(b).into_iter());
     loop {
         let order = match (left.next(), right.next()) {
             (None, None) => return a.cmp(b),
@@ -90,7 +90,7 @@ enum Chunk<'a> {
     Text(&'a str),
 }
 
-fn chunks(text: &str) -> Vec<Chunk<'_>> {
+fn split_chunks(text: &str) -> Vec<Chunk<'_>> {
     text.as_bytes()
         .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit())
         .scan(0, |start, chunk| {

@@ -195,10 +195,10 @@ fn containers_run_by_hand_join_attachable_networks_on_every_host(lab: &Lab) {
     let refused = eventually(CONVERGE, "only containers are left", || {
         let said: Said = lab.skep(1, &["network", "rm", "back"]);
         if said.err.contains("container") {
-Ok(said)
-} else {
-Err(said.to_string())
-}
+            Ok(said)
+        } else {
+            Err(said.to_string())
+        }
     });
     refused.expect_refusal(
         1,
@@ -331,7 +331,10 @@ fn addresses_that_people_choose_stay_with_their_places(lab: &Lab) {
     refused.expect_refusal(1, &["2 addresses for 3 replicas"]);
     let flag = "name=office,ip=10.61.0.1";
     let refused = lab.skep(1, &["service", "create", "--network", flag, IMAGE]);
-    refused.expect_refusal(1, &["not a usable address on network office", "10.60.0.0/24"]);
+    refused.expect_refusal(
+        1,
+        &["not a usable address on network office", "10.60.0.0/24"],
+    );
 
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("compose.yaml");

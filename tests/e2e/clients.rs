@@ -31,7 +31,7 @@ pub fn installed(name: &str, from: &str, packages: &[&str], install: impl Fn(&Pa
     let cache = Path::new(env!("CARGO_TARGET_TMPDIR"));
     // Serializes tests that install the same packages, also those of different runs.
     let turn = std::fs::File::create(cache.join(format!("{name}.lock"))).unwrap();
-    turn.lock();
+    turn.lock().unwrap();
     let home = cache.join(name);
     let made = home.join("made");
     if !made.exists() {

@@ -174,11 +174,11 @@ fn the_stock_client_exchanges_the_root_and_pins_images() {
     let before = ok(&lab, 1, &["swarm", "ca"]);
     let after = ok(&lab, 1, &["swarm", "ca", "--rotate", "--quiet"]);
     let after = if after.is_empty() {
-// Without progress output the client does not print the new root either.
-ok(&lab, 1, &["swarm", "ca"])
-} else {
-after
-};
+        // Without progress output the client does not print the new root either.
+        ok(&lab, 1, &["swarm", "ca"])
+    } else {
+        after
+    };
     assert_ne!(before, after);
     assert_eq!(lab.ok(2, &["swarm", "ca"]).trim_end(), after);
     // Writing back the settings that the client has read does not rotate the root again.

@@ -29,10 +29,10 @@ fn old_swarm(lab: &Lab, folder: &Path) {
     eventually(CONVERGE, "the second node is known", || {
         let nodes = lab.docker(1, &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
         if nodes.contains(&format!("{node} Ready")) {
-Ok(())
-} else {
-Err(nodes)
-}
+            Ok(())
+        } else {
+            Err(nodes)
+        }
     });
     eventually(CONVERGE, "the second node has a label", || {
         // Refused if the node changes at this moment.
@@ -127,10 +127,7 @@ fn a_docker_swarm_moves_in() {
     let said = lab.skep(2, &apply);
     said.expect_ok("nothing more");
     assert_eq!(said.out, "", "{said}");
-    assert!(
-        said.err.contains("has already been imported"),
-        "{said}"
-    );
+    assert!(said.err.contains("has already been imported"), "{said}");
 }
 
 /// Makes all hosts nodes of both swarms, with the first as their manager. Returns the address of its

@@ -51,7 +51,10 @@ fn cannot_go_on(lab: &Lab) {
     let more = ["--timeout", "3s", name.as_str()];
     let said = lab.skep(1, &[&args[..], &more].concat());
     assert_eq!(said.code, 3, "{said}");
-    assert!(said.err.contains("is waiting for its replacement"), "{said}");
+    assert!(
+        said.err.contains("is waiting for its replacement"),
+        "{said}"
+    );
     assert_eq!(lab.containers(&[2], "only"), before);
     let told = lab.ok(1, &["explain", "only"]);
     assert!(told.contains("which is drained"), "{told}");

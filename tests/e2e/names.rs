@@ -25,10 +25,10 @@ impl Lab {
         eventually(CONVERGE, &what, || {
             let found = self.resolved(from, name);
             if found.len() == count {
-Ok(found)
-} else {
-Err(format!("{found:?}"))
-}
+                Ok(found)
+            } else {
+                Err(format!("{found:?}"))
+            }
         })
     }
 
@@ -42,10 +42,10 @@ Err(format!("{found:?}"))
         );
         let said = self.docker(from.host, &["exec", &from.id, "sh", "-c", &ask]);
         if said.contains("Hello from") {
-Ok(said)
-} else {
-Err(said)
-}
+            Ok(said)
+        } else {
+            Err(said)
+        }
     }
 }
 

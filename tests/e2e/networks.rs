@@ -97,10 +97,10 @@ impl Lab {
     pub fn until_answered(&self, addr: &str, tasks: &[&str]) {
         let what = format!("{tasks:?} answer at {addr}");
         let client = if addr.starts_with('[') {
-self.gateway6().to_string()
-} else {
-self.gateway()
-};
+            self.gateway6().to_string()
+        } else {
+            self.gateway()
+        };
         eventually(CONVERGE, &what, || {
             let mut seen = BTreeSet::new();
             for _ in 0..tasks.len() * 2 {

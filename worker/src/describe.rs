@@ -44,7 +44,7 @@ pub fn without_engine(hostname: &str, error: &str) -> NodeDescription {
 }
 
 /// Copies the state of encrypted networks into `description` whenever it changes.
-pub async fn encryption(
+pub async fn publish_encryption(
     mut known: watch::Receiver<Option<Encryption>>,
     description: watch::Sender<NodeDescription>,
 ) {
@@ -71,7 +71,7 @@ pub async fn run<R: Runtime>(
     name: String,
     declared: Vec<GenericResource>,
 ) {
-    let places = gpus::Places::default();
+    let places = gpus::SearchPaths::default();
     let (mut is_available, mut is_full) = (true, false);
     loop {
         let failure = async {
@@ -102,12 +102,12 @@ pub async fn run<R: Runtime>(
         };
         description.send_if_modified(|held| {
             let mut new = held.clone();
-            new.hostname = hostname::called(&name);
+            new.hostname = hostname::configured_or_system(&name);
             new.ipv6 = network::has_ipv6();
             new.addrs = network::own_addresses();
             match answer {
                 Ok(facts) => {
-                    new.generic = gpus::with_found(&declared, &facts, &places);
+                    new.generic = gpus::with_detected(&declared, &facts, &places);
                     new.engine = Some(facts.engine);
                     new.resources = Some(facts.resources);
                 }

@@ -14,13 +14,13 @@ const FREE_AMPLE: u64 = 1 << 30;
 const ERROR_VALID: Duration = Duration::from_secs(30);
 
 /// Whether the engine's error is ENOSPC.
-pub fn is_no_space(error: &RuntimeError) -> bool {
+pub fn is_out_of_space(error: &RuntimeError) -> bool {
     let text = error.to_string().to_lowercase();
     text.contains("no space left on device")
 }
 
 /// Whether a disk with this free space, if that is known, explains an error about space.
-pub fn is_scarce(free_bytes: Option<u64>) -> bool {
+pub fn is_low_on_space(free_bytes: Option<u64>) -> bool {
     free_bytes.is_none_or(|free| free < FREE_AMPLE)
 }
 
@@ -28,7 +28,7 @@ pub fn is_scarce(free_bytes: Option<u64>) -> bool {
 pub fn is_full(was_full: bool, free_bytes: Option<u64>, failed_at: Option<Instant>) -> bool {
     let least = if was_full { 2 * FREE_MIN } else { FREE_MIN };
     let has_failed = failed_at.is_some_and(|at| at.elapsed() < ERROR_VALID);
-    free_bytes.is_some_and(|free| free < least) || (has_failed && is_scarce(free_bytes))
+    free_bytes.is_some_and(|free| free < least) || (has_failed && is_low_on_space(free_bytes))
 }
 
 #[cfg(test)]

@@ -11,13 +11,13 @@ use skep_proto::v1::{Backends, BackendsKey, Endpoint, HostNetwork, NetworkTables
 
 use crate::images::digest::{Digest, Hasher};
 use crate::images::manifest::{self, Description};
-use crate::names::answer::{Reply, reply};
-use crate::names::book::{Asker, Book};
+use crate::names::index::{NameIndex, QuerySource};
+use crate::names::response::{Reply, handle_query};
 use crate::network::tables::Tables;
 use crate::volumes::unpack::{self, Folders};
 
 /// Two networks with a service on each; the second one is internal.
-static BOOK: LazyLock<Book> = LazyLock::new(|| {
+static BOOK: LazyLock<NameIndex> = LazyLock::new(|| {
     let networks = ["back", "inner"].map(|name| HostNetwork {
         id: name.into(),
         name: name.into(),
@@ -47,14 +47,14 @@ static BOOK: LazyLock<Book> = LazyLock::new(|| {
         ..Backends::default()
     });
     let mut tables = Tables::default();
-    let told = tables.tell(NetworkTables {
+    let told = tables.apply_change(NetworkTables {
         full: true,
         networks: networks.into(),
         backends: backends.into(),
         ..NetworkTables::default()
     });
     assert_eq!(told, Ok(()));
-    let mut book = Book::default();
+    let mut book = NameIndex::default();
     book.update(tables);
     book
 });
@@ -62,17 +62,17 @@ static BOOK: LazyLock<Book> = LazyLock::new(|| {
 /// Answers a DNS message. The answer has to fit the protocol's sizes, and gets no answer itself.
 pub fn dns(data: &[u8]) {
     for (network, is_udp) in [("back", true), ("back", false), ("inner", true)] {
-        let asker = Asker {
+        let asker = QuerySource {
             network,
             addr: [10, 0, 2, 3].into(),
         };
-        if let Reply::Answer(answer) = reply(&BOOK, asker, data, is_udp) {
+        if let Reply::Answer(answer) = handle_query(&BOOK, asker, data, is_udp) {
             let bytes_max = if is_udp { 4096 } else { 65_535 };
             assert!(answer.len() <= bytes_max, "{} bytes", answer.len());
             assert_eq!(answer.get(..2), data.get(..2), "the id is the query's");
             let parsed = Packet::parse(&answer);
             assert!(parsed.is_ok(), "{:?}", parsed.err());
-            assert_eq!(reply(&BOOK, asker, &answer, is_udp), Reply::Nothing);
+            assert_eq!(handle_query(&BOOK, asker, &answer, is_udp), Reply::Nothing);
         }
     }
 }
@@ -85,10 +85,10 @@ pub fn image(data: &[u8]) {
         hasher.update(document);
         let digest = hasher.finish();
         assert_eq!(Digest::parse(&digest.to_string()).as_ref(), Some(&digest));
-        let listed = manifest::list(&digest, document);
+        let listed = manifest::build_index(&digest, document);
         assert!(serde_json::from_str::<serde_json::Value>(&listed).is_ok());
         let document = Bytes::copy_from_slice(document);
-        match image.read(digest, document, "x86_64") {
+        match image.add_document(digest, document, "x86_64") {
             Ok(Some(_)) => {}
             Ok(None) => {
                 let _ = image.is_for("x86_64");

@@ -12,7 +12,7 @@ const COUNT_MAX: i64 = 1_000_000_000;
 ///
 /// # Errors
 /// `CODE_INVALID` with the invalid declaration.
-pub fn declared(texts: &[String]) -> Result<Vec<GenericResource>> {
+pub fn parse_declared(texts: &[String]) -> Result<Vec<GenericResource>> {
     let field = "generic-resource";
     let wrong = |text: &str, why: &str| {
         Error::invalid(field, format!("{text:?}: {why}"))
@@ -35,7 +35,10 @@ pub fn declared(texts: &[String]) -> Result<Vec<GenericResource>> {
         let (kind, value) = (kind.trim(), value.trim());
         let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if kind.is_empty() || kind.len() > 63 || !kind.chars().all(word) {
-            return Err(wrong(text, "kind must be 1 to 63 letters, digits, -, _ or ."));
+            return Err(wrong(
+                text,
+                "kind must be 1 to 63 letters, digits, -, _ or .",
+            ));
         }
         let known = all.iter_mut().find(|r| r.kind == kind);
         if let Ok(count) = value.parse::<i64>() {
@@ -82,7 +85,7 @@ pub fn declared(texts: &[String]) -> Result<Vec<GenericResource>> {
 
 /// Builds the environment variables for a task, one per kind, as Swarm does:
 /// `DOCKER_RESOURCE_GPU=uuid1,uuid2`.
-pub(crate) fn environment(given: &[GenericResource]) -> Vec<String> {
+pub(crate) fn env_vars(given: &[GenericResource]) -> Vec<String> {
     given
         .iter()
         .map(|resource| {
@@ -102,7 +105,7 @@ mod tests {
 
     fn read(texts: &[&str]) -> Result<Vec<GenericResource>> {
         let texts: Vec<String> = texts.iter().map(|t| (*t).to_owned()).collect();
-        declared(&texts)
+        parse_declared(&texts)
     }
 
     #[test]
@@ -111,7 +114,7 @@ mod tests {
         assert_eq!((all[0].kind.as_str(), all[0].count), ("SSD", 3));
         assert_eq!(all[1].names, ["a", "b"]);
         assert_eq!(
-            environment(&all),
+            env_vars(&all),
             ["DOCKER_RESOURCE_SSD=3", "DOCKER_RESOURCE_GPU=a,b"]
         );
     }

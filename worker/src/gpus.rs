@@ -16,14 +16,14 @@ const SPEC_BYTES_MAX: u64 = 4 << 20;
 
 /// Paths searched for GPUs.
 #[derive(Debug, Clone)]
-pub struct Places {
+pub struct SearchPaths {
     /// Folders with CDI specs.
     pub cdi: Vec<PathBuf>,
     /// Folder of device files.
     pub dev: PathBuf,
 }
 
-impl Default for Places {
+impl Default for SearchPaths {
     fn default() -> Self {
         Self {
             cdi: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
@@ -34,16 +34,16 @@ impl Default for Places {
 
 /// Returns the declared resources and the detected GPUs. GPUs that the operator declares replace
 /// the detected ones.
-pub fn with_found(
+pub fn with_detected(
     declared: &[GenericResource],
     facts: &EngineFacts,
-    places: &Places,
+    places: &SearchPaths,
 ) -> Vec<GenericResource> {
     let mut all = declared.to_vec();
     if all.iter().any(|r| r.kind == GPU_KIND) {
         return all;
     }
-    let names = found(facts, places);
+    let names = detect_gpus(facts, places);
     if !names.is_empty() {
         all.push(GenericResource {
             kind: GPU_KIND.to_owned(),
@@ -54,15 +54,17 @@ pub fn with_found(
     all
 }
 
-fn found(facts: &EngineFacts, places: &Places) -> Vec<String> {
+fn detect_gpus(facts: &EngineFacts, places: &SearchPaths) -> Vec<String> {
     let listed = facts.engine.cdi_devices.iter().cloned().collect();
-    let listed = devices_themselves(listed);
+    let listed = dedup_devices(listed);
     if !listed.is_empty() {
         return listed;
     }
     let folders = places.cdi.iter().filter(|_| facts.cdi);
-    let in_specs = folders.flat_map(|folder| specs(folder)).collect();
-    let in_specs = devices_themselves(in_specs);
+    let in_specs = folders
+        .flat_map(|folder| read_cdi_devices(folder))
+        .collect();
+    let in_specs = dedup_devices(in_specs);
     if !in_specs.is_empty() || !facts.nvidia {
         return in_specs;
     }
@@ -77,7 +79,7 @@ fn found(facts: &EngineFacts, places: &Places) -> Vec<String> {
 
 /// Returns one name for each GPU. A spec may name each GPU both by number and by serial, and all of
 /// them together as `all`; numbers are preferred.
-fn devices_themselves(names: BTreeSet<String>) -> Vec<String> {
+fn dedup_devices(names: BTreeSet<String>) -> Vec<String> {
     let parts = |name: &str| {
         let (kind, device) = name.split_once('=')?;
         let is_gpu = kind.rsplit('/').next() == Some("gpu");
@@ -98,7 +100,7 @@ fn devices_themselves(names: BTreeSet<String>) -> Vec<String> {
 
 /// Returns the fully qualified devices of all specs in a folder. Skips unreadable specs, because
 /// the engine reports those.
-fn specs(folder: &Path) -> Vec<String> {
+fn read_cdi_devices(folder: &Path) -> Vec<String> {
     let files = std::fs::read_dir(folder).into_iter().flatten();
     files
         .filter_map(|file| Some(file.ok()?.path()))
@@ -109,33 +111,33 @@ fn specs(folder: &Path) -> Vec<String> {
         .filter_map(|path| {
             let text = std::fs::read_to_string(&path).ok()?;
             match path.extension()?.to_str()? {
-                "json" => serde_json::from_str::<Spec>(&text).ok(),
-                "yaml" | "yml" => Some(yaml(&text)),
+                "json" => serde_json::from_str::<CdiSpec>(&text).ok(),
+                "yaml" | "yml" => Some(parse_yaml_spec(&text)),
                 _ => None,
             }
         })
         .flat_map(|spec| {
-            let name = |device: &Device| format!("{}={}", spec.kind, device.name);
+            let name = |device: &CdiDevice| format!("{}={}", spec.kind, device.name);
             spec.devices.iter().map(name).collect::<Vec<_>>()
         })
         .collect()
 }
 
 #[derive(Debug, Default, Deserialize)]
-struct Spec {
+struct CdiSpec {
     kind: String,
-    devices: Vec<Device>,
+    devices: Vec<CdiDevice>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Device {
+struct CdiDevice {
     name: String,
 }
 
 /// Extracts the kind and the device names of a spec in YAML's block style, which all vendors' tools
 /// write. Not a general YAML parser.
-fn yaml(text: &str) -> Spec {
-    let mut spec = Spec::default();
+fn parse_yaml_spec(text: &str) -> CdiSpec {
+    let mut spec = CdiSpec::default();
     let mut in_devices = false;
     // Indentation of the device list's dashes.
     let mut dashes: Option<usize> = None;
@@ -149,7 +151,7 @@ fn yaml(text: &str) -> Spec {
         if indent == 0 && !is_item {
             in_devices = content.trim_end() == "devices:";
             if let Some(kind) = content.strip_prefix("kind:") {
-                spec.kind = scalar(kind);
+                spec.kind = parse_scalar(kind);
             }
             continue;
         }
@@ -163,13 +165,15 @@ fn yaml(text: &str) -> Spec {
             _ => continue,
         };
         if let Some(name) = key.strip_prefix("name:") {
-            spec.devices.push(Device { name: scalar(name) });
+            spec.devices.push(CdiDevice {
+                name: parse_scalar(name),
+            });
         }
     }
     spec
 }
 
-fn scalar(text: &str) -> String {
+fn parse_scalar(text: &str) -> String {
     let text = text.split(" #").next().unwrap_or(text).trim();
     text.trim_matches(['"', '\'']).to_owned()
 }
@@ -191,8 +195,8 @@ mod tests {
         }
     }
 
-    fn places(dir: &Path) -> Places {
-        Places {
+    fn places(dir: &Path) -> SearchPaths {
+        SearchPaths {
             cdi: vec![dir.join("etc"), dir.join("run")],
             dev: dir.join("dev"),
         }
@@ -223,7 +227,10 @@ kind: nvidia.com/gpu
     fn specs_are_found_and_each_gpu_counts_once() {
         let dir = tempfile::tempdir().unwrap();
         let places = places(dir.path());
-        assert_eq!(found(&facts(&[], true), &places), Vec::<String>::new());
+        assert_eq!(
+            detect_gpus(&facts(&[], true), &places),
+            Vec::<String>::new()
+        );
         std::fs::create_dir_all(dir.path().join("etc")).unwrap();
         std::fs::create_dir_all(dir.path().join("run")).unwrap();
         std::fs::write(dir.path().join("etc/nvidia.yaml"), NVIDIA).unwrap();
@@ -239,10 +246,10 @@ kind: nvidia.com/gpu
         .unwrap();
         std::fs::write(dir.path().join("etc/broken.json"), "{").unwrap();
         assert_eq!(
-            found(&facts(&[], true), &places),
+            detect_gpus(&facts(&[], true), &places),
             ["amd.com/gpu=card7", "nvidia.com/gpu=0", "nvidia.com/gpu=1"]
         );
-        let all = with_found(&[], &facts(&[], false), &places);
+        let all = with_detected(&[], &facts(&[], false), &places);
         assert_eq!((all[0].kind.as_str(), all[0].names.len()), ("gpu", 3));
     }
 
@@ -255,7 +262,10 @@ kind: nvidia.com/gpu
             &["nvidia.com/gpu=5", "nvidia.com/gpu=all", "x.com/net=a"],
             true,
         );
-        assert_eq!(found(&listed, &places(dir.path())), ["nvidia.com/gpu=5"]);
+        assert_eq!(
+            detect_gpus(&listed, &places(dir.path())),
+            ["nvidia.com/gpu=5"]
+        );
     }
 
     #[test]
@@ -266,8 +276,8 @@ kind: nvidia.com/gpu
         for file in ["nvidia1", "nvidia0", "nvidiactl", "nvidia-uvm", "null"] {
             std::fs::write(places.dev.join(file), "").unwrap();
         }
-        assert_eq!(found(&facts(&[], true), &places), ["0", "1"]);
-        assert!(found(&facts(&[], false), &places).is_empty());
+        assert_eq!(detect_gpus(&facts(&[], true), &places), ["0", "1"]);
+        assert!(detect_gpus(&facts(&[], false), &places).is_empty());
     }
 
     #[test]
@@ -282,8 +292,8 @@ kind: nvidia.com/gpu
             cdi: false,
             ..facts(&[], nvidia)
         };
-        assert_eq!(found(&old(true), &places), ["0"]);
-        assert!(found(&old(false), &places).is_empty());
+        assert_eq!(detect_gpus(&old(true), &places), ["0"]);
+        assert!(detect_gpus(&old(false), &places).is_empty());
     }
 
     #[test]
@@ -296,7 +306,7 @@ kind: nvidia.com/gpu
         }];
         let listed = facts(&["nvidia.com/gpu=5"], false);
         assert_eq!(
-            with_found(&declared, &listed, &places(dir.path())),
+            with_detected(&declared, &listed, &places(dir.path())),
             declared
         );
     }

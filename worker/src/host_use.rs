@@ -29,7 +29,7 @@ const UNCONNECTED: &str = "07";
 /// Keeps the host's ports and routes in `description` up to date.
 pub async fn run(description: watch::Sender<NodeDescription>) {
     let mut earlier = HostUse::default();
-    while let Ok(now) = skep_proto::host::spawn_blocking(read).await {
+    while let Ok(now) = skep_proto::host::spawn_blocking(read_host_use).await {
         // A client's socket comes and goes, and each change is a write to the swarm's state.
         let mut lasting = now.clone();
         let is_lasting = |port: &u32| *port < EPHEMERAL_FIRST || earlier.udp_ports.contains(port);
@@ -43,7 +43,7 @@ pub async fn run(description: watch::Sender<NodeDescription>) {
     }
 }
 
-fn read() -> HostUse {
+fn read_host_use() -> HostUse {
     let lines = |name: &str| {
         let file = File::open(format!("/proc/net/{name}")).into_iter();
         file.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok))
@@ -52,16 +52,18 @@ fn read() -> HostUse {
         tcp_listeners(family).unwrap_or_else(|_| {
             // Listeners come first, before what may be a million connections.
             let sockets = lines(name).skip(1);
-            sockets.map_while(|line| port(&line, LISTEN)).collect()
+            sockets
+                .map_while(|line| parse_local_port(&line, LISTEN))
+                .collect()
         })
     });
     let udp = ["udp", "udp6"].into_iter().flat_map(lines);
-    let v4 = lines("route").filter_map(|line| ipv4_route(&line));
-    let v6 = lines("ipv6_route").filter_map(|line| ipv6_route(&line));
+    let v4 = lines("route").filter_map(|line| parse_ipv4_route(&line));
+    let v6 = lines("ipv6_route").filter_map(|line| parse_ipv6_route(&line));
     HostUse {
-        tcp_ports: bounded(tcp.into_iter().flatten()),
-        udp_ports: bounded(udp.filter_map(|line| port(&line, UNCONNECTED))),
-        routes: bounded(v4.chain(v6).flatten().map(|route| route.to_string())),
+        tcp_ports: collect_bounded(tcp.into_iter().flatten()),
+        udp_ports: collect_bounded(udp.filter_map(|line| parse_local_port(&line, UNCONNECTED))),
+        routes: collect_bounded(v4.chain(v6).flatten().map(|route| route.to_string())),
     }
 }
 
@@ -89,13 +91,13 @@ fn tcp_listeners(family: u8) -> io::Result<Vec<u32>> {
     Ok(ports)
 }
 
-fn bounded<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+fn collect_bounded<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     let sorted: BTreeSet<T> = items.collect();
     sorted.into_iter().take(ENTRIES_MAX).collect()
 }
 
 /// Returns the local port in a line of a socket table, if the socket is in this state.
-fn port(line: &str, state: &str) -> Option<u32> {
+fn parse_local_port(line: &str, state: &str) -> Option<u32> {
     let mut words = line.split_whitespace();
     let (_, port) = words.nth(1)?.rsplit_once(':')?;
     u32::from_str_radix(port, 16)
@@ -103,7 +105,7 @@ fn port(line: &str, state: &str) -> Option<u32> {
         .filter(|_| words.nth(1) == Some(state))
 }
 
-fn ipv4_route(line: &str) -> Option<Vec<IpNet>> {
+fn parse_ipv4_route(line: &str) -> Option<Vec<IpNet>> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [device, destination, router, _, _, _, _, mask, ..] = words.as_slice() else {
         return None;
@@ -111,14 +113,14 @@ fn ipv4_route(line: &str) -> Option<Vec<IpNet>> {
     let number = |hex: &str| u32::from_str_radix(hex, 16).ok();
     let addr = |hex: &str| Some(IpAddr::V4(Ipv4Addr::from(number(hex)?.to_ne_bytes())));
     let bits = u8::try_from(number(mask)?.count_ones()).ok()?;
-    networks(
+    route_networks(
         device,
         IpNet::new(addr(destination)?, bits).ok()?,
         addr(router)?,
     )
 }
 
-fn ipv6_route(line: &str) -> Option<Vec<IpNet>> {
+fn parse_ipv6_route(line: &str) -> Option<Vec<IpNet>> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [destination, bits, _, _, router, .., device] = words.as_slice() else {
         return None;
@@ -126,11 +128,11 @@ fn ipv6_route(line: &str) -> Option<Vec<IpNet>> {
     let addr = |hex: &str| Some(Ipv6Addr::from(u128::from_str_radix(hex, 16).ok()?));
     let destination = addr(destination).filter(Ipv6Addr::is_unique_local);
     let destination = IpNet::new(destination?.into(), u8::from_str_radix(bits, 16).ok()?).ok()?;
-    networks(device, destination, addr(router)?.into())
+    route_networks(device, destination, addr(router)?.into())
 }
 
 /// Returns the destination and the router of a route, unless it belongs to a container network.
-fn networks(device: &str, destination: IpNet, router: IpAddr) -> Option<Vec<IpNet>> {
+fn route_networks(device: &str, destination: IpNet, router: IpAddr) -> Option<Vec<IpNet>> {
     let is_own = device == "docker0" || !(["lo", "*"].contains(&device) || is_of_engine(device));
     let both = [destination, router.into()].into_iter();
     is_own.then(|| both.filter(|net| !net.addr().is_unspecified()).collect())
@@ -144,7 +146,7 @@ mod tests {
     fn a_listener_of_this_process_is_found() {
         let tcp = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        let used = read();
+        let used = read_host_use();
         assert!(
             used.tcp_ports
                 .contains(&tcp.local_addr().unwrap().port().into())
@@ -165,7 +167,7 @@ mod tests {
                 hex(via),
                 hex(mask)
             );
-            format!("{:?}", ipv4_route(&line).unwrap_or_default())
+            format!("{:?}", parse_ipv4_route(&line).unwrap_or_default())
         };
         let (none, mask) = ([0; 4], [255, 255, 255, 0]);
         assert_eq!(
@@ -179,6 +181,9 @@ mod tests {
         assert_eq!(found("skep-abc", [10, 0, 1, 0], none, mask), "[]");
         let zero = "0".repeat(32);
         let line = format!("fd01{} 40 {zero} 00 {zero} 0 0 0 1 eth0", "0".repeat(28));
-        assert_eq!(format!("{:?}", ipv6_route(&line).unwrap()), "[fd01::/64]");
+        assert_eq!(
+            format!("{:?}", parse_ipv6_route(&line).unwrap()),
+            "[fd01::/64]"
+        );
     }
 }

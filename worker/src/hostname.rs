@@ -2,7 +2,7 @@
 //! daemon runs.
 
 /// Returns `given`, or the system's host name if `given` is empty.
-pub fn called(given: &str) -> String {
+pub fn configured_or_system(given: &str) -> String {
     if !given.is_empty() {
         return given.to_owned();
     }
@@ -17,8 +17,8 @@ mod tests {
 
     #[test]
     fn a_given_name_stays_and_the_hosts_own_is_asked_for() {
-        assert_eq!(called("web-1"), "web-1");
+        assert_eq!(configured_or_system("web-1"), "web-1");
         let own = nix::unistd::gethostname().unwrap();
-        assert_eq!(called(""), own.to_str().unwrap());
+        assert_eq!(configured_or_system(""), own.to_str().unwrap());
     }
 }

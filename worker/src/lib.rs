@@ -21,6 +21,7 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod compat;
 pub mod identity;
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub mod network;
@@ -55,8 +56,8 @@ mod worker;
 
 pub use config::{Heartbeats, WorkerConfig, WorkerStatus};
 pub use describe::without_engine;
-pub use generic::declared as declared_resources;
-pub use hostname::called as hostname;
+pub use generic::parse_declared as declared_resources;
+pub use hostname::configured_or_system as hostname;
 pub use measure::{Loads, Named};
 pub use requirements::check_host;
 pub use worker::Worker;

@@ -21,9 +21,9 @@ const KEPT_FOR: &str = "1h";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Removes this host's left-over containers periodically, until the Tokio task is aborted.
-pub async fn clear(client: Arc<Client>, owner: Owner) {
+pub async fn run_cleanup(client: Arc<Client>, owner: Owner) {
     loop {
-        let wait = match remove(&client, &owner).await {
+        let wait = match remove_leftovers(&client, &owner).await {
             Ok(0) => INTERVAL,
             Ok(count) => {
                 tracing::info!(
@@ -53,7 +53,7 @@ fn filters(owner: &Owner) -> HashMap<&'static str, Vec<String>> {
     ])
 }
 
-async fn remove(client: &Client, owner: &Owner) -> Result<usize> {
+async fn remove_leftovers(client: &Client, owner: &Owner) -> Result<usize> {
     let options = PruneContainersOptionsBuilder::default()
         .filters(&filters(owner))
         .build();

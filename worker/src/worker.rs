@@ -15,16 +15,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{WorkerConfig, WorkerStatus};
 use crate::files::Files;
-use crate::images::{self, Heard, Images};
+use crate::images::{self, ClusterView, Images};
 use crate::logs::Publishers;
 use crate::measure::{self, Loads};
 use crate::network::{self, Bridges, Keys, Networks};
-use crate::reach::Reached;
+use crate::reach::ContainerAccess;
 use crate::runtime::{DockerRuntime, Owner, Runtime};
-use crate::session::{Claim, Session, SessionState};
+use crate::session::{IdentityClaim, Session, SessionState};
 use crate::store::{Journal, Store};
-use crate::task::{Board, Lease, Tasks, TasksHandle};
-use crate::volumes::{Peers, report};
+use crate::task::{Lease, StatusBoard, TaskLoop, TasksHandle};
+use crate::volumes::{VolumePeers, report};
 use crate::{describe, hostname, names, remnants};
 
 /// Time allowed for killing a container beyond its grace period.
@@ -36,7 +36,7 @@ const NOTICES_MAX: usize = 16;
 
 /// A running worker. Dropping it aborts its background tasks; containers keep running.
 pub struct Worker {
-    board: Arc<Board>,
+    board: Arc<StatusBoard>,
     files: Arc<Files>,
     store: Arc<Store>,
     loads: Arc<Loads>,
@@ -81,31 +81,31 @@ impl Worker {
         let mut runtime =
             DockerRuntime::new(&config.engine_socket, owner.clone(), config.operations_max);
         runtime.task_socket = task_socket;
-        let remnants = remnants::clear(runtime.client(), owner);
-        runtime.fall_back_on(config.registry_config.clone());
+        let remnants = remnants::run_cleanup(runtime.client(), owner);
+        runtime.set_fallback_auth(config.registry_config.clone());
         let images = match config.peer_addr {
             Some(addr) => Some(open_images(&config, &mut runtime, addr)?),
             None => None,
         };
-        let peers = Arc::new(Peers::new(config.credentials.clone()));
+        let peers = Arc::new(VolumePeers::new(config.credentials.clone()));
         if images.is_some() {
-            runtime.move_volumes_by(peers.clone());
+            runtime.set_volume_peers(peers.clone());
         }
         let port = images.as_ref().map_or(0, |(_, listener)| {
             listener.local_addr().map_or(0, |addr| addr.port())
         });
-        let board = Arc::new(Board::default());
-        runtime.know_tasks_by(board.clone());
+        let board = Arc::new(StatusBoard::default());
+        runtime.set_status_board(board.clone());
         let client = runtime.client();
         let description = watch::Sender::new(NodeDescription {
             peer_port: port.into(),
-            volumes: report::first(&client).await,
+            volumes: report::initial_report(&client).await,
             ..NodeDescription::default()
         });
         let volumes = report::run(client, description.clone());
         let keys = Keys::open(&config.data_dir, config.credentials.clone());
         let networks = Networks::new(&config.node_id, Some(keys));
-        let (runtime, bridges) = runtime.on_networks(networks.clone());
+        let (runtime, bridges) = runtime.with_networks(networks.clone());
         let names = names::run(
             networks.tables(),
             networks.report(),
@@ -129,7 +129,7 @@ impl Worker {
         worker.others.spawn(volumes);
         worker.bridges = Some(bridges);
         if let Some((images, listener)) = images {
-            images.know(Heard {
+            images.set_cluster_view(ClusterView {
                 session: worker.session.clone(),
                 managers: worker.managers.clone(),
                 removed: worker.removed.clone(),
@@ -160,7 +160,7 @@ impl Worker {
         config: WorkerConfig,
         runtime: Arc<R>,
         networks: Arc<Networks>,
-        board: Arc<Board>,
+        board: Arc<StatusBoard>,
         describe_sender: watch::Sender<NodeDescription>,
     ) -> Result<Self> {
         let folder = config.data_dir.clone();
@@ -178,7 +178,11 @@ impl Worker {
                 ))
                 .hint("specify a folder that the daemon can write to, or free some space"));
             }
-            Err(error) => return Err(Error::internal(format!("failed to load the worker's state: {error}"))),
+            Err(error) => {
+                return Err(Error::internal(format!(
+                    "failed to load the worker's state: {error}"
+                )));
+            }
         };
         let store = Arc::new(store);
         let journal = Arc::new(journal);
@@ -194,16 +198,16 @@ impl Worker {
             .filter_map(|stored| Some(stored.assignment.as_ref()?.task_id.clone()))
             .collect();
         let assignments = restored.iter().filter_map(|s| s.assignment.as_ref());
-        networks.nameservers.keep(assignments);
+        networks.nameservers.add_restored(assignments);
         let loads = Arc::new(Loads::default());
         let assignments = restored.iter().filter_map(|s| s.assignment.as_ref());
-        loads.labels.keep(assignments);
+        loads.labels.add_restored(assignments);
         let files = Arc::new(Files::new(
             config.files_dir.clone(),
             owner,
             &with_containers,
         ));
-        let (tasks, handle, engine_error) = Tasks::new(
+        let (tasks, handle, engine_error) = TaskLoop::new(
             runtime.clone(),
             board.clone(),
             store.clone(),
@@ -218,7 +222,7 @@ impl Worker {
             volumes: given.volumes,
             data_addr: config.data_addr.clone(),
             encryption: networks.encryption.borrow().clone(),
-            ..describe::without_engine(&hostname::called(&config.hostname), "")
+            ..describe::without_engine(&hostname::configured_or_system(&config.hostname), "")
         });
         let description = describe_sender.subscribe();
         let (managers_sender, managers) = watch::channel(known.managers);
@@ -232,7 +236,7 @@ impl Worker {
 
         let leaving = CancellationToken::new();
         let mut others = JoinSet::new();
-        let no_space = tasks.no_space();
+        let no_space = tasks.watch_disk_full();
         others.spawn(tasks.run());
         others.spawn(store.clone().run());
         others.spawn(journal.run(networks.tables()));
@@ -247,7 +251,7 @@ impl Worker {
         if runtime.shares_host() {
             others.spawn(crate::host_use::run(describe_sender.clone()));
         }
-        others.spawn(describe::encryption(
+        others.spawn(describe::publish_encryption(
             networks.encryption.subscribe(),
             describe_sender.clone(),
         ));
@@ -273,14 +277,18 @@ impl Worker {
             removed: removed_sender,
             state,
             notices: notices_sender,
-            reached: Reached::new(runtime.clone(), board.clone(), config.credentials.clone()),
+            reached: ContainerAccess::new(
+                runtime.clone(),
+                board.clone(),
+                config.credentials.clone(),
+            ),
             publishers: Publishers::new(runtime, board.clone(), config.credentials.clone()),
             seeds: config.managers,
             leader: known.leader,
             restored_at_ns: known.restored_at_ns,
             credentials: config.credentials,
             leaving: leaving.clone(),
-            claim: Claim::new(),
+            claim: IdentityClaim::new(),
         };
         let mut conversation = JoinSet::new();
         conversation.spawn(talk.run(config.heartbeats));
@@ -312,9 +320,7 @@ impl Worker {
     /// Returns the leader's notices to this node, such as to renew its certificate or that it was
     /// removed. There is one receiver: `None` after the first call.
     pub fn notices(&self) -> Option<mpsc::Receiver<Notice>> {
-        self.notices
-            .lock()
-            .take()
+        self.notices.lock().take()
     }
 
     /// Subscribes to this node's description.
@@ -330,7 +336,7 @@ impl Worker {
     /// Returns the current status of the worker.
     pub fn status(&self) -> WorkerStatus {
         let session = self.session.borrow().clone();
-        let (tasks, tasks_running) = self.board.count();
+        let (tasks, tasks_running) = self.board.task_counts();
         let mut engine_error = self.engine_error.borrow().clone();
         if engine_error.is_empty()
             && let Some(engine) = &self.description.borrow().engine
@@ -378,7 +384,7 @@ impl Worker {
         let grace = tokio::time::timeout(deadline, self.tasks.longest_grace()).await;
         let deadline = deadline.max(grace.unwrap_or_default() + KILL_TIMEOUT);
         let left = tokio::time::timeout(deadline, self.tasks.leave()).await;
-        let (tasks, _) = self.board.count();
+        let (tasks, _) = self.board.task_counts();
         let engine_error = self.engine_error.borrow().clone();
         if left == Ok(true) {
             self.leaving.cancel();
@@ -419,9 +425,9 @@ fn open_images(
         runtime.client(),
         config.data_dir.join("images"),
         config.credentials.clone(),
-        hostname::called(&config.hostname),
+        hostname::configured_or_system(&config.hostname),
         config.remove_images_after,
     );
-    runtime.get_images_from(images.clone());
+    runtime.set_image_source(images.clone());
     Ok((images, listener))
 }

@@ -17,6 +17,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod compat;
 pub mod dry_run;
 pub mod level;
 pub mod planner;

@@ -1,5 +1,6 @@
 //! Removes secrets from objects before they leave the managers.
 
+pub use crate::compat::redact::*;
 use skep_proto::v1::{Cluster, FileSpec, Object, Service, ServiceSpec, TaskSpec, object};
 
 /// Removes the secrets that no caller may see: registry credentials, contents of secrets, the
@@ -27,7 +28,7 @@ pub fn object(mut object: Object) -> Object {
 
 /// Redacts an object for a list or for a write's response.
 /// Also removes a config's data, which may be large.
-pub fn listed(mut object: Object) -> Object {
+pub fn for_listing(mut object: Object) -> Object {
     if let Some(object::Object::Config(config)) = &mut object.object
         && let Some(spec) = &mut config.spec
     {

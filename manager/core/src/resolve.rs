@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_proto::names::Words;
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{Config, Network, Node, NodeState, Secret, Service, SwarmVolume, Task};
 use skep_proto::{Code, Error, Result, suggest};
 
@@ -16,7 +16,7 @@ const MATCHES_SHOWN_MAX: usize = 5;
 
 /// Returns the service that `reference` refers to.
 pub fn service<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Service>> {
-    not_empty("service", reference)?;
+    require_reference("service", reference)?;
     if let Some(service) = world
         .service(reference)
         .or_else(|| world.service_named(reference))
@@ -24,15 +24,18 @@ pub fn service<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Service>
         return Ok(service);
     }
     let matches = world.services().filter(|s| s.id().starts_with(reference));
-    one("service", reference, matches.collect(), |s| {
+    only_match("service", reference, matches.collect(), |s| {
         s.name().to_owned()
     })
-    .map_err(suggesting(reference, world.services().map(|s| s.name())))
+    .map_err(with_suggestions(
+        reference,
+        world.services().map(|s| s.name()),
+    ))
 }
 
 /// Returns the secret that `reference` refers to; by name, the newest revision.
 pub fn secret<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Secret>> {
-    not_empty("secret", reference)?;
+    require_reference("secret", reference)?;
     if let Some(secret) = world
         .secret(reference)
         .or_else(|| world.secret_named(reference))
@@ -40,15 +43,18 @@ pub fn secret<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Secret>> 
         return Ok(secret);
     }
     let matches = world.secrets().filter(|s| s.id().starts_with(reference));
-    one("secret", reference, matches.collect(), |s| {
+    only_match("secret", reference, matches.collect(), |s| {
         s.name().to_owned()
     })
-    .map_err(suggesting(reference, world.secrets().map(|s| s.name())))
+    .map_err(with_suggestions(
+        reference,
+        world.secrets().map(|s| s.name()),
+    ))
 }
 
 /// Returns the config that `reference` refers to; by name, the newest revision.
 pub fn config<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Config>> {
-    not_empty("config", reference)?;
+    require_reference("config", reference)?;
     if let Some(config) = world
         .config(reference)
         .or_else(|| world.config_named(reference))
@@ -56,15 +62,18 @@ pub fn config<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Config>> 
         return Ok(config);
     }
     let matches = world.configs().filter(|c| c.id().starts_with(reference));
-    one("config", reference, matches.collect(), |c| {
+    only_match("config", reference, matches.collect(), |c| {
         c.name().to_owned()
     })
-    .map_err(suggesting(reference, world.configs().map(|c| c.name())))
+    .map_err(with_suggestions(
+        reference,
+        world.configs().map(|c| c.name()),
+    ))
 }
 
 /// Returns the volume with exactly this name, as engines know no other way to refer to one.
 pub fn volume<'a>(world: &'a World, name: &str) -> Result<&'a Arc<SwarmVolume>> {
-    not_empty("volume", name)?;
+    require_reference("volume", name)?;
     let found = world.volume(name);
     let names = world.volumes().map(|volume| volume.name.as_str());
     found.ok_or_else(|| Error::not_found("volume", name).suggest(name, names))
@@ -73,7 +82,7 @@ pub fn volume<'a>(world: &'a World, name: &str) -> Result<&'a Arc<SwarmVolume>> 
 /// Returns the network that `reference` refers to. One that was removed and waits for its
 /// last tasks is found by its full id only.
 pub fn network<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Network>> {
-    not_empty("network", reference)?;
+    require_reference("network", reference)?;
     if let Some(network) = world
         .network(reference)
         .or_else(|| world.network_named(reference))
@@ -83,10 +92,10 @@ pub fn network<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Network>
     let matches = world
         .networks()
         .filter(|n| !n.removed && n.id().starts_with(reference));
-    one("network", reference, matches.collect(), |n| {
+    only_match("network", reference, matches.collect(), |n| {
         n.name().to_owned()
     })
-    .map_err(suggesting(
+    .map_err(with_suggestions(
         reference,
         world.networks().filter(|n| !n.removed).map(|n| n.name()),
     ))
@@ -95,7 +104,7 @@ pub fn network<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Network>
 /// Returns the node that `reference` refers to, also by its hostname or the name that an
 /// operator gave it.
 pub fn node<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Node>> {
-    not_empty("node", reference)?;
+    require_reference("node", reference)?;
     if let Some(node) = world.node(reference) {
         return Ok(node);
     }
@@ -107,18 +116,21 @@ pub fn node<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Node>> {
         })
         .collect();
     if !named.is_empty() {
-        return one_host(reference, named);
+        return only_node(reference, named);
     }
     let matches = world.nodes().filter(|n| n.id().starts_with(reference));
-    one("node", reference, matches.collect(), |n| {
+    only_match("node", reference, matches.collect(), |n| {
         node_name(n).to_owned()
     })
-    .map_err(suggesting(reference, world.nodes().map(|n| node_name(n))))
+    .map_err(with_suggestions(
+        reference,
+        world.nodes().map(|n| node_name(n)),
+    ))
 }
 
 /// Returns the only node of a name. Several have it after a host has left and joined again, so the
 /// error shows which of them is down.
-fn one_host<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<&'a Arc<Node>> {
+fn only_node<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<&'a Arc<Node>> {
     nodes.sort_by_key(|node| node.state() == NodeState::Down);
     let down = nodes.last().copied();
     let down = down.filter(|node| node.state() == NodeState::Down);
@@ -126,7 +138,7 @@ fn one_host<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<&'a Arc<Nod
         None | Some("") => node.state().word().to_owned(),
         Some(addr) => format!("{}, at {addr}", node.state().word()),
     };
-    one("node", name, nodes, describe).map_err(|error| match down {
+    only_match("node", name, nodes, describe).map_err(|error| match down {
         Some(down) => error.hint(format!(
             "use the id; skep node rm {} removes the one that is down",
             down.id()
@@ -138,7 +150,7 @@ fn one_host<'a>(name: &str, mut nodes: Vec<&'a Arc<Node>>) -> Result<&'a Arc<Nod
 /// Returns the task that `reference` refers to, also by its container's name, or by `web.3`:
 /// the newest record of that slot that has not ended.
 pub fn task<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Task>> {
-    not_empty("task", reference)?;
+    require_reference("task", reference)?;
     if let Some(task) = world.task(reference) {
         return Ok(task);
     }
@@ -157,8 +169,8 @@ pub fn task<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Task>> {
         return newest.ok_or_else(|| Error::not_found("task", reference));
     }
     let matches = world.tasks().filter(|t| t.id().starts_with(reference));
-    one("task", reference, matches.collect(), |t| t.short_name()).map_err(|error| {
-        match (error.code(), similar_services(world, reference)) {
+    only_match("task", reference, matches.collect(), |t| t.short_name()).map_err(|error| {
+        match (error.code(), similar_services_hint(world, reference)) {
             (Code::NotFound, Some(hint)) => error.hint(hint),
             _ => error,
         }
@@ -166,9 +178,9 @@ pub fn task<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Task>> {
 }
 
 /// Returns a hint with the services that the name of an unknown service or task resembles.
-fn similar_services(world: &World, reference: &str) -> Option<String> {
+fn similar_services_hint(world: &World, reference: &str) -> Option<String> {
     let (name, slot) = reference.split_once('.').unwrap_or((reference, ""));
-    let meant = suggest::similar(name, world.services().map(|service| service.name()))?;
+    let meant = suggest::similar_names(name, world.services().map(|service| service.name()))?;
     Some(match slot {
         "" => format!("did you mean {meant}?"),
         _ => format!("did you mean a task of {meant}?"),
@@ -176,17 +188,17 @@ fn similar_services(world: &World, reference: &str) -> Option<String> {
 }
 
 /// Returns the error for a reference that is neither a service's nor a task's.
-pub fn no_service_or_task(world: &World, reference: &str) -> Error {
+pub fn no_such_service_or_task(world: &World, reference: &str) -> Error {
     let lists = "skep service ls lists services; skep service ps SERVICE lists their tasks";
     Error::new(
         Code::NotFound,
         format!("no such task or service: {reference}"),
     )
-    .hint(similar_services(world, reference).unwrap_or_else(|| lists.to_owned()))
+    .hint(similar_services_hint(world, reference).unwrap_or_else(|| lists.to_owned()))
 }
 
 /// Returns a function that adds similar names to the error about an unknown object.
-fn suggesting<'a>(
+fn with_suggestions<'a>(
     reference: &str,
     names: impl Iterator<Item = &'a str>,
 ) -> impl FnOnce(Error) -> Error {
@@ -227,7 +239,9 @@ pub fn service_or_task(world: &World, reference: &str) -> Result<String> {
     }
     match task(world, reference) {
         Ok(task) => Ok(task.id().to_owned()),
-        Err(error) if error.code() == Code::NotFound => Err(no_service_or_task(world, reference)),
+        Err(error) if error.code() == Code::NotFound => {
+            Err(no_such_service_or_task(world, reference))
+        }
         Err(error) => Err(error),
     }
 }
@@ -248,7 +262,7 @@ fn slot_of(task: &Task) -> String {
     }
 }
 
-fn not_empty(kind: &str, reference: &str) -> Result<()> {
+fn require_reference(kind: &str, reference: &str) -> Result<()> {
     if reference.is_empty() {
         return Err(Error::invalid(kind, format!("no {kind} specified"))
             .hint("specify its id, name or id prefix"));
@@ -256,7 +270,7 @@ fn not_empty(kind: &str, reference: &str) -> Result<()> {
     Ok(())
 }
 
-fn one<'a, T: Identified>(
+fn only_match<'a, T: Identified>(
     kind: &str,
     reference: &str,
     matches: Vec<&'a Arc<T>>,

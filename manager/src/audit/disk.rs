@@ -16,7 +16,7 @@ use skep_proto::v1::AuditRecord;
 use skep_proto::{Error, Result};
 use tokio::sync::{broadcast, mpsc};
 
-use super::Message;
+use super::WriterMessage;
 use crate::clock::now_ns;
 
 /// Limits of the log on disk.
@@ -78,36 +78,36 @@ impl Writer {
     }
 
     /// Starts a thread that writes records until all handles of the log are dropped.
-    pub fn start(mut self, queued: mpsc::Receiver<Message>) {
+    pub fn start(mut self, queued: mpsc::Receiver<WriterMessage>) {
         let mut unopened = self.dir.clone();
         let started = host::spawn_consumer("audit", queued, AT_ONCE_MAX, move |messages| {
             if let Some(dir) = unopened.take() {
                 // If it fails, the first write begins a file.
                 let _ = self.reopen(&dir);
             }
-            self.handle(messages);
+            self.handle_messages(messages);
         });
         if let Err(error) = started {
             tracing::error!(%error, "audit logging is disabled");
         }
     }
 
-    fn handle(&mut self, messages: Vec<Message>) {
+    fn handle_messages(&mut self, messages: Vec<WriterMessage>) {
         let mut records = Vec::new();
         let mut syncs = Vec::new();
         for message in messages {
             match message {
-                Message::Read(record) if self.is_repeated(&record) => {}
-                Message::Write(record) | Message::Read(record) => {
-                    records.push(self.completed(record));
+                WriterMessage::Read(record) if self.is_repeated(&record) => {}
+                WriterMessage::Write(record) | WriterMessage::Read(record) => {
+                    records.push(self.complete_record(record));
                 }
-                Message::Sync(sync) => syncs.push(sync),
+                WriterMessage::Sync(sync) => syncs.push(sync),
             }
         }
         let lost = self.lost.swap(0, Ordering::Relaxed);
         if lost > 0 {
             let manager = records.first().map(|record| record.manager.clone());
-            records.push(self.completed(AuditRecord {
+            records.push(self.complete_record(AuditRecord {
                 action: "audit".to_owned(),
                 refused: format!("{lost} records were dropped: too many arrived at once"),
                 manager: manager.unwrap_or_default(),
@@ -125,7 +125,7 @@ impl Writer {
     }
 
     /// Adds the time and the name of a local user.
-    fn completed(&mut self, mut record: AuditRecord) -> AuditRecord {
+    fn complete_record(&mut self, mut record: AuditRecord) -> AuditRecord {
         self.last_ns = now_ns().max(self.last_ns + 1);
         record.at_ns = self.last_ns;
         let uid = record.user.strip_prefix("uid=");
@@ -182,16 +182,16 @@ impl Writer {
     /// Continues the newest file, so that a daemon that often restarts does not leave many small ones.
     /// One that ends with part of a record, or in the future, is left as it is.
     fn reopen(&mut self, dir: &Path) -> std::io::Result<()> {
-        let Some(path) = segments(Some(dir), i64::MAX).pop() else {
+        let Some(path) = list_segments(Some(dir), i64::MAX).pop() else {
             return Ok(());
         };
         let data = fs::read(&path)?;
-        let (records, rest) = decoded(&data);
+        let (records, rest) = decode_records(&data);
         let last_ns = records.last().map_or(0, |record| record.at_ns);
         if rest.is_empty() && last_ns <= now_ns() {
             self.last_ns = self.last_ns.max(last_ns);
             let file = File::options().append(true).open(path)?;
-            self.file = Some((file, bytes(&data)));
+            self.file = Some((file, byte_len(&data)));
         }
         Ok(())
     }
@@ -204,11 +204,11 @@ impl Writer {
         let mut data = Vec::new();
         for record in records {
             let record_data = record.encode_length_delimited_to_vec();
-            let size = bytes(&data) + bytes(&record_data);
+            let size = byte_len(&data) + byte_len(&record_data);
             let has_room = |(_, used): &(File, u64)| used + size <= self.limits.file_bytes;
             if !self.file.as_ref().is_some_and(has_room) {
                 self.flush(&mut data)?;
-                self.file = Some((begin(dir, record.at_ns, self.limits)?, 0));
+                self.file = Some((create_segment(dir, record.at_ns, self.limits)?, 0));
             }
             data.extend(record_data);
         }
@@ -218,25 +218,25 @@ impl Writer {
     fn flush(&mut self, data: &mut Vec<u8>) -> std::io::Result<()> {
         if let Some((file, size)) = &mut self.file {
             file.write_all(data)?;
-            *size += bytes(data);
+            *size += byte_len(data);
             data.clear();
         }
         Ok(())
     }
 }
 
-fn bytes(data: &[u8]) -> u64 {
+fn byte_len(data: &[u8]) -> u64 {
     u64::try_from(data.len()).unwrap_or(u64::MAX)
 }
 
 /// Creates a file for records from `at_ns` on, and removes the oldest ones until there is room for it.
-fn begin(dir: &Path, at_ns: i64, limits: Limits) -> std::io::Result<File> {
+fn create_segment(dir: &Path, at_ns: i64, limits: Limits) -> std::io::Result<File> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(dir)?;
     let mut files: Vec<(PathBuf, u64)> = Vec::new();
-    for path in segments(Some(dir), 0) {
+    for path in list_segments(Some(dir), 0) {
         let size = fs::metadata(&path)?.len();
         files.push((path, size));
     }
@@ -256,7 +256,7 @@ fn begin(dir: &Path, at_ns: i64, limits: Limits) -> std::io::Result<File> {
 }
 
 /// Returns the files that may have records since `since_ns`, oldest first.
-pub(super) fn segments(dir: Option<&Path>, since_ns: i64) -> Vec<PathBuf> {
+pub(super) fn list_segments(dir: Option<&Path>, since_ns: i64) -> Vec<PathBuf> {
     let Some(entries) = dir.and_then(|dir| fs::read_dir(dir).ok()) else {
         return Vec::new();
     };
@@ -278,7 +278,7 @@ pub(super) fn segments(dir: Option<&Path>, since_ns: i64) -> Vec<PathBuf> {
 }
 
 /// Reads a file. It may end with part of a record, if the daemon was killed or is writing it.
-pub(super) fn read(path: &Path) -> Result<Vec<AuditRecord>> {
+pub(super) fn read_segment(path: &Path) -> Result<Vec<AuditRecord>> {
     let data = match fs::read(path) {
         Ok(data) => data,
         // It was the oldest, and has just been removed.
@@ -290,11 +290,11 @@ pub(super) fn read(path: &Path) -> Result<Vec<AuditRecord>> {
             )));
         }
     };
-    Ok(decoded(&data).0)
+    Ok(decode_records(&data).0)
 }
 
 /// Returns the records, and the rest of the data from the first part on that is none.
-fn decoded(data: &[u8]) -> (Vec<AuditRecord>, &[u8]) {
+fn decode_records(data: &[u8]) -> (Vec<AuditRecord>, &[u8]) {
     let (mut rest, mut records) = (data, Vec::new());
     while !rest.is_empty() {
         let mut next = rest;

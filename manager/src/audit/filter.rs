@@ -37,7 +37,7 @@ impl Filter {
                 "via" => record.via == *value,
                 "object" => record.object == *value,
                 "manager" => record.manager == *value,
-                "result" => result(record) == value,
+                "result" => result_label(record) == value,
                 // `service` stands for all actions that begin with this word.
                 _ => {
                     let rest = record.action.strip_prefix(value.as_str());
@@ -50,10 +50,10 @@ impl Filter {
 }
 
 /// Returns whether the call was carried out, as a word.
-fn result(record: &AuditRecord) -> &'static str {
+fn result_label(record: &AuditRecord) -> &'static str {
     if record.refused.is_empty() {
-"done"
-} else {
-"refused"
-}
+        "done"
+    } else {
+        "refused"
+    }
 }

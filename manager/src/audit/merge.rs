@@ -14,11 +14,11 @@ struct Source {
     manager: String,
     records: Records,
     ready: VecDeque<AuditRecord>,
-    state: State,
+    state: SourceState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum SourceState {
     /// Older records than those of others may follow.
     Past,
     /// Only new records follow.
@@ -30,9 +30,9 @@ impl Source {
     /// Reads the next message. Returns what has to be told to the reader at once.
     async fn read(&mut self) -> Option<AuditGap> {
         match self.records.next().await {
-            None => self.state = State::Ended,
+            None => self.state = SourceState::Ended,
             Some(Err(error)) => {
-                self.state = State::Ended;
+                self.state = SourceState::Ended;
                 return Some(AuditGap {
                     manager: self.manager.clone(),
                     reason: error.to_string(),
@@ -40,7 +40,7 @@ impl Source {
             }
             Some(Ok(response)) => match response.item {
                 Some(Item::Batch(batch)) => self.ready.extend(batch.records),
-                Some(Item::Live(_)) => self.state = State::Live,
+                Some(Item::Live(_)) => self.state = SourceState::Live,
                 Some(Item::Gap(gap)) => return Some(gap),
                 None => {}
             },
@@ -58,20 +58,21 @@ pub fn merge(logs: Vec<(String, Records)>) -> Records {
             manager,
             records,
             ready: VecDeque::new(),
-            state: State::Past,
+            state: SourceState::Past,
         })
         .collect();
     stream::unfold(sources, |mut sources| async move {
-        let item = next(&mut sources).await?;
+        let item = next_merged(&mut sources).await?;
         Some((Ok(AuditResponse { item: Some(item) }), sources))
     })
     .boxed()
 }
 
-async fn next(sources: &mut [Source]) -> Option<Item> {
+async fn next_merged(sources: &mut [Source]) -> Option<Item> {
     let mut batch = Vec::new();
     loop {
-        let awaited = |source: &&mut Source| source.state == State::Past && source.ready.is_empty();
+        let awaited =
+            |source: &&mut Source| source.state == SourceState::Past && source.ready.is_empty();
         if let Some(source) = sources.iter_mut().find(awaited) {
             // What is ready goes first, because the other manager may take a while.
             if !batch.is_empty() {
@@ -95,7 +96,7 @@ async fn next(sources: &mut [Source]) -> Option<Item> {
         }
         let live = sources
             .iter_mut()
-            .filter(|source| source.state == State::Live);
+            .filter(|source| source.state == SourceState::Live);
         let reads: Vec<_> = live.map(|source| source.read().boxed()).collect();
         if reads.is_empty() {
             return None;

@@ -43,7 +43,7 @@ const TEXT_LEN_MAX: usize = 256;
 pub type Records = BoxStream<'static, Result<AuditResponse>>;
 
 /// Message to the thread that writes the log.
-enum Message {
+enum WriterMessage {
     /// A change, or a call that was refused.
     Write(AuditRecord),
     /// A read. The same one is recorded once a minute, because programs poll.
@@ -54,12 +54,12 @@ enum Message {
 
 /// Audit log of one manager. Clones share it.
 #[derive(Clone)]
-pub struct AuditLog(Arc<Log>);
+pub struct AuditLog(Arc<AuditLogInner>);
 
-struct Log {
+struct AuditLogInner {
     dir: Option<PathBuf>,
     credentials: Credentials,
-    queue: mpsc::Sender<Message>,
+    queue: mpsc::Sender<WriterMessage>,
     live: broadcast::Sender<Arc<AuditRecord>>,
     lost: Arc<AtomicU64>,
 }
@@ -76,13 +76,13 @@ impl AuditLog {
     /// Opens the log in `dir`; without one, records are only shown to those who follow. The
     /// `credentials` are shown to other managers.
     pub fn open(dir: Option<PathBuf>, credentials: Credentials) -> Self {
-        let (log, start) = Self::unwritten(dir, disk::LIMITS, credentials);
+        let (log, start) = Self::with_deferred_writer(dir, disk::LIMITS, credentials);
         start();
         log
     }
 
     /// Returns a log, and the function that starts its writer.
-    fn unwritten(
+    fn with_deferred_writer(
         dir: Option<PathBuf>,
         limits: disk::Limits,
         credentials: Credentials,
@@ -91,7 +91,7 @@ impl AuditLog {
         let (live, _) = broadcast::channel(LIVE_MAX);
         let lost = Arc::new(AtomicU64::new(0));
         let writer = disk::Writer::new(dir.clone(), limits, live.clone(), lost.clone());
-        let log = Self(Arc::new(Log {
+        let log = Self(Arc::new(AuditLogInner {
             dir,
             credentials,
             queue,
@@ -103,15 +103,15 @@ impl AuditLog {
 
     /// Records a change or a refused call, without waiting.
     pub fn write(&self, record: AuditRecord) {
-        self.send(Message::Write(shortened(record)));
+        self.send(WriterMessage::Write(truncate_fields(record)));
     }
 
     /// Records a read, without waiting.
     pub fn read(&self, record: AuditRecord) {
-        self.send(Message::Read(shortened(record)));
+        self.send(WriterMessage::Read(truncate_fields(record)));
     }
 
-    fn send(&self, message: Message) {
+    fn send(&self, message: WriterMessage) {
         if self.0.queue.try_send(message).is_err() {
             self.0.lost.fetch_add(1, Ordering::Relaxed);
         }
@@ -139,15 +139,16 @@ impl AuditLog {
         // Subscribes first, so that nothing is missed between the disk and the new records.
         let mut live = self.0.live.subscribe();
         let (synced, sync) = oneshot::channel();
-        if self.0.queue.send(Message::Sync(synced)).await.is_ok() {
+        if self.0.queue.send(WriterMessage::Sync(synced)).await.is_ok() {
             let _ = sync.await;
         }
         let mut is_live = false;
         loop {
-            for path in disk::segments(self.0.dir.as_deref(), since_ns) {
-                let records = host::spawn_blocking(move || disk::read(&path)).await;
-                let records = records
-                    .map_err(|error| Error::internal(format!("failed to read the audit log: {error}")))??;
+            for path in disk::list_segments(self.0.dir.as_deref(), since_ns) {
+                let records = host::spawn_blocking(move || disk::read_segment(&path)).await;
+                let records = records.map_err(|error| {
+                    Error::internal(format!("failed to read the audit log: {error}"))
+                })??;
                 let new = records
                     .into_iter()
                     .filter(|record| record.at_ns >= since_ns);
@@ -158,12 +159,12 @@ impl AuditLog {
                     .filter(|record| filter.wants(record))
                     .collect();
                 for batch in wanted.chunks(BATCH_MAX) {
-                    if !give(out, Item::Batch(of(batch.to_vec()))).await {
+                    if !send_item(out, Item::Batch(to_batch(batch.to_vec()))).await {
                         return Ok(());
                     }
                 }
             }
-            if !follow || (!is_live && !give(out, Item::Live(AuditLive {})).await) {
+            if !follow || (!is_live && !send_item(out, Item::Live(AuditLive {})).await) {
                 return Ok(());
             }
             is_live = true;
@@ -177,7 +178,11 @@ impl AuditLog {
                     Ok(record) => {
                         since_ns = record.at_ns + 1;
                         if filter.wants(&record)
-                            && !give(out, Item::Batch(of(vec![AuditRecord::clone(&record)]))).await
+                            && !send_item(
+                                out,
+                                Item::Batch(to_batch(vec![AuditRecord::clone(&record)])),
+                            )
+                            .await
                         {
                             return Ok(());
                         }
@@ -191,19 +196,19 @@ impl AuditLog {
     }
 }
 
-fn of(records: Vec<AuditRecord>) -> AuditBatch {
+fn to_batch(records: Vec<AuditRecord>) -> AuditBatch {
     AuditBatch { records }
 }
 
 /// Sends a part of the response. Returns false if nobody reads it any more.
-async fn give(out: &mpsc::Sender<Result<AuditResponse>>, item: Item) -> bool {
+async fn send_item(out: &mpsc::Sender<Result<AuditResponse>>, item: Item) -> bool {
     out.send(Ok(AuditResponse { item: Some(item) }))
         .await
         .is_ok()
 }
 
 /// Shortens the texts that callers have chosen.
-fn shortened(mut record: AuditRecord) -> AuditRecord {
+fn truncate_fields(mut record: AuditRecord) -> AuditRecord {
     for text in [
         &mut record.user,
         &mut record.object,

@@ -21,7 +21,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);
 impl AuditLog {
     /// Streams the records of all managers in `world`, of which `own` is this one. A manager that
     /// does not answer is reported.
-    pub async fn of_all(
+    pub async fn merged_records(
         &self,
         world: &World,
         own: &str,
@@ -30,9 +30,10 @@ impl AuditLog {
         let filter = Filter::new(&request.filters)?;
         let others = world.managers().filter(|node| node.id() != own);
         let others = others.map(|node| async move {
-            let answer = tokio::time::timeout(BEGIN_TIMEOUT, self.ask(node, request)).await;
-            let answer = answer
-                .unwrap_or_else(|_| Err(Error::new(Code::Timeout, "the request timed out")));
+            let answer =
+                tokio::time::timeout(BEGIN_TIMEOUT, self.fetch_peer_records(node, request)).await;
+            let answer =
+                answer.unwrap_or_else(|_| Err(Error::new(Code::Timeout, "the request timed out")));
             let failed = |error| stream::iter([Err(error)]).boxed();
             (node_name(node).to_owned(), answer.unwrap_or_else(failed))
         });
@@ -43,7 +44,7 @@ impl AuditLog {
         Ok(merge(logs))
     }
 
-    async fn ask(&self, node: &Node, request: &AuditRequest) -> Result<Records> {
+    async fn fetch_peer_records(&self, node: &Node, request: &AuditRequest) -> Result<Records> {
         let manager = node.manager.as_ref();
         let addr = manager.map_or("", |manager| manager.addr.as_str());
         let trust = Trust::Credentials(self.0.credentials.clone());

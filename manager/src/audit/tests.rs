@@ -51,7 +51,7 @@ async fn records_outlive_the_process_and_half_a_record_is_left_out() {
         ["one"]
     );
     drop(log);
-    let [file] = disk::segments(Some(dir.path()), 0).try_into().unwrap();
+    let [file] = disk::list_segments(Some(dir.path()), 0).try_into().unwrap();
     let mut data = std::fs::read(&file).unwrap();
     data.extend_from_slice(&[40, 8, 1]);
     std::fs::write(&file, data).unwrap();
@@ -85,8 +85,8 @@ async fn a_newest_file_that_cannot_be_read_does_not_stop_the_log() {
     let told = log.records(0, false, Filter::default()).next().await;
     let error = told.unwrap().unwrap_err();
     assert!(error.message.contains("cannot read"), "{error}");
-    let [_, begun] = disk::segments(Some(dir.path()), 0).try_into().unwrap();
-    let [written] = disk::read(&begun).unwrap().try_into().unwrap();
+    let [_, begun] = disk::list_segments(Some(dir.path()), 0).try_into().unwrap();
+    let [written] = disk::read_segment(&begun).unwrap().try_into().unwrap();
     assert_eq!(written.action, "one");
 }
 
@@ -99,12 +99,12 @@ async fn the_oldest_records_go_when_the_log_is_full() {
     };
     let open = || {
         let place = Some(dir.path().to_owned());
-        let (log, start) = AuditLog::unwritten(place, limits, credentials());
+        let (log, start) = AuditLog::with_deferred_writer(place, limits, credentials());
         start();
         log
     };
     let size = || {
-        let files = disk::segments(Some(dir.path()), 0);
+        let files = disk::list_segments(Some(dir.path()), 0);
         let sizes = files
             .iter()
             .map(|file| std::fs::metadata(file).unwrap().len());
@@ -132,7 +132,7 @@ async fn the_oldest_records_go_when_the_log_is_full() {
 async fn no_call_waits_for_a_log_that_is_not_written_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let place = Some(dir.path().to_owned());
-    let (log, start) = AuditLog::unwritten(place, disk::LIMITS, credentials());
+    let (log, start) = AuditLog::with_deferred_writer(place, disk::LIMITS, credentials());
     for n in 0..QUEUE_MAX + 7 {
         log.write(record("ann", &n.to_string()));
     }
@@ -184,7 +184,11 @@ async fn logs_are_merged_by_time_and_a_missing_one_is_named() {
     let log = |times: &[i64]| {
         let batches: Vec<Result<AuditResponse>> = times
             .chunks(2)
-            .map(|two| part(Item::Batch(of(two.iter().map(|ns| at(*ns)).collect()))))
+            .map(|two| {
+                part(Item::Batch(to_batch(
+                    two.iter().map(|ns| at(*ns)).collect(),
+                )))
+            })
             .collect();
         stream::iter(batches).boxed()
     };

@@ -6,8 +6,8 @@
 //! their links and in every request for a vote and its answer. No election waits for anything.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -15,8 +15,8 @@ use skep_proto::v1::RaftLogId;
 use skep_proto::{Result, host};
 use tokio::sync::{Notify, watch};
 
-use super::convert::{log_id_in, log_id_out};
-use super::core::{Core, stopped};
+use super::convert::{log_id_from_proto, log_id_to_proto};
+use super::core::{Core, stopped_error};
 use super::reads;
 use super::store::Store;
 use super::types::{LogId, RaftId, Vote};
@@ -51,7 +51,7 @@ impl Eligibility {
     }
 
     /// Whether this manager has lost acknowledged writes and not caught up yet.
-    pub(super) fn abstains(&self) -> bool {
+    pub(super) fn is_abstaining(&self) -> bool {
         *self.abstains.borrow()
     }
 
@@ -60,7 +60,7 @@ impl Eligibility {
     }
 
     pub(super) fn may_campaign(&self) -> bool {
-        !self.abstains() && !self.unreachable.load(Ordering::Relaxed)
+        !self.is_abstaining() && !self.unreachable.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_unreachable(&self, unreachable: bool) {
@@ -69,7 +69,7 @@ impl Eligibility {
 
     /// Returns the highest committed entry that a member is known to have had.
     pub(super) fn acknowledged(&self, id: RaftId) -> Option<RaftLogId> {
-        self.positions().get(&id).map(log_id_out)
+        self.positions().get(&id).map(log_id_to_proto)
     }
 
     /// Returns the same for all members, and forgets former ones.
@@ -80,19 +80,19 @@ impl Eligibility {
         let mut positions = self.positions();
         positions.retain(|id, _| *id == self.me || is_member(id));
         let all = positions.iter();
-        all.map(|(id, at)| (*id, log_id_out(at))).collect()
+        all.map(|(id, at)| (*id, log_id_to_proto(at))).collect()
     }
 
     /// Records that a member had the committed entry `at` on its disk.
-    pub(super) fn record(&self, id: RaftId, at: LogId) {
+    pub(super) fn record_acknowledged(&self, id: RaftId, at: LogId) {
         let mut positions = self.positions();
         let known = positions.entry(id).or_insert(at);
         *known = at.max(*known);
     }
 
     /// Abstains if this manager's log ends at `last`, before an entry that it has `acknowledged`.
-    fn compare(&self, acknowledged: LogId, last: Option<LogId>) {
-        self.record(self.me, acknowledged);
+    fn abstain_if_behind(&self, acknowledged: LogId, last: Option<LogId>) {
+        self.record_acknowledged(self.me, acknowledged);
         if Some(acknowledged) > last {
             self.abstains
                 .send_if_modified(|abstains| !std::mem::replace(abstains, true));
@@ -104,22 +104,22 @@ impl Eligibility {
     ///
     /// A request that lacks the entry may just be old: its answer can arrive after this manager has
     /// won, or followed another. So only the present log shows whether writes were lost.
-    pub(super) fn counts_votes(&self, acknowledged: Option<LogId>, last: Option<LogId>) -> bool {
+    pub(super) fn may_count_votes(&self, acknowledged: Option<LogId>, last: Option<LogId>) -> bool {
         if let Some(at) = acknowledged {
-            self.record(self.me, at);
+            self.record_acknowledged(self.me, at);
         }
         let lacks_entries = self.own_position() > last;
         if lacks_entries {
             self.doubt.notify_one();
         }
-        !lacks_entries && !self.abstains()
+        !lacks_entries && !self.is_abstaining()
     }
 
     /// Whether `leader` is older than the lost entries. This manager has then forgotten the vote
     /// that deposed it.
     pub(super) fn is_deposed(&self, leader: &Vote) -> bool {
         let lost = self.own_position();
-        self.abstains() && lost.is_some_and(|lost| leader.leader_id < lost.leader_id)
+        self.is_abstaining() && lost.is_some_and(|lost| leader.leader_id < lost.leader_id)
     }
 
     fn own_position(&self) -> Option<LogId> {
@@ -127,8 +127,7 @@ impl Eligibility {
     }
 
     fn positions(&self) -> MutexGuard<'_, BTreeMap<RaftId, LogId>> {
-        self.acknowledged
-            .lock()
+        self.acknowledged.lock()
     }
 }
 
@@ -136,13 +135,17 @@ impl Core {
     /// Compares the log with the entry that another manager knows this one to have had.
     pub(super) async fn check_log(&self, acknowledged: Option<&RaftLogId>) -> Result<()> {
         let applied = *self.published.reached.borrow();
-        let Some(at) = acknowledged.map(log_id_in).filter(|at| Some(*at) > applied) else {
+        let Some(at) = acknowledged
+            .map(log_id_from_proto)
+            .filter(|at| Some(*at) > applied)
+        else {
             return Ok(());
         };
         // A sole voter has nobody to catch up with. The caller is one that a forced new cluster
         // has dropped.
         if !self.group().await?.voter_ids().eq([self.me.raft_id]) {
-            self.eligibility.compare(at, self.vote_and_last().await?.1);
+            self.eligibility
+                .abstain_if_behind(at, self.vote_and_last_log_id().await?.1);
         }
         Ok(())
     }
@@ -152,8 +155,9 @@ impl Core {
         loop {
             let deadline = Instant::now() + CATCH_UP_TIMEOUT;
             if self.leadership.borrow().leader.is_none() {
-                self.led(deadline, |now| now.leader.is_some()).await;
-            } else if reads::fresh(self, deadline).await.is_ok()
+                self.wait_for_leadership(deadline, |now| now.leader.is_some())
+                    .await;
+            } else if reads::confirmed_world(self, deadline).await.is_ok()
                 && *self.published.reached.borrow() >= self.eligibility.own_position()
             {
                 return;
@@ -169,7 +173,7 @@ impl Core {
             let error = match host::spawn_blocking(move || work(&store)).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error.to_string(),
-                Err(error) => stopped(&error).message,
+                Err(error) => stopped_error(&error).message,
             };
             if std::mem::take(&mut is_first) {
                 tracing::warn!(error, "cannot persist this manager's voting eligibility");
@@ -180,14 +184,14 @@ impl Core {
 }
 
 /// Begins abstentions that voters' answers call for, and ends all of them.
-pub(super) async fn recover(core: Arc<Core>) {
+pub(super) async fn run_recovery(core: Arc<Core>) {
     tokio::select! {
-        () = settle_doubts(&core) => {}
+        () = check_suspected_losses(&core) => {}
         () = end_abstentions(&core) => {}
     }
 }
 
-async fn settle_doubts(core: &Core) {
+async fn check_suspected_losses(core: &Core) {
     loop {
         core.eligibility.doubt.notified().await;
         let own = core.eligibility.acknowledged(core.me.raft_id);
@@ -227,12 +231,12 @@ mod tests {
     #[test]
     fn only_a_log_that_ends_before_an_acknowledged_entry_abstains() {
         let eligibility = Eligibility::new(2, false);
-        eligibility.compare(entry(3, 10), Some(entry(3, 10)));
+        eligibility.abstain_if_behind(entry(3, 10), Some(entry(3, 10)));
         assert!(eligibility.may_campaign());
         assert!(!eligibility.is_deposed(&Vote::new_committed(2, 1)));
         // A longer log of an older term lacks the entry too.
-        eligibility.compare(entry(3, 10), Some(entry(2, 50)));
-        assert!(eligibility.abstains() && !eligibility.may_campaign());
+        eligibility.abstain_if_behind(entry(3, 10), Some(entry(2, 50)));
+        assert!(eligibility.is_abstaining() && !eligibility.may_campaign());
         assert!(eligibility.is_deposed(&Vote::new_committed(2, 1)));
         assert!(!eligibility.is_deposed(&Vote::new_committed(3, 1)));
     }
@@ -241,20 +245,20 @@ mod tests {
     fn a_late_answer_to_an_old_request_for_votes_begins_no_abstention() {
         let eligibility = Eligibility::new(2, false);
         let (asked_with, since) = (Some(entry(1, 10)), Some(entry(2, 11)));
-        assert!(eligibility.counts_votes(asked_with, asked_with));
+        assert!(eligibility.may_count_votes(asked_with, asked_with));
 
-        assert!(!eligibility.counts_votes(since, asked_with));
-        assert!(!eligibility.counts_votes(None, asked_with));
+        assert!(!eligibility.may_count_votes(since, asked_with));
+        assert!(!eligibility.may_count_votes(None, asked_with));
 
         assert!(eligibility.may_campaign());
-        assert!(eligibility.counts_votes(since, since));
+        assert!(eligibility.may_count_votes(since, since));
     }
 
     #[test]
     fn positions_only_rise_and_go_with_their_member() {
         let eligibility = Eligibility::new(2, false);
-        eligibility.record(3, entry(3, 10));
-        eligibility.record(3, entry(3, 4));
+        eligibility.record_acknowledged(3, entry(3, 10));
+        eligibility.record_acknowledged(3, entry(3, 4));
         assert_eq!(eligibility.acknowledged(3).map(|at| at.index), Some(10));
         assert!(eligibility.all_acknowledged(|id| *id != 3).is_empty());
     }

@@ -95,7 +95,7 @@ impl Config {
         }
     }
 
-    pub(super) fn raft(&self) -> Result<openraft::Config> {
+    pub(super) fn to_openraft(&self) -> Result<openraft::Config> {
         let (heartbeat, min, max) = (
             millis(self.timers.heartbeat),
             millis(self.timers.election_min),

@@ -20,7 +20,7 @@ use super::types::{
 /// Result of an append request.
 pub(super) type AppendResult = Result<Option<LogId>, StreamAppendError<TypeConfig>>;
 
-pub(super) fn log_id_out(id: &LogId) -> RaftLogId {
+pub(super) fn log_id_to_proto(id: &LogId) -> RaftLogId {
     RaftLogId {
         term: id.leader_id.term,
         leader: id.leader_id.node_id,
@@ -28,11 +28,11 @@ pub(super) fn log_id_out(id: &LogId) -> RaftLogId {
     }
 }
 
-pub(super) fn log_id_in(id: &RaftLogId) -> LogId {
+pub(super) fn log_id_from_proto(id: &RaftLogId) -> LogId {
     LogId::new(LeaderId::new(id.term, id.leader), id.index)
 }
 
-pub(super) fn vote_out(vote: &Vote) -> RaftVote {
+pub(super) fn vote_to_proto(vote: &Vote) -> RaftVote {
     RaftVote {
         term: vote.leader_id.term,
         node: vote.leader_id.node_id,
@@ -40,14 +40,14 @@ pub(super) fn vote_out(vote: &Vote) -> RaftVote {
     }
 }
 
-pub(super) fn vote_in(vote: &RaftVote) -> Vote {
+pub(super) fn vote_from_proto(vote: &RaftVote) -> Vote {
     Vote {
         leader_id: LeaderId::new(vote.term, vote.node),
         committed: vote.committed,
     }
 }
 
-pub(super) fn group_out(group: &Group) -> RaftMembership {
+pub(super) fn group_to_proto(group: &Group) -> RaftMembership {
     RaftMembership {
         voters: group
             .get_joint_config()
@@ -67,7 +67,7 @@ pub(super) fn group_out(group: &Group) -> RaftMembership {
     }
 }
 
-pub(super) fn group_in(group: RaftMembership) -> io::Result<Group> {
+pub(super) fn group_from_proto(group: RaftMembership) -> io::Result<Group> {
     let voters: Vec<BTreeSet<RaftId>> = group
         .voters
         .into_iter()
@@ -88,71 +88,79 @@ pub(super) fn group_in(group: RaftMembership) -> io::Result<Group> {
     if voters.is_empty() && members.is_empty() {
         return Ok(Group::default());
     }
-    Membership::new(voters, members).map_err(|error| malformed(format!("membership: {error}")))
+    Membership::new(voters, members)
+        .map_err(|error| malformed_error(format!("membership: {error}")))
 }
 
-pub(super) fn entry_out(entry: &Entry) -> RaftEntry {
+pub(super) fn entry_to_proto(entry: &Entry) -> RaftEntry {
     RaftEntry {
-        log_id: Some(log_id_out(&entry.log_id)),
+        log_id: Some(log_id_to_proto(&entry.log_id)),
         payload: match &entry.payload {
             EntryPayload::Blank => None,
             EntryPayload::Normal(proposal) => {
                 Some(raft_entry::Payload::Transaction(proposal.0.clone()))
             }
             EntryPayload::Membership(group) => {
-                Some(raft_entry::Payload::Membership(group_out(group)))
+                Some(raft_entry::Payload::Membership(group_to_proto(group)))
             }
         },
     }
 }
 
-pub(super) fn entry_in(entry: RaftEntry) -> io::Result<Entry> {
+pub(super) fn entry_from_proto(entry: RaftEntry) -> io::Result<Entry> {
     let log_id = entry
         .log_id
         .as_ref()
-        .map(log_id_in)
-        .ok_or_else(|| malformed("log entry has no log id"))?;
+        .map(log_id_from_proto)
+        .ok_or_else(|| malformed_error("log entry has no log id"))?;
     let payload = match entry.payload {
         None => EntryPayload::Blank,
         Some(raft_entry::Payload::Transaction(bytes)) => EntryPayload::Normal(Proposal(bytes)),
-        Some(raft_entry::Payload::Membership(group)) => EntryPayload::Membership(group_in(group)?),
+        Some(raft_entry::Payload::Membership(group)) => {
+            EntryPayload::Membership(group_from_proto(group)?)
+        }
     };
     Ok(Entry::new(log_id, payload))
 }
 
-pub(super) fn append_out(to: RaftId, request: &AppendEntriesRequest<TypeConfig>) -> RaftAppend {
+pub(super) fn append_to_proto(
+    to: RaftId,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> RaftAppend {
     RaftAppend {
         to,
-        vote: Some(vote_out(&request.vote)),
-        prev: request.prev_log_id.as_ref().map(log_id_out),
-        entries: request.entries.iter().map(entry_out).collect(),
-        commit: request.leader_commit.as_ref().map(log_id_out),
+        vote: Some(vote_to_proto(&request.vote)),
+        prev: request.prev_log_id.as_ref().map(log_id_to_proto),
+        entries: request.entries.iter().map(entry_to_proto).collect(),
+        commit: request.leader_commit.as_ref().map(log_id_to_proto),
     }
 }
 
-pub(super) fn append_in(request: RaftAppend) -> io::Result<AppendEntriesRequest<TypeConfig>> {
+pub(super) fn append_from_proto(
+    request: RaftAppend,
+) -> io::Result<AppendEntriesRequest<TypeConfig>> {
     Ok(AppendEntriesRequest {
         vote: required_vote(request.vote.as_ref())?,
-        prev_log_id: request.prev.as_ref().map(log_id_in),
+        prev_log_id: request.prev.as_ref().map(log_id_from_proto),
         entries: request
             .entries
             .into_iter()
-            .map(entry_in)
+            .map(entry_from_proto)
             .collect::<io::Result<_>>()?,
-        leader_commit: request.commit.as_ref().map(log_id_in),
+        leader_commit: request.commit.as_ref().map(log_id_from_proto),
     })
 }
 
-pub(super) fn appended_out(result: &AppendResult) -> RaftAppended {
+pub(super) fn append_result_to_proto(result: &AppendResult) -> RaftAppended {
     let result = match result {
         Ok(log_id) => raft_appended::Result::Matched(RaftMatched {
-            log_id: log_id.as_ref().map(log_id_out),
+            log_id: log_id.as_ref().map(log_id_to_proto),
         }),
         Err(StreamAppendError::Conflict(log_id)) => {
-            raft_appended::Result::Conflict(log_id_out(log_id))
+            raft_appended::Result::Conflict(log_id_to_proto(log_id))
         }
         Err(StreamAppendError::HigherVote(vote)) => {
-            raft_appended::Result::HigherVote(vote_out(vote))
+            raft_appended::Result::HigherVote(vote_to_proto(vote))
         }
     };
     RaftAppended {
@@ -160,43 +168,46 @@ pub(super) fn appended_out(result: &AppendResult) -> RaftAppended {
     }
 }
 
-pub(super) fn appended_in(answer: &RaftAppended) -> io::Result<AppendResult> {
+pub(super) fn append_result_from_proto(answer: &RaftAppended) -> io::Result<AppendResult> {
     match &answer.result {
         Some(raft_appended::Result::Matched(matched)) => {
-            Ok(Ok(matched.log_id.as_ref().map(log_id_in)))
+            Ok(Ok(matched.log_id.as_ref().map(log_id_from_proto)))
         }
         Some(raft_appended::Result::Conflict(log_id)) => {
-            Ok(Err(StreamAppendError::Conflict(log_id_in(log_id))))
+            Ok(Err(StreamAppendError::Conflict(log_id_from_proto(log_id))))
         }
         Some(raft_appended::Result::HigherVote(vote)) => {
-            Ok(Err(StreamAppendError::HigherVote(vote_in(vote))))
+            Ok(Err(StreamAppendError::HigherVote(vote_from_proto(vote))))
         }
-        None => Err(malformed("append response has no result")),
+        None => Err(malformed_error("append response has no result")),
     }
 }
 
-pub(super) fn header_out(meta: &SnapshotMeta) -> RaftSnapshotHeader {
+pub(super) fn header_to_proto(meta: &SnapshotMeta) -> RaftSnapshotHeader {
     RaftSnapshotHeader {
-        last: meta.last_log_id.as_ref().map(log_id_out),
-        membership_at: meta.last_membership.log_id().as_ref().map(log_id_out),
-        membership: Some(group_out(meta.last_membership.membership())),
+        last: meta.last_log_id.as_ref().map(log_id_to_proto),
+        membership_at: meta.last_membership.log_id().as_ref().map(log_id_to_proto),
+        membership: Some(group_to_proto(meta.last_membership.membership())),
     }
 }
 
-pub(super) fn header_in(header: RaftSnapshotHeader) -> io::Result<SnapshotMeta> {
-    let group = group_in(header.membership.unwrap_or_default())?;
+pub(super) fn header_from_proto(header: RaftSnapshotHeader) -> io::Result<SnapshotMeta> {
+    let group = group_from_proto(header.membership.unwrap_or_default())?;
     Ok(SnapshotMeta {
-        last_log_id: header.last.as_ref().map(log_id_in),
-        last_membership: StoredGroup::new(header.membership_at.as_ref().map(log_id_in), group),
+        last_log_id: header.last.as_ref().map(log_id_from_proto),
+        last_membership: StoredGroup::new(
+            header.membership_at.as_ref().map(log_id_from_proto),
+            group,
+        ),
     })
 }
 
 pub(super) fn required_vote(vote: Option<&RaftVote>) -> io::Result<Vote> {
-    vote.map(vote_in)
-        .ok_or_else(|| malformed("message has no vote"))
+    vote.map(vote_from_proto)
+        .ok_or_else(|| malformed_error("message has no vote"))
 }
 
-pub(super) fn malformed(what: impl Into<String>) -> io::Error {
+pub(super) fn malformed_error(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 
@@ -228,13 +239,13 @@ mod tests {
             EntryPayload::Membership(group),
         ] {
             let entry = Entry::new(at, payload);
-            assert_eq!(entry_in(entry_out(&entry)).unwrap(), entry);
+            assert_eq!(entry_from_proto(entry_to_proto(&entry)).unwrap(), entry);
         }
     }
 
     #[test]
     fn an_entry_without_a_place_is_refused() {
-        let error = entry_in(RaftEntry::default()).unwrap_err();
+        let error = entry_from_proto(RaftEntry::default()).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 }

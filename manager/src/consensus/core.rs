@@ -14,18 +14,18 @@ use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::abstain::Eligibility;
-use super::disk::Disk;
-use super::evidence::Evidence;
-use super::figures::Commits;
-use super::health::History;
+use super::disk::DiskHealth;
+use super::evidence::PeerEvidence;
+use super::health::HealthHistory;
+use super::metrics::CommitHistogram;
 use super::network::Peers;
-use super::store::{Place, Published, WeakStore};
+use super::store::{Published, StoreLocation, WeakStore};
 use super::types::{Group, LogId, Member, Raft, RaftId, TypeConfig, Vote};
 use crate::seam::Leadership;
 
 /// This manager's identity in the Raft group.
 #[derive(Debug, Clone)]
-pub(super) struct Me {
+pub(super) struct LocalMember {
     pub raft_id: RaftId,
     pub node_id: String,
     pub addr: String,
@@ -35,17 +35,17 @@ pub(super) struct Me {
 
 /// State of consensus, shared by its Tokio tasks, the gRPC service and every handle.
 pub(super) struct Core {
-    pub me: Me,
+    pub me: LocalMember,
     pub raft: Raft,
-    pub place: Place,
+    pub place: StoreLocation,
     /// Weak reference, so that the store closes once Raft drops it.
     pub store: WeakStore,
     pub published: Arc<Published>,
     pub peers: Arc<Peers>,
-    pub evidence: Arc<Evidence>,
+    pub evidence: Arc<PeerEvidence>,
     pub eligibility: Arc<Eligibility>,
-    pub disk: Disk,
-    pub history: parking_lot::Mutex<History>,
+    pub disk: DiskHealth,
+    pub history: parking_lot::Mutex<HealthHistory>,
     /// This manager's report, which its links carry.
     pub report: watch::Sender<RaftReport>,
     /// Last report of each other member; kept when its link ends.
@@ -57,7 +57,7 @@ pub(super) struct Core {
     /// Manager that last confirmed this one's leadership; asked first the next time.
     pub quickest: AtomicU64,
     /// Durations of the commits that this manager proposed.
-    pub commits: Arc<Commits>,
+    pub commits: Arc<CommitHistogram>,
     /// Serializes membership changes.
     pub changing: Mutex<()>,
     pub stop: CancellationToken,
@@ -68,7 +68,7 @@ impl Core {
         self.raft.metrics()
     }
 
-    pub(super) fn beat(&self) -> RaftLinkBeat {
+    pub(super) fn link_beat(&self) -> RaftLinkBeat {
         RaftLinkBeat {
             raft_id: self.me.raft_id,
             boot: self.me.boot,
@@ -84,21 +84,23 @@ impl Core {
     /// Returns the newest level of the state that each member knows; 0: it has not been reached.
     pub(super) fn levels(&self) -> BTreeMap<RaftId, u32> {
         let members = self.members.borrow();
-        let level = |id: &RaftId| if *id == self.me.raft_id {
-LEVEL
-} else {
-self.evidence.level(*id).unwrap_or(0)
-};
+        let level = |id: &RaftId| {
+            if *id == self.me.raft_id {
+                LEVEL
+            } else {
+                self.evidence.level(*id).unwrap_or(0)
+            }
+        };
         members.keys().map(|id| (*id, level(id))).collect()
     }
 
     /// Returns the vote and the last log id from Raft's own state. The metrics that Raft publishes
     /// lose the last log id whenever a vote is saved.
-    pub(super) async fn vote_and_last(&self) -> Result<(Vote, Option<LogId>)> {
+    pub(super) async fn vote_and_last_log_id(&self) -> Result<(Vote, Option<LogId>)> {
         self.raft
             .with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()))
             .await
-            .map_err(|fatal| stopped(&fatal))
+            .map_err(|fatal| stopped_error(&fatal))
     }
 
     /// Returns the effective membership, which counts for elections and commits.
@@ -106,20 +108,20 @@ self.evidence.level(*id).unwrap_or(0)
         self.raft
             .with_raft_state(|state| state.membership_state.effective().membership().clone())
             .await
-            .map_err(|fatal| stopped(&fatal))
+            .map_err(|fatal| stopped_error(&fatal))
     }
 
     /// Whether `id` is this manager, or one with an open connection to it.
-    pub(super) fn reaches(&self, id: RaftId) -> bool {
+    pub(super) fn is_connected_to(&self, id: RaftId) -> bool {
         id == self.me.raft_id || self.evidence.is_up(id)
     }
 
-    pub(super) fn leads(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.metrics().borrow_watched().state == ServerState::Leader
     }
 
     /// Returns the leadership once it satisfies `is`; `None` if it does not by `deadline`.
-    pub(super) async fn led(
+    pub(super) async fn wait_for_leadership(
         &self,
         deadline: Instant,
         is: impl FnMut(&Leadership) -> bool,
@@ -130,7 +132,7 @@ self.evidence.level(*id).unwrap_or(0)
     }
 }
 
-pub(super) fn stopped(error: &dyn std::fmt::Display) -> Error {
+pub(super) fn stopped_error(error: &dyn std::fmt::Display) -> Error {
     Error::unavailable(format!("consensus has stopped on this manager: {error}"))
         .hint("see the daemon's log; the other managers continue without it")
 }

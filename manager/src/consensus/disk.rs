@@ -26,14 +26,14 @@ const PROBE: &str = "probe";
 
 /// State of the store's disk.
 #[derive(Debug, Default)]
-pub(super) struct Disk {
+pub(super) struct DiskHealth {
     pub problem: watch::Sender<Option<Problem>>,
     /// Time at which the last test write ended.
     probed: watch::Sender<Option<Instant>>,
     wanted: Notify,
 }
 
-impl Disk {
+impl DiskHealth {
     /// Requests a test write, and waits until it has ended or stalled.
     pub(super) async fn probe(&self) {
         let mut probed = self.probed.subscribe();
@@ -50,14 +50,14 @@ impl Disk {
         }
     }
 
-    fn set(&self, problem: Option<Problem>) {
+    fn set_problem(&self, problem: Option<Problem>) {
         self.problem
             .send_if_modified(|old| std::mem::replace(old, problem) != problem);
     }
 }
 
 /// Keeps [`Core::disk`] current.
-pub(super) async fn watch(core: Arc<Core>) {
+pub(super) async fn watch_disk(core: Arc<Core>) {
     let disk = &core.disk;
     let mut with_write = false;
     loop {
@@ -69,12 +69,12 @@ pub(super) async fn watch(core: Arc<Core>) {
         let checked = match tokio::time::timeout(STALL, &mut check).await {
             Ok(checked) => checked,
             Err(_) => {
-                disk.set(Some(Problem::DiskHangs));
+                disk.set_problem(Some(Problem::DiskHangs));
                 check.await
             }
         };
         let Ok(problem) = checked else { return };
-        disk.set(problem);
+        disk.set_problem(problem);
         if with_write {
             disk.probed.send_replace(Some(Instant::now()));
         }
@@ -93,10 +93,10 @@ pub(crate) fn space_problem(dir: &Path) -> Option<Problem> {
     }
     // Root may use the reserved blocks.
     let blocks = if geteuid().is_root() {
-stats.blocks_free()
-} else {
-stats.blocks_available()
-};
+        stats.blocks_free()
+    } else {
+        stats.blocks_available()
+    };
     let bytes = u128::from(blocks) * u128::from(stats.fragment_size());
     // Some file systems report no size, or no number of inodes.
     let is_full = (stats.blocks() > 0 && bytes < FREE_BYTES_MIN)

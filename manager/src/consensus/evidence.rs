@@ -16,7 +16,7 @@ const RESTART: Duration = Duration::from_secs(1);
 
 /// Reason why a process counts as gone.
 #[derive(Debug, Clone, Copy)]
-enum Gone {
+enum GoneReason {
     /// The process's connection ended, and its address refuses connections.
     Refused,
     /// Another process has answered at the manager's address since this time.
@@ -25,10 +25,10 @@ enum Gone {
 
 /// Observations of the other managers.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Seen {
+pub(super) struct PeerObservations {
     /// Boot number of each manager's process that a connection is open to.
     up: BTreeMap<RaftId, u64>,
-    gone: BTreeMap<RaftId, Gone>,
+    gone: BTreeMap<RaftId, GoneReason>,
     /// Boot number of each manager's last known process.
     last: BTreeMap<RaftId, u64>,
     /// Newest level of the state that each manager's last known process knows.
@@ -37,7 +37,7 @@ pub(super) struct Seen {
     handover: Option<(Vote, Instant)>,
 }
 
-impl Seen {
+impl PeerObservations {
     pub(super) fn is_up(&self, id: RaftId) -> bool {
         self.up.contains_key(&id)
     }
@@ -45,13 +45,13 @@ impl Seen {
     /// Whether the manager's process is gone. A silent host does not count as gone.
     pub(super) fn is_gone(&self, id: RaftId) -> bool {
         match self.gone.get(&id) {
-            Some(Gone::Refused) => true,
-            Some(Gone::Restarted(at)) => at.elapsed() < RESTART,
+            Some(GoneReason::Refused) => true,
+            Some(GoneReason::Restarted(at)) => at.elapsed() < RESTART,
             None => false,
         }
     }
 
-    fn excuses(&self, current: &Vote) -> bool {
+    fn may_ignore_lease(&self, current: &Vote) -> bool {
         self.is_gone(current.leader_id.node_id)
             || self
                 .handover
@@ -61,17 +61,17 @@ impl Seen {
 
 /// Shared observations, with notification of changes.
 #[derive(Debug)]
-pub(super) struct Evidence(watch::Sender<Seen>);
+pub(super) struct PeerEvidence(watch::Sender<PeerObservations>);
 
-impl Default for Evidence {
+impl Default for PeerEvidence {
     fn default() -> Self {
-        Self(watch::Sender::new(Seen::default()))
+        Self(watch::Sender::new(PeerObservations::default()))
     }
 }
 
-impl Evidence {
+impl PeerEvidence {
     /// Returns a receiver for the current observations and their changes.
-    pub(super) fn watch(&self) -> watch::Receiver<Seen> {
+    pub(super) fn watch(&self) -> watch::Receiver<PeerObservations> {
         self.0.subscribe()
     }
 
@@ -89,7 +89,7 @@ impl Evidence {
     }
 
     /// Records the newest level that a manager's process says to know; 0: one that says none.
-    pub(super) fn knows(&self, id: RaftId, level: u32) {
+    pub(super) fn record_level(&self, id: RaftId, level: u32) {
         self.0.send_if_modified(|seen| {
             seen.levels.insert(id, level.max(1));
             false
@@ -104,7 +104,7 @@ impl Evidence {
             seen.up.insert(id, boot);
             match seen.last.insert(id, boot) {
                 Some(before) if before != boot => {
-                    seen.gone.insert(id, Gone::Restarted(Instant::now()));
+                    seen.gone.insert(id, GoneReason::Restarted(Instant::now()));
                 }
                 _ => {
                     seen.gone.remove(&id);
@@ -119,13 +119,13 @@ impl Evidence {
     }
 
     /// Records that the manager's address refuses connections.
-    pub(super) fn refused(&self, id: RaftId) {
+    pub(super) fn record_refused(&self, id: RaftId) {
         self.0
-            .send_if_modified(|seen| seen.gone.insert(id, Gone::Refused).is_none());
+            .send_if_modified(|seen| seen.gone.insert(id, GoneReason::Refused).is_none());
     }
 
     /// Records that a manager was elected, which proves that it is not gone.
-    pub(super) fn alive(&self, id: RaftId) {
+    pub(super) fn record_alive(&self, id: RaftId) {
         self.0
             .send_if_modified(|seen| seen.up.contains_key(&id) && seen.gone.remove(&id).is_some());
     }
@@ -139,7 +139,7 @@ impl Evidence {
         });
     }
 
-    pub(super) fn handed_over(&self, vote: Vote) {
+    pub(super) fn record_handover(&self, vote: Vote) {
         self.0
             .send_modify(|seen| seen.handover = Some((vote, Instant::now())));
     }
@@ -147,17 +147,22 @@ impl Evidence {
     /// Waits up to `patience` for evidence that `id` is gone, because this manager's own connection
     /// may break later than those of others.
     pub(super) async fn wait_gone(&self, id: RaftId, patience: Duration) -> bool {
-        self.wait(patience, |seen| seen.is_gone(id)).await
+        self.wait_until(patience, |seen| seen.is_gone(id)).await
     }
 
     /// Whether an election may ignore the lease of the leader that this manager follows
     /// (`current`): its own evidence shows that the leader is gone, or the leader announced a
     /// transfer.
-    pub(super) async fn excuses(&self, current: Vote, patience: Duration) -> bool {
-        self.wait(patience, |seen| seen.excuses(&current)).await
+    pub(super) async fn may_ignore_lease(&self, current: Vote, patience: Duration) -> bool {
+        self.wait_until(patience, |seen| seen.may_ignore_lease(&current))
+            .await
     }
 
-    async fn wait(&self, patience: Duration, is: impl FnMut(&Seen) -> bool) -> bool {
+    async fn wait_until(
+        &self,
+        patience: Duration,
+        is: impl FnMut(&PeerObservations) -> bool,
+    ) -> bool {
         let mut seen = self.watch();
         tokio::time::timeout(patience, seen.wait_for(is))
             .await
@@ -173,32 +178,40 @@ mod tests {
 
     #[tokio::test]
     async fn a_lost_link_alone_excuses_no_election() {
-        let (evidence, vote) = (Evidence::default(), Vote::new_committed(3, 1));
+        let (evidence, vote) = (PeerEvidence::default(), Vote::new_committed(3, 1));
         evidence.link_up(1, 7);
         evidence.link_down(1);
-        assert!(!evidence.excuses(vote, SOON).await);
-        evidence.refused(1);
-        assert!(evidence.excuses(vote, SOON).await);
+        assert!(!evidence.may_ignore_lease(vote, SOON).await);
+        evidence.record_refused(1);
+        assert!(evidence.may_ignore_lease(vote, SOON).await);
     }
 
     #[tokio::test]
     async fn a_leader_that_is_back_as_another_process_was_gone() {
-        let (evidence, vote) = (Evidence::default(), Vote::new_committed(3, 1));
+        let (evidence, vote) = (PeerEvidence::default(), Vote::new_committed(3, 1));
         evidence.link_up(1, 7);
         evidence.link_down(1);
         evidence.link_up(1, 7);
-        assert!(!evidence.excuses(vote, SOON).await);
+        assert!(!evidence.may_ignore_lease(vote, SOON).await);
         evidence.link_up(1, 8);
-        assert!(evidence.excuses(vote, SOON).await);
-        evidence.alive(1);
-        assert!(!evidence.excuses(vote, SOON).await);
+        assert!(evidence.may_ignore_lease(vote, SOON).await);
+        evidence.record_alive(1);
+        assert!(!evidence.may_ignore_lease(vote, SOON).await);
     }
 
     #[tokio::test]
     async fn a_hand_over_excuses_the_end_of_that_term_only() {
-        let evidence = Evidence::default();
-        evidence.handed_over(Vote::new_committed(3, 1));
-        assert!(evidence.excuses(Vote::new_committed(3, 1), SOON).await);
-        assert!(!evidence.excuses(Vote::new_committed(4, 2), SOON).await);
+        let evidence = PeerEvidence::default();
+        evidence.record_handover(Vote::new_committed(3, 1));
+        assert!(
+            evidence
+                .may_ignore_lease(Vote::new_committed(3, 1), SOON)
+                .await
+        );
+        assert!(
+            !evidence
+                .may_ignore_lease(Vote::new_committed(4, 2), SOON)
+                .await
+        );
     }
 }

@@ -63,18 +63,18 @@ impl fmt::Display for Problem {
 pub(crate) type Problems = BTreeMap<RaftId, String>;
 
 /// Missing connections between running managers, as (from, to), and since when they are missing.
-type Gaps = BTreeMap<(RaftId, RaftId), Instant>;
+type MissingLinks = BTreeMap<(RaftId, RaftId), Instant>;
 
 /// Observations that only count once they have lasted.
 #[derive(Debug, Default)]
-pub(super) struct History {
-    gaps: Gaps,
-    tenure: Option<Tenure>,
+pub(super) struct HealthHistory {
+    gaps: MissingLinks,
+    tenure: Option<TermObservations>,
 }
 
 /// Observations of a leader in one term.
 #[derive(Debug)]
-struct Tenure {
+struct TermObservations {
     term: u64,
     /// Samples of the commit index that are younger than [`STALL`], oldest first.
     commits: VecDeque<(Instant, Option<LogId>)>,
@@ -85,7 +85,7 @@ struct Tenure {
     connected: BTreeMap<RaftId, (Instant, Option<LogId>)>,
 }
 
-impl Tenure {
+impl TermObservations {
     fn new(term: u64, connected: &BTreeSet<RaftId>, now: Instant) -> Self {
         Self {
             term,
@@ -130,7 +130,7 @@ impl Tenure {
 
 /// This manager's own assessment of the group.
 #[derive(Debug, Default)]
-pub(super) struct Assessment {
+pub(super) struct HealthAssessment {
     pub problems: Problems,
     /// Term in which this manager leads, if it does.
     pub leads_in: Option<u64>,
@@ -143,7 +143,9 @@ pub(super) struct Assessment {
 impl Core {
     /// Returns the unhealthy members: as the leader sees them, or else as this manager does.
     pub(super) fn problems(&self) -> Problems {
-        let mut problems = self.verdict().unwrap_or_else(|| self.assess().problems);
+        let mut problems = self
+            .leader_assessment()
+            .unwrap_or_else(|| self.assess_health().problems);
         if let Some(problem) = self.own_problem() {
             problems.insert(self.me.raft_id, problem.to_string());
         }
@@ -159,7 +161,7 @@ impl Core {
     }
 
     /// Returns the assessment of the leader, if that is another manager and it sends one.
-    fn verdict(&self) -> Option<Problems> {
+    fn leader_assessment(&self) -> Option<Problems> {
         let leadership = self.leadership.borrow().clone();
         let leader = leadership.leader?.raft_id;
         let report = self.reports.borrow().get(&leader).cloned()?;
@@ -170,20 +172,25 @@ impl Core {
     pub(super) fn own_problem(&self) -> Option<Problem> {
         let disk = *self.disk.problem.borrow();
         disk.or_else(|| self.fatal.borrow().as_ref().map(|_| Problem::StoreFailed))
-            .or_else(|| self.eligibility.abstains().then_some(Problem::LostWrites))
+            .or_else(|| {
+                self.eligibility
+                    .is_abstaining()
+                    .then_some(Problem::LostWrites)
+            })
     }
 
     /// Assesses all members from this manager's own observations.
-    pub(super) fn assess(&self) -> Assessment {
+    pub(super) fn assess_health(&self) -> HealthAssessment {
         let mut history = self.history.lock();
         let (me, now) = (self.me.raft_id, Instant::now());
         let metrics = self.metrics().borrow_watched().clone();
         let group = metrics.membership_config.membership();
         let reports = self.reports.borrow().clone();
         let members = || group.nodes().map(|(id, _)| *id);
-        let connected: BTreeSet<RaftId> = members().filter(|id| self.reaches(*id)).collect();
-        let History { gaps, tenure } = &mut *history;
-        let tenure = observe_tenure(tenure, &metrics, &connected, now);
+        let connected: BTreeSet<RaftId> =
+            members().filter(|id| self.is_connected_to(*id)).collect();
+        let HealthHistory { gaps, tenure } = &mut *history;
+        let tenure = observe_term(tenure, &metrics, &connected, now);
         let mut problems = Problems::new();
         for id in members() {
             let reported = match reports.get(&id) {
@@ -197,8 +204,8 @@ impl Core {
                 (true, Some(problem)) => Some(problem),
                 (true, None) => tenure
                     .and_then(|tenure| {
-                        let silence = silence(&metrics, id);
-                        tenure.problem(id, matched(&metrics, id), silence, now)
+                        let silence = time_since_response(&metrics, id);
+                        tenure.problem(id, matched_log_id(&metrics, id), silence, now)
                     })
                     .map(|problem| problem.to_string()),
             };
@@ -211,8 +218,8 @@ impl Core {
                 gaps.insert((from, to), *before.get(&(from, to)).unwrap_or(&now));
             }
         }
-        let is_unreachable = blame_gaps(&mut problems, gaps, group, me, now);
-        Assessment {
+        let is_unreachable = blame_missing_links(&mut problems, gaps, group, me, now);
+        HealthAssessment {
             leads_in: tenure.map(|tenure| tenure.term),
             is_unreachable,
             is_unsettled: !gaps.is_empty() || problems.keys().any(|id| connected.contains(id)),
@@ -222,29 +229,29 @@ impl Core {
 }
 
 /// Updates and returns the observations of this term, if this manager leads.
-fn observe_tenure<'a>(
-    tenure: &'a mut Option<Tenure>,
+fn observe_term<'a>(
+    tenure: &'a mut Option<TermObservations>,
     metrics: &RaftMetrics<TypeConfig>,
     connected: &BTreeSet<RaftId>,
     now: Instant,
-) -> Option<&'a Tenure> {
+) -> Option<&'a TermObservations> {
     let (leads, term) = (metrics.state == ServerState::Leader, metrics.current_term);
     tenure.take_if(|tenure| !leads || tenure.term != term);
     if leads {
         tenure
-            .get_or_insert_with(|| Tenure::new(term, connected, now))
+            .get_or_insert_with(|| TermObservations::new(term, connected, now))
             .observe(metrics.cluster_committed, connected, now);
     }
     tenure.as_ref()
 }
 
 /// Returns the last entry that a member has durably acknowledged to this leader.
-pub(super) fn matched(metrics: &RaftMetrics<TypeConfig>, id: RaftId) -> Option<LogId> {
+pub(super) fn matched_log_id(metrics: &RaftMetrics<TypeConfig>, id: RaftId) -> Option<LogId> {
     *metrics.replication.as_ref()?.get(&id)?
 }
 
 /// Returns the time since a member last answered this leader, if it ever has.
-fn silence(metrics: &RaftMetrics<TypeConfig>, id: RaftId) -> Option<Duration> {
+fn time_since_response(metrics: &RaftMetrics<TypeConfig>, id: RaftId) -> Option<Duration> {
     if id == metrics.id {
         return Some(Duration::ZERO);
     }
@@ -254,9 +261,9 @@ fn silence(metrics: &RaftMetrics<TypeConfig>, id: RaftId) -> Option<Duration> {
 
 /// Blames one end of each lasting gap, so that the healthy managers can all connect to each other.
 /// Returns whether this manager is to blame: a quorum of the others lacks only connections to it.
-fn blame_gaps(
+fn blame_missing_links(
     problems: &mut Problems,
-    gaps: &Gaps,
+    gaps: &MissingLinks,
     group: &Group,
     me: RaftId,
     now: Instant,
@@ -300,7 +307,7 @@ mod tests {
     #[test]
     fn a_member_has_a_few_seconds_to_answer_and_to_write() {
         let (start, connected) = (Instant::now(), BTreeSet::from([1, 2]));
-        let mut tenure = Tenure::new(1, &connected, start);
+        let mut tenure = TermObservations::new(1, &connected, start);
         tenure.observe(entry(10), &connected, start);
         assert_eq!(tenure.problem(2, None, None, start), None);
         let later = start + 2 * STALL;
@@ -315,7 +322,7 @@ mod tests {
     #[test]
     fn a_member_that_returns_is_unhealthy_until_it_has_what_it_missed() {
         let now = Instant::now();
-        let mut tenure = Tenure::new(1, &BTreeSet::from([1]), now);
+        let mut tenure = TermObservations::new(1, &BTreeSet::from([1]), now);
         tenure.observe(entry(10), &BTreeSet::from([1, 2]), now);
         let behind = tenure.problem(2, entry(9), None, now);
         assert_eq!(behind, Some(Problem::Behind));
@@ -329,7 +336,7 @@ mod tests {
         let since = Instant::now();
         let gaps = missing.iter().map(|gap| (*gap, since)).collect();
         let mut problems = Problems::new();
-        let is_unreachable = blame_gaps(&mut problems, &gaps, &group, 1, since + age);
+        let is_unreachable = blame_missing_links(&mut problems, &gaps, &group, 1, since + age);
         assert_eq!(is_unreachable, problems.contains_key(&1));
         problems.into_keys().collect()
     }

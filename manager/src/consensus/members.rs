@@ -15,8 +15,8 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::core::{Core, stopped};
-use super::network::Lane;
+use super::core::{Core, stopped_error};
+use super::network::TrafficClass;
 use super::types::{Group, LogId, Member, RaftId, TypeConfig, Vote};
 use crate::seam::Leader;
 
@@ -52,7 +52,7 @@ pub struct MemberStatus {
 
 /// Membership change.
 #[derive(Debug, Clone)]
-pub(super) enum Change {
+pub(super) enum MembershipChange {
     /// Adds a voter. It must already serve at its address, because the leader connects back to it.
     Add(RaftId, Member),
     /// Removes a member.
@@ -76,7 +76,7 @@ impl Core {
                 addr: member.addr.clone(),
                 voter: voters.contains(id),
                 leader: leader.as_ref().is_some_and(|leader| leader.raft_id == *id),
-                reachable: self.reaches(*id),
+                reachable: self.is_connected_to(*id),
                 lag: metrics
                     .replication
                     .as_ref()
@@ -90,13 +90,13 @@ impl Core {
     /// is a change of leader.
     pub(super) async fn change_members(
         self: Arc<Self>,
-        change: Change,
+        change: MembershipChange,
         deadline: Instant,
     ) -> Result<()> {
         let mut last = Error::unavailable("the swarm currently has no leader");
         loop {
             let led = self
-                .led(deadline, |l| l.is_self || l.leader.is_some())
+                .wait_for_leadership(deadline, |l| l.is_self || l.leader.is_some())
                 .await;
             let Some(now) = led else {
                 return Err(last);
@@ -104,9 +104,9 @@ impl Core {
             let attempt = async {
                 match &now.leader {
                     Some(leader) if !now.is_self => {
-                        self.ask_leader(leader, &change, deadline).await
+                        self.forward_change(leader, &change, deadline).await
                     }
-                    _ => self.change_here(&change, deadline).await,
+                    _ => self.change_as_leader(&change, deadline).await,
                 }
             };
             match tokio::time::timeout_at(deadline.into(), attempt).await {
@@ -118,11 +118,16 @@ impl Core {
         }
     }
 
-    async fn ask_leader(&self, leader: &Leader, change: &Change, deadline: Instant) -> Result<()> {
-        let (to, deadline_ns) = (leader.raft_id, left_ns(deadline));
-        let mut client = self.peers.client(to, &leader.addr, Lane::Control);
+    async fn forward_change(
+        &self,
+        leader: &Leader,
+        change: &MembershipChange,
+        deadline: Instant,
+    ) -> Result<()> {
+        let (to, deadline_ns) = (leader.raft_id, remaining_ns(deadline));
+        let mut client = self.peers.client(to, &leader.addr, TrafficClass::Control);
         match change {
-            Change::Add(raft_id, member) => {
+            MembershipChange::Add(raft_id, member) => {
                 let member = RaftMember {
                     raft_id: *raft_id,
                     node_id: member.node_id.clone(),
@@ -136,7 +141,7 @@ impl Core {
                     })
                     .await?;
             }
-            Change::Remove(raft_id) => {
+            MembershipChange::Remove(raft_id) => {
                 client
                     .remove_member(RaftRemoveMemberRequest {
                         to,
@@ -150,16 +155,22 @@ impl Core {
     }
 
     /// Changes the membership as the leader, one change at a time.
-    pub(super) async fn change_here(&self, change: &Change, deadline: Instant) -> Result<()> {
+    pub(super) async fn change_as_leader(
+        &self,
+        change: &MembershipChange,
+        deadline: Instant,
+    ) -> Result<()> {
         match change {
-            Change::Add(raft_id, member) => self.dial_back(*raft_id, member).await?,
-            Change::Remove(raft_id) if *raft_id == self.me.raft_id => {
+            MembershipChange::Add(raft_id, member) => self.dial_back(*raft_id, member).await?,
+            MembershipChange::Remove(raft_id) if *raft_id == self.me.raft_id => {
                 // This manager transfers its leadership first; the successor then removes it.
-                self.refuse_quorum_loss(&self.group().await?, *raft_id)?;
-                self.transfer_away(deadline).await?;
-                return Err(Error::unavailable("only the leader can change the membership"));
+                self.check_quorum_without(&self.group().await?, *raft_id)?;
+                self.transfer_leadership(deadline).await?;
+                return Err(Error::unavailable(
+                    "only the leader can change the membership",
+                ));
             }
-            Change::Remove(_) => {}
+            MembershipChange::Remove(_) => {}
         }
         let busy = || {
             Error::new(
@@ -173,8 +184,10 @@ impl Core {
         loop {
             let step = async {
                 match change {
-                    Change::Add(raft_id, member) => self.add(*raft_id, member, deadline).await,
-                    Change::Remove(raft_id) => self.remove(*raft_id).await,
+                    MembershipChange::Add(raft_id, member) => {
+                        self.add_voter(*raft_id, member, deadline).await
+                    }
+                    MembershipChange::Remove(raft_id) => self.remove_voter(*raft_id).await,
                 }
             };
             match tokio::time::timeout_at(deadline.into(), step).await {
@@ -187,37 +200,37 @@ impl Core {
     }
 
     /// Adds a learner, sends it all missing data, and makes it a voter once it has caught up.
-    async fn add(&self, raft_id: RaftId, member: &Member, deadline: Instant) -> Result<()> {
+    async fn add_voter(&self, raft_id: RaftId, member: &Member, deadline: Instant) -> Result<()> {
         let group = self.group().await?;
         if group.get_node(&raft_id) != Some(member) {
             let set = ChangeMembers::SetNodes([(raft_id, member.clone())].into());
-            changed(self.raft.change_membership(set, true).await)?;
+            map_change_result(self.raft.change_membership(set, true).await)?;
         }
         if group.voter_ids().any(|id| id == raft_id) {
             return Ok(());
         }
-        self.caught_up(raft_id, member, deadline).await?;
+        self.wait_caught_up(raft_id, member, deadline).await?;
         let promote = ChangeMembers::AddVoterIds([raft_id].into());
-        changed(self.raft.change_membership(promote, true).await)
+        map_change_result(self.raft.change_membership(promote, true).await)
     }
 
-    async fn remove(&self, raft_id: RaftId) -> Result<()> {
+    async fn remove_voter(&self, raft_id: RaftId) -> Result<()> {
         let group = self.group().await?;
         if group.get_node(&raft_id).is_none() {
             return Ok(());
         }
-        self.refuse_quorum_loss(&group, raft_id)?;
+        self.check_quorum_without(&group, raft_id)?;
         let change = if group.voter_ids().any(|id| id == raft_id) {
             ChangeMembers::RemoveVoters([raft_id].into())
         } else {
             ChangeMembers::RemoveNodes([raft_id].into())
         };
-        changed(self.raft.change_membership(change, false).await)
+        map_change_result(self.raft.change_membership(change, false).await)
     }
 
     /// Returns the voters that end joint consensus, if this manager leads in it: the new ones, or the
     /// old ones if the change removes this manager, since only a successor does that.
-    fn voters_to_settle_on(&self) -> Option<BTreeSet<RaftId>> {
+    fn final_voters(&self) -> Option<BTreeSet<RaftId>> {
         let metrics = self.metrics();
         let metrics = metrics.borrow_watched();
         let sets = metrics.membership_config.membership().get_joint_config();
@@ -239,9 +252,7 @@ impl Core {
                 member.addr
             ))
             .at("advertise_addr")
-            .hint(
-                "use an --advertise-addr that the other managers can reach, and open its port",
-            )
+            .hint("use an --advertise-addr that the other managers can reach, and open its port")
         };
         let mut client = self.peers.dial(&member.addr);
         let hello = tokio::time::timeout(DIAL_BACK_TIMEOUT, client.hello(RaftHelloRequest {}));
@@ -268,7 +279,7 @@ impl Core {
         Ok(())
     }
 
-    async fn caught_up(&self, id: RaftId, member: &Member, deadline: Instant) -> Result<()> {
+    async fn wait_caught_up(&self, id: RaftId, member: &Member, deadline: Instant) -> Result<()> {
         let mut metrics = self.metrics();
         let caught_up = async {
             loop {
@@ -286,7 +297,7 @@ impl Core {
                     }
                 }
                 if metrics.changed().await.is_err() {
-                    return Err(stopped(&"shutting down"));
+                    return Err(stopped_error(&"shutting down"));
                 }
             }
         };
@@ -304,7 +315,7 @@ impl Core {
             })
     }
 
-    fn refuse_quorum_loss(&self, group: &Group, leaving: RaftId) -> Result<()> {
+    fn check_quorum_without(&self, group: &Group, leaving: RaftId) -> Result<()> {
         let voters: BTreeSet<RaftId> = group.voter_ids().collect();
         if !voters.contains(&leaving) {
             return Ok(());
@@ -326,15 +337,17 @@ impl Core {
              {healthy} can be reached and are healthy",
             stay.len(),
         ))
-        .hint("bring the other managers back (`skep explain` shows what is wrong with them), or \
-             promote others with `skep node promote`, and try again"))
+        .hint(
+            "bring the other managers back (`skep explain` shows what is wrong with them), or \
+             promote others with `skep node promote`, and try again",
+        ))
     }
 
     /// Transfers the leadership to the healthy voter with the longest log. Returns once this
     /// manager has applied the successor's first entry, because the new majority may need its vote
     /// and disk until then; at once if this manager does not lead, or is alone.
-    pub(super) async fn transfer_away(&self, deadline: Instant) -> Result<()> {
-        if !self.leads() {
+    pub(super) async fn transfer_leadership(&self, deadline: Instant) -> Result<()> {
+        if !self.is_leader() {
             return Ok(());
         }
         let Some(successor) = self.successor() else {
@@ -351,8 +364,8 @@ impl Core {
             .trigger()
             .transfer_leader(successor)
             .await
-            .map_err(|fatal| stopped(&fatal))?;
-        let elsewhere = self.led(deadline, |now| {
+            .map_err(|fatal| stopped_error(&fatal))?;
+        let elsewhere = self.wait_for_leadership(deadline, |now| {
             !now.is_self
                 && now
                     .leader
@@ -382,7 +395,7 @@ impl Core {
     /// Becomes a follower if this manager still leads with `vote`. Raft's leader stays idle after a
     /// transfer until it hears of a newer term, which it never does if its port is closed.
     async fn resign(&self, vote: Vote) -> Result<()> {
-        let (current, last) = self.vote_and_last().await?;
+        let (current, last) = self.vote_and_last_log_id().await?;
         if current != vote {
             return Ok(());
         }
@@ -391,7 +404,7 @@ impl Core {
         request.leadership_transfer = true;
         let voted = tokio::time::timeout(RESIGN_TIMEOUT, self.raft.vote(request)).await;
         match voted {
-            Ok(Err(fatal)) => Err(stopped(&fatal)),
+            Ok(Err(fatal)) => Err(stopped_error(&fatal)),
             Ok(Ok(_)) | Err(_) => Ok(()),
         }
     }
@@ -410,13 +423,13 @@ impl Core {
     }
 
     /// Asks the leader to transfer its leadership.
-    pub(super) async fn ask_to_step_down(&self, leader: &Leader, deadline: Instant) -> Result<()> {
+    pub(super) async fn request_step_down(&self, leader: &Leader, deadline: Instant) -> Result<()> {
         let mut client = self
             .peers
-            .client(leader.raft_id, &leader.addr, Lane::Control);
+            .client(leader.raft_id, &leader.addr, TrafficClass::Control);
         let request = RaftStepDownRequest {
             to: leader.raft_id,
-            deadline_ns: left_ns(deadline),
+            deadline_ns: remaining_ns(deadline),
         };
         let asked = tokio::time::timeout_at(deadline.into(), client.step_down(request));
         match asked.await {
@@ -431,10 +444,10 @@ impl Core {
 
 /// Finishes changes that were interrupted between their two steps, by a deadline or a new leader.
 /// Raft stays in joint consensus until then, and needs a majority of the old voters and of the new.
-pub(super) async fn finish_interrupted(core: Arc<Core>) {
+pub(super) async fn finish_interrupted_changes(core: Arc<Core>) {
     let mut metrics = core.metrics();
     loop {
-        if core.voters_to_settle_on().is_none() {
+        if core.final_voters().is_none() {
             if metrics.changed().await.is_err() {
                 return;
             }
@@ -442,12 +455,12 @@ pub(super) async fn finish_interrupted(core: Arc<Core>) {
         }
         let finish = async {
             let _turn = core.changing.lock().await;
-            let Some(voters) = core.voters_to_settle_on() else {
+            let Some(voters) = core.final_voters() else {
                 return Ok(());
             };
             tracing::info!(?voters, "finishing an interrupted membership change");
             let change = ChangeMembers::ReplaceAllVoters(voters);
-            changed(core.raft.change_membership(change, false).await)
+            map_change_result(core.raft.change_membership(change, false).await)
         };
         if let Ok(Err(error)) = tokio::time::timeout(FINISH_TIMEOUT, finish).await {
             tracing::debug!(%error, "membership change is not finished yet");
@@ -456,7 +469,7 @@ pub(super) async fn finish_interrupted(core: Arc<Core>) {
     }
 }
 
-fn changed<T>(result: Result<T, WriteError>) -> Result<()> {
+fn map_change_result<T>(result: Result<T, WriteError>) -> Result<()> {
     match result {
         Ok(_) => Ok(()),
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
@@ -465,15 +478,13 @@ fn changed<T>(result: Result<T, WriteError>) -> Result<()> {
                 | ChangeMembershipError::UncommittedLeaderLog(_) => {
                     Error::new(Code::OutOfSequence, error.to_string())
                 }
-                other => Error::internal(format!(
-                    "invalid membership change: {other}"
-                )),
+                other => Error::internal(format!("invalid membership change: {other}")),
             })
         }
         Err(RaftError::APIError(error)) => Err(Error::unavailable(format!(
             "the leader changed during the membership change: {error}"
         ))),
-        Err(RaftError::Fatal(fatal)) => Err(stopped(&fatal)),
+        Err(RaftError::Fatal(fatal)) => Err(stopped_error(&fatal)),
     }
 }
 
@@ -482,7 +493,7 @@ fn lag(last: Option<u64>, matched: Option<&LogId>) -> u64 {
     last.saturating_sub(matched.map_or(0, |id| id.index + 1))
 }
 
-fn left_ns(deadline: Instant) -> i64 {
+fn remaining_ns(deadline: Instant) -> i64 {
     let left = deadline.saturating_duration_since(Instant::now());
     i64::try_from(left.as_nanos()).unwrap_or(i64::MAX)
 }

@@ -23,19 +23,19 @@ mod convert;
 mod core;
 mod disk;
 mod evidence;
-mod figures;
-mod follow;
 mod health;
 mod members;
+mod metrics;
 mod monitor;
 mod network;
-mod pace;
+mod publish;
 mod reads;
 mod start;
 pub mod store;
 mod takeover;
 #[cfg(test)]
 mod tests;
+mod ticker;
 mod types;
 
 use std::collections::BTreeMap;
@@ -53,14 +53,14 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 pub use config::{Config, Timers};
 pub(crate) use disk::space_problem;
-pub use figures::{CommitDurations, Figures};
 pub(crate) use health::{Problem, Problems};
 pub use members::MemberStatus;
+pub use metrics::{CommitDurations, Figures};
 pub use network::RaftService;
 pub use types::{Member, PROPOSAL_BYTES_MAX, RaftId, TypeConfig};
 
-use self::core::{Core, stopped};
-use self::members::Change;
+use self::core::{Core, stopped_error};
+use self::members::MembershipChange;
 use self::types::{LeaderId, Proposal, Response};
 use crate::seam::{Follow, Leadership};
 use crate::state::{Applied, World};
@@ -75,9 +75,9 @@ const LAST_REPORT: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub struct Consensus {
     core: Arc<Core>,
-    readers: mpsc::Sender<reads::Reader>,
+    readers: mpsc::Sender<reads::PendingRead>,
     /// Last field, so that its threads end after everything else is dropped.
-    threads: Arc<start::Threads>,
+    threads: Arc<start::ConsensusRuntime>,
 }
 
 /// A submitted transaction. Dropping it does not cancel the transaction.
@@ -118,11 +118,11 @@ impl Consensus {
                     .hint("run `skep swarm leave` first"));
             }
             Err(RaftError::APIError(error)) => return Err(Error::internal(error.to_string())),
-            Err(RaftError::Fatal(fatal)) => return Err(stopped(&fatal)),
+            Err(RaftError::Fatal(fatal)) => return Err(stopped_error(&fatal)),
         }
         let led = self
             .core
-            .led(deadline, |leadership| leadership.is_self)
+            .wait_for_leadership(deadline, |leadership| leadership.is_self)
             .await;
         let term = led
             .ok_or_else(|| Error::new(Code::Timeout, "this manager did not become the leader"))?
@@ -145,7 +145,7 @@ impl Consensus {
     /// Whether this manager belongs to a Raft group, or is being added to one.
     pub async fn is_member(&self) -> Result<bool> {
         let initialized = self.core.raft.is_initialized().await;
-        initialized.map_err(|fatal| stopped(&fatal))
+        initialized.map_err(|fatal| stopped_error(&fatal))
     }
 
     /// Commits and applies a transaction, but only while this manager leads in `term`. After a
@@ -169,11 +169,11 @@ impl Consensus {
             .with_leader(LeaderId::new(term, self.core.me.raft_id))
             .responder(responder)
             .await
-            .map_err(|fatal| stopped(&fatal))?;
+            .map_err(|fatal| stopped_error(&fatal))?;
         Ok(Proposed(Box::pin(async move {
             match completed.await {
                 Ok(Ok(done)) => {
-                    commits.took(start.elapsed());
+                    commits.record(start.elapsed());
                     let Response { applied } = done.data;
                     applied.ok_or_else(|| Error::internal("log entry has no transaction"))
                 }
@@ -183,7 +183,7 @@ impl Consensus {
                 Ok(Err(error)) => Err(Error::unavailable(format!(
                     "the leader changed before the commit was confirmed: {error}"
                 ))),
-                Err(_) => Err(stopped(&"the change was still in flight")),
+                Err(_) => Err(stopped_error(&"the change was still in flight")),
             }
         })))
     }
@@ -217,8 +217,8 @@ impl Consensus {
     }
 
     /// Returns the same after a test write to the disk of every member. Takes seconds if one hangs.
-    pub(crate) async fn probe(&self) -> Problems {
-        self.core.probe().await
+    pub(crate) async fn probe_disks(&self) -> Problems {
+        self.core.probe_disks().await
     }
 
     /// Adds a manager to the Raft group as a voter, through the leader, whichever manager that is.
@@ -230,7 +230,7 @@ impl Consensus {
         member: Member,
         deadline: Instant,
     ) -> Result<()> {
-        let (core, change) = (self.core.clone(), Change::Add(raft_id, member));
+        let (core, change) = (self.core.clone(), MembershipChange::Add(raft_id, member));
         self.threads
             .run(core.change_members(change, deadline))
             .await?
@@ -239,7 +239,7 @@ impl Consensus {
     /// Removes a manager from the Raft group, through the leader, whichever manager that is.
     /// Refused when the remaining managers would lose their quorum.
     pub async fn remove_member(&self, raft_id: RaftId, deadline: Instant) -> Result<()> {
-        let (core, change) = (self.core.clone(), Change::Remove(raft_id));
+        let (core, change) = (self.core.clone(), MembershipChange::Remove(raft_id));
         self.threads
             .run(core.change_members(change, deadline))
             .await?
@@ -250,7 +250,7 @@ impl Consensus {
     pub async fn transfer_away(&self, deadline: Instant) -> Result<()> {
         let core = self.core.clone();
         self.threads
-            .run(async move { core.transfer_away(deadline).await })
+            .run(async move { core.transfer_leadership(deadline).await })
             .await?
     }
 
@@ -262,9 +262,9 @@ impl Consensus {
             .run(async move {
                 match leader {
                     Some(leader) if leader.raft_id != core.me.raft_id => {
-                        core.ask_to_step_down(&leader, deadline).await
+                        core.request_step_down(&leader, deadline).await
                     }
-                    _ => core.transfer_away(deadline).await,
+                    _ => core.transfer_leadership(deadline).await,
                 }
             })
             .await?
@@ -272,18 +272,18 @@ impl Consensus {
 
     /// Re-encrypts the data on disk with the newest data key, without interrupting service, and
     /// drops the older keys.
-    pub async fn seal_anew(&self) -> Result<()> {
+    pub async fn reencrypt(&self) -> Result<()> {
         let core = self.core.clone();
         let sealed = host::spawn_blocking(move || {
             // The store is closed, and is re-encrypted when it is opened the next time.
             let Some(store) = core.store.upgrade() else {
                 return Ok(());
             };
-            store.seal_all_anew(&|| core.stop.is_cancelled())
+            store.reencrypt_all(&|| core.stop.is_cancelled())
         });
         sealed
             .await
-            .map_err(|error| stopped(&error))?
+            .map_err(|error| stopped_error(&error))?
             .map_err(|error| {
                 Error::internal(format!("failed to re-encrypt the store: {error}"))
                     .hint("free up disk space; re-encryption is retried when the manager starts")
@@ -297,13 +297,13 @@ impl Consensus {
     }
 
     /// Waits until [`Consensus::fatal`] has an error, and returns it.
-    pub(crate) async fn failed(&self) -> Error {
+    pub(crate) async fn wait_for_failure(&self) -> Error {
         let mut fatal = self.fatal();
         drop(fatal.wait_for(Option::is_some).await);
         let error = fatal.borrow().clone();
         let _ = tokio::time::timeout(LAST_REPORT, self.core.disk.probe()).await;
         tokio::time::sleep(LAST_REPORT).await;
-        error.unwrap_or_else(|| stopped(&"shutting down"))
+        error.unwrap_or_else(|| stopped_error(&"shutting down"))
     }
 
     /// Stops consensus and closes the store. Transfer the leadership first; otherwise the others

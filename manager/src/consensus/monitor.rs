@@ -9,10 +9,10 @@ use openraft::async_runtime::WatchReceiver;
 use skep_proto::v1::{RaftProbeRequest, RaftReport};
 use tonic::Code;
 
-use super::convert::log_id_in;
+use super::convert::log_id_from_proto;
 use super::core::{Core, is_quorum};
-use super::health::{Assessment, Problem, Problems, STALL, matched};
-use super::network::Lane;
+use super::health::{HealthAssessment, Problem, Problems, STALL, matched_log_id};
+use super::network::TrafficClass;
 use super::types::{Member, RaftId};
 
 /// Interval between a leader's assessments.
@@ -27,7 +27,7 @@ const HANDOVER_PAUSE: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = STALL.saturating_add(Duration::from_millis(500));
 
 /// Keeps this manager's report current.
-pub(super) async fn report(core: Arc<Core>) {
+pub(super) async fn refresh_report(core: Arc<Core>) {
     let mut seen = core.evidence.watch();
     let mut reports = core.reports.subscribe();
     let mut leadership = core.leadership.subscribe();
@@ -36,13 +36,13 @@ pub(super) async fn report(core: Arc<Core>) {
     let mut fatal = core.fatal.subscribe();
     let mut abstains = core.eligibility.watch();
     loop {
-        let assessment = core.assess();
+        let assessment = core.assess_health();
         let is_timed = assessment.is_unsettled || assessment.leads_in.is_some();
         let pause = if assessment.is_unsettled {
-UNSETTLED_INTERVAL
-} else {
-ASSESS_INTERVAL
-};
+            UNSETTLED_INTERVAL
+        } else {
+            ASSESS_INTERVAL
+        };
         core.publish_report(assessment);
         // None of these channels closes, because `core` has their senders.
         tokio::select! {
@@ -73,7 +73,10 @@ pub(super) async fn hand_over_if_unhealthy(core: Arc<Core>) {
             continue;
         }
         tracing::warn!(problem, "this leader is unhealthy: transferring leadership");
-        if let Err(error) = core.transfer_away(Instant::now() + HANDOVER_TIMEOUT).await {
+        if let Err(error) = core
+            .transfer_leadership(Instant::now() + HANDOVER_TIMEOUT)
+            .await
+        {
             tracing::info!(%error, "leadership transfer was not confirmed");
         }
         tokio::time::sleep(HANDOVER_PAUSE).await;
@@ -83,14 +86,14 @@ pub(super) async fn hand_over_if_unhealthy(core: Arc<Core>) {
 
 impl Core {
     /// Updates the report that the links announce.
-    pub(super) fn publish_report(&self, assessment: Assessment) {
+    pub(super) fn publish_report(&self, assessment: HealthAssessment) {
         self.eligibility.set_unreachable(assessment.is_unreachable);
         let metrics = self.metrics().borrow_watched().clone();
         let group = metrics.membership_config.membership();
         let members = || group.nodes().map(|(id, _)| *id);
         for id in members() {
-            if let Some(at) = matched(&metrics, id).min(metrics.cluster_committed) {
-                self.eligibility.record(id, at);
+            if let Some(at) = matched_log_id(&metrics, id).min(metrics.cluster_committed) {
+                self.eligibility.record_acknowledged(id, at);
             }
         }
         let is_member = |id: &RaftId| group.get_node(id).is_some();
@@ -124,7 +127,8 @@ impl Core {
         let mut acknowledged = std::mem::take(&mut report.acknowledged);
         let own = acknowledged.remove(&self.me.raft_id);
         for (id, at) in &acknowledged {
-            self.eligibility.record(*id, log_id_in(at));
+            self.eligibility
+                .record_acknowledged(*id, log_id_from_proto(at));
         }
         self.reports.send_modify(|reports| {
             reports.insert(from, report);
@@ -140,7 +144,7 @@ impl Core {
 
     /// Returns the unhealthy members after a test write on all others, because a disk that hangs or
     /// fails goes unnoticed while the swarm is idle.
-    pub(super) async fn probe(&self) -> Problems {
+    pub(super) async fn probe_disks(&self) -> Problems {
         let known = self.problems();
         let members = self.members.borrow().clone();
         let untested = members.iter().filter(|(id, _)| !known.contains_key(*id));
@@ -153,16 +157,16 @@ impl Core {
     }
 
     /// Returns this manager's own problem after a test write.
-    pub(super) async fn probe_here(&self) -> Option<String> {
+    pub(super) async fn probe_local_disk(&self) -> Option<String> {
         self.disk.probe().await;
         self.own_problem().map(|problem| problem.to_string())
     }
 
     async fn probe_member(&self, id: RaftId, member: &Member) -> Option<String> {
         if id == self.me.raft_id {
-            return self.probe_here().await;
+            return self.probe_local_disk().await;
         }
-        let mut client = self.peers.client(id, &member.addr, Lane::Control);
+        let mut client = self.peers.client(id, &member.addr, TrafficClass::Control);
         let answer = client.probe(RaftProbeRequest { to: id });
         match tokio::time::timeout(PROBE_TIMEOUT, answer).await {
             Ok(Ok(answer)) if answer.get_ref().problem.is_empty() => None,

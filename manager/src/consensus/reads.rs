@@ -13,11 +13,11 @@ use skep_proto::v1::RaftReadIndexRequest;
 use skep_proto::{Code, Error, Result};
 use tokio::sync::{mpsc, oneshot};
 
-use super::convert::{log_id_in, vote_out};
-use super::core::{Core, stopped};
-use super::network::Lane;
+use super::convert::{log_id_from_proto, vote_to_proto};
+use super::core::{Core, stopped_error};
+use super::network::TrafficClass;
 use super::types::{LogId, RaftId, Vote};
-use crate::seam::another_leads;
+use crate::seam::wait_for_new_leader;
 use crate::state::World;
 
 /// Maximum linearizable reads waiting for the next leadership check.
@@ -28,43 +28,48 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Linearizable read waiting for the next leadership check.
-pub(super) struct Reader {
+pub(super) struct PendingRead {
     deadline: Instant,
     answer: oneshot::Sender<Result<Arc<World>>>,
 }
 
 /// Creates the queue of reads for the next leadership check.
-pub(super) fn queue() -> (mpsc::Sender<Reader>, mpsc::Receiver<Reader>) {
+pub(super) fn queue() -> (mpsc::Sender<PendingRead>, mpsc::Receiver<PendingRead>) {
     mpsc::channel(READERS_MAX)
 }
 
 /// Waits for the next leadership check and returns the state that it confirmed.
-pub(super) async fn read(queue: &mpsc::Sender<Reader>, deadline: Instant) -> Result<Arc<World>> {
+pub(super) async fn read(
+    queue: &mpsc::Sender<PendingRead>,
+    deadline: Instant,
+) -> Result<Arc<World>> {
     let (answer, answered) = oneshot::channel();
-    let reader = Reader { deadline, answer };
+    let reader = PendingRead { deadline, answer };
     let waited = tokio::time::timeout_at(deadline.into(), async {
         queue
             .send(reader)
             .await
-            .map_err(|_| stopped(&"shutting down"))?;
+            .map_err(|_| stopped_error(&"shutting down"))?;
         answered
             .await
-            .unwrap_or_else(|_| Err(stopped(&"shutting down")))
+            .unwrap_or_else(|_| Err(stopped_error(&"shutting down")))
     });
-    waited.await.unwrap_or_else(|_| Err(late()))
+    waited.await.unwrap_or_else(|_| Err(timeout_error()))
 }
 
-fn late() -> Error {
+fn timeout_error() -> Error {
     Error::new(
         Code::Unavailable,
         "timed out waiting for a leader to confirm the latest state",
     )
-    .hint("a majority of the managers must be reachable; `skep node ls` on any manager shows which \
-         are")
+    .hint(
+        "a majority of the managers must be reachable; `skep node ls` on any manager shows which \
+         are",
+    )
 }
 
 /// Runs one leadership check at a time for the queued reads, until consensus stops.
-pub(super) async fn serve(core: Arc<Core>, mut readers: mpsc::Receiver<Reader>) {
+pub(super) async fn serve(core: Arc<Core>, mut readers: mpsc::Receiver<PendingRead>) {
     let mut round = Vec::new();
     loop {
         tokio::select! {
@@ -73,8 +78,8 @@ pub(super) async fn serve(core: Arc<Core>, mut readers: mpsc::Receiver<Reader>) 
         }
         let latest = round.iter().map(|reader| reader.deadline).max();
         let result = tokio::select! {
-            result = fresh(&core, latest.unwrap_or_else(Instant::now)) => result,
-            () = core.stop.cancelled() => Err(stopped(&"shutting down")),
+            result = confirmed_world(&core, latest.unwrap_or_else(Instant::now)) => result,
+            () = core.stop.cancelled() => Err(stopped_error(&"shutting down")),
         };
         for reader in round.drain(..) {
             let _ = reader.answer.send(result.clone());
@@ -83,7 +88,7 @@ pub(super) async fn serve(core: Arc<Core>, mut readers: mpsc::Receiver<Reader>) 
 }
 
 /// Returns the state once it has everything that a quorum confirms as committed now.
-pub(super) async fn fresh(core: &Core, deadline: Instant) -> Result<Arc<World>> {
+pub(super) async fn confirmed_world(core: &Core, deadline: Instant) -> Result<Arc<World>> {
     let mut leadership = core.leadership.subscribe();
     loop {
         let asked = leadership.borrow_and_update().clone();
@@ -92,22 +97,22 @@ pub(super) async fn fresh(core: &Core, deadline: Instant) -> Result<Arc<World>> 
         let attempt = tokio::select! {
             attempt = tokio::time::timeout(ATTEMPT_TIMEOUT, core.read_index()) => attempt,
             // A leader that failed silently never answers; its successor does.
-            () = another_leads(&mut watched, &asked), if !asked.is_self => continue,
+            () = wait_for_new_leader(&mut watched, &asked), if !asked.is_self => continue,
         };
         match attempt {
             Ok(Ok(index)) => {
                 let applied = reached.wait_for(|at| at.is_some_and(|at| at.index >= index.index));
                 return match tokio::time::timeout_at(deadline.into(), applied).await {
                     Ok(Ok(_)) => Ok(core.published.world.load_full()),
-                    Ok(Err(_)) => Err(stopped(&"shutting down")),
-                    Err(_) => Err(late()),
+                    Ok(Err(_)) => Err(stopped_error(&"shutting down")),
+                    Err(_) => Err(timeout_error()),
                 };
             }
             Ok(Err(error)) if !error.is_retryable() => return Err(error),
             Ok(Err(_)) | Err(_) => {}
         }
         if Instant::now() >= deadline {
-            return Err(late());
+            return Err(timeout_error());
         }
         let pause = RETRY_PAUSE.min(deadline.saturating_duration_since(Instant::now()));
         let _ = tokio::time::timeout(pause, leadership.changed()).await;
@@ -122,29 +127,35 @@ impl Core {
             return Err(Error::unavailable("the swarm currently has no leader"));
         };
         if leader.raft_id == self.me.raft_id {
-            return self.read_index_here(None).await;
+            return self.read_index_as_leader(None).await;
         }
         let mut client = self
             .peers
-            .client(leader.raft_id, &leader.addr, Lane::Control);
+            .client(leader.raft_id, &leader.addr, TrafficClass::Control);
         // The leader counts a caller that names itself towards its quorum.
-        let confirms = !self.eligibility.abstains();
+        let confirms = !self.eligibility.is_abstaining();
         let question = RaftReadIndexRequest {
             to: leader.raft_id,
             from: if confirms { self.me.raft_id } else { 0 },
-            leader: Some(vote_out(&self.vote().await?)),
+            leader: Some(vote_to_proto(&self.vote().await?)),
         };
-        let answer = client.read_index(question).await.map_err(unreached)?;
+        let answer = client
+            .read_index(question)
+            .await
+            .map_err(to_retryable_error)?;
         answer
             .into_inner()
             .log_id
             .as_ref()
-            .map(log_id_in)
+            .map(log_id_from_proto)
             .ok_or_else(|| Error::internal("the read index has no log position"))
     }
 
     /// Returns the read index as the leader. `asker`: another manager and the vote that it follows.
-    pub(super) async fn read_index_here(&self, asker: Option<(RaftId, Vote)>) -> Result<LogId> {
+    pub(super) async fn read_index_as_leader(
+        &self,
+        asker: Option<(RaftId, Vote)>,
+    ) -> Result<LogId> {
         if let Some(index) = self.confirmed_index(asker).await? {
             return Ok(index);
         }
@@ -156,14 +167,14 @@ impl Core {
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(
                 Error::unavailable("the leader cannot reach a majority of the managers"),
             ),
-            Err(RaftError::Fatal(fatal)) => Err(stopped(&fatal)),
+            Err(RaftError::Fatal(fatal)) => Err(stopped_error(&fatal)),
         }
     }
 }
 
 /// Turns another manager's refusal into a retryable error, because the leader may just have
 /// changed. A missing permission stays final.
-fn unreached(status: tonic::Status) -> Error {
+fn to_retryable_error(status: tonic::Status) -> Error {
     let error = Error::from(status);
     match error.code() {
         Code::Permission => error,

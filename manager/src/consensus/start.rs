@@ -13,12 +13,12 @@ use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::abstain::Eligibility;
-use super::core::{Core, Me, stopped};
-use super::evidence::Evidence;
-use super::network::{Network, Peers, keep_links};
-use super::store::{self, Opened, Published};
+use super::core::{Core, LocalMember, stopped_error};
+use super::evidence::PeerEvidence;
+use super::network::{Network, Peers, maintain_links};
+use super::store::{self, OpenedStore, Published};
 use super::types::{Member, Raft};
-use super::{Config, Consensus, abstain, disk, follow, members, monitor, pace, reads, takeover};
+use super::{Config, Consensus, abstain, disk, members, monitor, publish, reads, takeover, ticker};
 use crate::state::node::newer_term;
 
 /// Threads reserved for consensus.
@@ -29,13 +29,13 @@ const FILE_THREADS_MAX: usize = 4;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Dedicated threads, so that load elsewhere cannot delay heartbeats and look like a dead manager.
-pub(super) struct Threads {
+pub(super) struct ConsensusRuntime {
     runtime: Option<Runtime>,
     handle: Handle,
     stop: CancellationToken,
 }
 
-impl Threads {
+impl ConsensusRuntime {
     #[allow(clippy::disallowed_methods, reason = "not in a simulation")]
     fn new(stop: CancellationToken) -> Result<Self> {
         if host::is_simulated() {
@@ -69,11 +69,11 @@ impl Threads {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T> {
         let task = self.handle.spawn(work);
-        task.await.map_err(|error| stopped(&error))
+        task.await.map_err(|error| stopped_error(&error))
     }
 }
 
-impl Drop for Threads {
+impl Drop for ConsensusRuntime {
     fn drop(&mut self) {
         self.stop.cancel();
         // The last handle may be dropped by one of these threads itself, which must not block.
@@ -85,24 +85,24 @@ impl Drop for Threads {
 
 pub(super) async fn start(config: Config) -> Result<Consensus> {
     let stop = CancellationToken::new();
-    let threads = Arc::new(Threads::new(stop.clone())?);
+    let threads = Arc::new(ConsensusRuntime::new(stop.clone())?);
     let peers = Arc::new(Peers::new(config.credentials.clone(), threads.handle()));
     let timers = config.timers;
     let core = threads.run(assemble(config, peers, stop)).await??;
-    core.publish_report(core.assess());
+    core.publish_report(core.assess_health());
     let (readers, waiting) = reads::queue();
     let handle = threads.handle();
-    handle.spawn(follow::publish(core.clone(), timers));
-    handle.spawn(pace::keep(core.clone(), timers.heartbeat));
-    handle.spawn(takeover::watch(core.clone()));
+    handle.spawn(publish::publish(core.clone(), timers));
+    handle.spawn(ticker::send_heartbeats(core.clone(), timers.heartbeat));
+    handle.spawn(takeover::watch_leader(core.clone()));
     handle.spawn(reads::serve(core.clone(), waiting));
-    handle.spawn(keep_links(core.clone()));
+    handle.spawn(maintain_links(core.clone()));
     let stop = &core.stop;
     let tasks = [
-        abstain::recover(core.clone()).boxed(),
-        disk::watch(core.clone()).boxed(),
-        members::finish_interrupted(core.clone()).boxed(),
-        monitor::report(core.clone()).boxed(),
+        abstain::run_recovery(core.clone()).boxed(),
+        disk::watch_disk(core.clone()).boxed(),
+        members::finish_interrupted_changes(core.clone()).boxed(),
+        monitor::refresh_report(core.clone()).boxed(),
         monitor::hand_over_if_unhealthy(core.clone()).boxed(),
     ];
     for task in tasks {
@@ -116,23 +116,23 @@ pub(super) async fn start(config: Config) -> Result<Consensus> {
 }
 
 async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) -> Result<Arc<Core>> {
-    let raft_config = Arc::new(config.raft()?);
+    let raft_config = Arc::new(config.to_openraft()?);
     let published = Arc::new(Published::default());
     let (opened, config) = {
         let published = published.clone();
-        host::spawn_blocking(move || open(config, published))
+        host::spawn_blocking(move || open_store(config, published))
             .await
-            .map_err(|error| stopped(&error))??
+            .map_err(|error| stopped_error(&error))??
     };
-    let Opened {
+    let OpenedStore {
         store,
         log,
         machine,
         lost_writes,
     } = opened;
-    let (place, weak) = (store.place().clone(), store.weak());
+    let (place, weak) = (store.location().clone(), store.weak());
     drop(store);
-    let evidence = Arc::new(Evidence::default());
+    let evidence = Arc::new(PeerEvidence::default());
     let eligibility = Arc::new(Eligibility::new(config.raft_id, lost_writes));
     let network = Network {
         peers: peers.clone(),
@@ -146,7 +146,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
             Error::internal(format!("{} cannot be used: {fatal}", config.dir.display()))
         })?;
     Ok(Arc::new(Core {
-        me: Me {
+        me: LocalMember {
             raft_id: config.raft_id,
             node_id: config.node_id,
             addr: config.addr,
@@ -159,7 +159,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
         peers,
         evidence,
         eligibility,
-        disk: disk::Disk::default(),
+        disk: disk::DiskHealth::default(),
         history: parking_lot::Mutex::default(),
         report: watch::Sender::default(),
         reports: watch::Sender::default(),
@@ -173,7 +173,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
     }))
 }
 
-fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config)> {
+fn open_store(mut config: Config, published: Arc<Published>) -> Result<(OpenedStore, Config)> {
     let force = config.force_new_cluster;
     let mut opened = store::open(&config.dir, config.keys.clone(), published.clone(), force)?;
     let failed = |what: &str, error: io::Error| {
@@ -182,7 +182,7 @@ fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config
     };
     config.raft_id = opened
         .store
-        .identity(config.raft_id)
+        .load_or_init_raft_id(config.raft_id)
         .map_err(|error| failed("store this manager's Raft id", error))?;
     if force {
         let me = Member {
@@ -193,7 +193,7 @@ fn open(mut config: Config, published: Arc<Published>) -> Result<(Opened, Config
         let reported = world.nodes().filter_map(|node| newer_term(node)).max();
         opened
             .store
-            .force_alone(config.raft_id, me, reported.unwrap_or(0))
+            .force_single_member(config.raft_id, me, reported.unwrap_or(0))
             .map_err(|error| failed("force a new single-manager cluster", error))?;
         opened.lost_writes = false;
     }
@@ -213,7 +213,7 @@ pub(super) async fn stop(core: Arc<Core>) -> Result<()> {
     core.raft
         .shutdown()
         .await
-        .map_err(|error| stopped(&error))?;
+        .map_err(|error| stopped_error(&error))?;
     let closed = tokio::time::timeout(CLOSE_TIMEOUT, core.place.closed());
     if closed.await.is_err() {
         tracing::warn!("stopped while the Raft store is still in use");

@@ -15,9 +15,9 @@ use futures_util::stream::FuturesUnordered;
 use openraft::raft::TransferLeaderRequest;
 use skep_proto::v1::RaftEvidenceRequest;
 
-use super::convert::{log_id_in, vote_in};
+use super::convert::{log_id_from_proto, vote_from_proto};
 use super::core::{Core, is_quorum};
-use super::network::Lane;
+use super::network::TrafficClass;
 use super::types::{LogId, Member, RaftId, Vote};
 
 /// Timeout for the other voters' answers.
@@ -35,18 +35,18 @@ const RATE_MAX: usize = 5;
 const RATE_SPAN: Duration = Duration::from_secs(5);
 
 /// Watches for a dead leader until consensus stops.
-pub(super) async fn watch(core: Arc<Core>) {
+pub(super) async fn watch_leader(core: Arc<Core>) {
     let mut seen = core.evidence.watch();
     let mut recent = VecDeque::new();
     let mut asked = (Vote::new(0, 0), 0);
     loop {
-        let again = match core.vote_and_last().await {
+        let again = match core.vote_and_last_log_id().await {
             Ok((vote, _)) if is_gone(&core, &vote) => {
                 if asked.0 != vote {
                     asked = (vote, 0);
                 }
                 asked.1 += 1;
-                asked.1 <= ASKED_MAX && !replace(&core, vote, &mut recent).await
+                asked.1 <= ASKED_MAX && !replace_leader(&core, vote, &mut recent).await
             }
             Ok(_) => false,
             Err(_) => return,
@@ -65,12 +65,13 @@ fn is_gone(core: &Core, vote: &Vote) -> bool {
 }
 
 /// Last log id and Raft id of a voter; the greatest should lead.
-type Standing = (Option<LogId>, RaftId);
+type CandidateRank = (Option<LogId>, RaftId);
 
 /// Replaces the dead leader of `vote`, or leaves that to a voter ahead of this one. `false`: not
 /// enough others confirm the failure yet.
-async fn replace(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> bool {
-    let (Ok(group), Ok((current, last))) = (core.group().await, core.vote_and_last().await) else {
+async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> bool {
+    let (Ok(group), Ok((current, last))) = (core.group().await, core.vote_and_last_log_id().await)
+    else {
         return true;
     };
     let (me, leader) = (core.me.raft_id, vote.leader_id.node_id);
@@ -87,9 +88,9 @@ async fn replace(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> boo
         .collect();
     let mut asked: FuturesUnordered<_> = others
         .iter()
-        .map(|(id, member)| ask(core, *id, member, leader))
+        .map(|(id, member)| poll_voter(core, *id, member, leader))
         .collect();
-    let mut agreeing: Vec<Standing> = vec![(last, me)];
+    let mut agreeing: Vec<CandidateRank> = vec![(last, me)];
     let mut campaigns = false;
     let mut until = started + ASK_TIMEOUT;
     while let Ok(Some(answer)) = tokio::time::timeout_at(until.into(), asked.next()).await {
@@ -116,7 +117,7 @@ async fn replace(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> boo
     let before_us = agreeing.iter().filter(|other| **other > (last, me)).count();
     let turn = STAGGER.saturating_mul(u32::try_from(before_us).unwrap_or(u32::MAX));
     tokio::time::sleep(turn).await;
-    match core.vote_and_last().await {
+    match core.vote_and_last_log_id().await {
         Ok((now, _)) if now == vote && is_gone(core, &vote) => {}
         _ => return true,
     }
@@ -147,13 +148,18 @@ async fn replace(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>) -> boo
 }
 
 /// Returns a voter's state, if it also sees that `leader` is gone.
-async fn ask(core: &Core, id: RaftId, member: &Member, leader: RaftId) -> Option<(Standing, Vote)> {
-    let mut client = core.peers.client(id, &member.addr, Lane::Control);
+async fn poll_voter(
+    core: &Core,
+    id: RaftId,
+    member: &Member,
+    leader: RaftId,
+) -> Option<(CandidateRank, Vote)> {
+    let mut client = core.peers.client(id, &member.addr, TrafficClass::Control);
     let question = client.evidence(RaftEvidenceRequest { to: id, leader });
     let answer = tokio::time::timeout(ASK_TIMEOUT, question).await.ok()?;
     let answer = answer.ok()?.into_inner();
-    let vote = answer.vote.as_ref().map(vote_in)?;
+    let vote = answer.vote.as_ref().map(vote_from_proto)?;
     answer
         .gone
-        .then(|| ((answer.last.as_ref().map(log_id_in), id), vote))
+        .then(|| ((answer.last.as_ref().map(log_id_from_proto), id), vote))
 }

@@ -13,7 +13,7 @@ use skep_proto::Result;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::feed::{Feed, News};
+use super::feed::{Feed, FeedItem};
 use super::read::EventFilter;
 use crate::state::{Applied, Changed};
 
@@ -29,27 +29,27 @@ const TASK_BYTES: usize = 2 << 10;
 
 /// One watcher's unread news.
 pub(super) struct Backlog {
-    shared: Arc<Shared>,
+    shared: Arc<SharedBacklog>,
     _reading: AbortOnDropHandle<()>,
 }
 
-struct Shared {
-    unread: Mutex<Unread>,
+struct SharedBacklog {
+    unread: Mutex<UnreadQueue>,
     more: Notify,
 }
 
 impl Backlog {
     /// Starts to read the feed. Leaves out transactions that `filter` does not concern.
-    pub fn begin(mut feed: Feed, filter: EventFilter) -> Self {
-        let shared = Arc::new(Shared {
-            unread: Mutex::new(Unread::new(BYTES_MAX)),
+    pub fn start(mut feed: Feed, filter: EventFilter) -> Self {
+        let shared = Arc::new(SharedBacklog {
+            unread: Mutex::new(UnreadQueue::new(BYTES_MAX)),
             more: Notify::new(),
         });
         let filled = shared.clone();
         let reading = tokio::spawn(async move {
             loop {
                 let news = feed.next().await;
-                if let Ok(News::Applied(applied)) = &news
+                if let Ok(FeedItem::Applied(applied)) = &news
                     && !applied
                         .changed
                         .iter()
@@ -72,7 +72,7 @@ impl Backlog {
     }
 
     /// Waits for the next item. Fails when this manager stops, and must not be called again then.
-    pub async fn next(&self) -> Result<News> {
+    pub async fn next(&self) -> Result<FeedItem> {
         loop {
             let next = self.shared.lock().pop();
             match next {
@@ -83,20 +83,20 @@ impl Backlog {
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Unread> {
+impl SharedBacklog {
+    fn lock(&self) -> MutexGuard<'_, UnreadQueue> {
         self.unread.lock()
     }
 }
 
 /// Queue of unread news with their sizes.
-struct Unread {
-    news: VecDeque<(Result<News>, usize)>,
+struct UnreadQueue {
+    news: VecDeque<(Result<FeedItem>, usize)>,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl Unread {
+impl UnreadQueue {
     fn new(bytes_max: usize) -> Self {
         Self {
             news: VecDeque::new(),
@@ -105,45 +105,46 @@ impl Unread {
         }
     }
 
-    fn push(&mut self, news: Result<News>) {
+    fn push(&mut self, news: Result<FeedItem>) {
         if self.bytes > self.bytes_max || self.news.len() >= ITEMS_MAX {
-            self.give_up();
+            self.discard_all();
         }
-        let bytes = size(&news);
+        let bytes = estimated_size(&news);
         self.bytes += bytes;
         self.news.push_back((news, bytes));
     }
 
-    fn pop(&mut self) -> Option<Result<News>> {
+    fn pop(&mut self) -> Option<Result<FeedItem>> {
         let (news, bytes) = self.news.pop_front()?;
         self.bytes -= bytes;
         Some(news)
     }
 
     /// Keeps nothing of the unread news but their number.
-    fn give_up(&mut self) {
+    fn discard_all(&mut self) {
         let unread = std::mem::take(&mut self.news).into_iter();
         let missed = unread.map(|(news, _)| match news {
-            Ok(News::Missed(missed)) => missed,
+            Ok(FeedItem::Missed(missed)) => missed,
             _ => 1,
         });
         let missed = missed.sum();
-        self.news.push_back((Ok(News::Missed(missed)), ITEM_BYTES));
+        self.news
+            .push_back((Ok(FeedItem::Missed(missed)), ITEM_BYTES));
         self.bytes = ITEM_BYTES;
     }
 }
 
 /// Returns about how much memory an item keeps.
-fn size(news: &Result<News>) -> usize {
+fn estimated_size(news: &Result<FeedItem>) -> usize {
     let objects = match news {
-        Ok(News::Applied(applied)) => objects_size(applied),
+        Ok(FeedItem::Applied(applied)) => objects_size(applied),
         _ => 0,
     };
     ITEM_BYTES + objects
 }
 
 fn objects_size(applied: &Applied) -> usize {
-    fn both<T: Message>(before: &Option<Arc<T>>, after: &Option<Arc<T>>) -> usize {
+    fn pair_size<T: Message>(before: &Option<Arc<T>>, after: &Option<Arc<T>>) -> usize {
         [before, after]
             .into_iter()
             .flatten()
@@ -151,14 +152,14 @@ fn objects_size(applied: &Applied) -> usize {
             .sum()
     }
     let sizes = applied.changed.iter().map(|changed| match changed {
-        Changed::Cluster(before, after) => both(before, after),
-        Changed::Node(before, after) => both(before, after),
-        Changed::Service(before, after) => both(before, after),
+        Changed::Cluster(before, after) => pair_size(before, after),
+        Changed::Node(before, after) => pair_size(before, after),
+        Changed::Service(before, after) => pair_size(before, after),
         Changed::Task(..) => TASK_BYTES,
-        Changed::Secret(before, after) => both(before, after),
-        Changed::Config(before, after) => both(before, after),
-        Changed::Network(before, after) => both(before, after),
-        Changed::Volume(before, after) => both(before, after),
+        Changed::Secret(before, after) => pair_size(before, after),
+        Changed::Config(before, after) => pair_size(before, after),
+        Changed::Network(before, after) => pair_size(before, after),
+        Changed::Volume(before, after) => pair_size(before, after),
     });
     sizes.sum()
 }
@@ -187,15 +188,15 @@ mod tests {
     #[test]
     fn news_beyond_the_limit_are_let_go_and_counted() {
         let all: Vec<_> = (1..=9).map(|version| of_a_config(version, 2_000)).collect();
-        let mut unread = Unread::new(8_000);
+        let mut unread = UnreadQueue::new(8_000);
         for applied in &all {
-            unread.push(Ok(News::Applied(applied.clone())));
+            unread.push(Ok(FeedItem::Applied(applied.clone())));
         }
         let kept = all.iter().filter(|applied| Arc::strong_count(applied) > 1);
         let kept: Vec<u64> = kept.map(|applied| applied.version).collect();
         let told = std::iter::from_fn(|| unread.pop()).map(|news| match news {
-            Ok(News::Applied(applied)) => (applied.version, 0),
-            Ok(News::Missed(missed)) => (0, missed),
+            Ok(FeedItem::Applied(applied)) => (applied.version, 0),
+            Ok(FeedItem::Missed(missed)) => (0, missed),
             _ => panic!(),
         });
         let told: Vec<_> = told.collect();
@@ -207,12 +208,12 @@ mod tests {
 
     #[test]
     fn a_watcher_has_no_endless_list_of_small_news() {
-        let mut unread = Unread::new(usize::MAX);
+        let mut unread = UnreadQueue::new(usize::MAX);
         for _ in 0..=ITEMS_MAX {
-            unread.push(Ok(News::Led(Vec::new())));
+            unread.push(Ok(FeedItem::Led(Vec::new())));
         }
         assert_eq!(unread.news.len(), 2);
         let first = unread.pop().unwrap();
-        assert!(matches!(first, Ok(News::Missed(missed)) if missed == 8_192));
+        assert!(matches!(first, Ok(FeedItem::Missed(missed)) if missed == 8_192));
     }
 }

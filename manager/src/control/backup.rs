@@ -19,7 +19,7 @@ const PART_BYTES: usize = 256 << 10;
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Streams a backup of `world`; `term` is the leadership term at that version.
-pub(crate) fn parts(
+pub(crate) fn stream_backup(
     world: Arc<World>,
     term: u64,
     now: Nanos,
@@ -35,24 +35,24 @@ pub(crate) fn parts(
     };
     let (parts, receiver) = mpsc::channel(2);
     tokio::spawn(async move {
-        let mut data = backup::first_line_of(world.level()).into_bytes();
-        data.extend(backup::head(head));
+        let mut data = backup::first_line_for_level(world.level()).into_bytes();
+        data.extend(backup::encode_head(head));
         let mut count = 0;
         for object in world.objects() {
             count += 1;
-            data.extend(backup::object(object));
-            if data.len() >= PART_BYTES && !send(&parts, &mut data).await {
+            data.extend(backup::encode_object(object));
+            if data.len() >= PART_BYTES && !send_part(&parts, &mut data).await {
                 return;
             }
         }
-        data.extend(backup::end(count));
-        send(&parts, &mut data).await;
+        data.extend(backup::encode_end(count));
+        send_part(&parts, &mut data).await;
     });
     Ok(ReceiverStream::new(receiver))
 }
 
 /// Sends the data collected so far. Returns false if the client has stopped reading.
-async fn send(parts: &mpsc::Sender<Result<BackupPart>>, data: &mut Vec<u8>) -> bool {
+async fn send_part(parts: &mpsc::Sender<Result<BackupPart>>, data: &mut Vec<u8>) -> bool {
     let part = BackupPart {
         data: std::mem::take(data).into(),
     };

@@ -41,7 +41,7 @@ pub(super) struct Call {
 impl Call {
     /// Authorizes a call of `path`, a method in the table of `skep_proto::access`, by the state of
     /// `world`.
-    pub fn of<T>(
+    pub fn authorize<T>(
         world: &World,
         request: &tonic::Request<T>,
         path: &str,
@@ -57,13 +57,13 @@ impl Call {
             from_manager,
             forwarded: from_manager && metadata.contains_key(FORWARDED_METADATA),
             rights,
-            origin: Origin::of(request),
+            origin: Origin::from_request(request),
             action,
         })
     }
 
     /// Authorizes the caller again, by a newer state in which its context may be revoked.
-    pub fn check_again(&self, world: &World) -> Result<()> {
+    pub fn reauthorize(&self, world: &World) -> Result<()> {
         match self.asker() {
             Some(_) => rights(world, &self.caller).map(|_| ()),
             None => Ok(()),
@@ -84,8 +84,8 @@ impl Call {
     }
 
     /// Takes over the rights of the context for which another manager forwards a write.
-    pub fn on_behalf(&mut self, world: &World, asker: &Asker) -> Result<()> {
-        let role = PeerRole::of_context(asker.role())
+    pub fn impersonate(&mut self, world: &World, asker: &Asker) -> Result<()> {
+        let role = PeerRole::from_context_role(asker.role())
             .ok_or_else(|| Error::invalid("asker.role", "is not supported by this version"))?;
         let Caller::Certified(_, from) = &self.caller else {
             return Ok(());
@@ -101,13 +101,11 @@ impl Call {
     }
 
     /// Refuses a verb reserved for managers if an operator sends it.
-    pub fn allow(&self, verb: &Verb) -> Result<()> {
+    pub fn check_verb(&self, verb: &Verb) -> Result<()> {
         if self.from_manager || !is_internal(verb) {
             return Ok(());
         }
-        Err(Error::permission(
-            "only managers may send this request",
-        ))
+        Err(Error::permission("only managers may send this request"))
     }
 }
 
@@ -118,7 +116,7 @@ pub(super) fn role_refusal<T>(
     verb: Option<&Verb>,
 ) -> Option<Error> {
     let rights = rights(world, &skep_proto::transport::caller(request).ok()?).ok()?;
-    rights.role_allows(world, verb?).err()
+    rights.check_role(world, verb?).err()
 }
 
 /// Whether only managers may send this verb, because it reports a fact. Operators state what they

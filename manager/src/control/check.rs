@@ -17,7 +17,7 @@ use crate::state::{Nanos, Seed, World};
 ///
 /// # Errors
 /// The first error among `writes`, with which the check ends.
-pub(super) fn refused(
+pub(super) fn find_refused_writes(
     rights: &Rights,
     world: &World,
     writes: impl IntoIterator<Item = Result<WriteRequest>>,
@@ -34,7 +34,7 @@ pub(super) fn refused(
         let seed = Seed(seed.0.wrapping_add(write.into()));
         let allowed = match &mut request.verb {
             Some(verb) => rights
-                .write(&world, verb)
+                .check_write(&world, verb)
                 .and_then(|()| complete(&world, verb)),
             None => Ok(()),
         };
@@ -58,7 +58,7 @@ pub(super) fn refused(
 
 #[cfg(test)]
 mod tests {
-    use skep_core::rights::Holder;
+    use skep_core::rights::ContextIdentity;
     use skep_core::testing::{Swarm, spec};
     use skep_proto::v1::{
         Cluster, ContextGrant, ContextRole, CreateFile, CreateService, FileReference, FileSpec,
@@ -110,7 +110,7 @@ mod tests {
         };
         let writes = writes.iter().cloned().map(Ok);
         let now = swarm.now + 1;
-        let refused = refused(rights, &swarm.world, writes, now, Seed(1), complete);
+        let refused = find_refused_writes(rights, &swarm.world, writes, now, Seed(1), complete);
         (refused.unwrap(), completed)
     }
 
@@ -126,12 +126,12 @@ mod tests {
             contexts: vec![grant],
             ..swarm.cluster()
         });
-        let holder = Holder {
+        let holder = ContextIdentity {
             name: "ann",
             role: ContextRole::Operator,
             not_after_ns: 0,
         };
-        let operator = Rights::of(&swarm.cluster(), holder).unwrap();
+        let operator = Rights::for_context(&swarm.cluster(), holder).unwrap();
         let rotate = write(Verb::RotateRootCa(RotateRootCa::default()));
         let writes = [rotate.clone(), rotate];
         let (refused, completed) = check(&operator, &swarm, &writes);

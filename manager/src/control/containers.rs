@@ -9,26 +9,26 @@ use super::resolve;
 use crate::state::World;
 
 /// Resolves a reference to the id of a service or a task, and the container's name.
-pub(super) fn find(world: &World, reference: &str) -> Result<String> {
+pub(super) fn resolve_reference(world: &World, reference: &str) -> Result<String> {
     let (reference, container) = companions::split(reference);
     let id = resolve::service_or_task(world, reference)?;
     if let Some(task) = world.task(&id) {
-        of_task(world, task, container)?;
+        check_task_container(world, task, container)?;
     } else if let Some(service) = world.service(&id) {
         // Tasks of an earlier template may have had the container.
-        must_have(service.templates.iter(), container, service.name())?;
+        require_container(service.templates.iter(), container, service.name())?;
     }
     Ok(companions::reference(&id, container))
 }
 
 /// Checks that the task has a container of this name; an empty one is the main container's.
-pub(super) fn of_task(world: &World, task: &Task, container: &str) -> Result<()> {
+pub(super) fn check_task_container(world: &World, task: &Task, container: &str) -> Result<()> {
     let service: Option<&Service> = world.service(&task.service_id).map(AsRef::as_ref);
     let template = service.and_then(|service| service.template(task.template_version));
-    must_have(template.into_iter(), container, &task.short_name())
+    require_container(template.into_iter(), container, &task.short_name())
 }
 
-fn must_have<'a>(
+fn require_container<'a>(
     templates: impl Iterator<Item = &'a Template>,
     wanted: &str,
     owner: &str,
@@ -49,13 +49,13 @@ fn must_have<'a>(
         format!("{owner} has no sidecar or init container named {wanted}"),
     );
     Err(error.hint(if names.is_empty() {
-"omit the name: it has only its main container".to_owned()
-} else {
-format!(
+        "omit the name: it has only its main container".to_owned()
+    } else {
+        format!(
             "it has {}; omit the name for the main container",
             names.join(", ")
         )
-}))
+    }))
 }
 
 #[cfg(test)]
@@ -78,10 +78,10 @@ mod tests {
             }),
             ..Template::default()
         };
-        let check = |name: &str| must_have([&template].into_iter(), name, "web.1");
+        let check = |name: &str| require_container([&template].into_iter(), name, "web.1");
         assert_eq!((check(""), check("log")), (Ok(()), Ok(())));
         let error = check("web").unwrap_err();
         assert!(error.hint.contains("log, proxy"), "{error}");
-        assert!(must_have(std::iter::empty(), "x", "web").is_err());
+        assert!(require_container(std::iter::empty(), "x", "web").is_err());
     }
 }

@@ -6,8 +6,8 @@ use skep_proto::Result;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 
-use super::read::{Happened, leader_events};
-use super::stream::stopping;
+use super::read::{FilterableEvent, leader_events};
+use super::stream::shutdown_error;
 use crate::clock::now_ns;
 use crate::seam::{Follow, Leadership};
 use crate::state::{Applied, World};
@@ -21,10 +21,10 @@ pub(super) struct Feed {
 }
 
 /// An item of the feed.
-pub(super) enum News {
+pub(super) enum FeedItem {
     Applied(Arc<Applied>),
     /// Another manager became the leader.
-    Led(Vec<Happened>),
+    Led(Vec<FilterableEvent>),
     /// The subscriber lagged behind and missed this many transactions.
     Missed(u64),
 }
@@ -48,28 +48,28 @@ impl Feed {
     }
 
     /// Waits for the next item. Fails when this manager stops.
-    pub async fn next(&mut self) -> Result<News> {
+    pub async fn next(&mut self) -> Result<FeedItem> {
         loop {
             tokio::select! {
                 biased;
                 applied = self.applied.recv() => return match applied {
-                    Ok(applied) => Ok(News::Applied(applied)),
-                    Err(RecvError::Lagged(missed)) => Ok(News::Missed(missed)),
-                    Err(RecvError::Closed) => Err(stopping()),
+                    Ok(applied) => Ok(FeedItem::Applied(applied)),
+                    Err(RecvError::Lagged(missed)) => Ok(FeedItem::Missed(missed)),
+                    Err(RecvError::Closed) => Err(shutdown_error()),
                 },
                 changed = self.leadership.changed() => {
                     if changed.is_err() {
-                        return Err(stopping());
+                        return Err(shutdown_error());
                     }
                     if let Some(happened) = self.leader_changed() {
-                        return Ok(News::Led(happened));
+                        return Ok(FeedItem::Led(happened));
                     }
                 }
             }
         }
     }
 
-    fn leader_changed(&mut self) -> Option<Vec<Happened>> {
+    fn leader_changed(&mut self) -> Option<Vec<FilterableEvent>> {
         let new = leader_of(&self.leadership.borrow_and_update());
         // Ignores the gap between two leaders, because the event is about who succeeds whom.
         if new.is_empty() || new == self.leader {

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use skep_core::rights::Deed;
+use skep_core::rights::WriteAction;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::transport::Origin;
@@ -13,7 +13,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::record::about;
+use super::record::new_audit_record;
 use super::service::ControlService;
 use crate::identity::{issue_context, random_id};
 
@@ -33,7 +33,7 @@ impl ControlService {
         let (operator, grant) = issue_context(cluster, request)?;
         let role = grant.role();
         let verb = Verb::RecordContext(RecordContext { grant: Some(grant) });
-        let deed = Deed::of(&world, &verb);
+        let deed = WriteAction::from_verb(&world, &verb);
         let write = WriteRequest {
             request_id: random_id()?,
             verb: Some(verb),
@@ -51,7 +51,7 @@ impl ControlService {
         }
         self.audit_log().write(AuditRecord {
             detail: role.word().to_owned(),
-            ..about(origin, deed.action, deed.object, &world, self.node_id())
+            ..new_audit_record(origin, deed.action, deed.object, &world, self.node_id())
         });
         let managers = world.nodes().filter_map(|node| {
             node.manager.as_ref().map(|manager| ManagerPeer {

@@ -10,7 +10,7 @@ use crate::consensus::{self, Problems};
 use crate::state::World;
 
 /// Adds the reason to each manager among `objects` that is shown as unreachable.
-pub(super) fn annotate<'a>(
+pub(super) fn annotate_health<'a>(
     objects: impl IntoIterator<Item = &'a mut Object>,
     members: &dyn Members,
 ) {
@@ -26,7 +26,7 @@ pub(super) fn annotate<'a>(
 }
 
 /// Returns the problem of a node, if it is an unhealthy manager.
-pub(super) fn problem(node: &Node, unhealthy: &Problems) -> Option<Problem> {
+pub(super) fn node_problem(node: &Node, unhealthy: &Problems) -> Option<Problem> {
     let problem = unhealthy.get(&node.manager.as_ref()?.raft_id)?;
     Some(Problem {
         about: format!("manager {}", node_name(node)),
@@ -37,7 +37,7 @@ pub(super) fn problem(node: &Node, unhealthy: &Problems) -> Option<Problem> {
 
 /// Adds the unhealthy managers to an explanation of the whole swarm, and how many more losses its
 /// quorum would survive.
-pub(super) fn explain(
+pub(super) fn explain_health(
     explanation: &mut Explanation,
     world: &World,
     voters: &BTreeSet<u64>,
@@ -88,7 +88,7 @@ pub(super) fn explain(
 mod tests {
     use super::*;
     use crate::consensus::Problem::{DiskFull, Learner, Unreachable};
-    use crate::control::survey::conclude;
+    use crate::control::explanation::set_headline;
 
     fn explained(voters: u64, unhealthy: &[(u64, consensus::Problem)]) -> Explanation {
         let mut explanation = Explanation {
@@ -97,8 +97,8 @@ mod tests {
         };
         let unhealthy = unhealthy.iter().map(|(id, why)| (*id, why.to_string()));
         let (voters, unhealthy) = ((1..=voters).collect(), unhealthy.collect());
-        explain(&mut explanation, &World::default(), &voters, &unhealthy);
-        conclude(&mut explanation);
+        explain_health(&mut explanation, &World::default(), &voters, &unhealthy);
+        set_headline(&mut explanation);
         explanation
     }
 
@@ -108,9 +108,7 @@ mod tests {
         assert_eq!(well.headline, "nothing is wrong");
         assert_eq!(
             well.notes,
-            [
-                "checked 2 services, 3 nodes and 3 managers; quorum would survive the loss of 1 more"
-            ]
+            ["checked 2 services, 3 nodes and 3 managers; quorum would survive the loss of 1 more"]
         );
         let short = explained(3, &[(2, Unreachable)]);
         assert_eq!(short.headline, "1 thing is wrong");

@@ -16,16 +16,16 @@ const PLAIN_MAX: u32 = 8;
 const TRIES_MAX: u32 = 64;
 
 /// Sequence of candidate names for one request.
-pub(super) struct Names {
+pub(super) struct NameGenerator {
     request: WriteRequest,
     rng: ChaCha12Rng,
     tried: u32,
 }
 
-impl Names {
+impl NameGenerator {
     /// Returns the candidates if `request`, which has an id, creates a service without a
     /// name.
-    pub fn wanted(request: &WriteRequest) -> Option<Self> {
+    pub fn for_request(request: &WriteRequest) -> Option<Self> {
         match &request.verb {
             Some(Verb::CreateService(verb)) if verb.spec.as_ref()?.name.is_empty() => Some(Self {
                 rng: Seed(0).generator("service name", &request.request_id),
@@ -40,7 +40,7 @@ impl Names {
     /// attempt.
     pub fn next(&mut self, world: &World) -> Option<WriteRequest> {
         while self.tried < TRIES_MAX {
-            let name = self.invent();
+            let name = self.generate();
             if world.service_named(&name).is_none() {
                 let mut request = self.request.clone();
                 if let Some(Verb::CreateService(verb)) = &mut request.verb {
@@ -52,9 +52,9 @@ impl Names {
         None
     }
 
-    fn invent(&mut self) -> String {
-        let adjective = self.draw(&ADJECTIVES);
-        let noun = self.draw(&NOUNS);
+    fn generate(&mut self) -> String {
+        let adjective = self.pick_word(&ADJECTIVES);
+        let noun = self.pick_word(&NOUNS);
         self.tried += 1;
         if self.tried <= PLAIN_MAX {
             format!("{adjective}_{noun}")
@@ -63,7 +63,7 @@ impl Names {
         }
     }
 
-    fn draw(&mut self, words: &[&'static str]) -> &'static str {
+    fn pick_word(&mut self, words: &[&'static str]) -> &'static str {
         let at = self.rng.next_u32() as usize % words.len().max(1);
         words.get(at).copied().unwrap_or_default()
     }
@@ -122,12 +122,12 @@ mod tests {
     fn a_request_has_the_same_names_on_every_manager_and_others_have_others() {
         let world = World::default();
         let names = |id: &str| -> Vec<String> {
-            let mut names = Names::wanted(&nameless(id)).unwrap();
+            let mut names = NameGenerator::for_request(&nameless(id)).unwrap();
             (0..TRIES_MAX).map(|_| name(names.next(&world))).collect()
         };
         assert_eq!(names("r1"), names("r1"));
         assert_ne!(names("r1")[0], names("r2")[0]);
-        let mut few = Names::wanted(&nameless("r1")).unwrap();
+        let mut few = NameGenerator::for_request(&nameless("r1")).unwrap();
         while few.next(&world).is_some() {}
         assert_eq!(few.tried, TRIES_MAX, "it ends");
     }
@@ -138,14 +138,14 @@ mod tests {
         if let Some(Verb::CreateService(verb)) = &mut named.verb {
             verb.spec.as_mut().unwrap().name = "web".to_owned();
         }
-        assert!(Names::wanted(&named).is_none());
-        assert!(Names::wanted(&WriteRequest::default()).is_none());
+        assert!(NameGenerator::for_request(&named).is_none());
+        assert!(NameGenerator::for_request(&WriteRequest::default()).is_none());
         let no_spec = Verb::CreateService(CreateService { spec: None });
         let no_spec = WriteRequest {
             verb: Some(no_spec),
             ..WriteRequest::default()
         };
-        assert!(Names::wanted(&no_spec).is_none());
+        assert!(NameGenerator::for_request(&no_spec).is_none());
     }
 
     #[test]

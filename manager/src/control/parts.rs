@@ -118,11 +118,13 @@ pub trait EndManager: Send + Sync + 'static {
 impl Members for Consensus {
     fn reachability(&self) -> BTreeMap<u64, Reachability> {
         let problems = self.problems();
-        let reachability = |id| if problems.contains_key(&id) {
-(id, Reachability::Unreachable)
-} else {
-(id, Reachability::Reachable)
-};
+        let reachability = |id| {
+            if problems.contains_key(&id) {
+                (id, Reachability::Unreachable)
+            } else {
+                (id, Reachability::Reachable)
+            }
+        };
         let members = self.members().into_iter();
         members.map(|member| reachability(member.raft_id)).collect()
     }
@@ -141,6 +143,6 @@ impl Members for Consensus {
     }
 
     fn probe(&self) -> BoxFuture<'_, BTreeMap<u64, String>> {
-        Box::pin(Consensus::probe(self))
+        Box::pin(Consensus::probe_disks(self))
     }
 }

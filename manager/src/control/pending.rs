@@ -10,14 +10,14 @@ use super::reach::Responses;
 use crate::audit::AuditLog;
 
 /// A record whose result is not known yet. It is written exactly once, at the latest when dropped.
-pub(super) struct Pending {
+pub(super) struct PendingAudit {
     log: AuditLog,
     record: Option<AuditRecord>,
     /// A change is done when the node confirms it; a read or a session as soon as it has begun.
     is_change: bool,
 }
 
-impl Pending {
+impl PendingAudit {
     /// Holds the record of a connection for `what`; without one, nothing is written.
     pub fn new(log: AuditLog, record: Option<AuditRecord>, what: Option<&What>) -> Self {
         let is_change = matches!(
@@ -39,17 +39,17 @@ impl Pending {
     }
 
     /// Passes the responses on, and writes the record at the first one that decides the result.
-    pub fn follow(mut self, opened: Result<Responses>) -> Result<Responses> {
-        let responses = opened.inspect_err(|error| self.refuse(error))?;
+    pub fn record_on_response(mut self, opened: Result<Responses>) -> Result<Responses> {
+        let responses = opened.inspect_err(|error| self.record_refusal(error))?;
         let followed = responses.inspect(move |response| match response {
-            Err(error) => self.refuse(error),
+            Err(error) => self.record_refusal(error),
             Ok(response) if self.is_change && !matches!(response.item, Some(Item::End(_))) => {}
             Ok(_) => self.write(""),
         });
         Ok(followed.boxed())
     }
 
-    fn refuse(&mut self, error: &Error) {
+    fn record_refusal(&mut self, error: &Error) {
         self.write(&error.to_string());
     }
 
@@ -61,9 +61,11 @@ impl Pending {
     }
 }
 
-impl Drop for Pending {
+impl Drop for PendingAudit {
     fn drop(&mut self) {
-        self.write("the connection closed before the node responded: the request may have been carried \
-             out");
+        self.write(
+            "the connection closed before the node responded: the request may have been carried \
+             out",
+        );
     }
 }

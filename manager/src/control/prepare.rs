@@ -34,7 +34,7 @@ pub(super) fn prepare(
     let Some(verb) = &mut request.verb else {
         return Ok(());
     };
-    call.rights.write(world, verb)?;
+    call.rights.check_write(world, verb)?;
     add_secrets(world, verb, call.from_manager)
 }
 
@@ -46,11 +46,13 @@ pub(super) fn admit(request: &mut WriteRequest, call: &Call, self_node_id: &str)
             format!("must be at most {REQUEST_ID_LEN_MAX} characters"),
         ));
     }
-    let verb = request
-        .verb
-        .as_mut()
-        .ok_or_else(|| Error::invalid("verb", "the request has no operation that this version supports"))?;
-    call.allow(verb)?;
+    let verb = request.verb.as_mut().ok_or_else(|| {
+        Error::invalid(
+            "verb",
+            "the request has no operation that this version supports",
+        )
+    })?;
+    call.check_verb(verb)?;
     match verb {
         Verb::UpdateNode(verb) if verb.node == SELF => self_node_id.clone_into(&mut verb.node),
         Verb::RemoveNode(verb) if verb.node == SELF => self_node_id.clone_into(&mut verb.node),
@@ -63,15 +65,17 @@ pub(super) fn admit(request: &mut WriteRequest, call: &Call, self_node_id: &str)
 /// Generates the secrets that a write needs. `from_manager`: another manager has prepared it.
 pub(super) fn add_secrets(world: &World, verb: &mut Verb, from_manager: bool) -> Result<()> {
     match verb {
-        Verb::UpdateCluster(verb) if !from_manager => token_secrets(verb)?,
+        Verb::UpdateCluster(verb) if !from_manager => add_token_secrets(verb)?,
         Verb::CreateJoinToken(verb) if !from_manager => verb.secret = token_secret()?,
-        Verb::RotateRootCa(verb) if verb.root_ca.is_none() => *verb = new_root(world, verb)?,
+        Verb::RotateRootCa(verb) if verb.root_ca.is_none() => {
+            *verb = prepare_root_rotation(world, verb)?
+        }
         _ => {}
     }
     Ok(())
 }
 
-fn token_secrets(verb: &mut UpdateCluster) -> Result<()> {
+fn add_token_secrets(verb: &mut UpdateCluster) -> Result<()> {
     for (rotate, secret) in [
         (verb.rotate_worker_token, &mut verb.worker_token_secret),
         (verb.rotate_manager_token, &mut verb.manager_token_secret),
@@ -89,7 +93,7 @@ fn token_secrets(verb: &mut UpdateCluster) -> Result<()> {
     Ok(())
 }
 
-fn new_root(world: &World, asked: &RotateRootCa) -> Result<RotateRootCa> {
+fn prepare_root_rotation(world: &World, asked: &RotateRootCa) -> Result<RotateRootCa> {
     let cluster = world
         .cluster()
         .ok_or_else(|| Error::unavailable("this manager has not received the swarm's state yet"))?;

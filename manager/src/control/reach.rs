@@ -37,7 +37,9 @@ pub trait Reaching: Send + Sync + 'static {
 const FIRST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Splits a call into its first message and the rest.
-pub(super) async fn opened(mut requests: Streaming<ReachRequest>) -> Result<(Reach, Requests)> {
+pub(super) async fn split_first_message(
+    mut requests: Streaming<ReachRequest>,
+) -> Result<(Reach, Requests)> {
     let first = tokio::time::timeout(FIRST_TIMEOUT, requests.message());
     let first = first
         .await
@@ -54,7 +56,7 @@ pub(super) async fn opened(mut requests: Streaming<ReachRequest>) -> Result<(Rea
 
 /// Returns the running task that `reference` names: the task itself, or the first one of a
 /// service.
-pub(super) fn running<'a>(world: &'a World, reference: &str) -> Result<&'a Task> {
+pub(super) fn find_running_task<'a>(world: &'a World, reference: &str) -> Result<&'a Task> {
     let is_running = |task: &&Task| task.state() == TaskState::Running;
     let not_service = match resolve::service(world, reference) {
         Ok(service) => {
@@ -75,7 +77,7 @@ pub(super) fn running<'a>(world: &'a World, reference: &str) -> Result<&'a Task>
         return Err(not_service);
     }
     let task = resolve::task(world, reference).map_err(|error| match error.code() {
-        Code::NotFound => resolve::no_service_or_task(world, reference),
+        Code::NotFound => resolve::no_such_service_or_task(world, reference),
         _ => error,
     })?;
     Some(task.as_ref()).filter(is_running).ok_or_else(|| {
@@ -90,7 +92,7 @@ pub(super) fn running<'a>(world: &'a World, reference: &str) -> Result<&'a Task>
 
 /// Adds the names of `task` to its responses, and turns the container's refusal into an
 /// error.
-pub(super) fn named(responses: Responses, world: &World, task: &Task) -> Responses {
+pub(super) fn with_task_names(responses: Responses, world: &World, task: &Task) -> Responses {
     let object = format!("task {}", task.short_name());
     let names = Reached {
         task_id: task.id().to_owned(),
@@ -110,7 +112,7 @@ pub(super) fn with_names(responses: Responses, names: Reached, object: String) -
     let named = responses.map(move |response| match response?.item {
         Some(Item::Reached(reached)) => {
             let tty = reached.tty;
-            Ok(of(Item::Reached(Reached {
+            Ok(to_response(Item::Reached(Reached {
                 tty,
                 ..names.clone()
             })))
@@ -126,7 +128,7 @@ pub(super) fn with_names(responses: Responses, names: Reached, object: String) -
     named.boxed()
 }
 
-fn of(item: Item) -> ReachResponse {
+fn to_response(item: Item) -> ReachResponse {
     ReachResponse {
         id: String::new(),
         item: Some(item),
@@ -135,8 +137,8 @@ fn of(item: Item) -> ReachResponse {
 
 /// Writes to the daemon's log, because a shell in a container bypasses everything that the swarm's
 /// events show.
-pub(super) fn log(world: &World, caller: &Caller, task: &Task, reach: &Reach) {
-    let who = who(caller);
+pub(super) fn log_access(world: &World, caller: &Caller, task: &Task, reach: &Reach) {
+    let who = describe_caller(caller);
     let node = world.node(&task.node_id).map_or("", |n| n.hostname());
     let (task, id) = (task.short_name(), task.id());
     tracing::info!(
@@ -144,13 +146,13 @@ pub(super) fn log(world: &World, caller: &Caller, task: &Task, reach: &Reach) {
         task,
         id,
         node,
-        what = what(reach),
+        what = describe_request(reach),
         "container accessed"
     );
 }
 
 /// Names the caller for the log.
-pub(super) fn who(caller: &Caller) -> String {
+pub(super) fn describe_caller(caller: &Caller) -> String {
     match caller {
         Caller::Local => "this host's socket".to_owned(),
         Caller::Certified(peer, remote) if peer.role.context().is_some() => {
@@ -162,7 +164,7 @@ pub(super) fn who(caller: &Caller) -> String {
 }
 
 /// Describes the request without environment variables, which may hold secrets.
-pub(super) fn what(reach: &Reach) -> String {
+pub(super) fn describe_request(reach: &Reach) -> String {
     match &reach.what {
         Some(What::Exec(exec)) => {
             let user = match exec.user.as_str() {
@@ -248,7 +250,8 @@ mod tests {
             task("tb", 2, TaskState::Running).into(),
             task("tc", 3, TaskState::Running).into(),
         ]);
-        let found = |reference: &str| running(&world, reference).map(|task| task.id().to_owned());
+        let found =
+            |reference: &str| find_running_task(&world, reference).map(|task| task.id().to_owned());
         assert_eq!(found("web"), Ok("tb".into()));
         assert_eq!(found("web.3"), Ok("tc".into()));
         assert_eq!(found("tc"), Ok("tc".into()));
@@ -271,7 +274,7 @@ mod tests {
             what: Some(What::Exec(exec)),
             ..Reach::default()
         };
-        assert_eq!(what(&reach), "exec as postgres: psql -l");
+        assert_eq!(describe_request(&reach), "exec as postgres: psql -l");
     }
 
     #[test]
@@ -284,6 +287,6 @@ mod tests {
         let mut replaced = swarm.task("a");
         replaced.set_desired(TaskState::Shutdown);
         swarm.put(replaced);
-        assert_eq!(running(&swarm.world, "db").unwrap().id(), "b");
+        assert_eq!(find_running_task(&swarm.world, "db").unwrap().id(), "b");
     }
 }

@@ -1,14 +1,14 @@
 //! Records of calls in the audit log. The manager that receives a call records it, not the leader
 //! that it is forwarded to.
 
-use skep_core::rights::{Deed, Reading, way_in};
+use skep_core::rights::{AuditedRead, WriteAction, container_access};
 use skep_proto::companions;
 use skep_proto::transport::Origin;
 use skep_proto::v1::{AuditRecord, Object, Reach, WriteResponse, object};
 use skep_proto::{Code, Error, Result};
 
 use super::call::Call;
-use super::pending::Pending;
+use super::pending::PendingAudit;
 use super::resolve;
 use super::service::ControlService;
 use crate::state::World;
@@ -18,7 +18,7 @@ impl ControlService {
     pub(super) fn record_write(
         &self,
         call: &Call,
-        deed: Deed,
+        deed: WriteAction,
         answer: Result<&WriteResponse, &Error>,
     ) {
         let refused = match answer {
@@ -33,7 +33,7 @@ impl ControlService {
         };
         let object = match (deed.object.as_str(), answer) {
             // The service's name was invented for this request.
-            ("", Ok(done)) => name_of(done),
+            ("", Ok(done)) => written_object_name(done),
             // The caller means the node of this manager.
             ("self", _) if deed.action.starts_with("node ") => self.hostname(),
             _ => deed.object,
@@ -43,7 +43,7 @@ impl ControlService {
         }
         let record = AuditRecord {
             refused,
-            ..self.about(&call.origin, deed.action, object)
+            ..self.audit_record(&call.origin, deed.action, object)
         };
         match answer.map_err(Error::code) {
             Ok(_) | Err(Code::Permission | Code::Timeout) => self.audit_log().write(record),
@@ -57,31 +57,32 @@ impl ControlService {
         if !call.from_manager {
             self.audit_log().write(AuditRecord {
                 refused: error.message.clone(),
-                ..self.about_reach(call, reach)
+                ..self.connection_record(call, reach)
             });
         }
     }
 
     /// Prepares the record of a connection, unless it shows only what the lists of tasks show, too.
-    pub(super) fn pending(&self, call: &Call, reach: &Reach) -> Pending {
-        let (_, action, _) = way_in(reach.what.as_ref());
+    pub(super) fn pending_audit(&self, call: &Call, reach: &Reach) -> PendingAudit {
+        let (_, action, _) = container_access(reach.what.as_ref());
         let is_listing = matches!(action, "top" | "stats" | "image ports" | "volume ls");
-        let record = (!is_listing && !call.from_manager).then(|| self.about_reach(call, reach));
-        Pending::new(self.audit_log().clone(), record, reach.what.as_ref())
+        let record =
+            (!is_listing && !call.from_manager).then(|| self.connection_record(call, reach));
+        PendingAudit::new(self.audit_log().clone(), record, reach.what.as_ref())
     }
 
     /// Creates the record of a connection. Its object is a task, a volume, or else a node.
-    fn about_reach(&self, call: &Call, reach: &Reach) -> AuditRecord {
+    fn connection_record(&self, call: &Call, reach: &Reach) -> AuditRecord {
         let world = self.world();
-        let (_, action, detail) = way_in(reach.what.as_ref());
+        let (_, action, detail) = container_access(reach.what.as_ref());
         let (object, detail) = match (reach.node.as_str(), detail.to_owned()) {
-            ("", detail) => (name_in(&world, &reach.reference), detail),
+            ("", detail) => (task_display_name(&world, &reach.reference), detail),
             (node, volume) if volume.is_empty() => (node_name(&world, node), volume),
             (node, volume) => (volume, node_name(&world, node)),
         };
         AuditRecord {
             detail,
-            ..self.about(&call.origin, action, object)
+            ..self.audit_record(&call.origin, action, object)
         }
     }
 
@@ -90,7 +91,7 @@ impl ControlService {
         if !call.from_manager {
             self.audit_log().read(AuditRecord {
                 refused: refused.map(|e| e.message.clone()).unwrap_or_default(),
-                ..self.about(&call.origin, call.action, object.to_owned())
+                ..self.audit_record(&call.origin, call.action, object.to_owned())
             });
         }
     }
@@ -98,17 +99,17 @@ impl ControlService {
     /// Refuses an object whose content the caller may not read. Reads that tell something about
     /// secrets are recorded, but not those that the daemon makes for itself.
     pub(super) fn check_read(&self, call: &Call, object: &Object) -> Result<()> {
-        let allowed = call.rights.read(object);
-        let Some(reading) = Reading::of(object) else {
+        let allowed = call.rights.check_read(object);
+        let Some(reading) = AuditedRead::from_object(object) else {
             return allowed;
         };
         if let Err(error) = allowed {
-            return Err(self.refused(&call.origin, reading.action, &reading.object, error));
+            return Err(self.record_refusal(&call.origin, reading.action, &reading.object, error));
         }
         if !call.from_manager && !call.origin.is_daemon() {
             self.audit_log().read(AuditRecord {
                 detail: reading.detail,
-                ..self.about(&call.origin, reading.action, reading.object)
+                ..self.audit_record(&call.origin, reading.action, reading.object)
             });
         }
         Ok(())
@@ -117,13 +118,13 @@ impl ControlService {
     /// Records a read of secrets or keys, which changes nothing and may be repeated by programs.
     pub(super) fn record_read(&self, call: &Call, action: &str, object: &str) {
         if !call.from_manager {
-            let record = self.about(&call.origin, action, object.to_owned());
+            let record = self.audit_record(&call.origin, action, object.to_owned());
             self.audit_log().read(record);
         }
     }
 
     /// Records a refused call, and returns its error.
-    pub(super) fn refused(
+    pub(super) fn record_refusal(
         &self,
         origin: &Origin,
         action: &str,
@@ -133,7 +134,7 @@ impl ControlService {
         if error.code() == Code::Permission {
             let record = AuditRecord {
                 refused: error.to_string(),
-                ..self.about(origin, action, object.to_owned())
+                ..self.audit_record(origin, action, object.to_owned())
             };
             self.audit_log().read(record);
         }
@@ -146,13 +147,13 @@ impl ControlService {
         node.map_or_else(String::new, |node| node.hostname().to_owned())
     }
 
-    fn about(&self, origin: &Origin, action: &str, object: String) -> AuditRecord {
-        about(origin, action, object, &self.world(), self.node_id())
+    fn audit_record(&self, origin: &Origin, action: &str, object: String) -> AuditRecord {
+        new_audit_record(origin, action, object, &self.world(), self.node_id())
     }
 }
 
 /// Creates the record of a call that the manager on node `node_id` received.
-pub(crate) fn about(
+pub(crate) fn new_audit_record(
     origin: &Origin,
     action: &str,
     object: String,
@@ -177,7 +178,7 @@ pub(crate) fn about(
 }
 
 /// Returns the name of the task that `reference` means, with its container's; else `reference`.
-fn name_in(world: &World, reference: &str) -> String {
+fn task_display_name(world: &World, reference: &str) -> String {
     let (task, container) = companions::split(reference);
     match resolve::task(world, task) {
         Ok(task) => companions::reference(&task.short_name(), container),
@@ -191,7 +192,7 @@ fn node_name(world: &World, reference: &str) -> String {
         .to_owned()
 }
 
-fn name_of(done: &WriteResponse) -> String {
+fn written_object_name(done: &WriteResponse) -> String {
     match done.object.as_ref().and_then(|made| made.object.as_ref()) {
         Some(object::Object::Service(service)) => service.name().to_owned(),
         _ => String::new(),

@@ -1,14 +1,14 @@
 //! The gRPC service: authorizes callers, sets deadlines and dispatches calls.
 
 mod connect;
-mod foresight;
+mod dry_run;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::BoxStream;
 use prost::Message;
-use skep_core::rights::Deed;
+use skep_core::rights::WriteAction;
 use skep_proto::access::ANSWER_BYTES_MAX;
 use skep_proto::transport::Origin;
 use skep_proto::unlock::UnlockKey;
@@ -28,15 +28,15 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::call::{Call, role_refusal};
-use super::names::Names;
+use super::history::EventHistory;
+use super::names::NameGenerator;
 use super::parts::Parts;
-use super::past::Past;
-use super::places::Places;
+use super::permits::StreamLimiter;
 use super::prepare::prepare;
 use super::quorum::check_demotion;
-use super::reach::opened;
+use super::reach::split_first_message;
 use super::read::{self, View};
-use super::stream::{Ending, until};
+use super::stream::{StreamTerminator, stream_until};
 use super::watch::Watcher;
 use super::{backup, containers, managers, volumes};
 use crate::audit::{AuditLog, Filter};
@@ -66,13 +66,13 @@ const BACKUPS_MAX: usize = 4;
 #[derive(Clone)]
 pub struct ControlService {
     parts: Arc<Parts>,
-    past: Arc<Past>,
-    streams: Arc<Places>,
-    reached: Arc<Places>,
+    past: Arc<EventHistory>,
+    streams: Arc<StreamLimiter>,
+    reached: Arc<StreamLimiter>,
     plans: Arc<Semaphore>,
     explanations: Arc<Semaphore>,
     backups: Arc<Semaphore>,
-    trials: Arc<volumes::Trials>,
+    trials: Arc<volumes::DestinationChecker>,
     /// Random number that distinguishes this process's state marks from those of earlier processes.
     drawn: u64,
 }
@@ -81,10 +81,10 @@ impl ControlService {
     /// Creates the service and starts recording events.
     pub fn new(parts: Parts) -> Self {
         Self {
-            past: Past::begin(parts.follow.clone(), parts.shutdown.clone()),
+            past: EventHistory::start(parts.follow.clone(), parts.shutdown.clone()),
             parts: Arc::new(parts),
-            streams: Arc::new(Places::new(STREAMS_MAX, "watches and logs")),
-            reached: Arc::new(Places::new(REACHED_MAX, "connections to containers")),
+            streams: Arc::new(StreamLimiter::new(STREAMS_MAX, "watches and logs")),
+            reached: Arc::new(StreamLimiter::new(REACHED_MAX, "connections to containers")),
             plans: Arc::new(Semaphore::new(PLANS_MAX)),
             explanations: Arc::new(Semaphore::new(EXPLANATIONS_MAX)),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
@@ -94,7 +94,7 @@ impl ControlService {
     }
 
     /// Moves volumes and deletes discarded copies while this manager leads; ends with the manager.
-    pub(crate) fn tend_volumes(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn run_volume_mover(&self) -> impl Future<Output = ()> + use<> {
         volumes::tend(self.parts.clone())
     }
 
@@ -131,14 +131,19 @@ impl ControlService {
     }
 
     /// Authorizes a call of `method`, which the command `action` makes. Every method begins with it.
-    fn call<T>(&self, request: &Request<T>, method: &str, action: &'static str) -> Result<Call> {
+    fn authorize_call<T>(
+        &self,
+        request: &Request<T>,
+        method: &str,
+        action: &'static str,
+    ) -> Result<Call> {
         let path = format!("/skep.v1.Control/{method}");
-        Call::of(&self.world(), request, &path, action)
-            .map_err(|error| self.refused(&Origin::of(request), action, "", error))
+        Call::authorize(&self.world(), request, &path, action)
+            .map_err(|error| self.record_refusal(&Origin::from_request(request), action, "", error))
     }
 
     /// Authorizes a write. A refusal names the role that this very write needs.
-    fn call_for_write<T>(
+    fn authorize_write<T>(
         &self,
         request: &Request<T>,
         verb: Option<&Verb>,
@@ -146,18 +151,18 @@ impl ControlService {
         object: &str,
     ) -> Result<Call> {
         let world = self.world();
-        Call::of(&world, request, "/skep.v1.Control/Write", action).map_err(|error| {
+        Call::authorize(&world, request, "/skep.v1.Control/Write", action).map_err(|error| {
             let error = role_refusal(&world, request, verb).unwrap_or(error);
-            self.refused(&Origin::of(request), action, object, error)
+            self.record_refusal(&Origin::from_request(request), action, object, error)
         })
     }
 
     /// Returns a state with all acknowledged writes. The caller is authorized by it once more, since
     /// its context may have been revoked through another manager.
-    async fn fresh(&self, call: &Call) -> Result<Arc<World>> {
+    async fn fresh_world_for(&self, call: &Call) -> Result<Arc<World>> {
         let world = self.fresh_world(call.deadline).await?;
-        call.check_again(&world)
-            .map_err(|error| self.refused(&call.origin, call.action, "", error))?;
+        call.reauthorize(&world)
+            .map_err(|error| self.record_refusal(&call.origin, call.action, "", error))?;
         Ok(world)
     }
 
@@ -178,7 +183,7 @@ impl ControlService {
         mut request: WriteRequest,
     ) -> Result<WriteResponse> {
         if call.forwarded {
-            self.leads(call.deadline).await?;
+            self.require_leader(call.deadline).await?;
         }
         // The scope of limited rights is that of the objects as they are now, and a new root is
         // signed by the present one.
@@ -191,11 +196,11 @@ impl ControlService {
                 admitted => admitted.is_ok(),
             };
         if !has_passed {
-            let world = self.fresh(call).await?;
+            let world = self.fresh_world_for(call).await?;
             self.admit_write(call, &mut request, &world)?;
         }
-        match Names::wanted(&request) {
-            Some(names) => self.create_named(names, call.deadline).await,
+        match NameGenerator::for_request(&request) {
+            Some(names) => self.create_with_generated_name(names, call.deadline).await,
             None => self.parts.write.write(request, call.deadline).await,
         }
     }
@@ -208,7 +213,7 @@ impl ControlService {
         world: &World,
     ) -> Result<()> {
         if let Some(asker) = request.asker.as_ref().filter(|_| call.from_manager) {
-            call.on_behalf(world, asker)?;
+            call.impersonate(world, asker)?;
         }
         prepare(request, call, world, &self.parts.node_id)?;
         if let Some(Verb::UpdateNode(verb)) = &request.verb {
@@ -219,7 +224,11 @@ impl ControlService {
 
     /// Creates a service with the first free name of `names`. The leader may know that a name
     /// is taken when this manager's older world does not; then the next one is tried.
-    async fn create_named(&self, mut names: Names, deadline: Instant) -> Result<WriteResponse> {
+    async fn create_with_generated_name(
+        &self,
+        mut names: NameGenerator,
+        deadline: Instant,
+    ) -> Result<WriteResponse> {
         let mut taken = Error::new(Code::Exists, "all generated names are already in use")
             .at("name")
             .hint("give the service a name: --name NAME");
@@ -236,7 +245,7 @@ impl ControlService {
 
     /// Fails a forwarded write unless this manager leads, so that it is not forwarded again.
     /// Waits briefly, as a manager that was just elected is about to lead.
-    async fn leads(&self, deadline: Instant) -> Result<()> {
+    async fn require_leader(&self, deadline: Instant) -> Result<()> {
         let mut leadership = self.parts.follow.leadership();
         let own = &self.parts.node_id;
         // Leadership names no leader, this manager included, until that leader is ready.
@@ -254,8 +263,8 @@ impl ControlService {
             .hint("the forwarding manager will look up the current leader"))
     }
 
-    fn ending(&self, call: &Call) -> Ending {
-        Ending {
+    fn stream_terminator(&self, call: &Call) -> StreamTerminator {
+        StreamTerminator {
             follow: self.parts.follow.clone(),
             caller: call.caller.clone(),
             shutdown: self.parts.shutdown.clone(),
@@ -271,13 +280,11 @@ impl std::fmt::Debug for ControlService {
     }
 }
 
-fn too_long(objects: usize, bytes: usize) -> Error {
+fn list_too_large_error(objects: usize, bytes: usize) -> Error {
     let (megabytes, most) = (bytes >> 20, ANSWER_BYTES_MAX >> 20);
     Error::new(
         Code::Exhausted,
-        format!(
-            "the list of {objects} objects is {megabytes} MB; the response limit is {most}"
-        ),
+        format!("the list of {objects} objects is {megabytes} MB; the response limit is {most}"),
     )
     .hint("filter it, for example by label or by part of the name")
 }
@@ -297,12 +304,12 @@ impl Control for ControlService {
         request: Request<WriteRequest>,
     ) -> Result<Response<WriteResponse>, Status> {
         let verb = request.get_ref().verb.as_ref();
-        let deed = verb.map(|verb| Deed::of(&self.world(), verb));
+        let deed = verb.map(|verb| WriteAction::from_verb(&self.world(), verb));
         let (action, object) = match &deed {
             Some(deed) => (deed.action, deed.object.as_str()),
             None => ("a change", ""),
         };
-        let admitted = Call::of(&self.world(), &request, "/skep.v1.Control/Write", action);
+        let admitted = Call::authorize(&self.world(), &request, "/skep.v1.Control/Write", action);
         let mut call = match admitted {
             Ok(call) => call,
             Err(error) => {
@@ -310,7 +317,7 @@ impl Control for ControlService {
                 if error.object.starts_with("context ") {
                     self.fresh_world(Instant::now() + CATCH_UP_TIMEOUT).await?;
                 }
-                self.call_for_write(&request, verb, action, object)?
+                self.authorize_write(&request, verb, action, object)?
             }
         };
         let mut answer = self.write_checked(&mut call, request.into_inner()).await;
@@ -321,30 +328,30 @@ impl Control for ControlService {
             response
                 .object
                 .iter_mut()
-                .for_each(|object| call.rights.hide(object));
+                .for_each(|object| call.rights.redact_object(object));
         }
         Ok(Response::new(answer?))
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Object>, Status> {
-        let call = self.call(&request, "Get", "inspect")?;
+        let call = self.authorize_call(&request, "Get", "inspect")?;
         let request = request.into_inner();
-        let mut object = match read::held(&self.world(), &self.view(), &request) {
+        let mut object = match read::get_at_version(&self.world(), &self.view(), &request) {
             Some(object) => object,
             None => {
-                let world = self.fresh(&call).await?;
+                let world = self.fresh_world_for(&call).await?;
                 read::get(&world, &self.view(), &request)?
             }
         };
         self.check_read(&call, &object)?;
-        call.rights.hide(&mut object);
-        managers::annotate([&mut object], &*self.parts.members);
+        call.rights.redact_object(&mut object);
+        managers::annotate_health([&mut object], &*self.parts.members);
         Ok(Response::new(object))
     }
 
     async fn mark(&self, request: Request<MarkRequest>) -> Result<Response<StateMark>, Status> {
-        let call = self.call(&request, "Mark", "reading")?;
-        let world = self.fresh(&call).await?;
+        let call = self.authorize_call(&request, "Mark", "reading")?;
+        let world = self.fresh_world_for(&call).await?;
         Ok(Response::new(StateMark {
             manager: self.drawn,
             version: world.version(),
@@ -352,19 +359,19 @@ impl Control for ControlService {
     }
 
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
-        let call = self.call(&request, "List", "ls")?;
-        let world = self.fresh(&call).await?;
+        let call = self.authorize_call(&request, "List", "ls")?;
+        let world = self.fresh_world_for(&call).await?;
         let mut list = read::list(&world, &self.view(), request.get_ref())?;
         if request.get_ref().kind() == Kind::Secret {
             self.record_read(&call, "secret ls", "");
         }
         list.objects
             .iter_mut()
-            .for_each(|object| call.rights.hide(object));
-        managers::annotate(&mut list.objects, &*self.parts.members);
+            .for_each(|object| call.rights.redact_object(object));
+        managers::annotate_health(&mut list.objects, &*self.parts.members);
         let bytes = list.encoded_len();
         if bytes > ANSWER_BYTES_MAX {
-            return Err(too_long(list.objects.len(), bytes).into());
+            return Err(list_too_large_error(list.objects.len(), bytes).into());
         }
         Ok(Response::new(list))
     }
@@ -373,16 +380,16 @@ impl Control for ControlService {
         &self,
         request: Request<WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let call = self.call(&request, "Watch", "events")?;
-        let slot = self.streams.take(&call.caller)?;
+        let call = self.authorize_call(&request, "Watch", "events")?;
+        let slot = self.streams.try_acquire(&call.caller)?;
         let watcher = Watcher::new(
             self.parts.follow.clone(),
             &self.parts.node_id,
             request.get_ref(),
         )?;
         let since_ns = request.get_ref().since_ns;
-        let watcher = watcher.beginning(&self.past, since_ns).await;
-        let events = until(watcher.into_stream(), self.ending(&call), slot);
+        let watcher = watcher.starting_at(&self.past, since_ns).await;
+        let events = stream_until(watcher.into_stream(), self.stream_terminator(&call), slot);
         Ok(Response::new(events))
     }
 
@@ -390,7 +397,7 @@ impl Control for ControlService {
         &self,
         request: Request<ExplainRequest>,
     ) -> Result<Response<Explanation>, Status> {
-        let call = self.call(&request, "Explain", "explain")?;
+        let call = self.authorize_call(&request, "Explain", "explain")?;
         let reference = request.into_inner().reference;
         let explanation = self.explain_checked(call, reference).await?;
         Ok(Response::new(explanation))
@@ -402,7 +409,7 @@ impl Control for ControlService {
             .write
             .as_ref()
             .and_then(|w| w.verb.as_ref());
-        let call = self.call(&request, "Plan", "a dry run");
+        let call = self.authorize_call(&request, "Plan", "a dry run");
         let call = call.map_err(|e| role_refusal(&self.world(), &request, verb).unwrap_or(e))?;
         let plan = self.plan_checked(call, request.into_inner()).await?;
         Ok(Response::new(plan))
@@ -412,7 +419,7 @@ impl Control for ControlService {
         &self,
         request: Request<CheckRequest>,
     ) -> Result<Response<CheckResponse>, Status> {
-        let call = self.call(&request, "Check", "a dry run")?;
+        let call = self.authorize_call(&request, "Check", "a dry run")?;
         let checked = self.check_writes(call, request.into_inner()).await?;
         Ok(Response::new(checked))
     }
@@ -421,8 +428,8 @@ impl Control for ControlService {
         &self,
         request: Request<CheckRightsRequest>,
     ) -> Result<Response<CheckRightsResponse>, Status> {
-        let call = self.call(&request, "CheckRights", "reading")?;
-        let refused = self.refusal(&call, request.get_ref()).await?;
+        let call = self.authorize_call(&request, "CheckRights", "reading")?;
+        let refused = self.rights_refusal(&call, request.get_ref()).await?;
         Ok(Response::new(CheckRightsResponse { refused }))
     }
 
@@ -430,32 +437,36 @@ impl Control for ControlService {
         &self,
         request: Request<LogsRequest>,
     ) -> Result<Response<Self::LogsStream>, Status> {
-        let call = self.call(&request, "Logs", "logs")?;
-        let slot = self.streams.take(&call.caller)?;
+        let call = self.authorize_call(&request, "Logs", "logs")?;
+        let slot = self.streams.try_acquire(&call.caller)?;
         let mut asked = request.into_inner();
         // The forwarding manager has resolved the reference.
         if !call.forwarded && asked.labels.is_empty() {
-            let world = self.fresh(&call).await?;
-            asked.reference = containers::find(&world, &asked.reference)?;
+            let world = self.fresh_world_for(&call).await?;
+            asked.reference = containers::resolve_reference(&world, &asked.reference)?;
         }
         let lines = self.parts.logs.logs(asked, call.forwarded).await?;
-        Ok(Response::new(until(lines, self.ending(&call), slot)))
+        Ok(Response::new(stream_until(
+            lines,
+            self.stream_terminator(&call),
+            slot,
+        )))
     }
 
     async fn reach(
         &self,
         request: Request<Streaming<ReachRequest>>,
     ) -> Result<Response<Self::ReachStream>, Status> {
-        let call = self.call(&request, "Reach", "container access")?;
-        let slot = self.reached.take(&call.caller)?;
-        let (reach, requests) = opened(request.into_inner()).await?;
+        let call = self.authorize_call(&request, "Reach", "container access")?;
+        let slot = self.reached.try_acquire(&call.caller)?;
+        let (reach, requests) = split_first_message(request.into_inner()).await?;
         // The forwarding manager has chosen the task and adds its names.
         let responses = if call.forwarded {
             self.parts.reach.reach(reach, requests, true).await?
         } else {
             self.connect(&call, reach, requests).await?
         };
-        let responses = until(responses, self.ending(&call), slot);
+        let responses = stream_until(responses, self.stream_terminator(&call), slot);
         Ok(Response::new(responses))
     }
 
@@ -463,12 +474,17 @@ impl Control for ControlService {
         &self,
         request: Request<EndManagerRequest>,
     ) -> Result<Response<EndManagerResponse>, Status> {
-        let call = self.call(&request, "EndManager", "drill")?;
+        let call = self.authorize_call(&request, "EndManager", "drill")?;
         let end = self
             .parts
             .ender
             .end(request.into_inner(), call.caller.remote());
-        let late = |_| Err(Error::new(Code::Timeout, "timed out waiting for the network partition"));
+        let late = |_| {
+            Err(Error::new(
+                Code::Timeout,
+                "timed out waiting for the network partition",
+            ))
+        };
         let ended = tokio::time::timeout_at(call.deadline.into(), end).await;
         let ended = ended.unwrap_or_else(late);
         self.record_outcome(&call, "", ended.as_ref().err());
@@ -480,7 +496,7 @@ impl Control for ControlService {
         &self,
         request: Request<CheckNetworksRequest>,
     ) -> Result<Response<CheckNetworksResponse>, Status> {
-        let call = self.call(&request, "CheckNetworks", "network check")?;
+        let call = self.authorize_call(&request, "CheckNetworks", "network check")?;
         let check = self.parts.networks.check(call.forwarded);
         let checked = tokio::time::timeout_at(call.deadline.into(), check).await;
         let timeout = |_| Error::new(Code::Timeout, "timed out waiting for a leader");
@@ -488,7 +504,7 @@ impl Control for ControlService {
     }
 
     async fn load(&self, request: Request<LoadRequest>) -> Result<Response<LoadResponse>, Status> {
-        let call = self.call(&request, "Load", "stats")?;
+        let call = self.authorize_call(&request, "Load", "stats")?;
         let load = self.parts.loads.load(request.into_inner(), call.forwarded);
         let load = tokio::time::timeout_at(call.deadline.into(), load).await;
         let timeout = |_| Error::new(Code::Timeout, "timed out waiting for a leader");
@@ -499,8 +515,8 @@ impl Control for ControlService {
         &self,
         request: Request<UnlockKeyRequest>,
     ) -> Result<Response<UnlockKeyResponse>, Status> {
-        let call = self.call(&request, "GetUnlockKey", "swarm unlock-key")?;
-        let world = self.fresh(&call).await?;
+        let call = self.authorize_call(&request, "GetUnlockKey", "swarm unlock-key")?;
+        let world = self.fresh_world_for(&call).await?;
         self.record_read(&call, call.action, "");
         let key = world.cluster().and_then(|c| cluster::unlock_key(c));
         let key = key.map(UnlockKey::from_bytes).transpose()?;
@@ -513,7 +529,7 @@ impl Control for ControlService {
         &self,
         request: Request<BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
-        let call = self.call(&request, "Backup", "swarm backup")?;
+        let call = self.authorize_call(&request, "Backup", "swarm backup")?;
         let slot = self.backups.clone().try_acquire_owned().map_err(|_| {
             Error::new(
                 Code::Exhausted,
@@ -521,20 +537,24 @@ impl Control for ControlService {
             )
             .hint("try again in a moment, or use another manager")
         })?;
-        let world = self.fresh(&call).await?;
+        let world = self.fresh_world_for(&call).await?;
         let term = self.parts.follow.leadership().borrow().term;
         tracing::info!(caller = ?call.caller, version = world.version(), "creating a backup");
         self.record_read(&call, call.action, "");
-        let parts = backup::parts(world, term, now_ns())?;
-        Ok(Response::new(until(parts, self.ending(&call), slot)))
+        let parts = backup::stream_backup(world, term, now_ns())?;
+        Ok(Response::new(stream_until(
+            parts,
+            self.stream_terminator(&call),
+            slot,
+        )))
     }
 
     async fn audit(
         &self,
         request: Request<AuditRequest>,
     ) -> Result<Response<Self::AuditStream>, Status> {
-        let call = self.call(&request, "Audit", "audit")?;
-        let slot = self.streams.take(&call.caller)?;
+        let call = self.authorize_call(&request, "Audit", "audit")?;
+        let slot = self.streams.try_acquire(&call.caller)?;
         let asked = request.get_ref();
         let records = if call.forwarded {
             let filter = Filter::new(&asked.filters)?;
@@ -544,33 +564,46 @@ impl Control for ControlService {
         } else {
             let world = self.world();
             let log = &self.parts.audit;
-            log.of_all(&world, &self.parts.node_id, asked).await?
+            log.merged_records(&world, &self.parts.node_id, asked)
+                .await?
         };
-        Ok(Response::new(until(records, self.ending(&call), slot)))
+        Ok(Response::new(stream_until(
+            records,
+            self.stream_terminator(&call),
+            slot,
+        )))
     }
 
     async fn volumes(
         &self,
         request: Request<VolumesRequest>,
     ) -> Result<Response<Self::VolumesStream>, Status> {
-        let call = self.call(&request, "Volumes", "volume ls")?;
-        let slot = self.streams.take(&call.caller)?;
-        let world = self.fresh(&call).await?;
+        let call = self.authorize_call(&request, "Volumes", "volume ls")?;
+        let slot = self.streams.try_acquire(&call.caller)?;
+        let world = self.fresh_world_for(&call).await?;
         let nodes = volumes::list(&self.parts, world, request.into_inner())?;
-        Ok(Response::new(until(nodes, self.ending(&call), slot)))
+        Ok(Response::new(stream_until(
+            nodes,
+            self.stream_terminator(&call),
+            slot,
+        )))
     }
 
     async fn move_volume(
         &self,
         request: Request<MoveVolumeRequest>,
     ) -> Result<Response<Self::MoveVolumeStream>, Status> {
-        let call = self.call(&request, "MoveVolume", "volume move")?;
-        let slot = self.streams.take(&call.caller)?;
-        let world = self.fresh(&call).await?;
+        let call = self.authorize_call(&request, "MoveVolume", "volume move")?;
+        let slot = self.streams.try_acquire(&call.caller)?;
+        let world = self.fresh_world_for(&call).await?;
         let asked = request.into_inner();
         let name = asked.name.clone();
         let moved = volumes::begin_move(&self.parts, world, &call.caller, asked).await;
         self.record_outcome(&call, &name, moved.as_ref().err());
-        Ok(Response::new(until(moved?, self.ending(&call), slot)))
+        Ok(Response::new(stream_until(
+            moved?,
+            self.stream_terminator(&call),
+            slot,
+        )))
     }
 }

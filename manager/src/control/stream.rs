@@ -21,20 +21,20 @@ use crate::state::{Applied, Changed};
 
 /// Conditions that end a stream from outside.
 #[derive(Clone)]
-pub(super) struct Ending {
+pub(super) struct StreamTerminator {
     pub follow: Arc<dyn Follow>,
     pub caller: Caller,
     pub shutdown: CancellationToken,
 }
 
-impl Ending {
+impl StreamTerminator {
     /// Fails if the caller may no longer read the stream.
     fn check(&self) -> Result<()> {
         rights(&self.follow.world(), &self.caller).map(drop)
     }
 
     /// Waits until the stream has to end. Returns the reason.
-    async fn reason(self) -> Error {
+    async fn wait_for_reason(self) -> Error {
         let mut applied = self.follow.applied();
         let mut concerned = true;
         loop {
@@ -42,13 +42,13 @@ impl Ending {
                 return refusal;
             }
             let news = tokio::select! {
-                () = self.shutdown.cancelled() => return stopping(),
+                () = self.shutdown.cancelled() => return shutdown_error(),
                 news = applied.recv() => news,
             };
             concerned = match news {
-                Ok(applied) => concerns(&applied),
+                Ok(applied) => affects_authorization(&applied),
                 Err(RecvError::Lagged(_)) => true,
-                Err(RecvError::Closed) => return stopping(),
+                Err(RecvError::Closed) => return shutdown_error(),
             };
         }
     }
@@ -56,25 +56,25 @@ impl Ending {
 
 /// Whether a transaction may affect authorization, which depends on the cluster (removed
 /// nodes, revoked contexts) and on nodes (their roles).
-fn concerns(applied: &Applied) -> bool {
+fn affects_authorization(applied: &Applied) -> bool {
     let who = |changed: &Changed| matches!(changed, Changed::Cluster(..) | Changed::Node(..));
     applied.changed.iter().any(who)
 }
 
 /// Streams the items until they end or until `ending`, whose reason is then the last item.
 /// Meanwhile holds the call's place.
-pub(super) fn until<T: Send + 'static>(
+pub(super) fn stream_until<T: Send + 'static>(
     items: impl Stream<Item = Result<T>> + Send + 'static,
-    ending: Ending,
+    ending: StreamTerminator,
     place: impl Send + 'static,
 ) -> BoxStream<'static, Result<T, Status>> {
-    let reason = AbortOnDropHandle::new(tokio::spawn(ending.clone().reason()));
+    let reason = AbortOnDropHandle::new(tokio::spawn(ending.clone().wait_for_reason()));
     let state = Some((items.boxed(), ending, reason, place));
     stream::unfold(state, |state| async move {
         let (mut items, ending, mut reason, place) = state?;
         let item = tokio::select! {
             biased;
-            reason = &mut reason => Err(reason.unwrap_or_else(|_| stopping())),
+            reason = &mut reason => Err(reason.unwrap_or_else(|_| shutdown_error())),
             // The task may not have noticed yet that the caller has lost its authorization.
             item = items.next() => item?.and_then(|item| ending.check().map(|()| item)),
         };
@@ -87,6 +87,6 @@ pub(super) fn until<T: Send + 'static>(
 }
 
 /// Error of a manager that is shutting down; the caller can retry at another one.
-pub(super) fn stopping() -> Error {
+pub(super) fn shutdown_error() -> Error {
     Error::unavailable("this manager is shutting down").hint("try again on another manager")
 }

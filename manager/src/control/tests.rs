@@ -6,11 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
+use skep_core::testing::spec;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{Credentials, DialOptions, PeerRole, Trust, accept, dial};
 use skep_proto::v1::control_client::ControlClient;
@@ -22,7 +23,6 @@ use tokio::sync::broadcast;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Server};
-use skep_core::testing::spec;
 
 use super::*;
 use crate::audit::AuditLog;

@@ -11,9 +11,9 @@ use skep_proto::Result;
 use skep_proto::v1::{Event, WatchRequest};
 
 use super::backlog::Backlog;
-use super::feed::{Feed, News};
-use super::past::Past;
-use super::read::{EventFilter, Happened};
+use super::feed::{Feed, FeedItem};
+use super::history::EventHistory;
+use super::read::{EventFilter, FilterableEvent};
 use crate::clock::now_ns;
 use crate::seam::Follow;
 use crate::state::Applied;
@@ -42,7 +42,7 @@ impl Watcher {
         let feed = Feed::new(follow.clone());
         let world = follow.world();
         let filter = EventFilter::new(&world, self_node_id, &request.filters, request.tasks)?;
-        let backlog = (!request.past).then(|| Backlog::begin(feed, filter.clone()));
+        let backlog = (!request.past).then(|| Backlog::start(feed, filter.clone()));
         Ok(Self {
             follow,
             filter,
@@ -54,11 +54,11 @@ impl Watcher {
     }
 
     /// Starts with the events since `since_ns`, unless that is 0.
-    pub async fn beginning(mut self, past: &Past, since_ns: i64) -> Self {
+    pub async fn starting_at(mut self, past: &EventHistory, since_ns: i64) -> Self {
         if since_ns != 0 {
             let version = self.follow.world().version();
-            let (happened, told) = past.since(since_ns, version).await;
-            self.take(happened);
+            let (happened, told) = past.events_since(since_ns, version).await;
+            self.enqueue(happened);
             self.told = told;
         }
         self
@@ -91,15 +91,15 @@ impl Watcher {
                 return Ok(None);
             };
             match backlog.next().await? {
-                News::Applied(applied) if applied.version <= self.told => {}
-                News::Applied(applied) => self.current = Some((applied, 0)),
-                News::Led(happened) => self.take(happened),
-                News::Missed(missed) => return Ok(Some(self.gap(missed))),
+                FeedItem::Applied(applied) if applied.version <= self.told => {}
+                FeedItem::Applied(applied) => self.current = Some((applied, 0)),
+                FeedItem::Led(happened) => self.enqueue(happened),
+                FeedItem::Missed(missed) => return Ok(Some(self.gap_event(missed))),
             }
         }
     }
 
-    fn take(&mut self, happened: impl IntoIterator<Item = Happened>) {
+    fn enqueue(&mut self, happened: impl IntoIterator<Item = FilterableEvent>) {
         for happened in happened {
             if self.filter.wants(&happened) {
                 self.ready.push_back(happened.event);
@@ -108,7 +108,7 @@ impl Watcher {
     }
 
     /// Returns the event that reports how many transactions were missed.
-    fn gap(&self, missed: u64) -> Event {
+    fn gap_event(&self, missed: u64) -> Event {
         Event {
             at_ns: now_ns(),
             version: self.follow.world().version(),

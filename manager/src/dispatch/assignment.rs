@@ -6,18 +6,18 @@ use skep_proto::v1::{Assignment, File, Node, Service, Task, TaskState, Template}
 
 use crate::state::World;
 use crate::state::file::by_id;
-use crate::state::service::of_tasks;
+use crate::state::service::task_port_settings;
 
 /// Builds the assignment for `task` from `world`. If the service was removed meanwhile, it holds
 /// only the record's own fields, which suffice to stop the task.
-pub fn assignment(world: &World, task: &Task) -> Assignment {
+pub fn build_assignment(world: &World, task: &Task) -> Assignment {
     let service = world.service(&task.service_id);
     let template = service.and_then(|s| s.template(task.template_version));
     Assignment {
         task_id: task.id().to_owned(),
         // The generation is only compared with earlier ones of the same task.
         generation: world.version(),
-        desired: desired(task).into(),
+        desired: desired_task_state(task).into(),
         service_id: task.service_id.clone(),
         service_name: service.map_or_else(|| task.service_name.clone(), |s| s.name().to_owned()),
         slot: task.slot,
@@ -38,7 +38,7 @@ pub fn assignment(world: &World, task: &Task) -> Assignment {
 
 /// Returns the desired state for the task's node. A job's task that has ended keeps its own, but a node
 /// that has lost the task's record and container would run it again.
-fn desired(task: &Task) -> TaskState {
+fn desired_task_state(task: &Task) -> TaskState {
     match task.desired() {
         TaskState::Complete if task.is_terminal() => TaskState::Shutdown,
         desired => desired,
@@ -59,12 +59,12 @@ pub fn assignments_of(world: &World, node_id: &str) -> Vec<Assignment> {
     world
         .tasks_on_node(node_id)
         .filter(|task| task.is_placed())
-        .map(|task| assignment(world, task))
+        .map(|task| build_assignment(world, task))
         .collect()
 }
 
 /// Returns the secret or config `id` as it is sent to a worker whose task refers to it.
-pub fn file(world: &World, id: &str) -> Option<File> {
+pub fn secret_or_config(world: &World, id: &str) -> Option<File> {
     let (kind, file) = by_id(world, id)?;
     let spec = file.file();
     Some(File {
@@ -78,8 +78,8 @@ pub fn file(world: &World, id: &str) -> Option<File> {
 
 /// Whether this change of a task that stays on its node must be sent to the node. The node's own
 /// status reports are not echoed.
-pub fn concerns_node(before: &Task, after: &Task) -> bool {
-    desired(before) != desired(after)
+pub fn affects_node(before: &Task, after: &Task) -> bool {
+    desired_task_state(before) != desired_task_state(after)
         || before.template_version != after.template_version
         || before.service_id != after.service_id
         || before.slot != after.slot
@@ -95,7 +95,7 @@ pub fn changed_templates(before: &Service, after: &Service) -> Vec<u64> {
         .filter(|new| {
             before
                 .template(new.version)
-                .is_some_and(|old| old.task != new.task || !same_for_tasks(old, new))
+                .is_some_and(|old| old.task != new.task || !has_same_node_ports(old, new))
         })
         .map(|t| t.version)
         .collect()
@@ -104,8 +104,8 @@ pub fn changed_templates(before: &Service, after: &Service) -> Vec<u64> {
 /// Whether two task templates publish the same ports as far as the tasks' nodes are concerned:
 /// those in host mode, and whether there are any in ingress mode. The rest concerns load balancing
 /// only.
-fn same_for_tasks(old: &Template, new: &Template) -> bool {
-    of_tasks(old.endpoint.as_ref()) == of_tasks(new.endpoint.as_ref())
+fn has_same_node_ports(old: &Template, new: &Template) -> bool {
+    task_port_settings(old.endpoint.as_ref()) == task_port_settings(new.endpoint.as_ref())
 }
 
 /// Returns `host:port` of a node's cluster listener, if it is a manager with a known address.
@@ -157,10 +157,10 @@ mod tests {
         let mut done = running.clone();
         let status = done.status.get_or_insert_default();
         status.set_state(TaskState::Complete);
-        let told = |task| assignment(&World::default(), task).desired();
+        let told = |task| build_assignment(&World::default(), task).desired();
         assert_eq!(told(&running), TaskState::Complete);
         assert_eq!(told(&done), TaskState::Shutdown);
-        assert!(concerns_node(&running, &done));
+        assert!(affects_node(&running, &done));
     }
 
     #[test]
@@ -171,8 +171,8 @@ mod tests {
             state: TaskState::Running.into(),
             ..TaskStatus::default()
         });
-        assert!(!concerns_node(&before, &after));
+        assert!(!affects_node(&before, &after));
         after.desired = TaskState::Shutdown.into();
-        assert!(concerns_node(&before, &after));
+        assert!(affects_node(&before, &after));
     }
 }

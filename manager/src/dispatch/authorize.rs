@@ -17,12 +17,12 @@ pub fn authorize(world: &World, caller: &Caller) -> Result<(Peer, String)> {
     let Caller::Certified(_, remote) = caller else {
         return Err(Error::permission("this call requires a node certificate"));
     };
-    Ok((peer.clone(), addr(world, &peer.node_id, *remote)))
+    Ok((peer.clone(), remote_addr(world, &peer.node_id, *remote)))
 }
 
 /// Returns the remote address of the connection. The worker on the leader's own host may connect
 /// over loopback, and then gets the address that the manager advertises.
-fn addr(world: &World, node_id: &str, remote: SocketAddr) -> String {
+fn remote_addr(world: &World, node_id: &str, remote: SocketAddr) -> String {
     let ip = remote.ip().to_canonical();
     let advertised = world
         .node(node_id)
@@ -71,8 +71,11 @@ mod tests {
         });
         let world = world_of([put(cluster()), put(manager), put(node("n2"))]);
         let loopback: SocketAddr = ([127, 0, 0, 1], 1).into();
-        assert_eq!(addr(&world, "n1", loopback), "10.0.0.1");
-        assert_eq!(addr(&world, "n2", loopback), "127.0.0.1");
-        assert_eq!(addr(&world, "n1", ([10, 0, 0, 9], 1).into()), "10.0.0.9");
+        assert_eq!(remote_addr(&world, "n1", loopback), "10.0.0.1");
+        assert_eq!(remote_addr(&world, "n2", loopback), "127.0.0.1");
+        assert_eq!(
+            remote_addr(&world, "n1", ([10, 0, 0, 9], 1).into()),
+            "10.0.0.9"
+        );
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use skep_proto::v1::Hello;
 use skep_proto::{Code, Error};
 
-use super::reign::Reign;
-use super::roster::{Member, Session};
+use super::leadership_term::LeadershipTerm;
+use super::roster::{NodeEntry, Session};
 
 /// Timeout for the answer to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,14 +25,14 @@ const REPORTED_NS: u64 = 15_000_000_000;
 
 /// The process behind a session.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Claim {
+pub struct SessionClaim {
     /// Random id of the process; 0: unknown.
     instance: u64,
     /// Age of the process at its hello.
     age: Duration,
 }
 
-impl From<&Hello> for Claim {
+impl From<&Hello> for SessionClaim {
     fn from(hello: &Hello) -> Self {
         Self {
             instance: hello.instance,
@@ -43,12 +43,12 @@ impl From<&Hello> for Claim {
 
 /// Last call of a host that was refused.
 #[derive(Debug, Clone)]
-pub struct Duplicate {
+pub struct DuplicateHost {
     addr: String,
     seen_ns: u64,
 }
 
-impl Duplicate {
+impl DuplicateHost {
     fn is_recent(&self, now_ns: u64) -> bool {
         now_ns.saturating_sub(self.seen_ns) < REPORTED_NS
     }
@@ -65,15 +65,15 @@ impl Duplicate {
 }
 
 /// Checks that the sender of `hello`, at `addr`, may replace the node's session.
-pub(super) async fn check(
-    reign: &Reign,
-    (node_id, member): (&str, &Member),
+pub(super) async fn check_claim(
+    reign: &LeadershipTerm,
+    (node_id, member): (&str, &NodeEntry),
     hello: &Hello,
     addr: &str,
 ) -> Result<(), Error> {
     if hello.duplicate {
-        record(reign, node_id, member, addr);
-        return Err(refusal(node_id));
+        record_duplicate(reign, node_id, member, addr);
+        return Err(duplicate_error(node_id));
     }
     for _ in 0..PROBES_MAX {
         let holder = member.session();
@@ -82,10 +82,10 @@ pub(super) async fn check(
         };
         // The node is not silent while one of its processes waits here.
         let timeout_ns = u64::try_from(PROBE_TIMEOUT.as_nanos()).unwrap_or(u64::MAX);
-        member.expect(reign.shared.clock.now_ns().saturating_add(timeout_ns));
+        member.extend_grace(reign.shared.clock.now_ns().saturating_add(timeout_ns));
         let probe = holder.probe(reign.shared.next_serial());
         match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
-            Ok(true) => return Err(refusal(node_id)),
+            Ok(true) => return Err(duplicate_error(node_id)),
             Ok(false) => {}
             Err(_) => break,
         }
@@ -94,18 +94,18 @@ pub(super) async fn check(
 }
 
 /// Whether `holder` may be another process than the claimant, and keeps its session if it is alive.
-fn is_rival(holder: &Session, claim: Claim, addr: &str) -> bool {
+fn is_rival(holder: &Session, claim: SessionClaim, addr: &str) -> bool {
     let (held, held_for) = (holder.claim, holder.began.elapsed());
     // The clone of a running virtual machine has the same instance, at another address.
-    let is_same = held.instance == claim.instance && holder.about().0 == addr;
+    let is_same = held.instance == claim.instance && holder.addr_and_description().0 == addr;
     let is_original = held_for < RACE && claim.age > held.age.saturating_add(held_for + AGE_MARGIN);
     held.instance != 0 && claim.instance != 0 && !is_same && !is_original
 }
 
 /// Records the call of a refused host. Of several, the first is reported.
-fn record(reign: &Reign, node_id: &str, member: &Member, addr: &str) {
+fn record_duplicate(reign: &LeadershipTerm, node_id: &str, member: &NodeEntry, addr: &str) {
     let seen_ns = reign.shared.clock.now_ns();
-    let mut duplicate = member.duplicate();
+    let mut duplicate = member.lock_duplicate();
     match duplicate.as_mut().filter(|known| known.is_recent(seen_ns)) {
         Some(known) if known.addr == addr => known.seen_ns = seen_ns,
         Some(_) => {}
@@ -117,12 +117,12 @@ fn record(reign: &Reign, node_id: &str, member: &Member, addr: &str) {
                  swarm leave` there, then join it as a new node"
             );
             let addr = addr.to_owned();
-            *duplicate = Some(Duplicate { addr, seen_ns });
+            *duplicate = Some(DuplicateHost { addr, seen_ns });
             reign.stirred.notify_one();
         }
     }
 }
 
-fn refusal(node_id: &str) -> Error {
+fn duplicate_error(node_id: &str) -> Error {
     Error::new(Code::Exists, "another host has this node's identity").on(format!("node {node_id}"))
 }

@@ -8,22 +8,22 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Service};
 
-use super::reign::Reign;
-use crate::engine::scaling::Evidence;
+use super::leadership_term::LeadershipTerm;
+use crate::engine::scaling::ConnectionEvidence;
 use crate::metrics::Store;
 use crate::state::World;
 use crate::state::service::sleep::is_closing;
 
 /// Counts of all hosts, for one pass over the services.
-pub(super) struct Counts<'a> {
-    reign: &'a Reign,
+pub(super) struct ConnectionCounts<'a> {
+    reign: &'a LeadershipTerm,
     world: &'a World,
     /// The host with the oldest count, once it was looked for.
     oldest: Option<(u64, &'a Arc<Node>)>,
 }
 
-impl<'a> Counts<'a> {
-    pub fn new(reign: &'a Reign, world: &'a World) -> Self {
+impl<'a> ConnectionCounts<'a> {
+    pub fn new(reign: &'a LeadershipTerm, world: &'a World) -> Self {
         Self {
             reign,
             world,
@@ -32,23 +32,23 @@ impl<'a> Counts<'a> {
     }
 
     /// Returns the evidence on a service, and the host whose count is the oldest.
-    pub fn evidence(&mut self, service: &Service) -> (Evidence, Option<&'a Node>) {
+    pub fn idle_evidence(&mut self, service: &Service) -> (ConnectionEvidence, Option<&'a Node>) {
         let loads = self.reign.loads.lock();
         let world = self.world;
         let present = || world.nodes().filter(|node| node.state() != NodeState::Down);
-        self.oldest = self.oldest.or_else(|| oldest(&loads, present()));
+        self.oldest = self.oldest.or_else(|| oldest_count(&loads, present()));
         let tasks = world.tasks_of_service(service.id());
         let live = tasks.filter(|task| task.is_live());
-        let hosts = oldest(&loads, live.filter_map(|task| world.node(&task.node_id)));
+        let hosts = oldest_count(&loads, live.filter_map(|task| world.node(&task.node_id)));
         let last = self
             .oldest
             .into_iter()
             .chain(hosts)
             .min_by_key(|(at, _)| *at);
-        let forwards = |node: &Arc<Node>| loads.forwards(node.id(), service.id());
+        let forwards = |node: &Arc<Node>| loads.is_forwarding(node.id(), service.id());
         let nanos = |ns: u64| i64::try_from(ns).unwrap_or(i64::MAX);
-        let evidence = Evidence {
-            used_at: nanos(loads.used_at(service.id())),
+        let evidence = ConnectionEvidence {
+            used_at: nanos(loads.last_used_at(service.id())),
             counted_at: nanos(last.map_or(0, |(at, _)| at)),
             is_forwarded: !is_closing(service) || present().any(forwards),
         };
@@ -56,7 +56,7 @@ impl<'a> Counts<'a> {
     }
 }
 
-fn oldest<'a>(
+fn oldest_count<'a>(
     loads: &Store,
     nodes: impl Iterator<Item = &'a Arc<Node>>,
 ) -> Option<(u64, &'a Arc<Node>)> {

@@ -8,7 +8,11 @@ use crate::state::World;
 /// that has just started, or whose engine does not answer, does not know the host's resources, so
 /// the known ones are kept, and only the engine's error is new. Otherwise every task with a
 /// reservation would lose its place when an agent restarts.
-pub fn completed(world: &World, node_id: &str, mut new: NodeDescription) -> NodeDescription {
+pub fn fill_missing_fields(
+    world: &World,
+    node_id: &str,
+    mut new: NodeDescription,
+) -> NodeDescription {
     let known = world.node(node_id).and_then(|n| n.description.as_ref());
     if new.attached.is_none() {
         new.attached = known.and_then(|known| known.attached.clone());
@@ -75,21 +79,22 @@ mod tests {
             }),
             ..NodeDescription::default()
         };
-        let told = completed(&world, "n1", silent.clone());
+        let told = fill_missing_fields(&world, "n1", silent.clone());
         assert_eq!(
             (told.hostname.as_str(), told.skep_version.as_str()),
             ("new", "0.2.0")
         );
         assert_eq!(told.resources, full.resources);
         known.description = Some(told.clone());
-        let restarted = completed(&world_of([put(known)]), "n1", NodeDescription::default());
+        let restarted =
+            fill_missing_fields(&world_of([put(known)]), "n1", NodeDescription::default());
         assert_eq!(restarted.engine, told.engine);
         let engine = told.engine.unwrap();
         assert_eq!(
             (engine.version.as_str(), engine.error.as_str()),
             ("27", "no answer")
         );
-        assert_eq!(completed(&world, "n1", full.clone()), full);
+        assert_eq!(fill_missing_fields(&world, "n1", full.clone()), full);
         // The node's encryption keys are kept too, whatever state the engine is in.
         let encryption = Some(Encryption {
             key: vec![1; 32],
@@ -99,8 +104,11 @@ mod tests {
         known.description.get_or_insert_default().encryption = encryption.clone();
         let world = world_of([put(known)]);
         for new in [silent.clone(), full] {
-            assert_eq!(completed(&world, "n1", new).encryption, encryption);
+            assert_eq!(
+                fill_missing_fields(&world, "n1", new).encryption,
+                encryption
+            );
         }
-        assert_eq!(completed(&world, "n2", silent.clone()), silent);
+        assert_eq!(fill_missing_fields(&world, "n2", silent.clone()), silent);
     }
 }

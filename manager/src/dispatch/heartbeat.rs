@@ -8,9 +8,9 @@ use skep_proto::v1::{Heartbeat, HeartbeatReply};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use super::ending::Ending;
-use super::reign::Reign;
-use super::roster::Member;
+use super::close_reason::CloseReason;
+use super::leadership_term::LeadershipTerm;
+use super::roster::NodeEntry;
 
 /// Maximum queued replies per stream; a worker that reads none gets no more.
 pub(super) const REPLIES_MAX: usize = 4;
@@ -21,37 +21,37 @@ const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Answers one node's heartbeats until either side closes the stream.
 pub(super) async fn run(
-    reign: Arc<Reign>,
-    member: Arc<Member>,
+    reign: Arc<LeadershipTerm>,
+    member: Arc<NodeEntry>,
     inbound: Streaming<Heartbeat>,
     replies: mpsc::Sender<Result<HeartbeatReply, Status>>,
 ) {
-    let mut open = Open {
+    let mut open = ConnectionGuard {
         reign: &reign,
         member: &member,
         broken: false,
     };
-    member.heartbeats_open();
-    reign.roster.arrived(reign.shared.clock.now_ns());
+    member.on_heartbeats_opened();
+    reign.roster.record_arrival(reign.shared.clock.now_ns());
     let ending = tokio::select! {
         biased;
-        () = reign.token.cancelled() => Ending::NotLeader,
-        () = member.removed.cancelled() => Ending::Removed,
-        broken = answer(&reign, &member, inbound, &replies) => {
+        () = reign.token.cancelled() => CloseReason::NotLeader,
+        () = member.removed.cancelled() => CloseReason::Removed,
+        broken = respond_to_heartbeats(&reign, &member, inbound, &replies) => {
             open.broken = broken;
-            Ending::Gone
+            CloseReason::Gone
         }
     };
     drop(open);
-    if let Some(status) = ending.status(&reign.shared.leadership()) {
+    if let Some(status) = ending.to_status(&reign.shared.leadership()) {
         let _ = tokio::time::timeout(LAST_WORDS_TIMEOUT, replies.send(Err(status))).await;
     }
 }
 
 /// Answers heartbeats. Returns whether the connection broke, rather than being closed.
-async fn answer(
-    reign: &Reign,
-    member: &Member,
+async fn respond_to_heartbeats(
+    reign: &LeadershipTerm,
+    member: &NodeEntry,
     mut inbound: Streaming<Heartbeat>,
     replies: &mpsc::Sender<Result<HeartbeatReply, Status>>,
 ) -> bool {
@@ -73,16 +73,16 @@ async fn answer(
 }
 
 /// Guard that records the end of a heartbeat connection on drop, whatever caused it.
-struct Open<'a> {
-    reign: &'a Reign,
-    member: &'a Member,
+struct ConnectionGuard<'a> {
+    reign: &'a LeadershipTerm,
+    member: &'a NodeEntry,
     broken: bool,
 }
 
-impl Drop for Open<'_> {
+impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         let now_ns = self.reign.shared.clock.now_ns();
-        self.member.heartbeats_close(self.broken, now_ns);
+        self.member.on_heartbeats_closed(self.broken, now_ns);
         if self.broken {
             self.reign.stirred.notify_one();
         }

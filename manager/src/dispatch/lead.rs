@@ -12,7 +12,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
 use super::Dispatcher;
-use super::reign::Reign;
+use super::leadership_term::LeadershipTerm;
 
 /// Timeout for finding a leader that answers.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,9 +22,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Location of the leader.
-pub(super) enum Leader {
+pub(super) enum LeaderLocation {
     /// This manager is the leader.
-    Us(Arc<Reign>),
+    Us(Arc<LeadershipTerm>),
     /// Another manager is the leader; a channel to it.
     Other(Channel),
 }
@@ -32,24 +32,24 @@ pub(super) enum Leader {
 impl Dispatcher {
     /// Returns the current leader. `forwarded`: another manager sent the call here because it takes
     /// this one for the leader; it is not forwarded again, which prevents loops.
-    pub(super) async fn leader(&self, forwarded: bool) -> Result<Leader> {
+    pub(super) async fn leader(&self, forwarded: bool) -> Result<LeaderLocation> {
         let leadership = self.shared.leadership();
         let ourselves = self.credentials.peer().node_id;
         let other = leadership
             .leader
             .filter(|leader| !leadership.is_self && leader.node_id != ourselves && !forwarded);
         let Some(leader) = other else {
-            return Ok(Leader::Us(self.reign(BEGIN_TIMEOUT).await?));
+            return Ok(LeaderLocation::Us(self.current_term(BEGIN_TIMEOUT).await?));
         };
         let trust = Trust::Credentials(self.credentials.clone());
         let channel = dial(&leader.addr, &trust, &DialOptions::default()).await?;
-        Ok(Leader::Other(channel))
+        Ok(LeaderLocation::Other(channel))
     }
 }
 
 /// Retries until some manager leads and answers. A forwarded call is not retried here, because the
 /// manager that forwarded it retries itself.
-pub(super) async fn until_led<T, F: Future<Output = Result<T>>>(
+pub(super) async fn retry_until_leader<T, F: Future<Output = Result<T>>>(
     forwarded: bool,
     ask: impl Fn() -> F,
 ) -> Result<T> {
@@ -65,7 +65,7 @@ pub(super) async fn until_led<T, F: Future<Output = Result<T>>>(
 }
 
 /// Marks a call as forwarded, so that the receiver does not forward it again.
-pub(super) fn forward<T>(message: T) -> Request<T> {
+pub(super) fn forwarded_request<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     let one = MetadataValue::from_static("1");
     request.metadata_mut().insert(FORWARDED_METADATA, one);

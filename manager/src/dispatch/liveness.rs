@@ -5,6 +5,7 @@
 //! ready again. A new leader, or one that was stalled itself, gives all nodes a fresh grace period
 //! before it judges them. During a mass reconnect, queued nodes are not taken for silent.
 
+pub use crate::compat::dispatch_liveness::*;
 use skep_proto::v1::{Cluster, NodeState};
 
 /// Default heartbeat period of a worker, if the cluster's spec sets none.
@@ -29,7 +30,7 @@ pub struct Timing {
 
 impl Timing {
     /// Returns the spec's timing or the default, slower in a swarm of more than 2,000 nodes.
-    pub fn of(cluster: Option<&Cluster>, nodes: usize) -> Self {
+    pub fn for_cluster(cluster: Option<&Cluster>, nodes: usize) -> Self {
         let nodes = u64::try_from(nodes).unwrap_or(u64::MAX);
         let least_ns = nodes.saturating_mul(1_000_000_000) / BEATS_PER_SECOND_MAX;
         let period_ns = cluster
@@ -48,7 +49,7 @@ impl Timing {
 
 /// Observations of one node by this leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Vital {
+pub struct VitalSigns {
     /// Time from which the node is expected to be heard: the start of the leader's term, the node's
     /// registration, or the end of a stall of the leader.
     pub expected_ns: u64,
@@ -68,7 +69,7 @@ pub struct Vital {
     pub left: bool,
 }
 
-impl Vital {
+impl VitalSigns {
     /// Whether the node has all that its liveness is judged by: a committed session and heartbeats.
     /// A node without them may still be queued.
     pub fn is_settled(&self) -> bool {
@@ -80,7 +81,7 @@ impl Vital {
 /// Their handshakes can saturate processors and links. So while nodes keep arriving no node's
 /// silence counts, as in a stall of the leader; nodes that are yet to come are queued behind them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Rush {
+pub struct MassReconnect {
     is_on: bool,
     began_ns: u64,
     floor_ns: u64,
@@ -90,7 +91,7 @@ pub struct Rush {
     recent: u64,
 }
 
-impl Rush {
+impl MassReconnect {
     /// Maximum missing or arriving nodes that do not count as a mass reconnect; they connect soon.
     const FEW: u64 = 50;
     /// Length of the windows in which arrivals are counted.
@@ -150,7 +151,7 @@ pub enum Step {
 /// the latest time for the next check.
 pub fn judge(
     state: NodeState,
-    vital: &Vital,
+    vital: &VitalSigns,
     timing: Timing,
     now_ns: u64,
 ) -> (Option<Step>, Option<u64>) {
@@ -162,7 +163,7 @@ pub fn judge(
         return (None, None);
     }
     let Some(heard_ns) = vital.heard_ns else {
-        return unheard(state, vital.expected_ns, timing, now_ns);
+        return judge_unseen(state, vital.expected_ns, timing, now_ns);
     };
     let graces = if vital.session && !vital.beaten {
         FRESH_GRACES
@@ -195,7 +196,7 @@ pub fn judge(
 }
 
 /// Judges a node that this leader has not heard from yet.
-fn unheard(
+fn judge_unseen(
     state: NodeState,
     expected_ns: u64,
     timing: Timing,
@@ -225,24 +226,24 @@ mod tests {
         grace_ns: 2_000,
     };
 
-    fn connected(heard_ns: u64) -> Vital {
-        Vital {
+    fn connected(heard_ns: u64) -> VitalSigns {
+        VitalSigns {
             heard_ns: Some(heard_ns),
             session: true,
             beaten: true,
-            ..Vital::default()
+            ..VitalSigns::default()
         }
     }
 
-    fn lost(heard_ns: u64, lost_ns: u64) -> Vital {
-        Vital {
+    fn lost(heard_ns: u64, lost_ns: u64) -> VitalSigns {
+        VitalSigns {
             heard_ns: Some(heard_ns),
             sessionless_ns: lost_ns,
-            ..Vital::default()
+            ..VitalSigns::default()
         }
     }
 
-    fn say(state: NodeState, vital: Vital, now_ns: u64) -> Option<Step> {
+    fn say(state: NodeState, vital: VitalSigns, now_ns: u64) -> Option<Step> {
         judge(state, &vital, TIMING, now_ns).0
     }
 
@@ -291,9 +292,9 @@ mod tests {
 
     #[test]
     fn a_new_leader_gives_a_fresh_grace() {
-        let vital = Vital {
+        let vital = VitalSigns {
             expected_ns: 10_000,
-            ..Vital::default()
+            ..VitalSigns::default()
         };
         assert_eq!(say(NodeState::Ready, vital, 11_999), None);
         assert_eq!(say(NodeState::Ready, vital, 12_000), Some(Step::Suspect));
@@ -346,20 +347,20 @@ mod tests {
             }),
             ..Default::default()
         };
-        assert_eq!(Timing::of(Some(&cluster), 0).grace_ns, 4_000);
-        let default = Timing::of(None, 2_000);
+        assert_eq!(Timing::for_cluster(Some(&cluster), 0).grace_ns, 4_000);
+        let default = Timing::for_cluster(None, 2_000);
         assert_eq!(default.period_ns, HEARTBEAT_PERIOD_DEFAULT_NS);
         assert_eq!(default.grace_ns, 2_000_000_000);
     }
 
     #[test]
     fn a_very_large_swarm_beats_more_rarely_and_is_waited_for_longer() {
-        let large = Timing::of(None, 10_000);
+        let large = Timing::for_cluster(None, 10_000);
         assert_eq!(large.period_ns, 2_500_000_000);
         assert_eq!(large.grace_ns, 10_000_000_000);
         let mut last = 0;
         for nodes in (0..20_000).step_by(500) {
-            let timing = Timing::of(None, nodes);
+            let timing = Timing::for_cluster(None, nodes);
             assert!(timing.period_ns >= last.max(HEARTBEAT_PERIOD_DEFAULT_NS));
             last = timing.period_ns;
         }
@@ -375,8 +376,8 @@ mod tests {
 
     #[test]
     fn while_very_many_arrive_nobodys_silence_counts() {
-        let second = Rush::WINDOW_NS;
-        let mut rush = Rush::default();
+        let second = MassReconnect::WINDOW_NS;
+        let mut rush = MassReconnect::default();
         rush.note((3_000, 50), (50, 9), 10);
         assert_eq!(rush.floor_ns(), 0, "a few are no rush");
         rush.note((3_000, 2_000), (60, 900), 1_000);
@@ -385,9 +386,9 @@ mod tests {
         // Arrivals have stopped, so each node has the grace period from the last arrival.
         rush.note((3_000, 900), (900, second), 9 * second);
         assert_eq!(rush.floor_ns(), second);
-        let vital = Vital {
+        let vital = VitalSigns {
             expected_ns: rush.floor_ns(),
-            ..Vital::default()
+            ..VitalSigns::default()
         };
         assert_eq!(say(NodeState::Suspect, vital, second + 3_999), None);
         let silent = say(NodeState::Suspect, vital, second + 4_000);
@@ -400,8 +401,8 @@ mod tests {
 
     #[test]
     fn nodes_that_were_down_are_a_rush_when_they_come() {
-        let mut rush = Rush::default();
-        let second = Rush::WINDOW_NS;
+        let mut rush = MassReconnect::default();
+        let second = MassReconnect::WINDOW_NS;
         rush.note((3_000, 0), (0, 0), second);
         rush.note((3_000, 0), (51, second + 5), second + 6);
         assert_eq!(rush.floor_ns(), second + 5);
@@ -409,12 +410,12 @@ mod tests {
 
     #[test]
     fn a_rush_that_goes_on_ends_all_the_same() {
-        let mut rush = Rush::default();
+        let mut rush = MassReconnect::default();
         for n in 1..10_000 {
-            let now_ns = n * Rush::WINDOW_NS / 10;
+            let now_ns = n * MassReconnect::WINDOW_NS / 10;
             rush.note((1_000, 0), (n * 60, now_ns), now_ns);
         }
-        let began_ns = Rush::WINDOW_NS / 10;
-        assert_eq!(rush.floor_ns(), began_ns + 1_000 * Rush::EACH_NS);
+        let began_ns = MassReconnect::WINDOW_NS / 10;
+        assert_eq!(rush.floor_ns(), began_ns + 1_000 * MassReconnect::EACH_NS);
     }
 }

@@ -9,20 +9,20 @@ use skep_proto::v1::{LoadBatch, LoadRequest, LoadResponse};
 use skep_proto::{Error, Result};
 
 use super::Dispatcher;
-use super::lead::{Leader, forward, until_led};
-use super::reign::Reign;
+use super::lead::{LeaderLocation, forwarded_request, retry_until_leader};
+use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
 use crate::control::Loads;
-use crate::metrics::{Store, answer};
+use crate::metrics::{Store, query_load};
 
 /// Timeout for the leader's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum load readings of a worker in one message; it keeps fewer.
 const READINGS_MAX: usize = 128;
 
-impl Reign {
+impl LeadershipTerm {
     /// Keeps a worker's measurements of its host and its own tasks.
-    pub fn measured(&self, node_id: &str, batch: &LoadBatch) {
+    pub fn record_loads(&self, node_id: &str, batch: &LoadBatch) {
         let world = self.shared.follow.world();
         let service_of = |task_id: &str| {
             let task = world.task(task_id).filter(|task| task.node_id == node_id)?;
@@ -34,7 +34,7 @@ impl Reign {
         let mut loads = self.loads.lock();
         let before = left_out(&loads);
         for reading in batch.readings.iter().take(READINGS_MAX) {
-            loads.take(node_id, reading, now_ns, service_of, is_service);
+            loads.add_reading(node_id, reading, now_ns, service_of, is_service);
         }
         let ports = left_out(&loads);
         drop(loads);
@@ -50,7 +50,7 @@ impl Reign {
     fn read_loads(&self, request: &LoadRequest) -> Result<LoadResponse> {
         let world = self.shared.follow.world();
         let loads = self.loads.lock();
-        answer(
+        query_load(
             &loads,
             &world,
             request,
@@ -62,19 +62,19 @@ impl Reign {
 
 impl Loads for Dispatcher {
     fn load(&self, request: LoadRequest, forwarded: bool) -> BoxFuture<'_, Result<LoadResponse>> {
-        let ask = move || self.ask_load(request.clone(), forwarded);
-        Box::pin(until_led(forwarded, ask))
+        let ask = move || self.query_load(request.clone(), forwarded);
+        Box::pin(retry_until_leader(forwarded, ask))
     }
 }
 
 impl Dispatcher {
-    async fn ask_load(&self, request: LoadRequest, forwarded: bool) -> Result<LoadResponse> {
+    async fn query_load(&self, request: LoadRequest, forwarded: bool) -> Result<LoadResponse> {
         let channel = match self.leader(forwarded).await? {
-            Leader::Us(reign) => return reign.read_loads(&request),
-            Leader::Other(channel) => channel,
+            LeaderLocation::Us(reign) => return reign.read_loads(&request),
+            LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let ask = client.load(forward(request));
+        let ask = client.load(forwarded_request(request));
         match tokio::time::timeout(ANSWER_TIMEOUT, ask).await {
             Ok(answer) => Ok(answer?.into_inner()),
             Err(_) => Err(Error::unavailable("the leader is not responding")),

@@ -22,7 +22,7 @@ const REACHES_MAX: usize = 256;
 
 /// Everything pending for a worker, taken at once.
 #[derive(Debug, Default, PartialEq)]
-pub struct Due {
+pub struct PendingMessages {
     /// Whether a full set of assignments is due, whatever is in `dirty`.
     pub resync: bool,
     /// Tasks that changed, were placed on the worker's node, or left it.
@@ -54,14 +54,14 @@ pub struct Due {
 /// Collects pending messages from many producers for one worker's session.
 #[derive(Debug, Default)]
 pub struct Mailbox {
-    due: Mutex<Due>,
+    due: Mutex<PendingMessages>,
     wake: Notify,
 }
 
 impl Mailbox {
     /// Records tasks that changed up to `version`, to be sent to the worker.
-    pub fn mark(&self, version: u64, tasks: impl IntoIterator<Item = String>) {
-        self.put(|due| {
+    pub fn mark_tasks(&self, version: u64, tasks: impl IntoIterator<Item = String>) {
+        self.update_pending(|due| {
             due.version = due.version.max(version);
             if !due.resync {
                 due.dirty.extend(tasks);
@@ -75,8 +75,8 @@ impl Mailbox {
 
     /// Records network changes up to `version`. Called before the tasks that depend on them are
     /// recorded.
-    pub fn networks(&self, version: u64, changes: &Arc<Changes>) {
-        self.put(|due| {
+    pub fn mark_networks(&self, version: u64, changes: &Arc<Changes>) {
+        self.update_pending(|due| {
             due.version = due.version.max(version);
             if due.tables || due.resync {
                 return;
@@ -91,8 +91,8 @@ impl Mailbox {
     }
 
     /// Requests a full set of assignments, from at least `version`.
-    pub fn resync(&self, version: u64) {
-        self.put(|due| {
+    pub fn request_resync(&self, version: u64) {
+        self.update_pending(|due| {
             due.version = due.version.max(version);
             due.resync = true;
             due.dirty.clear();
@@ -101,28 +101,28 @@ impl Mailbox {
     }
 
     /// Records that the list of managers changed.
-    pub fn managers(&self) {
-        self.put(|due| due.managers = true);
+    pub fn mark_managers(&self) {
+        self.update_pending(|due| due.managers = true);
     }
 
     /// Requests an answer to a probe, which also answers those with lower numbers.
-    pub fn probe(&self, number: u64) {
-        self.put(|due| due.probe = due.probe.max(Some(number)));
+    pub fn request_probe(&self, number: u64) {
+        self.update_pending(|due| due.probe = due.probe.max(Some(number)));
     }
 
     /// Requests a certificate renewal for `role`.
-    pub fn renew(&self, role: Role) {
-        self.put(|due| due.renew = Some(role));
+    pub fn request_renewal(&self, role: Role) {
+        self.update_pending(|due| due.renew = Some(role));
     }
 
     /// Acknowledges committed batches. Bounded by the batches that a session may have in flight.
     pub fn ack(&self, sequences: impl IntoIterator<Item = u64>) {
-        self.put(|due| due.acks.extend(sequences));
+        self.update_pending(|due| due.acks.extend(sequences));
     }
 
     /// Queues the start of a log subscription. Returns false when the queue is full.
     pub fn subscribe(&self, subscription: LogSubscription) -> bool {
-        self.put(|due| {
+        self.update_pending(|due| {
             if due.logs.len() >= LOG_COMMANDS_MAX {
                 return false;
             }
@@ -134,7 +134,7 @@ impl Mailbox {
     /// Ends a log subscription. One that was not sent yet is only dropped; if the queue is full, it
     /// is ended when its next lines arrive.
     pub fn unsubscribe(&self, id: &str) {
-        self.put(|due| {
+        self.update_pending(|due| {
             let untold = due.logs.remove(id).is_some_and(|s| s.is_some());
             if !untold && due.logs.len() < LOG_COMMANDS_MAX {
                 due.logs.insert(id.to_owned(), None);
@@ -143,8 +143,8 @@ impl Mailbox {
     }
 
     /// Queues a request to connect to a container. Returns false when the queue is full.
-    pub fn reach(&self, order: ReachOrder) -> bool {
-        self.put(|due| {
+    pub fn request_connection(&self, order: ReachOrder) -> bool {
+        self.update_pending(|due| {
             let room = due.reaches.len() < REACHES_MAX;
             if room {
                 due.reaches.push(order);
@@ -155,8 +155,8 @@ impl Mailbox {
 
     /// Reports that no host routes new connections to the task any more. If the queue is full, the
     /// task is stopped a little later.
-    pub fn unlisted(&self, task_id: String) {
-        self.put(|due| {
+    pub fn notify_drained(&self, task_id: String) {
+        self.update_pending(|due| {
             if due.unlisted.len() < DIRTY_MAX {
                 due.unlisted.push(task_id);
             }
@@ -164,17 +164,17 @@ impl Mailbox {
     }
 
     /// Waits until something is pending, and takes all of it.
-    pub async fn take(&self) -> Due {
+    pub async fn take(&self) -> PendingMessages {
         loop {
             let due = std::mem::take(&mut *self.due.lock());
-            if due != Due::default() {
+            if due != PendingMessages::default() {
                 return due;
             }
             self.wake.notified().await;
         }
     }
 
-    fn put<T>(&self, change: impl FnOnce(&mut Due) -> T) -> T {
+    fn update_pending<T>(&self, change: impl FnOnce(&mut PendingMessages) -> T) -> T {
         let result = change(&mut self.due.lock());
         self.wake.notify_one();
         result
@@ -188,8 +188,8 @@ mod tests {
     #[tokio::test]
     async fn marks_come_together_and_once() {
         let mailbox = Mailbox::default();
-        mailbox.mark(3, ["b".to_owned(), "a".to_owned()]);
-        mailbox.mark(4, ["a".to_owned()]);
+        mailbox.mark_tasks(3, ["b".to_owned(), "a".to_owned()]);
+        mailbox.mark_tasks(4, ["a".to_owned()]);
         mailbox.ack([1, 2]);
         let due = mailbox.take().await;
         assert_eq!(due.version, 4);
@@ -202,8 +202,8 @@ mod tests {
     #[tokio::test]
     async fn more_marks_than_fit_become_a_full_set() {
         let mailbox = Mailbox::default();
-        mailbox.mark(9, (0..=DIRTY_MAX).map(|n| n.to_string()));
-        mailbox.mark(10, ["another".to_owned()]);
+        mailbox.mark_tasks(9, (0..=DIRTY_MAX).map(|n| n.to_string()));
+        mailbox.mark_tasks(10, ["another".to_owned()]);
         let due = mailbox.take().await;
         assert!(due.resync && due.dirty.is_empty());
         assert_eq!(due.version, 10);

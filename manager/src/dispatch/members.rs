@@ -13,10 +13,10 @@ use crate::state::World;
 
 /// Lists from the newest state that was asked about.
 #[derive(Debug, Default)]
-pub struct Members(Mutex<Known>);
+pub struct MemberCache(Mutex<CachedMembers>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct CachedMembers {
     /// The cluster object that the list was read from. Kept alive, because it is compared by its address
     /// in memory.
     cluster: Option<Arc<Cluster>>,
@@ -24,10 +24,10 @@ struct Known {
     told: Arc<Managers>,
 }
 
-impl Members {
+impl MemberCache {
     /// Returns the managers that a worker may connect to, ordered by node id, and the nodes whose
     /// certificates it has to refuse.
-    pub fn told(&self, world: &World) -> Arc<Managers> {
+    pub fn manager_list(&self, world: &World) -> Arc<Managers> {
         let managers = world.managers().filter_map(|node| {
             let addr = manager_addr(node)?;
             Some(ManagerPeer {
@@ -36,7 +36,7 @@ impl Members {
             })
         });
         let managers: Vec<ManagerPeer> = managers.collect();
-        let mut known = self.known(world);
+        let mut known = self.lock_current(world);
         if known.told.managers != managers {
             let removed = known.told.removed.clone();
             known.told = Arc::new(Managers { managers, removed });
@@ -45,13 +45,13 @@ impl Members {
     }
 
     /// Returns a function that says whether a node exists and its certificates are not revoked.
-    pub fn of<'a>(&self, world: &'a World) -> impl Fn(&str) -> bool + use<'a> {
-        let removed = self.known(world).removed.clone();
+    pub fn member_predicate<'a>(&self, world: &'a World) -> impl Fn(&str) -> bool + use<'a> {
+        let removed = self.lock_current(world).removed.clone();
         move |id| world.node(id).is_some() && !removed.contains(id)
     }
 
     /// Reads the removed nodes again if the cluster is another one.
-    fn known(&self, world: &World) -> MutexGuard<'_, Known> {
+    fn lock_current(&self, world: &World) -> MutexGuard<'_, CachedMembers> {
         let mut known = self.0.lock();
         let cluster = world.cluster();
         if known.cluster.as_ref().map(Arc::as_ptr) == cluster.map(Arc::as_ptr) {
@@ -85,8 +85,8 @@ mod tests {
     #[test]
     fn only_nodes_that_exist_and_were_not_removed_are_members() {
         let mut world = world_of([put(cluster()), put_node("n1"), put_node("n2")]);
-        let members = Members::default();
-        let are = |world: &World| ["n1", "n2", "n3"].map(members.of(world));
+        let members = MemberCache::default();
+        let are = |world: &World| ["n1", "n2", "n3"].map(members.member_predicate(world));
         assert_eq!(are(&world), [true, true, false]);
         apply(&mut world, remove_node("n1"));
         assert_eq!(are(&world), [false, true, false]);
@@ -100,16 +100,16 @@ mod tests {
     #[test]
     fn sessions_share_a_list_until_it_changes() {
         let mut world = world_of([put(cluster()), put_node("n1"), put_node("n2")]);
-        let members = Members::default();
-        let first = members.told(&world);
+        let members = MemberCache::default();
+        let first = members.manager_list(&world);
         assert_eq!(*first, Managers::default());
         apply(&mut world, [put(cluster_beating(Duration::from_secs(1)))]);
-        assert!(Arc::ptr_eq(&members.told(&world), &first));
+        assert!(Arc::ptr_eq(&members.manager_list(&world), &first));
 
         apply(&mut world, remove_node("n2"));
-        let second = members.told(&world);
+        let second = members.manager_list(&world);
         assert_eq!(second.removed, ["n2"]);
-        assert!(Arc::ptr_eq(&members.told(&world), &second));
+        assert!(Arc::ptr_eq(&members.manager_list(&world), &second));
 
         let mut manager = node("n1");
         manager.manager = Some(ManagerStatus {
@@ -117,9 +117,9 @@ mod tests {
             ..ManagerStatus::default()
         });
         apply(&mut world, [put(manager)]);
-        let third = members.told(&world);
+        let third = members.manager_list(&world);
         assert_eq!(third.managers[0].addr, "10.0.0.1:2377");
         assert_eq!(third.removed, ["n2"]);
-        assert!(Arc::ptr_eq(&members.told(&world), &third));
+        assert!(Arc::ptr_eq(&members.manager_list(&world), &third));
     }
 }

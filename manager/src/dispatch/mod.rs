@@ -8,16 +8,17 @@
 //! Invariant: no scheduling decision is made here, because only the leader's planner decides what
 //! runs where. The dispatcher sends those decisions, and reports observations as writes.
 
+mod admission;
 mod assignment;
 mod authorize;
 mod claim;
+mod close_reason;
 mod counts;
 mod description;
-mod doubt;
-mod ending;
-mod gate;
 mod heartbeat;
+mod isolation;
 mod lead;
+mod leadership_term;
 pub mod liveness;
 mod loads;
 pub mod logs;
@@ -26,10 +27,9 @@ mod members;
 mod networks;
 mod outbound;
 mod outbox;
-mod pace;
 mod presence;
+mod rate_limit;
 mod reach;
-mod reign;
 mod rollback;
 mod roster;
 mod router;
@@ -49,8 +49,8 @@ use skep_proto::transport::Credentials;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-pub use ending::{BUSY_METADATA, LEADER_METADATA};
-use reign::{Reign, Shared};
+pub use close_reason::{BUSY_METADATA, LEADER_METADATA};
+use leadership_term::{DispatcherState, LeadershipTerm};
 
 use crate::seam::{Follow, Write};
 
@@ -60,8 +60,8 @@ pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Serves the workers while this manager leads. Clones share all state.
 #[derive(Clone)]
 pub struct Dispatcher {
-    shared: Arc<Shared>,
-    reigns: watch::Receiver<Option<Arc<Reign>>>,
+    shared: Arc<DispatcherState>,
+    reigns: watch::Receiver<Option<Arc<LeadershipTerm>>>,
     credentials: Credentials,
 }
 
@@ -74,9 +74,9 @@ impl Dispatcher {
         credentials: Credentials,
         shutdown: CancellationToken,
     ) -> Self {
-        let shared = Shared::new(follow, write, shutdown);
+        let shared = DispatcherState::new(follow, write, shutdown);
         let (sender, reigns) = watch::channel(None);
-        tokio::spawn(reign::govern(shared.clone(), sender));
+        tokio::spawn(leadership_term::run_while_leader(shared.clone(), sender));
         Self {
             shared,
             reigns,

@@ -8,19 +8,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use skep_proto::Error;
-use skep_proto::files::Holdings;
+use skep_proto::files::FileRefCounts;
 use skep_proto::v1::{
     Assignments, Files, LeaderMessage, LogUnsubscribe, Managers, Node, NodeState, Notice, Probe,
     StatusAck, Unlisted, Welcome, leader_message, notice,
 };
 
-use super::assignment::{assignment, assignments_of, file};
-use super::ending::Ending;
-use super::mailbox::Due;
-use super::networks::Told;
-use super::outbox::Queued;
+use super::assignment::{assignments_of, build_assignment, secret_or_config};
+use super::close_reason::CloseReason;
+use super::mailbox::PendingMessages;
+use super::networks::SentEntries;
+use super::outbox::QueuedMessage;
 use super::router::renewal_due;
-use super::session::Worker;
+use super::session::WorkerSession;
 use crate::state::World;
 
 /// Timeout for one message; a worker that does not read it loses its session.
@@ -34,19 +34,19 @@ const DELTA_BYTES_MAX: usize = 1 << 20;
 /// Maximum bytes of secrets and configs per message, except for a single larger one.
 const FILES_BYTES_MAX: usize = 1 << 20;
 
-impl Worker<'_> {
+impl WorkerSession<'_> {
     /// Sends pending messages until the session ends.
-    pub async fn write(&self, version: u64) -> Ending {
+    pub async fn write_loop(&self, version: u64) -> CloseReason {
         match self.deliver(version).await {
             Ok(never) => match never {},
             Err(ending) => ending,
         }
     }
 
-    async fn deliver(&self, version: u64) -> Result<Infallible, Ending> {
-        let world = self.world(version).await?;
+    async fn deliver(&self, version: u64) -> Result<Infallible, CloseReason> {
+        let world = self.world_at_least(version).await?;
         let timing = self.reign.timing();
-        let mut told_managers = self.reign.members.told(&world);
+        let mut told_managers = self.reign.members.manager_list(&world);
         let welcome = leader_message::Message::Welcome(Welcome {
             heartbeat_period_ns: i64::try_from(timing.period_ns).unwrap_or(i64::MAX),
             heartbeat_grace_ns: i64::try_from(timing.grace_ns).unwrap_or(i64::MAX),
@@ -55,15 +55,15 @@ impl Worker<'_> {
         self.queue(welcome, Some(&told_managers), Vec::new())
             .await?;
         if let Some(role) = renewal_due(&world, self.node_id) {
-            self.session.mailbox.renew(role);
+            self.session.mailbox.request_renewal(role);
         }
-        let mut held = Holdings::default();
-        let mut told = Told::default();
+        let mut held = FileRefCounts::default();
+        let mut told = SentEntries::default();
         let world = self.send_tables(world, &mut told).await?;
         let mut revision = self.send_full(&world, &mut held).await?;
         loop {
             let due = self.session.mailbox.take().await;
-            let world = self.world(due.version).await?;
+            let world = self.world_at_least(due.version).await?;
             if let Some(number) = due.probe {
                 self.send(leader_message::Message::Probe(Probe { number }))
                     .await?;
@@ -81,7 +81,7 @@ impl Worker<'_> {
                 .await?;
             }
             if due.managers {
-                let now = self.reign.members.told(&world);
+                let now = self.reign.members.manager_list(&world);
                 if !Arc::ptr_eq(&now, &told_managers) && now != told_managers {
                     let message = leader_message::Message::Managers(Managers::default());
                     self.queue(message, Some(&now), Vec::new()).await?;
@@ -118,7 +118,7 @@ impl Worker<'_> {
         }
     }
 
-    async fn send_full(&self, world: &World, held: &mut Holdings) -> Result<u64, Ending> {
+    async fn send_full(&self, world: &World, held: &mut FileRefCounts) -> Result<u64, CloseReason> {
         let revision = world.version();
         let full = Assignments {
             full: true,
@@ -128,7 +128,7 @@ impl Worker<'_> {
             restored_at_ns: world.cluster().map_or(0, |c| c.restored_at_ns),
             rolled_back: self.session.rolled_back.swap(false, Ordering::Relaxed),
         };
-        self.assign(world, held, full).await?;
+        self.send_assignments(world, held, full).await?;
         Ok(revision)
     }
 
@@ -137,10 +137,10 @@ impl Worker<'_> {
     async fn send_delta(
         &self,
         world: &World,
-        due: &Due,
+        due: &PendingMessages,
         revision: u64,
-        held: &mut Holdings,
-    ) -> Result<u64, Ending> {
+        held: &mut FileRefCounts,
+    ) -> Result<u64, CloseReason> {
         let reached = due.version.max(revision);
         let mut delta = Assignments {
             revision,
@@ -153,7 +153,7 @@ impl Worker<'_> {
                 .filter(|t| t.node_id == self.node_id && t.is_placed())
             {
                 Some(task) => {
-                    let put = assignment(world, task);
+                    let put = build_assignment(world, task);
                     bytes += put.encoded_len();
                     delta.put.push(put);
                 }
@@ -171,32 +171,32 @@ impl Worker<'_> {
                         ..Assignments::default()
                     },
                 );
-                self.assign(world, held, part).await?;
+                self.send_assignments(world, held, part).await?;
             }
         }
         delta.revision = reached;
-        self.assign(world, held, delta).await?;
+        self.send_assignments(world, held, delta).await?;
         Ok(reached)
     }
 
     /// Sends assignments, preceded by the secrets and configs that the worker lacks for them.
-    async fn assign(
+    async fn send_assignments(
         &self,
         world: &World,
-        held: &mut Holdings,
+        held: &mut FileRefCounts,
         change: Assignments,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), CloseReason> {
         // The node was declared down and its tasks are being replaced. Orders to stop them must not
         // reach it after it reconnects, because it may keep tasks that it reports as running.
         let given_up = |n: &Arc<Node>| n.state() == NodeState::Down;
         if world.node(self.node_id).is_some_and(given_up) {
-            return Err(Ending::Silent);
+            return Err(CloseReason::Silent);
         }
         let mut part = Files::default();
         let mut bytes = 0;
-        for id in held.lacks(&change) {
+        for id in held.missing_files(&change) {
             // Skips a removed secret or config; the worker reports that it is missing.
-            let Some(file) = file(world, &id) else {
+            let Some(file) = secret_or_config(world, &id) else {
                 continue;
             };
             let more = file.data.len();
@@ -211,13 +211,13 @@ impl Worker<'_> {
         if !part.files.is_empty() {
             self.send(leader_message::Message::Files(part)).await?;
         }
-        held.told(&change);
+        held.apply_assignments(&change);
         self.send(leader_message::Message::Assignments(change))
             .await
     }
 
     /// Returns the newest state, which includes at least `version`.
-    async fn world(&self, version: u64) -> Result<Arc<World>, Ending> {
+    async fn world_at_least(&self, version: u64) -> Result<Arc<World>, CloseReason> {
         let caught_up = async {
             loop {
                 let world = self.reign.shared.follow.world();
@@ -230,22 +230,22 @@ impl Worker<'_> {
         tokio::time::timeout(WORLD_TIMEOUT, caught_up)
             .await
             .map_err(|_| {
-                Ending::Refused(Error::unavailable(
+                CloseReason::Refused(Error::unavailable(
                     "this manager's state is behind its own log",
                 ))
             })
     }
 
-    pub(super) async fn send(&self, message: leader_message::Message) -> Result<(), Ending> {
-        self.send_with(message, Vec::new()).await
+    pub(super) async fn send(&self, message: leader_message::Message) -> Result<(), CloseReason> {
+        self.send_with_shared(message, Vec::new()).await
     }
 
-    /// Sends a message with what it shares with others; see [`Queued::new`].
-    pub(super) async fn send_with(
+    /// Sends a message with what it shares with others; see [`QueuedMessage::new`].
+    pub(super) async fn send_with_shared(
         &self,
         message: leader_message::Message,
         shared: Vec<Bytes>,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), CloseReason> {
         self.queue(message, None, shared).await
     }
 
@@ -254,16 +254,16 @@ impl Worker<'_> {
         message: leader_message::Message,
         managers: Option<&Arc<Managers>>,
         shared: Vec<Bytes>,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), CloseReason> {
         let message = LeaderMessage {
             term: self.reign.term,
             message: Some(message),
         };
-        let queued = Queued::new(message, managers.cloned(), shared);
+        let queued = QueuedMessage::new(message, managers.cloned(), shared);
         match tokio::time::timeout(SEND_TIMEOUT, self.outbox.send(Ok(queued))).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(Ending::Gone),
-            Err(_) => Err(Ending::Slow),
+            Ok(Err(_)) => Err(CloseReason::Gone),
+            Err(_) => Err(CloseReason::Slow),
         }
     }
 }

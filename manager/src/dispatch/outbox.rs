@@ -6,12 +6,12 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper::{HeaderMap, Response};
+use parking_lot::Mutex;
 use prost::Message as _;
 use skep_proto::v1::leader_message::Message;
 use skep_proto::v1::{LeaderMessage, Managers};
@@ -26,25 +26,25 @@ const MESSAGES_MAX: usize = 8;
 const PREFIX_LEN: usize = 5;
 
 /// Sending side of the queue; an error ends the session.
-pub(super) type Outbox = mpsc::Sender<Result<Queued, Status>>;
+pub(super) type Outbox = mpsc::Sender<Result<QueuedMessage, Status>>;
 
-type Messages = mpsc::Receiver<Result<Queued, Status>>;
+type Messages = mpsc::Receiver<Result<QueuedMessage, Status>>;
 
-/// Receiving side of the queue, on its way to [`respond`] in the extensions of a response.
+/// Receiving side of the queue, on its way to [`attach_body`] in the extensions of a response.
 #[derive(Clone)]
-pub(super) struct Sent(Arc<Mutex<Option<Messages>>>);
+pub(super) struct OutboxReceiver(Arc<Mutex<Option<Messages>>>);
 
 /// Message that waits for its worker. It only refers to the list of managers and removed nodes,
 /// because a changed one is queued for all workers at once; it is copied when the message is sent.
 #[derive(Debug)]
-pub(super) struct Queued {
+pub(super) struct QueuedMessage {
     message: LeaderMessage,
     managers: Option<Arc<Managers>>,
     /// Encoded messages that are merged into this one.
     shared: Vec<Bytes>,
 }
 
-impl Queued {
+impl QueuedMessage {
     /// `managers`: the list that a welcome or a message of managers is sent with. `shared`: what
     /// other workers are sent as well, as encoded messages that the receiver merges into this one.
     pub fn new(
@@ -59,7 +59,7 @@ impl Queued {
         }
     }
 
-    fn complete(mut self) -> LeaderMessage {
+    fn into_message(mut self) -> LeaderMessage {
         if let Some(managers) = self.managers.map(Arc::unwrap_or_clone) {
             match &mut self.message.message {
                 Some(Message::Welcome(welcome)) => welcome.managers = Some(managers),
@@ -74,7 +74,7 @@ impl Queued {
     /// their encodings.
     fn encode(mut self) -> Result<Vec<Bytes>, Status> {
         let shared = std::mem::take(&mut self.shared);
-        let message = self.complete();
+        let message = self.into_message();
         let own_len = message.encoded_len();
         let len = shared.iter().fold(own_len, |len, more| len + more.len());
         let len = u32::try_from(len)
@@ -90,27 +90,26 @@ impl Queued {
 }
 
 /// Returns a new queue and its receiving side.
-pub(super) fn outbox() -> (Outbox, Sent) {
+pub(super) fn outbox() -> (Outbox, OutboxReceiver) {
     let (outbox, messages) = mpsc::channel(MESSAGES_MAX);
-    (outbox, Sent(Arc::new(Mutex::new(Some(messages)))))
+    (outbox, OutboxReceiver(Arc::new(Mutex::new(Some(messages)))))
 }
 
 /// Replaces the body of a response that has the receiving side of a queue in its extensions.
-pub(super) fn respond(mut response: Response<Body>) -> Response<Body> {
-    let sent = response.extensions_mut().remove::<Sent>();
-    let messages =
-        sent.and_then(|sent| sent.0.lock().take());
+pub(super) fn attach_body(mut response: Response<Body>) -> Response<Body> {
+    let sent = response.extensions_mut().remove::<OutboxReceiver>();
+    let messages = sent.and_then(|sent| sent.0.lock().take());
     match messages {
-        Some(messages) => response.map(|_| body(messages)),
+        Some(messages) => response.map(|_| streaming_body(messages)),
         None => response,
     }
 }
 
 /// Returns a body that ends with the first error, or without one when the queue is closed.
-fn body(messages: Messages) -> Body {
+fn streaming_body(messages: Messages) -> Body {
     let end = stream::iter([Err(Status::ok(""))]);
     let frames = ReceiverStream::new(messages).chain(end).flat_map(|queued| {
-        let frames = match queued.and_then(Queued::encode) {
+        let frames = match queued.and_then(QueuedMessage::encode) {
             Ok(parts) => parts.into_iter().map(Frame::data).collect(),
             Err(status) => vec![Frame::trailers(trailers(&status))],
         };
@@ -140,10 +139,10 @@ mod tests {
         }
     }
 
-    fn received(sent: Sent) -> Body {
+    fn received(sent: OutboxReceiver) -> Body {
         let mut response = Response::new(Body::empty());
         response.extensions_mut().insert(sent);
-        respond(response).into_body()
+        attach_body(response).into_body()
     }
 
     async fn data(body: &mut Body) -> Bytes {
@@ -163,7 +162,7 @@ mod tests {
             Message::StatusAck(StatusAck { sequence: 1 }),
         ];
         for one in messages {
-            let queued = Queued::new(message(one), Some(list.clone()), Vec::new());
+            let queued = QueuedMessage::new(message(one), Some(list.clone()), Vec::new());
             outbox.try_send(Ok(queued)).unwrap();
         }
         assert_eq!(Arc::strong_count(&list), 4, "the queue has no copies");
@@ -200,7 +199,7 @@ mod tests {
         let shared = Bytes::from(shared.encode_to_vec());
         let (outbox, sent) = outbox();
         let own = message(Message::Networks(tables(&["n1"])));
-        let queued = Queued::new(own, None, vec![shared.clone()]);
+        let queued = QueuedMessage::new(own, None, vec![shared.clone()]);
         outbox.try_send(Ok(queued)).unwrap();
         outbox.try_send(Err(Status::aborted("moved"))).unwrap();
         let mut body = received(sent);

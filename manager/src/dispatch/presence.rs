@@ -12,10 +12,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Node, NodeLost, NodeState};
 
-use super::doubt::Doubt;
-use super::ending::Ending;
-use super::liveness::{Step, Timing, Vital, judge};
-use super::reign::Reign;
+use super::close_reason::CloseReason;
+use super::isolation::IsolationDetector;
+use super::leadership_term::LeadershipTerm;
+use super::liveness::{Step, Timing, VitalSigns, judge};
 use crate::state::node::{LEADER_IN_DOUBT, LEFT};
 
 /// Debounce after a sign of life or of loss, so that concurrent ones are committed together.
@@ -37,16 +37,16 @@ const PULSE: Duration = Duration::from_millis(200);
 const NODES_MAX: usize = 1_024;
 
 /// Watches all nodes until the leadership term ends.
-pub(super) async fn watch(reign: Arc<Reign>) {
-    let mut doubt = Doubt::default();
+pub(super) async fn watch_nodes(reign: Arc<LeadershipTerm>) {
+    let mut doubt = IsolationDetector::default();
     loop {
         let timing = reign.timing();
         let now_ns = reign.shared.clock.now_ns();
         let floor_ns = reign.roster.stall_floor_ns(now_ns, timing.grace_ns);
         let began = Instant::now();
-        let (plan, next_ns) = look(&reign, &mut doubt, timing, floor_ns, now_ns);
+        let (plan, next_ns) = evaluate_nodes(&reign, &mut doubt, timing, floor_ns, now_ns);
         let rest = began.elapsed().saturating_mul(LOOK_PART);
-        let acted = plan.carry_out(&reign).await;
+        let acted = plan.commit(&reign).await;
         let now_ns = reign.shared.clock.now_ns();
         let pause = next_ns.map_or(PAUSE_MAX, |at| {
             Duration::from_nanos(at.saturating_sub(now_ns)).min(PAUSE_MAX)
@@ -60,7 +60,7 @@ pub(super) async fn watch(reign: Arc<Reign>) {
 }
 
 /// Records regularly that this process runs, so that a stall of it is detected.
-pub(super) async fn pulse(reign: Arc<Reign>) {
+pub(super) async fn detect_stalls(reign: Arc<LeadershipTerm>) {
     loop {
         let grace_ns = reign.timing().grace_ns;
         reign
@@ -72,7 +72,7 @@ pub(super) async fn pulse(reign: Arc<Reign>) {
 
 /// Nodes whose state is to be changed, by the kind of change.
 #[derive(Debug, Default)]
-struct Plan {
+struct StateChanges {
     seen: Vec<String>,
     suspect: Vec<String>,
     spared: Vec<String>,
@@ -82,38 +82,45 @@ struct Plan {
     grace: Duration,
 }
 
-fn look(
-    reign: &Reign,
-    doubt: &mut Doubt,
+fn evaluate_nodes(
+    reign: &LeadershipTerm,
+    doubt: &mut IsolationDetector,
     timing: Timing,
     floor_ns: u64,
     now_ns: u64,
-) -> (Plan, Option<u64>) {
+) -> (StateChanges, Option<u64>) {
     let world = reign.shared.follow.world();
-    let is_member = reign.members.of(&world);
+    let is_member = reign.members.member_predicate(&world);
     reign.roster.retain(&is_member);
-    let mut plan = Plan {
+    let mut plan = StateChanges {
         grace: Duration::from_nanos(timing.grace_ns),
-        ..Plan::default()
+        ..StateChanges::default()
     };
     let mut next_ns: Option<u64> = None;
-    let vital = |node: &Node| reign.roster.member(node.id(), now_ns).vital(floor_ns);
-    let mut vitals: Vec<(&Arc<Node>, Vital)> = world
+    let vital = |node: &Node| {
+        reign
+            .roster
+            .get_or_insert(node.id(), now_ns)
+            .vital_signs(floor_ns)
+    };
+    let mut vitals: Vec<(&Arc<Node>, VitalSigns)> = world
         .nodes()
         .filter(|node| is_member(node.id()))
         .map(|node| (node, vital(node)))
         .collect();
     // A down node is not expected to connect; one awaited after a restore may take any time.
-    let to_come = |(node, vital): &&(&Arc<Node>, Vital)| {
+    let to_come = |(node, vital): &&(&Arc<Node>, VitalSigns)| {
         !vital.is_settled() && node.state() != NodeState::Down && !node.is_awaited()
     };
     let to_come = vitals.iter().filter(to_come).count();
-    let rush_ns = reign.roster.rush_floor_ns((vitals.len(), to_come), now_ns);
+    let rush_ns = reign
+        .roster
+        .reconnect_floor_ns((vitals.len(), to_come), now_ns);
     vitals.retain(|(node, vital)| !node.is_awaited() || vital.session);
     for (_, vital) in &mut vitals {
         vital.expected_ns = vital.expected_ns.max(rush_ns);
     }
-    let is_due = |(node, vital): &(&Arc<Node>, Vital)| {
+    let is_due = |(node, vital): &(&Arc<Node>, VitalSigns)| {
         judge(node.state(), vital, timing, now_ns).0 == Some(Step::Silent)
     };
     if vitals.iter().any(is_due) {
@@ -126,12 +133,17 @@ fn look(
         let message = node.status.as_ref().map_or("", |status| &status.message);
         let has_news = || {
             let is_ready = node.state() == NodeState::Ready && vital.session;
-            is_ready && message != reign.roster.member(node.id(), now_ns).warning(now_ns)
+            is_ready
+                && message
+                    != reign
+                        .roster
+                        .get_or_insert(node.id(), now_ns)
+                        .warning(now_ns)
         };
         let list = match step {
             None if has_news() => &mut plan.seen,
             None => continue,
-            Some(Step::Silent) if doubt.spares(&vital, timing, now_ns) => {
+            Some(Step::Silent) if doubt.should_spare(&vital, timing, now_ns) => {
                 let again_ns = now_ns.saturating_add(timing.period_ns);
                 next_ns = Some(next_ns.map_or(again_ns, |at| at.min(again_ns)));
                 if message == LEADER_IN_DOUBT {
@@ -150,9 +162,9 @@ fn look(
     (plan, next_ns)
 }
 
-impl Plan {
+impl StateChanges {
     /// Commits the changes. Returns false if there was nothing to commit.
-    async fn carry_out(self, reign: &Reign) -> bool {
+    async fn commit(self, reign: &LeadershipTerm) -> bool {
         let grace = self.grace;
         let lists = [
             (
@@ -177,17 +189,17 @@ impl Plan {
         for (node_ids, state, message) in lists {
             for chunk in node_ids.chunks(NODES_MAX) {
                 acted = true;
-                lost(reign, chunk, state, &message).await;
+                mark_lost(reign, chunk, state, &message).await;
             }
         }
         for chunk in self.seen.chunks(NODES_MAX) {
-            join_all(chunk.iter().map(|node_id| seen(reign, node_id))).await;
+            join_all(chunk.iter().map(|node_id| mark_ready(reign, node_id))).await;
         }
         acted
     }
 }
 
-async fn lost(reign: &Reign, node_ids: &[String], state: NodeState, message: &str) {
+async fn mark_lost(reign: &LeadershipTerm, node_ids: &[String], state: NodeState, message: &str) {
     tracing::info!(?node_ids, ?state, message, "nodes lost");
     let verb = Verb::NodeLost(NodeLost {
         node_ids: node_ids.to_vec(),
@@ -204,18 +216,18 @@ async fn lost(reign: &Reign, node_ids: &[String], state: NodeState, message: &st
         // runs.
         for node_id in node_ids {
             if let Some(session) = reign.roster.session(node_id) {
-                session.end(Ending::Silent);
+                session.end(CloseReason::Silent);
             }
         }
     }
 }
 
 /// Commits that a node is ready, because it has a session and its heartbeats arrive.
-async fn seen(reign: &Reign, node_id: &str) {
+async fn mark_ready(reign: &LeadershipTerm, node_id: &str) {
     let Some(session) = reign.roster.session(node_id) else {
         return;
     };
-    let verb = reign.node_seen(node_id, &session, Vec::new());
+    let verb = reign.node_ready_verb(node_id, &session, Vec::new());
     if let Err(error) = reign.write(verb, WRITE_TIMEOUT).await {
         tracing::warn!(%error, node_id, "cannot mark a node as ready again");
     }

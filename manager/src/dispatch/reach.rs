@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::companions;
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{
@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
 use super::Dispatcher;
-use super::lead::{Leader, forward, until_led};
-use super::reign::Reign;
+use super::lead::{LeaderLocation, forwarded_request, retry_until_leader};
+use super::leadership_term::LeadershipTerm;
 use crate::control::{Reaching, Requests, Responses};
 
 /// Maximum pending callbacks from nodes.
@@ -41,32 +41,32 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pending callbacks from nodes, by the id of the request to connect.
 #[derive(Debug, Default)]
-pub(super) struct Orders(Mutex<BTreeMap<String, Order>>);
+pub(super) struct PendingCallbacks(Mutex<BTreeMap<String, PendingCallback>>);
 
 #[derive(Debug)]
-struct Order {
+struct PendingCallback {
     node_id: String,
-    met: oneshot::Sender<Line>,
+    met: oneshot::Sender<ContainerConnection>,
 }
 
 /// Both directions of a connection to a container.
-struct Line {
+struct ContainerConnection {
     to: mpsc::Sender<ReachRequest>,
     from: BoxStream<'static, Result<ReachResponse>>,
 }
 
-impl std::fmt::Debug for Line {
+impl std::fmt::Debug for ContainerConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Line")
     }
 }
 
-impl Orders {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Order>> {
+impl PendingCallbacks {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, PendingCallback>> {
         self.0.lock()
     }
 
-    fn put(&self, id: &str, node_id: &str) -> Result<oneshot::Receiver<Line>> {
+    fn register(&self, id: &str, node_id: &str) -> Result<oneshot::Receiver<ContainerConnection>> {
         let mut orders = self.lock();
         if orders.len() >= ORDERS_MAX {
             return Err(Error::new(
@@ -77,12 +77,12 @@ impl Orders {
         }
         let (met, meets) = oneshot::channel();
         let node_id = node_id.to_owned();
-        orders.insert(id.to_owned(), Order { node_id, met });
+        orders.insert(id.to_owned(), PendingCallback { node_id, met });
         Ok(meets)
     }
 
     /// Removes and returns the pending callback, if this node was asked for it.
-    fn take(&self, id: &str, node_id: &str) -> Option<Order> {
+    fn take(&self, id: &str, node_id: &str) -> Option<PendingCallback> {
         let mut orders = self.lock();
         let ours = orders.get(id).is_some_and(|o| o.node_id == node_id);
         ours.then(|| orders.remove(id)).flatten()
@@ -90,12 +90,17 @@ impl Orders {
 }
 
 /// Hands a node's callback to the client that waits for it. Returns the requests for the node.
-pub(super) async fn meet(
-    reign: &Reign,
+pub(super) async fn accept_callback(
+    reign: &LeadershipTerm,
     node_id: &str,
     mut responses: Streaming<ReachResponse>,
 ) -> Result<mpsc::Receiver<ReachRequest>> {
-    let nobody = || Error::new(Code::NotFound, "no client is waiting for this connection any more");
+    let nobody = || {
+        Error::new(
+            Code::NotFound,
+            "no client is waiting for this connection any more",
+        )
+    };
     let first = match tokio::time::timeout(FIRST_TIMEOUT, responses.message()).await {
         Ok(Ok(Some(first))) => first,
         Ok(Ok(None) | Err(_)) | Err(_) => return Err(nobody()),
@@ -110,20 +115,27 @@ pub(super) async fn meet(
     });
     let rest = responses.map(|response| response.map_err(Error::from));
     let from = stream::iter(first).chain(rest).boxed();
-    order.met.send(Line { to, from }).map_err(|_| nobody())?;
+    order
+        .met
+        .send(ContainerConnection { to, from })
+        .map_err(|_| nobody())?;
     Ok(requests)
 }
 
 impl Dispatcher {
     /// Retries until some manager leads and the task's node is connected.
-    async fn find_line(&self, reach: &Reach, forwarded: bool) -> Result<Line> {
-        until_led(forwarded, || self.line(reach, forwarded)).await
+    async fn connect_with_retry(
+        &self,
+        reach: &Reach,
+        forwarded: bool,
+    ) -> Result<ContainerConnection> {
+        retry_until_leader(forwarded, || self.try_connect(reach, forwarded)).await
     }
 
-    async fn line(&self, reach: &Reach, forwarded: bool) -> Result<Line> {
+    async fn try_connect(&self, reach: &Reach, forwarded: bool) -> Result<ContainerConnection> {
         let channel = match self.leader(forwarded).await? {
-            Leader::Us(reign) => return order(&reign, reach).await,
-            Leader::Other(channel) => channel,
+            LeaderLocation::Us(reign) => return request_callback(&reign, reach).await,
+            LeaderLocation::Other(channel) => channel,
         };
         let (to, requests) = mpsc::channel(WAITING_MAX);
         let open = ReachRequest {
@@ -131,24 +143,26 @@ impl Dispatcher {
         };
         let gone = |_| Error::internal("the connection was closed before it was used");
         to.send(open).await.map_err(gone)?;
-        let call = forward(ReceiverStream::new(requests));
+        let call = forwarded_request(ReceiverStream::new(requests));
         let responses = ControlClient::new(channel).reach(call).await;
-        let responses = responses.map_err(|status| if status.details().is_empty() {
-// The call is not retried, because the command may already have run.
-unsure("the connection to the leader was lost")
-} else {
-status.into()
-});
+        let responses = responses.map_err(|status| {
+            if status.details().is_empty() {
+                // The call is not retried, because the command may already have run.
+                unknown_outcome_error("the connection to the leader was lost")
+            } else {
+                status.into()
+            }
+        });
         let responses = responses?.into_inner();
         let from = responses
             .map(|response| response.map_err(Error::from))
             .boxed();
-        Ok(Line { to, from })
+        Ok(ContainerConnection { to, from })
     }
 }
 
 /// Error for a command that may have started; it must not be retried automatically.
-fn unsure(why: &str) -> Error {
+fn unknown_outcome_error(why: &str) -> Error {
     Error::new(
         Code::Timeout,
         format!("{why} while connecting to the container"),
@@ -157,7 +171,10 @@ fn unsure(why: &str) -> Error {
 }
 
 /// Tells the task's node to call back, and waits for the callback.
-async fn order(reign: &Arc<Reign>, reach: &Reach) -> Result<Line> {
+async fn request_callback(
+    reign: &Arc<LeadershipTerm>,
+    reach: &Reach,
+) -> Result<ContainerConnection> {
     let world = reign.shared.follow.world();
     let (node_id, what) = if reach.node.is_empty() {
         let (task_id, _) = companions::split(&reach.reference);
@@ -177,15 +194,15 @@ async fn order(reign: &Arc<Reign>, reach: &Reach) -> Result<Line> {
         .hint("skep node ls shows its state")
     })?;
     let id = format!("{}.{}", reign.term, reign.shared.next_serial());
-    let meets = reign.reaches.put(&id, node_id)?;
-    let told = session.mailbox.reach(ReachOrder {
+    let meets = reign.reaches.register(&id, node_id)?;
+    let told = session.mailbox.request_connection(ReachOrder {
         id: id.clone(),
         task_id: reach.reference.clone(),
         reach: Some(reach.clone()),
     });
     let met = if told {
         tokio::select! {
-            () = reign.token.cancelled() => Err(unsure("the leader changed")),
+            () = reign.token.cancelled() => Err(unknown_outcome_error("the leader changed")),
             met = tokio::time::timeout(CALL_TIMEOUT, meets) => match met {
                 Ok(Ok(line)) => Ok(line),
                 Ok(Err(_)) | Err(_) => Err(Error::new(
@@ -213,15 +230,15 @@ impl Reaching for Dispatcher {
         forwarded: bool,
     ) -> BoxFuture<'_, Result<Responses>> {
         Box::pin(async move {
-            let line = self.find_line(&reach, forwarded).await?;
-            Ok(join(line, requests))
+            let line = self.connect_with_retry(&reach, forwarded).await?;
+            Ok(relay_requests(line, requests))
         })
     }
 }
 
 /// Relays requests to the container until the response stream is dropped.
-fn join(line: Line, mut requests: Requests) -> Responses {
-    let Line { to, from } = line;
+fn relay_requests(line: ContainerConnection, mut requests: Requests) -> Responses {
+    let ContainerConnection { to, from } = line;
     let read = CancellationToken::new();
     let unread = read.clone();
     tokio::spawn(async move {
@@ -251,8 +268,8 @@ fn join(line: Line, mut requests: Requests) -> Responses {
 }
 
 /// Stream of requests to a node, in the form that the gRPC service returns.
-pub(super) type Sent = BoxStream<'static, Result<ReachRequest, Status>>;
+pub(super) type RequestStream = BoxStream<'static, Result<ReachRequest, Status>>;
 
-pub(super) fn sent(requests: mpsc::Receiver<ReachRequest>) -> Sent {
+pub(super) fn into_request_stream(requests: mpsc::Receiver<ReachRequest>) -> RequestStream {
     ReceiverStream::new(requests).map(Ok).boxed()
 }

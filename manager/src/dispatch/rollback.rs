@@ -11,8 +11,8 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Hello, NodeLost, NodeState};
 use skep_proto::{Error, Result};
 
-use super::ending::Ending;
-use super::reign::Reign;
+use super::close_reason::CloseReason;
+use super::leadership_term::LeadershipTerm;
 use crate::state::node::{NEWER_TERM, newer_term};
 
 /// Timeout for committing that a node is awaited.
@@ -20,13 +20,17 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Marks a node that has seen a newer state as awaited, so that its tasks are treated as after a restore
 /// from a backup. Refuses its session if it would reject this leader's term.
-pub(super) async fn check(reign: &Reign, node_id: &str, hello: &Hello) -> Result<(), Ending> {
+pub(super) async fn detect_rollback(
+    reign: &LeadershipTerm,
+    node_id: &str,
+    hello: &Hello,
+) -> Result<(), CloseReason> {
     let world = reign.shared.follow.world();
     if hello.term > reign.term {
         if world.node(node_id).and_then(|node| newer_term(node)) != Some(hello.term) {
             // Fails on a leader that was deposed, which is the usual cause of a newer term.
-            let marked = mark(reign, node_id, format!("{NEWER_TERM}{}", hello.term));
-            marked.await.map_err(Ending::Refused)?;
+            let marked = mark_awaited(reign, node_id, format!("{NEWER_TERM}{}", hello.term));
+            marked.await.map_err(CloseReason::Refused)?;
         }
         if !reign.is_outdated.swap(true, Ordering::Relaxed) {
             tracing::error!(
@@ -37,21 +41,21 @@ pub(super) async fn check(reign: &Reign, node_id: &str, hello: &Hello) -> Result
                  snapshot, `skep swarm init --force-new-cluster` continues from its state"
             );
         }
-        return Err(Ending::Denied(Error::precondition(format!(
+        return Err(CloseReason::Denied(Error::precondition(format!(
             "the leader is in outdated term {}, but this node has seen term {}: `skep explain` on \
              a manager shows how to recover",
             reign.term, hello.term
         ))));
     }
     let newest = if hello.term < reign.term {
-reign.first_version
-} else {
-world.version()
-};
+        reign.first_version
+    } else {
+        world.version()
+    };
     if hello.revision > newest {
         let message = "it has seen a newer state than the managers have";
-        let marked = mark(reign, node_id, message.to_owned());
-        marked.await.map_err(Ending::Refused)?;
+        let marked = mark_awaited(reign, node_id, message.to_owned());
+        marked.await.map_err(CloseReason::Refused)?;
         tracing::warn!(
             node_id,
             seen = hello.revision,
@@ -63,7 +67,7 @@ world.version()
     Ok(())
 }
 
-async fn mark(reign: &Reign, node_id: &str, message: String) -> Result<()> {
+async fn mark_awaited(reign: &LeadershipTerm, node_id: &str, message: String) -> Result<()> {
     let verb = Verb::NodeLost(NodeLost {
         node_ids: vec![node_id.to_owned()],
         state: NodeState::Unknown.into(),

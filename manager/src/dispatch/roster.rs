@@ -11,9 +11,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::claim::{Claim, Duplicate};
-use super::ending::Ending;
-use super::liveness::{Rush, Vital};
+use super::claim::{DuplicateHost, SessionClaim};
+use super::close_reason::CloseReason;
+use super::liveness::{MassReconnect, VitalSigns};
 use super::mailbox::Mailbox;
 
 /// Maximum sessions that one node may open within [`OPENINGS_WINDOW`] (rate limit).
@@ -65,14 +65,14 @@ pub struct Session {
     /// Notified when the description is to be recorded again, because the state can hold more of it.
     pub(super) redescribe: Notify,
     /// The process behind the session.
-    pub(super) claim: Claim,
+    pub(super) claim: SessionClaim,
     /// Whether the worker has yet to be told that the state is older than what it has seen.
     pub(super) rolled_back: AtomicBool,
     /// Number of the last probe that the worker has answered.
     pub(super) probed: watch::Sender<u64>,
     about: Mutex<(String, Option<NodeDescription>)>,
     networks: Mutex<NetworkState>,
-    ending: OnceLock<Ending>,
+    ending: OnceLock<CloseReason>,
     ended: CancellationToken,
 }
 
@@ -84,7 +84,7 @@ impl Session {
             began: Instant::now(),
             mailbox: Mailbox::default(),
             redescribe: Notify::new(),
-            claim: Claim::default(),
+            claim: SessionClaim::default(),
             rolled_back: AtomicBool::new(false),
             probed: watch::Sender::new(0),
             about: Mutex::new((addr, description)),
@@ -95,27 +95,27 @@ impl Session {
     }
 
     /// Returns the node's address and its latest description.
-    pub fn about(&self) -> (String, Option<NodeDescription>) {
+    pub fn addr_and_description(&self) -> (String, Option<NodeDescription>) {
         lock(&self.about).clone()
     }
 
     /// Replaces the node's description.
-    pub fn describe(&self, description: NodeDescription) {
+    pub fn set_description(&self, description: NodeDescription) {
         lock(&self.about).1 = Some(description);
     }
 
     /// Returns how far the host has applied its network tables.
-    pub fn networks(&self) -> NetworkState {
+    pub fn network_state(&self) -> NetworkState {
         lock(&self.networks).clone()
     }
 
     /// Records that network tables of this revision are being sent.
-    pub fn told_tables(&self, revision: u64) {
+    pub fn record_tables_sent(&self, revision: u64) {
         lock(&self.networks).told = revision;
     }
 
     /// Stores the host's report on its network tables, cut to the limits.
-    pub fn reported(&self, mut report: NetworkReport) {
+    pub fn store_network_report(&self, mut report: NetworkReport) {
         report.faults.truncate(FAULTS_MAX);
         report.unheard.truncate(FAULTS_MAX);
         for fault in &mut report.faults {
@@ -128,37 +128,37 @@ impl Session {
     /// Waits until the worker answers a probe with this number. Returns false if the session ends first.
     pub async fn probe(&self, number: u64) -> bool {
         let mut probed = self.probed.subscribe();
-        self.mailbox.probe(number);
+        self.mailbox.request_probe(number);
         let answered = async { probed.wait_for(|last| *last >= number).await.is_ok() };
         self.ended.run_until_cancelled(answered).await == Some(true)
     }
 
     /// Ends the session; only the first reason is kept.
-    pub fn end(&self, why: Ending) {
+    pub fn end(&self, why: CloseReason) {
         let _ = self.ending.set(why);
         self.ended.cancel();
     }
 
     /// Waits until the session is ended, and returns the reason.
-    pub async fn ended(&self) -> Ending {
+    pub async fn wait_ended(&self) -> CloseReason {
         self.ended.cancelled().await;
-        self.ending.get().cloned().unwrap_or(Ending::NotLeader)
+        self.ending.get().cloned().unwrap_or(CloseReason::NotLeader)
     }
 }
 
 /// A node as this leader sees it.
 #[derive(Debug)]
-pub struct Member {
+pub struct NodeEntry {
     /// Time of the last sign of life; 0: none in this term. Heartbeats change only this field.
     heard_ns: AtomicU64,
     /// Cancelled when the node is removed from the swarm.
     pub removed: CancellationToken,
-    links: Mutex<Links>,
-    duplicate: Mutex<Option<Duplicate>>,
+    links: Mutex<NodeConnections>,
+    duplicate: Mutex<Option<DuplicateHost>>,
 }
 
 #[derive(Debug, Default)]
-struct Links {
+struct NodeConnections {
     expected_ns: u64,
     session: Option<Arc<Session>>,
     /// Whether the session is committed to the replicated state.
@@ -173,28 +173,31 @@ struct Links {
     openings: u32,
 }
 
-impl Member {
+impl NodeEntry {
     fn new(now_ns: u64) -> Self {
         Self {
             heard_ns: AtomicU64::new(0),
             removed: CancellationToken::new(),
             duplicate: Mutex::default(),
-            links: Mutex::new(Links {
+            links: Mutex::new(NodeConnections {
                 expected_ns: now_ns,
                 sessionless_ns: now_ns,
-                ..Links::default()
+                ..NodeConnections::default()
             }),
         }
     }
 
     /// Locks the record of a refused host with this node's identity.
-    pub fn duplicate(&self) -> parking_lot::MutexGuard<'_, Option<Duplicate>> {
+    pub fn lock_duplicate(&self) -> parking_lot::MutexGuard<'_, Option<DuplicateHost>> {
         lock(&self.duplicate)
     }
 
     /// Returns the status message of the node while it is ready.
     pub fn warning(&self, now_ns: u64) -> String {
-        let warning = self.duplicate().as_ref().and_then(|d| d.warning(now_ns));
+        let warning = self
+            .lock_duplicate()
+            .as_ref()
+            .and_then(|d| d.warning(now_ns));
         warning.unwrap_or_default()
     }
 
@@ -205,8 +208,12 @@ impl Member {
 
     /// Makes `session` the node's only one and returns the one that it replaces. `None` when the
     /// node exceeds the rate limit for new sessions.
-    pub fn open(&self, session: &Arc<Session>, now_ns: u64) -> Option<Option<Arc<Session>>> {
-        self.links(|links| {
+    pub fn open_session(
+        &self,
+        session: &Arc<Session>,
+        now_ns: u64,
+    ) -> Option<Option<Arc<Session>>> {
+        self.with_connections(|links| {
             let window_ns = u64::try_from(OPENINGS_WINDOW.as_nanos()).unwrap_or(u64::MAX);
             if now_ns.saturating_sub(links.window_from_ns) > window_ns {
                 links.window_from_ns = now_ns;
@@ -225,8 +232,8 @@ impl Member {
     }
 
     /// Marks the session as committed. Returns false when another one replaced it.
-    pub fn accept(&self, session: &Session) -> bool {
-        self.links(|links| {
+    pub fn mark_committed(&self, session: &Session) -> bool {
+        self.with_connections(|links| {
             let current = links.is_current(session);
             links.accepted |= current;
             current
@@ -234,13 +241,13 @@ impl Member {
     }
 
     /// Excuses the node's silence until `until_ns`, because it was told to retry later.
-    pub fn expect(&self, until_ns: u64) {
-        self.links(|links| links.expected_ns = links.expected_ns.max(until_ns));
+    pub fn extend_grace(&self, until_ns: u64) {
+        self.with_connections(|links| links.expected_ns = links.expected_ns.max(until_ns));
     }
 
     /// Closes the session. Does nothing when another one replaced it.
-    pub fn close(&self, session: &Session, left: bool, now_ns: u64) {
-        self.links(|links| {
+    pub fn close_session(&self, session: &Session, left: bool, now_ns: u64) {
+        self.with_connections(|links| {
             if links.is_current(session) {
                 links.session = None;
                 links.accepted = false;
@@ -252,20 +259,20 @@ impl Member {
 
     /// Returns the node's session, committed or not.
     pub fn session(&self) -> Option<Arc<Session>> {
-        self.links(|links| links.session.clone())
+        self.with_connections(|links| links.session.clone())
     }
 
     /// Records a new heartbeat connection.
-    pub fn heartbeats_open(&self) {
-        self.links(|links| {
+    pub fn on_heartbeats_opened(&self) {
+        self.with_connections(|links| {
             links.heartbeats = links.heartbeats.saturating_add(1);
             links.beaten = true;
         });
     }
 
     /// Records the end of a heartbeat connection; `broken` if it was not closed on purpose.
-    pub fn heartbeats_close(&self, broken: bool, now_ns: u64) {
-        self.links(|links| {
+    pub fn on_heartbeats_closed(&self, broken: bool, now_ns: u64) {
+        self.with_connections(|links| {
             links.heartbeats = links.heartbeats.saturating_sub(1);
             if broken && links.heartbeats == 0 {
                 links.broken_ns = Some(now_ns);
@@ -275,9 +282,9 @@ impl Member {
 
     /// Returns the input for [`judge`](super::liveness::judge). `floor_ns`: the end of the leader's
     /// last stall, or 0.
-    pub fn vital(&self, floor_ns: u64) -> Vital {
+    pub fn vital_signs(&self, floor_ns: u64) -> VitalSigns {
         let heard_ns = self.heard_ns.load(Ordering::Relaxed);
-        self.links(|links| Vital {
+        self.with_connections(|links| VitalSigns {
             expected_ns: links.expected_ns.max(floor_ns),
             heard_ns: (heard_ns > 0).then_some(heard_ns),
             session: links.session.is_some() && links.accepted,
@@ -289,12 +296,12 @@ impl Member {
         })
     }
 
-    fn links<T>(&self, with: impl FnOnce(&mut Links) -> T) -> T {
+    fn with_connections<T>(&self, with: impl FnOnce(&mut NodeConnections) -> T) -> T {
         with(&mut lock(&self.links))
     }
 }
 
-impl Links {
+impl NodeConnections {
     fn is_current(&self, session: &Session) -> bool {
         self.session
             .as_ref()
@@ -305,17 +312,17 @@ impl Links {
 /// All nodes that this leader knows of.
 #[derive(Debug, Default)]
 pub struct Roster {
-    members: Mutex<BTreeMap<String, Arc<Member>>>,
-    pulse: Mutex<Pulse>,
+    members: Mutex<BTreeMap<String, Arc<NodeEntry>>>,
+    pulse: Mutex<StallDetector>,
     /// Count of new sessions and heartbeat connections, and the time of the last one.
     arrivals: AtomicU64,
     arrived_ns: AtomicU64,
-    rush: Mutex<Rush>,
+    rush: Mutex<MassReconnect>,
 }
 
 /// Times at which this process last ran, and last resumed after a stall.
 #[derive(Debug, Default)]
-struct Pulse {
+struct StallDetector {
     beat_ns: u64,
     floor_ns: u64,
 }
@@ -338,14 +345,14 @@ impl Roster {
     }
 
     /// Counts a new session or heartbeat connection.
-    pub fn arrived(&self, now_ns: u64) {
+    pub fn record_arrival(&self, now_ns: u64) {
         self.arrivals.fetch_add(1, Ordering::Relaxed);
         self.arrived_ns.fetch_max(now_ns, Ordering::Relaxed);
     }
 
     /// Updates the detection of a mass reconnect from the number of nodes and of those still to
     /// come. Returns the end of the last one (0: none).
-    pub fn rush_floor_ns(&self, nodes: (usize, usize), now_ns: u64) -> u64 {
+    pub fn reconnect_floor_ns(&self, nodes: (usize, usize), now_ns: u64) -> u64 {
         let arrivals = self.arrivals.load(Ordering::Relaxed);
         let arrived_ns = self.arrived_ns.load(Ordering::Relaxed);
         let mut rush = lock(&self.rush);
@@ -354,12 +361,12 @@ impl Roster {
     }
 
     /// Returns the node's entry, and creates it if there is none.
-    pub fn member(&self, node_id: &str, now_ns: u64) -> Arc<Member> {
+    pub fn get_or_insert(&self, node_id: &str, now_ns: u64) -> Arc<NodeEntry> {
         let mut members = self.lock();
         if let Some(member) = members.get(node_id) {
             return member.clone();
         }
-        let member = Arc::new(Member::new(now_ns));
+        let member = Arc::new(NodeEntry::new(now_ns));
         members.insert(node_id.to_owned(), member.clone());
         member
     }
@@ -382,7 +389,7 @@ impl Roster {
         let member = self.lock().remove(node_id);
         if let Some(member) = member {
             if let Some(session) = member.session() {
-                session.end(Ending::Removed);
+                session.end(CloseReason::Removed);
             }
             member.removed.cancel();
         }
@@ -401,7 +408,7 @@ impl Roster {
         }
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Arc<Member>>> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Arc<NodeEntry>>> {
         lock(&self.members)
     }
 }
@@ -420,54 +427,54 @@ mod tests {
 
     #[test]
     fn a_replaced_session_that_ends_takes_nothing_with_it() {
-        let member = Member::new(1);
+        let member = NodeEntry::new(1);
         let (old, new) = (session(1), session(2));
-        assert!(member.open(&old, 2).unwrap().is_none());
-        assert!(member.accept(&old));
-        assert_eq!(member.open(&new, 3).unwrap().unwrap().serial, 1);
-        assert!(!member.accept(&old));
-        member.close(&old, false, 4);
-        assert!(member.vital(0).opening);
-        assert!(member.accept(&new));
-        assert!(member.vital(0).session);
+        assert!(member.open_session(&old, 2).unwrap().is_none());
+        assert!(member.mark_committed(&old));
+        assert_eq!(member.open_session(&new, 3).unwrap().unwrap().serial, 1);
+        assert!(!member.mark_committed(&old));
+        member.close_session(&old, false, 4);
+        assert!(member.vital_signs(0).opening);
+        assert!(member.mark_committed(&new));
+        assert!(member.vital_signs(0).session);
     }
 
     #[test]
     fn a_node_that_reconnects_in_a_loop_is_slowed_down() {
-        let member = Member::new(1);
+        let member = NodeEntry::new(1);
         for n in 0..u64::from(OPENINGS_MAX) {
-            assert!(member.open(&session(n), 2).is_some());
+            assert!(member.open_session(&session(n), 2).is_some());
         }
-        assert!(member.open(&session(999), 3).is_none());
-        assert!(member.open(&session(999), 11_000_000_000).is_some());
+        assert!(member.open_session(&session(999), 3).is_none());
+        assert!(member.open_session(&session(999), 11_000_000_000).is_some());
     }
 
     #[test]
     fn one_of_two_heartbeat_connections_may_break() {
-        let member = Member::new(1);
-        member.heartbeats_open();
-        member.heartbeats_open();
-        member.heartbeats_close(true, 5);
-        assert_eq!(member.vital(0).broken_ns, None);
-        member.heartbeats_close(true, 6);
-        assert_eq!(member.vital(0).broken_ns, Some(6));
+        let member = NodeEntry::new(1);
+        member.on_heartbeats_opened();
+        member.on_heartbeats_opened();
+        member.on_heartbeats_closed(true, 5);
+        assert_eq!(member.vital_signs(0).broken_ns, None);
+        member.on_heartbeats_closed(true, 6);
+        assert_eq!(member.vital_signs(0).broken_ns, Some(6));
     }
 
     #[test]
     fn a_session_is_settled_once_it_has_heartbeats() {
-        let member = Member::new(1);
+        let member = NodeEntry::new(1);
         member.touch(2);
         let first = session(1);
-        member.open(&first, 2);
-        member.accept(&first);
-        assert!(!member.vital(0).is_settled());
-        member.heartbeats_open();
-        assert!(member.vital(0).is_settled());
+        member.open_session(&first, 2);
+        member.mark_committed(&first);
+        assert!(!member.vital_signs(0).is_settled());
+        member.on_heartbeats_opened();
+        assert!(member.vital_signs(0).is_settled());
         // The next session counts the heartbeat connection that is already open.
         let second = session(2);
-        member.open(&second, 3);
-        member.accept(&second);
-        assert!(member.vital(0).is_settled());
+        member.open_session(&second, 3);
+        member.mark_committed(&second);
+        assert!(member.vital_signs(0).is_settled());
     }
 
     #[test]
@@ -489,11 +496,11 @@ mod tests {
     #[tokio::test]
     async fn a_removed_node_loses_all_its_connections() {
         let roster = Roster::default();
-        let member = roster.member("n1", 1);
+        let member = roster.get_or_insert("n1", 1);
         let session = session(1);
-        member.open(&session, 1);
+        member.open_session(&session, 1);
         roster.retain(|id| id != "n1");
-        assert_eq!(session.ended().await, Ending::Removed);
+        assert_eq!(session.wait_ended().await, CloseReason::Removed);
         assert!(member.removed.is_cancelled());
         assert!(roster.session("n1").is_none());
     }

@@ -9,9 +9,9 @@ use skep_proto::v1::{Cluster, Node, Role, Service, Task};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
-use super::assignment::{changed_templates, concerns_node, manager_addr};
+use super::assignment::{affects_node, changed_templates, manager_addr};
+use super::leadership_term::LeadershipTerm;
 use super::networks::Changes;
-use super::reign::Reign;
 use crate::identity::{needs_renewal, trust_digest};
 use crate::state::{Applied, Changed, World};
 
@@ -20,18 +20,18 @@ const ROUND_MAX: usize = 64;
 
 /// Follows the change feed until the leadership term ends. Waiting transactions are handled as one
 /// batch; workers are notified as soon as the feed is empty.
-pub(super) async fn route(reign: Arc<Reign>, mut feed: broadcast::Receiver<Arc<Applied>>) {
+pub(super) async fn route(reign: Arc<LeadershipTerm>, mut feed: broadcast::Receiver<Arc<Applied>>) {
     loop {
-        let mut round = Round::default();
+        let mut round = RoutingBatch::default();
         match feed.recv().await {
-            Ok(applied) => round.note(&reign.shared.follow.world(), &applied),
-            Err(RecvError::Lagged(missed)) => round.lagged(missed),
+            Ok(applied) => round.record_transaction(&reign.shared.follow.world(), &applied),
+            Err(RecvError::Lagged(missed)) => round.record_lag(missed),
             Err(RecvError::Closed) => return,
         }
         for _ in 1..ROUND_MAX {
             match feed.try_recv() {
-                Ok(applied) => round.note(&reign.shared.follow.world(), &applied),
-                Err(TryRecvError::Lagged(missed)) => round.lagged(missed),
+                Ok(applied) => round.record_transaction(&reign.shared.follow.world(), &applied),
+                Err(TryRecvError::Lagged(missed)) => round.record_lag(missed),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }
         }
@@ -46,7 +46,7 @@ pub(super) fn renewal_due(world: &World, node_id: &str) -> Option<Role> {
 
 /// Effects of a batch of transactions on the workers.
 #[derive(Debug, Default)]
-struct Round {
+struct RoutingBatch {
     version: u64,
     /// Changed tasks by node.
     tasks: BTreeMap<String, BTreeSet<String>>,
@@ -66,8 +66,8 @@ struct Round {
     all: bool,
 }
 
-impl Round {
-    fn lagged(&mut self, missed: u64) {
+impl RoutingBatch {
+    fn record_lag(&mut self, missed: u64) {
         tracing::warn!(
             missed,
             "dispatch fell behind the log: sending every worker its complete assignments"
@@ -75,67 +75,69 @@ impl Round {
         self.all = true;
     }
 
-    fn note(&mut self, world: &World, applied: &Applied) {
+    fn record_transaction(&mut self, world: &World, applied: &Applied) {
         self.version = self.version.max(applied.version);
         for changed in &applied.changed {
             match changed {
                 Changed::Task(before, after) => {
-                    self.networks.task(before.as_deref(), after.as_deref());
-                    self.task(before.as_deref(), after.as_deref());
+                    self.networks
+                        .record_task(before.as_deref(), after.as_deref());
+                    self.record_task(before.as_deref(), after.as_deref());
                 }
                 Changed::Service(before, after) => {
                     self.networks
-                        .service(world, before.as_deref(), after.as_deref());
+                        .record_service(world, before.as_deref(), after.as_deref());
                     if let (Some(before), Some(after)) = (before, after) {
-                        self.service(world, before, after);
+                        self.record_service(world, before, after);
                     }
                 }
                 Changed::Network(before, after) => {
-                    self.networks.network(before.as_deref(), after.as_deref());
+                    self.networks
+                        .record_network(before.as_deref(), after.as_deref());
                 }
                 Changed::Secret(..) | Changed::Config(..) | Changed::Volume(..) => {}
                 Changed::Node(before, after) => {
                     self.networks
-                        .node(world, before.as_deref(), after.as_deref());
-                    self.node(before.as_deref(), after.as_deref());
+                        .record_node(world, before.as_deref(), after.as_deref());
+                    self.record_node(before.as_deref(), after.as_deref());
                 }
                 Changed::Cluster(before, after) => {
-                    self.cluster_changed(before.as_deref(), after.as_deref());
+                    self.record_cluster(before.as_deref(), after.as_deref());
                 }
             }
         }
     }
 
-    fn task(&mut self, before: Option<&Task>, after: Option<&Task>) {
+    fn record_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
         let old = before.filter(|t| t.is_placed());
         let new = after.filter(|t| t.is_placed());
         if let (Some(old), Some(new)) = (old, new)
             && old.node_id == new.node_id
         {
-            if concerns_node(old, new) {
-                self.mark(&new.node_id, new);
+            if affects_node(old, new) {
+                self.mark_task(&new.node_id, new);
             }
             return;
         }
         for task in [old, new].into_iter().flatten() {
-            self.mark(&task.node_id, task);
+            self.mark_task(&task.node_id, task);
             self.services.insert(task.service_id.clone());
         }
     }
 
-    fn service(&mut self, world: &World, before: &Service, after: &Service) {
+    fn record_service(&mut self, world: &World, before: &Service, after: &Service) {
         let versions = changed_templates(before, after);
         if versions.is_empty() {
             return;
         }
         for task in world.tasks_of_service(after.id()) {
             if task.holds_resources() && versions.contains(&task.template_version) {
-                self.mark(&task.node_id, task);
+                self.mark_task(&task.node_id, task);
             }
         }
     }
 
-    fn node(&mut self, before: Option<&Node>, after: Option<&Node>) {
+    fn record_node(&mut self, before: Option<&Node>, after: Option<&Node>) {
         let Some(after) = after else {
             self.removed = true;
             self.managers = true;
@@ -153,7 +155,7 @@ impl Round {
         }
     }
 
-    fn cluster_changed(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
+    fn record_cluster(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
         self.root |= before.map(trust_digest) != after.map(trust_digest);
         let removed = |c: Option<&Cluster>| c.map_or(0, |c| c.removed_nodes.len());
         self.removed |= removed(before) != removed(after);
@@ -163,17 +165,17 @@ impl Round {
         self.cluster = true;
     }
 
-    fn mark(&mut self, node_id: &str, task: &Task) {
+    fn mark_task(&mut self, node_id: &str, task: &Task) {
         self.tasks
             .entry(node_id.to_owned())
             .or_default()
             .insert(task.id().to_owned());
     }
 
-    fn deliver(self, reign: &Reign) {
+    fn deliver(self, reign: &LeadershipTerm) {
         let world = reign.shared.follow.world();
         if self.all || self.removed {
-            reign.roster.retain(reign.members.of(&world));
+            reign.roster.retain(reign.members.member_predicate(&world));
         }
         if self.all || self.cluster {
             reign.timing();
@@ -182,13 +184,13 @@ impl Round {
         if self.all || self.managers || self.removed || self.root {
             for (node_id, session) in reign.roster.sessions() {
                 if self.all {
-                    session.mailbox.resync(world.version());
+                    session.mailbox.request_resync(world.version());
                 }
                 if self.all || self.managers || self.removed {
-                    session.mailbox.managers();
+                    session.mailbox.mark_managers();
                 }
                 if let Some(role) = renewal_due(&world, &node_id) {
-                    session.mailbox.renew(role);
+                    session.mailbox.request_renewal(role);
                 }
             }
         }
@@ -201,7 +203,7 @@ impl Round {
             if let Some(session) = reign.roster.session(node_id)
                 && let Some(role) = renewal_due(&world, node_id)
             {
-                session.mailbox.renew(role);
+                session.mailbox.request_renewal(role);
             }
         }
         // Networks come before tasks, because a worker must know a task's networks when it starts
@@ -209,21 +211,21 @@ impl Round {
         if !self.networks.is_empty() && !self.all {
             let changes = Arc::new(self.networks);
             let concerned: BTreeSet<String> = if changes.came_or_went.is_empty() {
-reign.interests.concerned(&changes)
-} else {
-reign.roster.sessions().into_iter().map(|s| s.0).collect()
-};
+                reign.interests.affected_nodes(&changes)
+            } else {
+                reign.roster.sessions().into_iter().map(|s| s.0).collect()
+            };
             // The drain begins before the hosts are notified, because one may confirm at once.
-            reign.unlist(&world, self.version, &changes.leaving, &concerned);
+            reign.start_drain(&world, self.version, &changes.leaving, &concerned);
             for node_id in concerned {
                 if let Some(session) = reign.roster.session(&node_id) {
-                    session.mailbox.networks(self.version, &changes);
+                    session.mailbox.mark_networks(self.version, &changes);
                 }
             }
         }
         for (node_id, tasks) in self.tasks {
             if let Some(session) = reign.roster.session(&node_id) {
-                session.mailbox.mark(self.version, tasks);
+                session.mailbox.mark_tasks(self.version, tasks);
             }
         }
         if self.all {
@@ -244,10 +246,10 @@ mod tests {
         world_of,
     };
 
-    fn round(world: &mut World, changes: impl IntoIterator<Item = Change>) -> Round {
+    fn round(world: &mut World, changes: impl IntoIterator<Item = Change>) -> RoutingBatch {
         let applied = apply(world, changes);
-        let mut round = Round::default();
-        round.note(world, &applied);
+        let mut round = RoutingBatch::default();
+        round.record_transaction(world, &applied);
         round
     }
 

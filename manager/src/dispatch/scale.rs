@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_core::resolve::node_name;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Node, PrometheusMeasure, ScaleByLoad, Service, Task, TaskState, scale_by_load::Step,
 };
-use skep_core::resolve::node_name;
 
-use super::counts::Counts;
-use super::reign::Reign;
+use super::counts::ConnectionCounts;
+use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
 use crate::engine::is_awaited;
-use crate::engine::scaling::{Closing, Figures, Scaler, TaskFigures};
-use crate::metrics::{Flow, Store, slot};
+use crate::engine::scaling::{ClosingStep, Figures, Scaler, TaskFigures};
+use crate::metrics::{Flow, Store, time_slot};
 use crate::prometheus;
 use crate::state::World;
 use crate::state::service::scaling::hold_ns;
@@ -36,7 +36,7 @@ const UNCOUNTED_NS_MAX: i64 = 180_000_000_000;
 
 /// Scaling state of a service between two decisions.
 #[derive(Debug, Default)]
-struct Scaling {
+struct ScalingState {
     scaler: Scaler,
     /// Result of the last Prometheus query, if it succeeded, and the number of failures in a row.
     answer: Option<f64>,
@@ -45,8 +45,8 @@ struct Scaling {
 }
 
 /// Scales services for as long as the leadership lasts.
-pub(super) async fn follow(reign: Arc<Reign>) {
-    let mut known = BTreeMap::<String, Scaling>::new();
+pub(super) async fn run_autoscaler(reign: Arc<LeadershipTerm>) {
+    let mut known = BTreeMap::<String, ScalingState>::new();
     let began_at = reign.monotonic_ns();
     loop {
         tokio::select! {
@@ -54,40 +54,58 @@ pub(super) async fn follow(reign: Arc<Reign>) {
             () = tokio::time::sleep(PAUSE) => {}
         }
         let world = reign.shared.follow.world();
-        let all = world.services().filter(|service| is_scaled(service));
+        let all = world.services().filter(|service| is_autoscaled(service));
         let scaled: Vec<Arc<Service>> = all.cloned().collect();
-        known.retain(|id, _| world.service(id).is_some_and(|service| is_scaled(service)));
-        ask_all(&world, &scaled, &mut known).await;
-        let mut counts = Counts::new(&reign, &world);
+        known.retain(|id, _| {
+            world
+                .service(id)
+                .is_some_and(|service| is_autoscaled(service))
+        });
+        query_prometheus(&world, &scaled, &mut known).await;
+        let mut counts = ConnectionCounts::new(&reign, &world);
         for service in &scaled {
             let scaling = known.entry(service.id().to_owned()).or_default();
-            let figures = reign.figures(&world, service, scaling.answer);
+            let figures = reign.service_metrics(&world, service, scaling.answer);
             let at = reign.monotonic_ns();
             let mut uncounted = None;
             if service.replicas() > 0 && service.spec.as_ref().and_then(hold_ns).is_some() {
-                let (evidence, oldest) = counts.evidence(service);
+                let (evidence, oldest) = counts.idle_evidence(service);
                 scaling.scaler.observe(evidence);
                 let is_old = at - evidence.counted_at.max(began_at) > UNCOUNTED_NS_MAX;
                 uncounted = oldest.filter(|_| is_old);
             }
             if is_closing(service) {
-                match scaling.scaler.confirm(service, at) {
-                    Closing::Wait => {}
-                    Closing::Reopen => reign.step(service, Step::Reopen, String::new()).await,
-                    Closing::Sleep(cause) => reign.step(service, Step::Sleep, cause).await,
+                match scaling.scaler.confirm_closing(service, at) {
+                    ClosingStep::Wait => {}
+                    ClosingStep::Reopen => {
+                        reign
+                            .commit_sleep_step(service, Step::Reopen, String::new())
+                            .await
+                    }
+                    ClosingStep::Sleep(cause) => {
+                        reign.commit_sleep_step(service, Step::Sleep, cause).await
+                    }
                 }
                 continue;
             }
             match scaling.scaler.decide(service, &figures, at, now_ns()) {
                 Some(change) if change.replicas > 0 => {
-                    reign.scale(service, change.replicas, change.cause).await;
+                    reign
+                        .commit_replicas(service, change.replicas, change.cause)
+                        .await;
                 }
                 // It would be woken again at once.
                 Some(_) if is_awaited(&world, service) => {}
-                Some(change) => reign.step(service, Step::Close, change.cause).await,
+                Some(change) => {
+                    reign
+                        .commit_sleep_step(service, Step::Close, change.cause)
+                        .await
+                }
                 None => {
-                    if let Some(cause) = scaling.news(service, uncounted) {
-                        reign.scale(service, service.replicas(), cause).await;
+                    if let Some(cause) = scaling.metric_status_change(service, uncounted) {
+                        reign
+                            .commit_replicas(service, service.replicas(), cause)
+                            .await;
                     }
                 }
             }
@@ -95,11 +113,11 @@ pub(super) async fn follow(reign: Arc<Reign>) {
     }
 }
 
-impl Scaling {
+impl ScalingState {
     /// Returns why a metric of the service is unknown if its state does not say so yet, or an empty
     /// text if it says so and all are known again.
-    fn news(&self, service: &Service, uncounted: Option<&Node>) -> Option<String> {
-        match (is_reported(service), self.failures, uncounted) {
+    fn metric_status_change(&self, service: &Service, uncounted: Option<&Node>) -> Option<String> {
+        match (reports_unknown_metric(service), self.failures, uncounted) {
             (false, FAILURES_MAX.., _) => Some(self.fault.clone()),
             (false, _, Some(node)) => Some(format!(
                 "{} does not report its connections, so the service stays awake; upgrade Skep \
@@ -112,13 +130,13 @@ impl Scaling {
     }
 }
 
-fn is_scaled(service: &Service) -> bool {
+fn is_autoscaled(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.is_some_and(|spec| spec.scaling.is_some() && !spec.stopped)
 }
 
 /// Whether the service's state reports an unknown metric.
-fn is_reported(service: &Service) -> bool {
+fn reports_unknown_metric(service: &Service) -> bool {
     service
         .scaled
         .as_ref()
@@ -127,13 +145,17 @@ fn is_reported(service: &Service) -> bool {
 
 /// Queries the Prometheus servers of all services concurrently, so that a slow one delays the
 /// others by no more than its timeout.
-async fn ask_all(world: &World, services: &[Arc<Service>], known: &mut BTreeMap<String, Scaling>) {
+async fn query_prometheus(
+    world: &World,
+    services: &[Arc<Service>],
+    known: &mut BTreeMap<String, ScalingState>,
+) {
     let asked = services.iter().filter_map(|service| {
         let spec = service.spec.as_ref()?;
         let measure: &PrometheusMeasure = spec.scaling.as_ref()?.prometheus.as_ref()?;
         let ask = async move {
-            let answer = match prometheus::Server::of(world, measure) {
-                Ok(server) => server.ask(&measure.query).await,
+            let answer = match prometheus::Server::from_spec(world, measure) {
+                Ok(server) => server.query(&measure.query).await,
                 Err(why) => Err(why),
             };
             (service.id(), answer)
@@ -153,17 +175,22 @@ async fn ask_all(world: &World, services: &[Arc<Service>], known: &mut BTreeMap<
     }
 }
 
-impl Reign {
+impl LeadershipTerm {
     /// Returns the current resource use of the service's tasks.
-    fn figures(&self, world: &World, service: &Service, prometheus: Option<f64>) -> Figures {
+    fn service_metrics(
+        &self,
+        world: &World,
+        service: &Service,
+        prometheus: Option<f64>,
+    ) -> Figures {
         let loads = self.loads.lock();
-        let now = slot(self.shared.clock.now_ns());
+        let now = time_slot(self.shared.clock.now_ns());
         let tasks = world
             .tasks_of_service(service.id())
             .filter(|task| task.is_live());
         let flow = connections(&loads, service.id(), now);
         Figures {
-            tasks: tasks.map(|task| of_task(&loads, task, now)).collect(),
+            tasks: tasks.map(|task| task_metrics(&loads, task, now)).collect(),
             connections: flow.map(|flow| flow.open),
             new_connections: flow.map_or(0.0, |flow| flow.opened),
             prometheus,
@@ -175,7 +202,7 @@ impl Reign {
     }
 
     /// Commits a step of scaling to zero.
-    pub(super) async fn step(&self, service: &Service, step: Step, cause: String) {
+    pub(super) async fn commit_sleep_step(&self, service: &Service, step: Step, cause: String) {
         let verb = Verb::ScaleByLoad(ScaleByLoad {
             service: service.id().to_owned(),
             from: service.replicas(),
@@ -191,7 +218,7 @@ impl Reign {
     }
 
     /// Commits a new number of replicas, with its cause.
-    pub(super) async fn scale(&self, service: &Service, replicas: u64, cause: String) {
+    pub(super) async fn commit_replicas(&self, service: &Service, replicas: u64, cause: String) {
         let verb = Verb::ScaleByLoad(ScaleByLoad {
             service: service.id().to_owned(),
             from: service.replicas(),
@@ -201,8 +228,12 @@ impl Reign {
         });
         let (name, from, to) = (service.name(), service.replicas(), replicas);
         match self.write(verb, WRITE_TIMEOUT).await {
-            Ok(_) if cause.is_empty() => tracing::info!(service = name, "load metrics are available again"),
-            Ok(_) if from == to => tracing::warn!(service = name, %cause, "load metrics are unavailable"),
+            Ok(_) if cause.is_empty() => {
+                tracing::info!(service = name, "load metrics are available again")
+            }
+            Ok(_) if from == to => {
+                tracing::warn!(service = name, %cause, "load metrics are unavailable")
+            }
             Ok(_) => tracing::info!(service = name, from, to, %cause, "autoscaled a service"),
             // The service has changed, or this manager no longer leads. The next pass decides anew.
             Err(error) => tracing::debug!(service = name, %error, "scaling not applied"),
@@ -211,7 +242,7 @@ impl Reign {
 }
 
 #[allow(clippy::cast_possible_truncation)]
-fn of_task(loads: &Store, task: &Task, now: u32) -> TaskFigures {
+fn task_metrics(loads: &Store, task: &Task, now: u32) -> TaskFigures {
     let health = task.status.as_ref().map_or("", |status| {
         status.container.as_ref().map_or("", |c| c.health.as_str())
     });
@@ -227,7 +258,7 @@ fn of_task(loads: &Store, task: &Task, now: u32) -> TaskFigures {
 
 /// Returns the connections to a service; `None` if no host has sent measurements recently.
 fn connections(loads: &Store, service_id: &str, now: u32) -> Option<Flow> {
-    if !loads.is_current(now.saturating_sub(SLOTS_MAX)) {
+    if !loads.has_readings_since(now.saturating_sub(SLOTS_MAX)) {
         return None;
     }
     let flows = loads

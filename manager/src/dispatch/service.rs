@@ -18,9 +18,9 @@ use tonic::{Request, Response, Status, Streaming};
 use tower::util::{MapResponse, MapResponseLayer};
 
 use super::authorize::authorize;
-use super::ending::not_leader;
-use super::outbox::{outbox, respond};
-use super::reign::Reign;
+use super::close_reason::not_leader_status;
+use super::leadership_term::LeadershipTerm;
+use super::outbox::{attach_body, outbox};
 use super::{Dispatcher, MESSAGE_BYTES_MAX, heartbeat, logs, reach, session};
 
 /// How long a call waits for a newly elected manager to start dispatching.
@@ -30,10 +30,11 @@ const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// retry all the time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-type Respond = fn(hyper::Response<Body>) -> hyper::Response<Body>;
+type AttachBodyFn = fn(hyper::Response<Body>) -> hyper::Response<Body>;
 
 /// gRPC server for workers, in which sessions have a response body of their own.
-pub type Server = Layered<MapResponse<DispatchServer<Service>, Respond>, DispatchServer<Service>>;
+pub type Server =
+    Layered<MapResponse<DispatchServer<Service>, AttachBodyFn>, DispatchServer<Service>>;
 
 /// gRPC service for workers.
 #[derive(Debug)]
@@ -43,12 +44,15 @@ impl Service {
     pub(super) fn server(dispatcher: Dispatcher) -> Server {
         let server =
             DispatchServer::new(Self(dispatcher)).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        MapResponseLayer::new(respond as Respond).named_layer(server)
+        MapResponseLayer::new(attach_body as AttachBodyFn).named_layer(server)
     }
 
     /// Returns the current term's state, if this manager leads, and the calling node.
-    async fn admit<T>(&self, request: &Request<T>) -> Result<(Arc<Reign>, Peer, String), Status> {
-        let reign = self.0.reign(BEGIN_TIMEOUT).await?;
+    async fn admit<T>(
+        &self,
+        request: &Request<T>,
+    ) -> Result<(Arc<LeadershipTerm>, Peer, String), Status> {
+        let reign = self.0.current_term(BEGIN_TIMEOUT).await?;
         let (peer, addr) = authorize(&self.0.shared.follow.world(), &caller(request)?)?;
         Ok((reign, peer, addr))
     }
@@ -56,14 +60,17 @@ impl Service {
 
 impl Dispatcher {
     /// Returns the current term's state. A newly elected manager gets `patience` to create it.
-    pub(super) async fn reign(&self, patience: Duration) -> Result<Arc<Reign>, Status> {
+    pub(super) async fn current_term(
+        &self,
+        patience: Duration,
+    ) -> Result<Arc<LeadershipTerm>, Status> {
         let mut known = self.shared.follow.leadership();
         let decided = known
             .wait_for(|now| now.is_self || now.leader.as_ref().is_some_and(|l| !l.addr.is_empty()));
         let _ = tokio::time::timeout(ELECTION_TIMEOUT, decided).await;
         let leadership = self.shared.leadership();
         if !leadership.is_self {
-            return Err(not_leader(&leadership));
+            return Err(not_leader_status(&leadership));
         }
         let mut reigns = self.reigns.clone();
         if let Ok(Ok(reign)) =
@@ -72,7 +79,7 @@ impl Dispatcher {
         {
             return Ok(reign);
         }
-        Err(not_leader(&leadership))
+        Err(not_leader_status(&leadership))
     }
 }
 
@@ -80,7 +87,7 @@ impl Dispatcher {
 impl Dispatch for Service {
     type SessionStream = Empty<Result<LeaderMessage, Status>>;
     type HeartbeatsStream = ReceiverStream<Result<HeartbeatReply, Status>>;
-    type ReachedStream = reach::Sent;
+    type ReachedStream = reach::RequestStream;
 
     async fn session(
         &self,
@@ -107,7 +114,7 @@ impl Dispatch for Service {
         let (reign, peer, _) = self.admit(&request).await?;
         let member = reign
             .roster
-            .member(&peer.node_id, self.0.shared.clock.now_ns());
+            .get_or_insert(&peer.node_id, self.0.shared.clock.now_ns());
         let (replies, messages) = mpsc::channel(heartbeat::REPLIES_MAX);
         tokio::spawn(heartbeat::run(reign, member, request.into_inner(), replies));
         Ok(Response::new(ReceiverStream::new(messages)))
@@ -127,7 +134,7 @@ impl Dispatch for Service {
         request: Request<Streaming<ReachResponse>>,
     ) -> Result<Response<Self::ReachedStream>, Status> {
         let (reign, peer, _) = self.admit(&request).await?;
-        let requests = reach::meet(&reign, &peer.node_id, request.into_inner()).await?;
-        Ok(Response::new(reach::sent(requests)))
+        let requests = reach::accept_callback(&reign, &peer.node_id, request.into_inner()).await?;
+        Ok(Response::new(reach::into_request_stream(requests)))
     }
 }

@@ -13,13 +13,13 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use super::description::completed;
-use super::ending::Ending;
-use super::gate::Place;
-use super::outbox::{Outbox, Queued};
-use super::pace::Pace;
-use super::reign::Reign;
-use super::roster::{Member, Session};
+use super::admission::HandshakePermit;
+use super::close_reason::CloseReason;
+use super::description::fill_missing_fields;
+use super::leadership_term::LeadershipTerm;
+use super::outbox::{Outbox, QueuedMessage};
+use super::rate_limit::RateLimiter;
+use super::roster::{NodeEntry, Session};
 use super::{claim, rollback, statuses};
 use crate::identity::wanted_role;
 use crate::state::World;
@@ -38,7 +38,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs one worker's session from its first message to its last.
 pub(super) async fn run(
-    reign: Arc<Reign>,
+    reign: Arc<LeadershipTerm>,
     peer: Peer,
     addr: String,
     mut inbound: Streaming<WorkerMessage>,
@@ -46,14 +46,14 @@ pub(super) async fn run(
 ) {
     let ending = tokio::select! {
         biased;
-        () = reign.token.cancelled() => Ending::NotLeader,
+        () = reign.token.cancelled() => CloseReason::NotLeader,
         ending = serve(&reign, &peer, addr, &mut inbound, &outbox) => ending,
     };
-    if !matches!(ending, Ending::Denied(_)) {
+    if !matches!(ending, CloseReason::Denied(_)) {
         tracing::info!(node_id = peer.node_id, ?ending, "session ended");
     }
     let last_words = async {
-        if ending == Ending::Removed {
+        if ending == CloseReason::Removed {
             let notice = Notice {
                 kind: notice::Kind::Removed.into(),
                 role: Role::Worker.into(),
@@ -64,10 +64,10 @@ pub(super) async fn run(
                 message: Some(leader_message::Message::Notice(notice)),
             };
             let _ = outbox
-                .send(Ok(Queued::new(message, None, Vec::new())))
+                .send(Ok(QueuedMessage::new(message, None, Vec::new())))
                 .await;
         }
-        if let Some(status) = ending.status(&reign.shared.leadership()) {
+        if let Some(status) = ending.to_status(&reign.shared.leadership()) {
             let _ = outbox.send(Err(status)).await;
         }
     };
@@ -75,22 +75,25 @@ pub(super) async fn run(
 }
 
 async fn serve(
-    reign: &Arc<Reign>,
+    reign: &Arc<LeadershipTerm>,
     peer: &Peer,
     addr: String,
     inbound: &mut Streaming<WorkerMessage>,
     outbox: &Outbox,
-) -> Ending {
+) -> CloseReason {
     let hello = match tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await {
         Ok(Ok(Some(WorkerMessage {
             message: Some(worker_message::Message::Hello(hello)),
         }))) => hello,
         Ok(Ok(Some(_))) => {
-            return Ending::Refused(Error::invalid("message", "a session must begin with a hello"));
+            return CloseReason::Refused(Error::invalid(
+                "message",
+                "a session must begin with a hello",
+            ));
         }
-        Ok(Ok(None) | Err(_)) => return Ending::Gone,
+        Ok(Ok(None) | Err(_)) => return CloseReason::Gone,
         Err(_) => {
-            return Ending::Refused(Error::new(
+            return CloseReason::Refused(Error::new(
                 Code::Timeout,
                 format!("no hello within {HELLO_TIMEOUT:?}"),
             ));
@@ -98,18 +101,18 @@ async fn serve(
     };
     let member = reign
         .roster
-        .member(&peer.node_id, reign.shared.clock.now_ns());
-    if let Err(error) = claim::check(reign, (&peer.node_id, &member), &hello, &addr).await {
-        return Ending::Denied(error);
+        .get_or_insert(&peer.node_id, reign.shared.clock.now_ns());
+    if let Err(error) = claim::check_claim(reign, (&peer.node_id, &member), &hello, &addr).await {
+        return CloseReason::Denied(error);
     }
     let now_ns = reign.shared.clock.now_ns();
-    let place = match reign.gate.enter(now_ns) {
+    let place = match reign.gate.try_acquire(now_ns) {
         Ok(place) => place,
         Err(back_in) => {
             // A node that waits as told is not silent, so expect it only after twice the delay.
             let wait_ns = u64::try_from(back_in.as_nanos()).unwrap_or(u64::MAX);
-            member.expect(now_ns.saturating_add(wait_ns.saturating_mul(2)));
-            return Ending::Busy(back_in);
+            member.extend_grace(now_ns.saturating_add(wait_ns.saturating_mul(2)));
+            return CloseReason::Busy(back_in);
         }
     };
     let mut session = Session::new(
@@ -118,31 +121,31 @@ async fn serve(
         hello
             .description
             .clone()
-            .map(|d| completed(&reign.shared.follow.world(), &peer.node_id, d)),
+            .map(|d| fill_missing_fields(&reign.shared.follow.world(), &peer.node_id, d)),
     );
     session.claim = (&hello).into();
-    if let Some(role) = missed_role(&reign.shared.follow.world(), peer) {
-        session.mailbox.renew(role);
+    if let Some(role) = pending_role(&reign.shared.follow.world(), peer) {
+        session.mailbox.request_renewal(role);
     }
     let session = Arc::new(session);
-    match member.open(&session, now_ns) {
+    match member.open_session(&session, now_ns) {
         None => {
-            return Ending::Refused(Error::new(
+            return CloseReason::Refused(Error::new(
                 Code::Exhausted,
                 "this node is opening sessions too often: wait a few seconds",
             ));
         }
-        Some(Some(older)) => older.end(Ending::Replaced),
+        Some(Some(older)) => older.end(CloseReason::Replaced),
         Some(None) => {}
     }
     member.touch(now_ns);
-    let mut open = Open {
+    let mut open = SessionGuard {
         reign,
         member: &member,
         session: &session,
         left: false,
     };
-    let worker = Worker {
+    let worker = WorkerSession {
         reign,
         node_id: &peer.node_id,
         member: &member,
@@ -151,48 +154,48 @@ async fn serve(
     };
     let ending = tokio::select! {
         biased;
-        ending = session.ended() => ending,
-        ending = worker.converse(hello, inbound, place) => ending,
+        ending = session.wait_ended() => ending,
+        ending = worker.run_session(hello, inbound, place) => ending,
     };
-    open.left = ending == Ending::Left;
+    open.left = ending == CloseReason::Left;
     ending
 }
 
 /// Guard that removes the session from the registry of nodes on drop, whatever ended it.
-struct Open<'a> {
-    reign: &'a Arc<Reign>,
-    member: &'a Member,
+struct SessionGuard<'a> {
+    reign: &'a Arc<LeadershipTerm>,
+    member: &'a NodeEntry,
     session: &'a Session,
     left: bool,
 }
 
-impl Drop for Open<'_> {
+impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
         let now_ns = self.reign.shared.clock.now_ns();
-        self.member.close(self.session, self.left, now_ns);
-        self.session.end(Ending::Gone);
+        self.member.close_session(self.session, self.left, now_ns);
+        self.session.end(CloseReason::Gone);
         self.reign.stirred.notify_one();
         self.reign.logs.refresh_all();
     }
 }
 
 /// An established session. [`super::outbound`] has the sending side.
-pub(super) struct Worker<'a> {
-    pub reign: &'a Arc<Reign>,
+pub(super) struct WorkerSession<'a> {
+    pub reign: &'a Arc<LeadershipTerm>,
     pub node_id: &'a str,
-    member: &'a Member,
+    member: &'a NodeEntry,
     pub session: &'a Session,
     pub outbox: &'a Outbox,
 }
 
-impl Worker<'_> {
-    async fn converse(
+impl WorkerSession<'_> {
+    async fn run_session(
         &self,
         hello: Hello,
         inbound: &mut Streaming<WorkerMessage>,
-        place: Place<'_>,
-    ) -> Ending {
-        if let Err(ending) = rollback::check(self.reign, self.node_id, &hello).await {
+        place: HandshakePermit<'_>,
+    ) -> CloseReason {
+        if let Err(ending) = rollback::detect_rollback(self.reign, self.node_id, &hello).await {
             return ending;
         }
         tracing::info!(
@@ -200,79 +203,83 @@ impl Worker<'_> {
             version = hello.version,
             "session started"
         );
-        let version = match self.announce(hello).await {
+        let version = match self.commit_hello(hello).await {
             Ok(version) => version,
-            Err(error) => return Ending::Refused(error),
+            Err(error) => return CloseReason::Refused(error),
         };
-        if !self.member.accept(self.session) {
-            return Ending::Replaced;
+        if !self.member.mark_committed(self.session) {
+            return CloseReason::Replaced;
         }
         drop(place);
-        self.reign.roster.arrived(self.reign.shared.clock.now_ns());
+        self.reign
+            .roster
+            .record_arrival(self.reign.shared.clock.now_ns());
         self.reign.stirred.notify_one();
         self.reign.logs.refresh_all();
         let (batches, waiting) = mpsc::channel(statuses::BATCHES_MAX);
         tokio::select! {
-            ending = self.write(version) => ending,
-            ending = self.read(inbound, batches) => ending,
-            () = statuses::pump(self.reign, self.node_id, self.session, waiting) => Ending::Gone,
+            ending = self.write_loop(version) => ending,
+            ending = self.read_loop(inbound, batches) => ending,
+            () = statuses::commit_batches(self.reign, self.node_id, self.session, waiting) => CloseReason::Gone,
         }
     }
 
     /// Commits the node's description and the state of its tasks, and returns the state version
     /// that includes them.
-    async fn announce(&self, hello: Hello) -> Result<u64> {
+    async fn commit_hello(&self, hello: Hello) -> Result<u64> {
         let world = self.reign.shared.follow.world();
         let is_awaited = world.node(self.node_id).is_some_and(|n| n.is_awaited());
         self.session
             .rolled_back
             .store(is_awaited, Ordering::Relaxed);
         let newer = if is_awaited {
-            statuses::newer(&world, &hello.tasks)
+            statuses::unrecorded_reports(&world, &hello.tasks)
         } else {
             Vec::new()
         };
-        let reports = statuses::admissible(&world, self.node_id, hello.tasks);
+        let reports = statuses::latest_own_reports(&world, self.node_id, hello.tasks);
         let (ended, mut running): (Vec<_>, Vec<_>) =
             reports.into_iter().partition(statuses::is_ended);
         running.extend(newer);
         if is_awaited {
             // Adopts newer tasks first, because otherwise the ended ones in their slots are
             // replaced.
-            let version = self.seen(running).await?;
+            let version = self.commit_ready(running).await?;
             statuses::report_ended(self.reign, &world, self.node_id, ended).await?;
             return Ok(version);
         }
         statuses::report_ended(self.reign, &world, self.node_id, ended).await?;
-        self.seen(running).await
+        self.commit_ready(running).await
     }
 
     /// Commits that the node is ready and runs these tasks. Returns the state version.
-    async fn seen(&self, running: Vec<TaskReport>) -> Result<u64> {
-        let verb = self.reign.node_seen(self.node_id, self.session, running);
+    async fn commit_ready(&self, running: Vec<TaskReport>) -> Result<u64> {
+        let verb = self
+            .reign
+            .node_ready_verb(self.node_id, self.session, running);
         let response = self.reign.write(verb, ANNOUNCE_TIMEOUT).await?;
         Ok(response.version)
     }
 
-    async fn read(
+    async fn read_loop(
         &self,
         inbound: &mut Streaming<WorkerMessage>,
         batches: mpsc::Sender<skep_proto::v1::StatusBatch>,
-    ) -> Ending {
-        let mut pace = Pace::new(DESCRIBE_INTERVAL, DESCRIBE_BURST);
+    ) -> CloseReason {
+        let mut pace = RateLimiter::new(DESCRIBE_INTERVAL, DESCRIBE_BURST);
         loop {
             let received = tokio::select! {
                 received = inbound.message() => received,
                 () = self.session.redescribe.notified() => {
-                    match self.seen(Vec::new()).await {
+                    match self.commit_ready(Vec::new()).await {
                         Ok(_) => continue,
-                        Err(error) => return Ending::Refused(error),
+                        Err(error) => return CloseReason::Refused(error),
                     }
                 }
             };
             let message = match received {
                 Ok(Some(message)) => message.message,
-                Ok(None) | Err(_) => return Ending::Gone,
+                Ok(None) | Err(_) => return CloseReason::Gone,
             };
             self.member.touch(self.reign.shared.clock.now_ns());
             match message {
@@ -280,27 +287,30 @@ impl Worker<'_> {
                     // Stops reading while the queue is full, as backpressure on the worker.
                     let taken = batches.send(batch).await;
                     if taken.is_err() {
-                        return Ending::Gone;
+                        return CloseReason::Gone;
                     }
                 }
                 Some(worker_message::Message::Description(description)) => {
-                    pace.turn().await;
-                    if let Err(error) = self.describe(description).await {
-                        return Ending::Refused(error);
+                    pace.acquire().await;
+                    if let Err(error) = self.update_description(description).await {
+                        return CloseReason::Refused(error);
                     }
                 }
-                Some(worker_message::Message::Goodbye(_)) => return Ending::Left,
+                Some(worker_message::Message::Goodbye(_)) => return CloseReason::Left,
                 Some(worker_message::Message::Hello(_)) => {
-                    return Ending::Refused(Error::invalid("message", "unexpected second hello in a session"));
+                    return CloseReason::Refused(Error::invalid(
+                        "message",
+                        "unexpected second hello in a session",
+                    ));
                 }
                 Some(worker_message::Message::Network(report)) => {
-                    self.reign.has_tables(self.node_id, report.revision);
-                    self.session.reported(report);
+                    self.reign.on_tables_applied(self.node_id, report.revision);
+                    self.session.store_network_report(report);
                 }
                 Some(worker_message::Message::Load(batch)) => {
-                    self.reign.measured(self.node_id, &batch);
+                    self.reign.record_loads(self.node_id, &batch);
                 }
-                Some(worker_message::Message::Held(held)) => self.reign.held(held),
+                Some(worker_message::Message::Held(held)) => self.reign.queue_wake_report(held),
                 Some(worker_message::Message::Probe(probe)) => {
                     self.session.probed.send_replace(probe.number);
                 }
@@ -310,18 +320,20 @@ impl Worker<'_> {
         }
     }
 
-    async fn describe(&self, description: NodeDescription) -> Result<()> {
+    async fn update_description(&self, description: NodeDescription) -> Result<()> {
         let world = self.reign.shared.follow.world();
         self.session
-            .describe(completed(&world, self.node_id, description));
-        let verb = self.reign.node_seen(self.node_id, self.session, Vec::new());
+            .set_description(fill_missing_fields(&world, self.node_id, description));
+        let verb = self
+            .reign
+            .node_ready_verb(self.node_id, self.session, Vec::new());
         self.reign.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
     }
 }
 
 /// Returns the role that a node should have, if it calls with a certificate for the other. The state
 /// does not show that: the node may have crashed before it saved the certificate that is recorded.
-fn missed_role(world: &World, peer: &Peer) -> Option<Role> {
+fn pending_role(world: &World, peer: &Peer) -> Option<Role> {
     let wanted = wanted_role(world.node(&peer.node_id)?);
     ((wanted == Role::Manager) != (peer.role == PeerRole::Manager)).then_some(wanted)
 }

@@ -13,8 +13,8 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ReportStatuses, StatusBatch, TaskReport, TaskState, TaskStatus};
 use tokio::sync::mpsc;
 
-use super::pace::Pace;
-use super::reign::Reign;
+use super::leadership_term::LeadershipTerm;
+use super::rate_limit::RateLimiter;
 use super::roster::Session;
 use crate::state::World;
 
@@ -33,15 +33,15 @@ const WRITE_BURST: u32 = 200;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Commits batches in order and then acknowledges them. Ends when the channel is closed.
-pub(super) async fn pump(
-    reign: &Reign,
+pub(super) async fn commit_batches(
+    reign: &LeadershipTerm,
     node_id: &str,
     session: &Session,
     mut batches: mpsc::Receiver<StatusBatch>,
 ) {
-    let mut pace = Pace::new(WRITE_INTERVAL, WRITE_BURST);
+    let mut pace = RateLimiter::new(WRITE_INTERVAL, WRITE_BURST);
     while let Some(first) = batches.recv().await {
-        pace.turn().await;
+        pace.acquire().await;
         let mut sequences = vec![first.sequence];
         let mut reports = first.reports;
         while reports.len() < REPORTS_MAX {
@@ -49,16 +49,16 @@ pub(super) async fn pump(
             sequences.push(next.sequence);
             reports.extend(next.reports);
         }
-        let reports = admissible(&reign.shared.follow.world(), node_id, reports);
-        commit(reign, node_id, reports).await;
+        let reports = latest_own_reports(&reign.shared.follow.world(), node_id, reports);
+        commit_with_retry(reign, node_id, reports).await;
         session.mailbox.ack(sequences);
     }
 }
 
 /// Commits reports, retrying without limit. Drops rejected ones, because a retry cannot help.
-async fn commit(reign: &Reign, node_id: &str, reports: Vec<TaskReport>) {
+async fn commit_with_retry(reign: &LeadershipTerm, node_id: &str, reports: Vec<TaskReport>) {
     for chunk in reports.chunks(REPORTS_MAX) {
-        while let Err(error) = write(reign, node_id, chunk.to_vec()).await {
+        while let Err(error) = write_reports(reign, node_id, chunk.to_vec()).await {
             if !is_worth_retrying(&error) {
                 tracing::warn!(
                     %error,
@@ -75,7 +75,7 @@ async fn commit(reign: &Reign, node_id: &str, reports: Vec<TaskReport>) {
 
 /// Commits, at the start of a session, the tasks that ended while the node was disconnected.
 pub(super) async fn report_ended(
-    reign: &Reign,
+    reign: &LeadershipTerm,
     world: &World,
     node_id: &str,
     mut ended: Vec<TaskReport>,
@@ -86,7 +86,7 @@ pub(super) async fn report_ended(
         })
     });
     for chunk in ended.chunks(REPORTS_MAX) {
-        if let Err(error) = write(reign, node_id, chunk.to_vec()).await {
+        if let Err(error) = write_reports(reign, node_id, chunk.to_vec()).await {
             if is_worth_retrying(&error) {
                 return Err(error);
             }
@@ -98,7 +98,7 @@ pub(super) async fn report_ended(
 
 /// Returns the newest report of each task on this node, in order of arrival. Drops reports on other
 /// tasks, because the node cannot know their state.
-pub(super) fn admissible(
+pub(super) fn latest_own_reports(
     world: &World,
     node_id: &str,
     reports: Vec<TaskReport>,
@@ -133,7 +133,7 @@ pub(super) fn admissible(
 }
 
 /// Returns the reports of live tasks that the state lacks.
-pub(super) fn newer(world: &World, reports: &[TaskReport]) -> Vec<TaskReport> {
+pub(super) fn unrecorded_reports(world: &World, reports: &[TaskReport]) -> Vec<TaskReport> {
     let is_newer = |report: &&TaskReport| {
         report.place.is_some() && !is_ended(report) && world.task(&report.task_id).is_none()
     };
@@ -152,7 +152,11 @@ fn is_worth_retrying(error: &skep_proto::Error) -> bool {
     error.is_retryable() || error.code() == skep_proto::Code::Timeout
 }
 
-async fn write(reign: &Reign, node_id: &str, reports: Vec<TaskReport>) -> Result<()> {
+async fn write_reports(
+    reign: &LeadershipTerm,
+    node_id: &str,
+    reports: Vec<TaskReport>,
+) -> Result<()> {
     let verb = Verb::ReportStatuses(ReportStatuses {
         node_id: node_id.to_owned(),
         reports,
@@ -184,7 +188,7 @@ mod tests {
             put_task("t1", "s1", "n1", 1),
             put_task("t2", "s1", "n2", 1),
         ]);
-        let reports = admissible(
+        let reports = latest_own_reports(
             &world,
             "n1",
             vec![

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
 use skep_proto::transport::{Credentials, DialOptions, PeerRole, Trust, accept, dial};
 use skep_proto::v1::dispatch_client::DispatchClient;

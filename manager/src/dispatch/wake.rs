@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HeldConnections, HeldService, ScaleByLoad, Service, scale_by_load::Step};
 use tokio::sync::Notify;
 
-use super::reign::Reign;
+use super::leadership_term::LeadershipTerm;
 use crate::state::World;
 use crate::state::service::scaling::hold_ns;
 use crate::state::service::sleep::is_closing;
@@ -23,13 +23,13 @@ const SERVICES_MAX: usize = 1024;
 
 /// Pending reports of hosts that hold connections, by service.
 #[derive(Debug, Default)]
-pub(super) struct Asked {
-    reports: Mutex<Reports>,
+pub(super) struct WakeQueue {
+    reports: Mutex<WakeReports>,
     more: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Reports {
+struct WakeReports {
     /// Reports that are still to be processed, by service id.
     services: BTreeMap<String, HeldService>,
     /// Waiting times already reported, with their service's id: a repeated report must not count
@@ -37,8 +37,8 @@ struct Reports {
     known: BTreeSet<(String, i64)>,
 }
 
-impl Reports {
-    fn take(&mut self, report: HeldService) {
+impl WakeReports {
+    fn add_report(&mut self, report: HeldService) {
         let id = report.service_id.clone();
         if report.waited_ns <= 0 {
             self.services.entry(id).or_insert(report);
@@ -53,20 +53,20 @@ impl Reports {
     }
 }
 
-impl Reign {
+impl LeadershipTerm {
     /// Queues a host's report on the connections that it holds.
-    pub fn held(&self, held: HeldConnections) {
+    pub fn queue_wake_report(&self, held: HeldConnections) {
         let world = self.shared.follow.world();
         let mut reports = self.asked.reports.lock();
         for service in held.services {
             let counts = match service.waited_ns {
-                ..=0 => is_new(&world, &service).is_some(),
+                ..=0 => affected_service(&world, &service).is_some(),
                 // A report is recorded even if it changes nothing, so that repetitions are
                 // recognized.
                 _ => world.service(&service.service_id).is_some(),
             };
             if counts && reports.services.len() < SERVICES_MAX {
-                reports.take(service);
+                reports.add_report(service);
             }
         }
         if !reports.services.is_empty() {
@@ -75,16 +75,16 @@ impl Reign {
     }
 
     /// Commits the effect of a report: starts the first task, or records how long a client waited.
-    async fn answer(&self, held: HeldService) {
+    async fn commit_wake_report(&self, held: HeldService) {
         let world = self.shared.follow.world();
-        let Some(service) = is_new(&world, &held) else {
+        let Some(service) = affected_service(&world, &held) else {
             return;
         };
         if held.waited_ns <= 0 {
             let cause = format!("{} connected to port {}", held.client, held.port);
             return match service.replicas() {
-                0 => self.scale(service, 1, cause).await,
-                _ => self.step(service, Step::Reopen, cause).await,
+                0 => self.commit_replicas(service, 1, cause).await,
+                _ => self.commit_sleep_step(service, Step::Reopen, cause).await,
             };
         }
         let verb = Verb::ScaleByLoad(ScaleByLoad {
@@ -99,7 +99,7 @@ impl Reign {
 }
 
 /// Returns the service if the report would change its state.
-fn is_new<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<Service>> {
+fn affected_service<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<Service>> {
     let service = world.service(&held.service_id)?;
     hold_ns(service.spec.as_ref()?)?;
     let is_new = match held.waited_ns {
@@ -113,7 +113,7 @@ fn is_new<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<Service>> 
 }
 
 /// Processes the hosts' reports until the leadership ends.
-pub(super) async fn follow(reign: Arc<Reign>) {
+pub(super) async fn process_wake_reports(reign: Arc<LeadershipTerm>) {
     loop {
         tokio::select! {
             () = reign.token.cancelled() => return,
@@ -123,7 +123,12 @@ pub(super) async fn follow(reign: Arc<Reign>) {
             let mut reports = reign.asked.reports.lock();
             std::mem::take(&mut reports.services)
         };
-        join_all(asked.into_values().map(|held| reign.answer(held))).await;
+        join_all(
+            asked
+                .into_values()
+                .map(|held| reign.commit_wake_report(held)),
+        )
+        .await;
     }
 }
 
@@ -138,14 +143,14 @@ mod tests {
             waited_ns,
             ..HeldService::default()
         };
-        let mut reports = Reports::default();
-        reports.take(report(0));
-        reports.take(report(7));
+        let mut reports = WakeReports::default();
+        reports.add_report(report(0));
+        reports.add_report(report(7));
         assert_eq!(reports.services["web"], report(7), "it has a task by now");
         reports.services.clear();
-        reports.take(report(7));
+        reports.add_report(report(7));
         assert!(reports.services.is_empty());
-        reports.take(report(0));
+        reports.add_report(report(0));
         assert_eq!(reports.services["web"], report(0));
     }
 }

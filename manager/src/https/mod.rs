@@ -16,7 +16,7 @@ use skep_proto::host::{self, Stream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use self::pinned::Pinned;
+use self::pinned::PinnedVerifier;
 
 /// Maximum age of the cached certificate authorities of the system.
 const SYSTEM_AGE_MAX: Duration = Duration::from_secs(3600);
@@ -26,40 +26,42 @@ static SYSTEM: Mutex<Option<(Instant, Arc<ClientConfig>)>> = Mutex::new(None);
 
 /// Performs the TLS handshake with the server `host`. `authorities`: the trusted CAs, PEM; `None`:
 /// the system's. An error is a clause about the server, for operators.
-pub async fn begin(
+pub async fn handshake(
     stream: Stream,
     host: &str,
     authorities: Option<&[u8]>,
 ) -> Result<TlsStream<Stream>, String> {
     let config = match authorities {
-        Some(pem) => own(pem)?,
-        None => host::spawn_blocking(system)
+        Some(pem) => config_from_pem(pem)?,
+        None => host::spawn_blocking(system_config)
             .await
             .map_err(|error| format!("cannot be verified: {error}"))??,
     };
     let name = ServerName::try_from(host.to_owned());
-    let name = name.map_err(|_| format!("cannot be verified: {host:?} is not a valid host name"))?;
+    let name =
+        name.map_err(|_| format!("cannot be verified: {host:?} is not a valid host name"))?;
     let begun = TlsConnector::from(config).connect(name, stream).await;
-    begun.map_err(|error| refused(&error))
+    begun.map_err(|error| describe_tls_error(&error))
 }
 
-fn own(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
+fn config_from_pem(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     let mut pinned = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem) {
-        let certificate = certificate.map_err(|error| format!("has an invalid CA file: {error}"))?;
+        let certificate =
+            certificate.map_err(|error| format!("has an invalid CA file: {error}"))?;
         pinned.push(certificate.clone());
         let added = roots.add(certificate);
         added.map_err(|error| format!("has an invalid CA file: {error}"))?;
     }
     if roots.is_empty() {
-Err("has a CA file that contains no PEM certificate".to_owned())
-} else {
-config(roots, pinned)
-}
+        Err("has a CA file that contains no PEM certificate".to_owned())
+    } else {
+        build_config(roots, pinned)
+    }
 }
 
-fn system() -> Result<Arc<ClientConfig>, String> {
+fn system_config() -> Result<Arc<ClientConfig>, String> {
     let mut known = SYSTEM.lock();
     if let Some((at, config)) = &*known
         && at.elapsed() < SYSTEM_AGE_MAX
@@ -76,12 +78,12 @@ fn system() -> Result<Arc<ClientConfig>, String> {
                 .to_owned(),
         );
     }
-    let config = config(roots, Vec::new())?;
+    let config = build_config(roots, Vec::new())?;
     *known = Some((Instant::now(), config.clone()));
     Ok(config)
 }
 
-fn config(
+fn build_config(
     roots: RootCertStore,
     pinned: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<ClientConfig>, String> {
@@ -93,20 +95,21 @@ fn config(
         .with_safe_default_protocol_versions()
         .map_err(|error| format!("cannot be verified: {error}"))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Pinned { pinned, chains }))
+        .with_custom_certificate_verifier(Arc::new(PinnedVerifier { pinned, chains }))
         .with_no_client_auth();
     Ok(Arc::new(config))
 }
 
 /// Explains to operators why a server's certificate was refused.
-fn refused(error: &io::Error) -> String {
+fn describe_tls_error(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|e| e.downcast_ref());
     let Some(rustls::Error::InvalidCertificate(why)) = inner else {
         return format!("failed the TLS handshake: {error}");
     };
     match why {
         CertificateError::UnknownIssuer => {
-            "has a certificate signed by an unknown authority; specify the CA with ca=CONFIG".to_owned()
+            "has a certificate signed by an unknown authority; specify the CA with ca=CONFIG"
+                .to_owned()
         }
         CertificateError::NotValidForNameContext {
             expected,
@@ -114,7 +117,9 @@ fn refused(error: &io::Error) -> String {
         } => {
             let expected = expected.to_str();
             match presented.as_slice() {
-                [] => format!("has a certificate that is not valid for any name, expected {expected}"),
+                [] => {
+                    format!("has a certificate that is not valid for any name, expected {expected}")
+                }
                 names => {
                     let names = names.join(", ");
                     format!("has a certificate for {names}, not {expected}")
@@ -122,23 +127,27 @@ fn refused(error: &io::Error) -> String {
             }
         }
         CertificateError::ExpiredContext { not_after, .. } => {
-            format!("has a certificate that expired at {}", date(*not_after))
+            format!(
+                "has a certificate that expired at {}",
+                to_timestamp(*not_after)
+            )
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
             format!(
                 "has a certificate that is not valid before {}",
-                date(*not_before)
+                to_timestamp(*not_before)
             )
         }
         // rustls has no variant for this error of webpki.
         CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "has a self-signed or CA certificate; ca=CONFIG must contain that exact certificate".to_owned()
+            "has a self-signed or CA certificate; ca=CONFIG must contain that exact certificate"
+                .to_owned()
         }
         why => format!("has an invalid certificate: {why}"),
     }
 }
 
-fn date(at: UnixTime) -> jiff::Timestamp {
+fn to_timestamp(at: UnixTime) -> jiff::Timestamp {
     let seconds = i64::try_from(at.as_secs()).unwrap_or(i64::MAX);
     jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX)
 }

@@ -13,12 +13,12 @@ use x509_parser::time::ASN1Time;
 /// Verifies as `chains` does, except that a certificate among `pinned` needs no issuer. Its name and
 /// dates are still checked, and the handshake proves that the server has its key.
 #[derive(Debug)]
-pub struct Pinned {
+pub struct PinnedVerifier {
     pub pinned: Vec<CertificateDer<'static>>,
     pub chains: Arc<WebPkiServerVerifier>,
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

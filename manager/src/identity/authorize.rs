@@ -2,10 +2,10 @@
 //! member. Connections outlive certificates, removals and demotions, so every call is checked, not
 //! every connection.
 
-use skep_core::rights::{Holder, Rights};
+use skep_core::rights::{ContextIdentity, Rights};
 use skep_proto::access::method;
 use skep_proto::objects::Identified;
-use skep_proto::transport::{Caller, Expired, Peer, PeerRole, caller};
+use skep_proto::transport::{Caller, ExpiredCertificate, Peer, PeerRole, caller};
 use skep_proto::v1::{Cluster, ContextRole, Node, Role};
 use skep_proto::{Code, Error, Result};
 
@@ -20,24 +20,27 @@ const SKEW_NS_MAX: Nanos = 600 * 1_000_000_000;
 /// `roles`. A demoted manager counts as a worker, whatever its old certificate says. A node that
 /// this manager does not know *yet* gets a retryable error.
 pub fn authorize<'a>(world: &World, caller: &'a Caller, roles: &[PeerRole]) -> Result<&'a Peer> {
-    let peer = certified(caller)?;
-    let cluster = founded(world)?;
-    known(world, cluster, peer)?;
+    let peer = require_certificate(caller)?;
+    let cluster = require_cluster(world)?;
+    check_membership(world, cluster, peer)?;
     let role = match peer.role {
         PeerRole::Operator | PeerRole::Viewer | PeerRole::Deployer | PeerRole::LimitedOperator => {
-            of_context(cluster, peer)?;
+            context_rights(cluster, peer)?;
             peer.role
         }
         PeerRole::Worker | PeerRole::Manager => {
             let node = world.node(&peer.node_id).ok_or_else(|| {
-                Error::unavailable(format!("node {} is not known to this manager yet", peer.node_id))
-                    .on(format!("node {}", peer.node_id))
-                    .hint("try again in a moment, or use another manager")
+                Error::unavailable(format!(
+                    "node {} is not known to this manager yet",
+                    peer.node_id
+                ))
+                .on(format!("node {}", peer.node_id))
+                .hint("try again in a moment, or use another manager")
             })?;
             // An open connection still presents its first certificate, so the expiry of the newest
             // one issued to the node counts, too.
             if peer.not_after_ns.max(node.cert_not_after_ns) <= now_ns() {
-                return Err(expired(peer));
+                return Err(expired_error(peer));
             }
             if wanted_role(node) == Role::Worker {
                 PeerRole::Worker
@@ -50,24 +53,24 @@ pub fn authorize<'a>(world: &World, caller: &'a Caller, roles: &[PeerRole]) -> R
         return Ok(peer);
     }
     if role != peer.role {
-        return Err(not_a_manager(&peer.node_id));
+        return Err(not_a_manager_error(&peer.node_id));
     }
     let refusal = format!("a {} certificate does not allow this call", role.unit());
     Err(Error::permission(refusal).on(format!("node {}", peer.node_id)))
 }
 
-fn not_a_manager(node_id: &str) -> Error {
+fn not_a_manager_error(node_id: &str) -> Error {
     Error::permission(format!("node {node_id} is no longer a manager"))
         .on(format!("node {node_id}"))
 }
 
 /// Returns the node that may renew an expired certificate: it is still in the swarm, and has got no
 /// newer certificate. So copies of a node's earlier keys are worthless. `world` is up to date.
-pub fn authorize_expired<'a>(world: &'a World, expired: &Expired) -> Result<&'a Node> {
+pub fn authorize_expired<'a>(world: &'a World, expired: &ExpiredCertificate) -> Result<&'a Node> {
     let peer = &expired.peer;
-    known(world, founded(world)?, peer)?;
+    check_membership(world, require_cluster(world)?, peer)?;
     if peer.role.context().is_some() {
-        return Err(self::expired(peer));
+        return Err(self::expired_error(peer));
     }
     let hint = "on that host, run skep swarm leave --force, then join again";
     let node = world.node(&peer.node_id).ok_or_else(|| {
@@ -103,7 +106,7 @@ pub fn authorize_member<'a>(world: &World, caller: &'a Caller) -> Result<&'a Pee
         wanted_role(node) == Role::Worker && peer.not_after_ns <= node.cert_not_after_ns
     };
     if world.node(&peer.node_id).filter(demoted).is_some() {
-        return Err(not_a_manager(&peer.node_id));
+        return Err(not_a_manager_error(&peer.node_id));
     }
     Ok(peer)
 }
@@ -126,7 +129,7 @@ pub fn admit<T>(
     let caller = caller(request)?;
     let rights = rights(world, &caller)?;
     if !rights.is_full() {
-        let least = method(path).and_then(|method| method.who.least());
+        let least = method(path).and_then(|method| method.who.minimum_role());
         rights.require(least.unwrap_or(ContextRole::Administrator), action)?;
     }
     Ok((caller, rights))
@@ -137,27 +140,27 @@ pub fn rights(world: &World, caller: &Caller) -> Result<Rights> {
     match caller {
         Caller::Local => Ok(Rights::full()),
         Caller::Certified(peer, _) if peer.role.context().is_some() => {
-            let cluster = founded(world)?;
-            known(world, cluster, peer)?;
-            of_context(cluster, peer)
+            let cluster = require_cluster(world)?;
+            check_membership(world, cluster, peer)?;
+            context_rights(cluster, peer)
         }
         _ => authorize(world, caller, &[PeerRole::Manager]).map(|_| Rights::full()),
     }
 }
 
-fn of_context(cluster: &Cluster, peer: &Peer) -> Result<Rights> {
+fn context_rights(cluster: &Cluster, peer: &Peer) -> Result<Rights> {
     if peer.not_after_ns <= now_ns() {
-        return Err(expired(peer));
+        return Err(expired_error(peer));
     }
-    let holder = Holder {
+    let holder = ContextIdentity {
         name: &peer.node_id,
         role: peer.role.context().unwrap_or_default(),
         not_after_ns: peer.not_after_ns,
     };
-    Rights::of(cluster, holder)
+    Rights::for_context(cluster, holder)
 }
 
-fn founded(world: &World) -> Result<&Cluster> {
+fn require_cluster(world: &World) -> Result<&Cluster> {
     world.cluster().map(AsRef::as_ref).ok_or_else(|| {
         Error::unavailable("this manager has not caught up yet")
             .hint("try again in a moment, or use another manager")
@@ -168,19 +171,19 @@ fn founded(world: &World) -> Result<&Cluster> {
 /// another swarm and of removed nodes. Cheap enough to check before a request is read.
 pub fn refuse(world: &World, peer: &Peer) -> Result<()> {
     match world.cluster() {
-        Some(cluster) => known(world, cluster, peer),
+        Some(cluster) => check_membership(world, cluster, peer),
         None => Ok(()),
     }
 }
 
-fn certified(caller: &Caller) -> Result<&Peer> {
+fn require_certificate(caller: &Caller) -> Result<&Peer> {
     match caller {
         Caller::Certified(peer, _) => Ok(peer),
         Caller::Local | Caller::Unknown(_) => caller.require(&[]),
     }
 }
 
-fn known(world: &World, cluster: &Cluster, peer: &Peer) -> Result<()> {
+fn check_membership(world: &World, cluster: &Cluster, peer: &Peer) -> Result<()> {
     if peer.cluster_id != cluster.id() {
         return Err(Error::permission(format!(
             "the certificate of {} belongs to another swarm ({})",
@@ -196,24 +199,26 @@ fn known(world: &World, cluster: &Cluster, peer: &Peer) -> Result<()> {
             why => format!(": {why}"),
         };
         return Err(
-            Error::permission(format!("{}{why}", removal(&peer.node_id)))
+            Error::permission(format!("{}{why}", removal_message(&peer.node_id)))
                 .on(format!("node {}", peer.node_id))
-                .hint("on that host, run skep swarm leave --force, then join again with a new token"),
+                .hint(
+                    "on that host, run skep swarm leave --force, then join again with a new token",
+                ),
         );
     }
     Ok(())
 }
 
-fn removal(node_id: &str) -> String {
+fn removal_message(node_id: &str) -> String {
     format!("node {node_id} was removed from the swarm")
 }
 
 /// Whether a node was refused because it was removed, and not for its role, which may change.
 pub fn is_removal(error: &Error, node_id: &str) -> bool {
-    error.code() == Code::Permission && error.message.starts_with(&removal(node_id))
+    error.code() == Code::Permission && error.message.starts_with(&removal_message(node_id))
 }
 
-fn expired(peer: &Peer) -> Error {
+fn expired_error(peer: &Peer) -> Error {
     let error = Error::permission(format!("the certificate of {} has expired", peer.node_id));
     if peer.role.context().is_some() {
         return error.hint("an administrator can create a new one: skep context create NAME");
@@ -327,7 +332,7 @@ mod tests {
         );
         let refused = authorize_member(&world, &gone).unwrap_err();
         assert!(is_removal(&refused, "gone"));
-        assert!(!is_removal(&not_a_manager("gone"), "gone"));
+        assert!(!is_removal(&not_a_manager_error("gone"), "gone"));
     }
 
     #[test]

@@ -50,9 +50,7 @@ impl Csr {
         let csr = CertificateSigningRequestParams::from_pem(text)
             .map_err(|e| wrong(format!("is not a valid certificate request: {e}")))?;
         if csr.public_key.algorithm() != &rcgen::PKCS_ECDSA_P256_SHA256 {
-            return Err(wrong(
-                "must use an ECDSA P-256 key".to_owned(),
-            ));
+            return Err(wrong("must use an ECDSA P-256 key".to_owned()));
         }
         Ok(Self(csr))
     }
@@ -88,7 +86,7 @@ impl std::fmt::Debug for RootAuthority {
     }
 }
 
-fn cannot(what: &str) -> impl Fn(rcgen::Error) -> Error {
+fn rcgen_error(what: &str) -> impl Fn(rcgen::Error) -> Error {
     let what = what.to_owned();
     move |e| Error::internal(format!("cannot {what}: {e}"))
 }
@@ -96,11 +94,11 @@ fn cannot(what: &str) -> impl Fn(rcgen::Error) -> Error {
 impl RootAuthority {
     /// Generates a root, valid for 20 years from `now_ns`.
     pub fn generate(now_ns: i64) -> Result<Self> {
-        let key = KeyPair::generate().map_err(cannot("generate the root key"))?;
+        let key = KeyPair::generate().map_err(rcgen_error("generate the root key"))?;
         let params = root_params(now_ns)?;
         let certificate = params
             .self_signed(&key)
-            .map_err(cannot("sign the root certificate"))?;
+            .map_err(rcgen_error("sign the root certificate"))?;
         let cert_pem = certificate.pem().into_bytes();
         let root = RootCa {
             digest: root_digest(&cert_pem),
@@ -151,7 +149,7 @@ impl RootAuthority {
         let params = leaf_params(subject, now_ns, not_after_ns)?;
         let certificate = params
             .signed_by(&csr.0.public_key, &self.issuer)
-            .map_err(cannot("sign a certificate"))?;
+            .map_err(rcgen_error("sign a certificate"))?;
         let mut pem = certificate.pem().into_bytes();
         pem.extend_from_slice(&self.root.cross_pem);
         Ok(pem)
@@ -166,16 +164,16 @@ impl RootAuthority {
     /// trusts only the older root accepts this one through it.
     pub(super) fn cross_signed_by(&self, older: &Self, now_ns: i64) -> Result<Vec<u8>> {
         let mut params = root_params(now_ns)?;
-        self.call_as_this(&mut params)?;
+        self.copy_identity_into(&mut params)?;
         let certificate = params
             .signed_by(self.issuer.key(), &older.issuer)
-            .map_err(cannot("cross-sign the root certificate"))?;
+            .map_err(rcgen_error("cross-sign the root certificate"))?;
         Ok(certificate.pem().into_bytes())
     }
 
     /// Copies the root certificate's own name and key identifier into `params`. They are not Skep's
     /// defaults when an operator supplied the root.
-    pub(super) fn call_as_this(&self, params: &mut CertificateParams) -> Result<()> {
+    pub(super) fn copy_identity_into(&self, params: &mut CertificateParams) -> Result<()> {
         let unreadable = |e: &dyn std::fmt::Display| {
             Error::internal(format!("cannot read the root certificate: {e}"))
         };
@@ -211,13 +209,13 @@ impl RootAuthority {
     }
 
     /// Verifies that a node that trusts `roots` (PEM) accepts certificates signed by this root.
-    pub(super) fn prove(&self, roots: &[u8], now_ns: i64) -> Result<()> {
+    pub(super) fn verify_trusted_by(&self, roots: &[u8], now_ns: i64) -> Result<()> {
         let not = |e: &dyn std::fmt::Display| Error::internal(e.to_string());
-        let key = KeyPair::generate().map_err(cannot("generate a key"))?;
+        let key = KeyPair::generate().map_err(rcgen_error("generate a key"))?;
         let request = CertificateParams::default()
             .serialize_request(&key)
             .and_then(|request| request.pem())
-            .map_err(cannot("create a certificate request"))?;
+            .map_err(rcgen_error("create a certificate request"))?;
         let subject = Subject {
             name: "probe".to_owned(),
             role: PeerRole::Manager,
@@ -229,12 +227,12 @@ impl RootAuthority {
             now_ns,
             now_ns.saturating_add(CERT_BACKDATE_NS),
         )?;
-        let chain = certificates(&signed)?;
+        let chain = parse_certificates(&signed)?;
         let Some((leaf, intermediates)) = chain.split_first() else {
             return Err(Error::internal("signing produced no certificate"));
         };
         let mut store = rustls::RootCertStore::empty();
-        for root in certificates(roots)? {
+        for root in parse_certificates(roots)? {
             store.add(root).map_err(|e| not(&e))?;
         }
         let provider = std::sync::Arc::new(default_provider());
@@ -251,12 +249,12 @@ impl RootAuthority {
 
     /// Returns this root as the successor of `older`: cross-signed by it, and verified to be
     /// accepted by nodes that trust either.
-    pub(super) fn following(mut self, older: &RootCa, now_ns: i64) -> Result<RootCa> {
+    pub(super) fn into_successor_of(mut self, older: &RootCa, now_ns: i64) -> Result<RootCa> {
         let before = Self::from_root_ca(older)?;
         self.root.cross_pem = self.cross_signed_by(&before, now_ns)?;
         self.root.previous_pem = older.cert_pem.clone();
         for roots in [&self.root.cert_pem, &older.cert_pem] {
-            self.prove(roots, now_ns).map_err(|e| {
+            self.verify_trusted_by(roots, now_ns).map_err(|e| {
                 Error::internal(format!(
                     "nodes would reject certificates signed by the new root: {}",
                     e.message
@@ -268,7 +266,7 @@ impl RootAuthority {
     }
 }
 
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
+fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
     CertificateDer::pem_slice_iter(pem)
         .collect::<Result<_, _>>()
         .map_err(|e| Error::internal(format!("cannot read a certificate: {e}")))
@@ -282,7 +280,7 @@ fn root_params(now_ns: i64) -> Result<CertificateParams> {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_validity(&mut params, now_ns, now_ns.saturating_add(ROOT_EXPIRY_NS));
-    params.serial_number = Some(serial()?);
+    params.serial_number = Some(random_serial()?);
     Ok(params)
 }
 
@@ -306,14 +304,14 @@ fn leaf_params(subject: &Subject, now_ns: i64, not_after_ns: i64) -> Result<Cert
             names.push(ROOT_NAME);
         }
         for name in names {
-            let name = name
-                .try_into()
-                .map_err(|_| Error::invalid("node_id", format!("{name} is not a valid DNS name")))?;
+            let name = name.try_into().map_err(|_| {
+                Error::invalid("node_id", format!("{name} is not a valid DNS name"))
+            })?;
             params.subject_alt_names.push(SanType::DnsName(name));
         }
     }
     set_validity(&mut params, now_ns, not_after_ns);
-    params.serial_number = Some(serial()?);
+    params.serial_number = Some(random_serial()?);
     Ok(params)
 }
 
@@ -324,7 +322,7 @@ fn set_validity(params: &mut CertificateParams, now_ns: i64, not_after_ns: i64) 
     params.not_after = at(not_after_ns);
 }
 
-fn serial() -> Result<SerialNumber> {
+fn random_serial() -> Result<SerialNumber> {
     let mut bytes = random_bytes::<16>()?;
     // X.509 requires a positive number without a leading zero.
     if let Some(first) = bytes.first_mut() {

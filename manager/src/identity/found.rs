@@ -62,7 +62,7 @@ pub fn found(options: FoundOptions) -> Result<Founding> {
         manager: options.manager,
         cert_expiry_ns: options.cert_expiry_ns,
     };
-    let first = first_manager(&authority, &cluster_id, cert_expiry_ns(Some(&spec)), host)?;
+    let first = create_first_manager(&authority, &cluster_id, cert_expiry_ns(Some(&spec)), host)?;
     let node = Node {
         cert_trust: root_digest(&root.cert_pem),
         ..first.node
@@ -114,7 +114,7 @@ pub(super) struct FirstManager {
 
 /// Creates the node of a host that starts a swarm, new or restored, and its certificate, which is
 /// valid for `expiry_ns` unless the host's options say otherwise.
-pub(super) fn first_manager(
+pub(super) fn create_first_manager(
     authority: &RootAuthority,
     cluster_id: &str,
     expiry_ns: i64,
@@ -127,7 +127,7 @@ pub(super) fn first_manager(
         role: PeerRole::Manager,
         cluster_id: cluster_id.to_owned(),
     };
-    let (key_pem, csr) = key_and_request()?;
+    let (key_pem, csr) = generate_key_and_csr()?;
     let cert_pem = authority.sign(&csr, &subject, now_ns, not_after_ns)?;
     let addr = host.manager.addr.rsplit_once(':');
     let node = Node {
@@ -172,7 +172,7 @@ fn with_defaults(mut spec: ClusterSpec) -> ClusterSpec {
 }
 
 /// Generates a private key, PEM, and a certificate signing request for it.
-pub(super) fn key_and_request() -> Result<(Vec<u8>, Csr)> {
+pub(super) fn generate_key_and_csr() -> Result<(Vec<u8>, Csr)> {
     let failed = |e: rcgen::Error| Error::internal(format!("cannot generate a key: {e}"));
     let key = KeyPair::generate().map_err(failed)?;
     let csr = CertificateParams::default()

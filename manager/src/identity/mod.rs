@@ -5,7 +5,6 @@
 //! can leak it. Only an operator's key is generated for its caller, over the local socket. Roles
 //! are not decided here but read from the World, which is their only source.
 
-mod alone;
 pub mod authorize;
 pub mod ca;
 pub mod found;
@@ -15,9 +14,9 @@ mod random;
 mod register;
 mod restore;
 mod rotation;
+mod self_issue;
 mod service;
 
-pub use alone::issue_to_itself;
 pub use authorize::{
     admit, authorize, authorize_member, authorize_operator, is_removal, needs_renewal, refuse,
     rights,
@@ -26,9 +25,10 @@ pub use ca::{Csr, RootAuthority, Subject};
 pub use found::{FoundOptions, Founding, found};
 pub use operator::{Operator, issue_context, issue_operator};
 pub use random::{join_token, random_id, token_secret};
-pub(crate) use restore::above_all_terms;
+pub(crate) use restore::next_safe_term;
 pub use restore::{HostOptions, Restored, restore};
 pub use rotation::{begin_rotation, finish_rotations};
+pub use self_issue::issue_to_itself;
 pub use service::{IdentityOptions, IdentityService};
 pub use skep_core::state::cluster::trust_digest;
 pub use skep_core::state::node::wanted_role;

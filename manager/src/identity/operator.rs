@@ -7,7 +7,7 @@ use skep_proto::v1::{Cluster, ContextGrant, ContextRole, IssueOperatorRequest};
 use skep_proto::{Error, Result};
 
 use super::ca::{RootAuthority, Subject};
-use super::found::key_and_request;
+use super::found::generate_key_and_csr;
 use crate::clock::now_ns;
 
 const SECOND_NS: i64 = 1_000_000_000;
@@ -80,13 +80,13 @@ pub fn issue_context(
     while is_taken(grant.not_after_ns) {
         grant.not_after_ns -= SECOND_NS;
     }
-    let role = PeerRole::of_context(role)
+    let role = PeerRole::from_context_role(role)
         .ok_or_else(|| Error::invalid("role", "is not supported by this version"))?;
     let root = cluster
         .root_ca
         .as_ref()
         .ok_or_else(|| Error::internal("the cluster has no root certificate").on("cluster"))?;
-    let (key_pem, csr) = key_and_request()?;
+    let (key_pem, csr) = generate_key_and_csr()?;
     let subject = Subject {
         name: name.clone(),
         role,

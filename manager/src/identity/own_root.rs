@@ -25,13 +25,17 @@ const PEM_BYTES_MAX: usize = 64 << 10;
 const LIFE_S_MIN: i64 = 365 * 24 * 3600;
 
 /// Supported key types, for error messages.
-const KINDS: &str = "supported types are ECDSA P-256 or P-384, Ed25519, and RSA of 2048 to 4096 bits";
+const KINDS: &str =
+    "supported types are ECDSA P-256 or P-384, Ed25519, and RSA of 2048 to 4096 bits";
 const MAKE_ONE: &str = "for example: openssl req -x509 -newkey ec -pkeyopt \
      ec_paramgen_curve:P-256 -nodes -days 7300 -subj /CN=swarm-ca -addext \
      keyUsage=critical,keyCertSign,cRLSign -keyout ca.key -out ca.crt";
 
 /// Returns the root supplied in `asked`; `None` when a new one is to be generated.
-pub(super) fn own_root(asked: &RotateRootCa, now_ns: i64) -> Result<Option<RootAuthority>> {
+pub(super) fn parse_custom_root(
+    asked: &RotateRootCa,
+    now_ns: i64,
+) -> Result<Option<RootAuthority>> {
     let (cert, key) = (&asked.ca_cert, &asked.ca_key);
     let missing = |field, other| {
         Err(
@@ -49,18 +53,21 @@ pub(super) fn own_root(asked: &RotateRootCa, now_ns: i64) -> Result<Option<RootA
         if pem.len() > PEM_BYTES_MAX {
             return Err(Error::invalid(
                 field,
-                format!("is {} bytes long; at most {PEM_BYTES_MAX} are allowed", pem.len()),
+                format!(
+                    "is {} bytes long; at most {PEM_BYTES_MAX} are allowed",
+                    pem.len()
+                ),
             )
             .hint("provide only the root, in PEM format"));
         }
     }
-    let der = certificate(cert)?;
+    let der = parse_certificate(cert)?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|e| {
         Error::invalid(CERT, format!("is not an X.509 certificate: {e}")).hint(MAKE_ONE)
     })?;
-    may_sign(&parsed)?;
-    lives(&parsed, now_ns)?;
-    let pair = key_pair(key)?;
+    check_can_sign(&parsed)?;
+    check_validity(&parsed, now_ns)?;
+    let pair = parse_key_pair(key)?;
     if rcgen::PublicKeyData::der_bytes(&pair)
         != parsed.public_key().subject_public_key.data.as_ref()
     {
@@ -69,18 +76,18 @@ pub(super) fn own_root(asked: &RotateRootCa, now_ns: i64) -> Result<Option<RootA
                 .hint("provide the key that the certificate was created with"),
         );
     }
-    let cert_pem = pem_of("CERTIFICATE", &der);
+    let cert_pem = to_pem("CERTIFICATE", &der);
     let root = RootCa {
         digest: root_digest(&cert_pem),
         cert_pem,
-        key_pem: pem_of("PRIVATE KEY", pair.serialized_der()),
+        key_pem: to_pem("PRIVATE KEY", pair.serialized_der()),
         ..RootCa::default()
     };
-    let authority = RootAuthority::from_root_ca(&root).map_err(|e| unusable(&e.message))?;
+    let authority = RootAuthority::from_root_ca(&root).map_err(|e| unusable_error(&e.message))?;
     authority
-        .call_as_this(&mut rcgen::CertificateParams::default())
-        .and_then(|()| authority.prove(&root.cert_pem, now_ns))
-        .map_err(|e| unusable(&e.message))?;
+        .copy_identity_into(&mut rcgen::CertificateParams::default())
+        .and_then(|()| authority.verify_trusted_by(&root.cert_pem, now_ns))
+        .map_err(|e| unusable_error(&e.message))?;
     Ok(Some(authority))
 }
 
@@ -92,7 +99,7 @@ pub(super) fn same_certificate(a: &[u8], b: &[u8]) -> bool {
     )
 }
 
-fn unusable(why: &str) -> Error {
+fn unusable_error(why: &str) -> Error {
     Error::invalid(
         CERT,
         format!("nodes would reject certificates signed by this root: {why}"),
@@ -100,11 +107,12 @@ fn unusable(why: &str) -> Error {
     .hint("use a plain subject such as /CN=swarm-ca, and no name constraints")
 }
 
-fn certificate(pem: &[u8]) -> Result<CertificateDer<'static>> {
+fn parse_certificate(pem: &[u8]) -> Result<CertificateDer<'static>> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let mut read = read.map_err(|e| {
-        Error::invalid(CERT, format!("is not valid PEM: {e}"))
-            .hint("provide the certificate in PEM format, starting with -----BEGIN CERTIFICATE-----")
+        Error::invalid(CERT, format!("is not valid PEM: {e}")).hint(
+            "provide the certificate in PEM format, starting with -----BEGIN CERTIFICATE-----",
+        )
     })?;
     match (read.pop(), read.len()) {
         (Some(only), 0) => Ok(only),
@@ -112,14 +120,17 @@ fn certificate(pem: &[u8]) -> Result<CertificateDer<'static>> {
             CERT,
             format!("contains {} certificates, expected one", more + 1),
         )
-        .hint("remove the others: nodes trust only one root, and it must be the one that matches \
-             the key")),
-        (None, _) => Err(Error::invalid(CERT, "contains no certificate")
-            .hint("provide the certificate in PEM format, starting with -----BEGIN CERTIFICATE-----")),
+        .hint(
+            "remove the others: nodes trust only one root, and it must be the one that matches \
+             the key",
+        )),
+        (None, _) => Err(Error::invalid(CERT, "contains no certificate").hint(
+            "provide the certificate in PEM format, starting with -----BEGIN CERTIFICATE-----",
+        )),
     }
 }
 
-fn may_sign(root: &X509Certificate<'_>) -> Result<()> {
+fn check_can_sign(root: &X509Certificate<'_>) -> Result<()> {
     if !root.is_ca() {
         return Err(Error::invalid(
             CERT,
@@ -163,7 +174,7 @@ fn may_sign(root: &X509Certificate<'_>) -> Result<()> {
     Ok(())
 }
 
-fn lives(root: &X509Certificate<'_>, now_ns: i64) -> Result<()> {
+fn check_validity(root: &X509Certificate<'_>, now_ns: i64) -> Result<()> {
     let now_s = now_ns / 1_000_000_000;
     let day = |at: ASN1Time| at.to_datetime().date();
     let (from, until) = (root.validity().not_before, root.validity().not_after);
@@ -183,7 +194,7 @@ fn lives(root: &X509Certificate<'_>, now_ns: i64) -> Result<()> {
 }
 
 /// Parses any of OpenSSL's key formats; the result is PKCS#8.
-fn key_pair(pem: &[u8]) -> Result<KeyPair> {
+fn parse_key_pair(pem: &[u8]) -> Result<KeyPair> {
     let text = String::from_utf8_lossy(pem);
     if text.contains("ENCRYPTED") {
         return Err(Error::invalid(KEY, "is encrypted")
@@ -195,11 +206,11 @@ fn key_pair(pem: &[u8]) -> Result<KeyPair> {
     })?;
     let forms = match &key {
         PrivateKeyDer::Pkcs8(key) => vec![key.secret_pkcs8_der().to_vec()],
-        PrivateKeyDer::Pkcs1(key) => vec![pkcs8(RSA, None, key.secret_pkcs1_der())],
+        PrivateKeyDer::Pkcs1(key) => vec![wrap_in_pkcs8(RSA, None, key.secret_pkcs1_der())],
         // The key may not name its curve, so the one that fits is used.
         PrivateKeyDer::Sec1(key) => [P256, P384]
             .into_iter()
-            .map(|curve| pkcs8(EC, Some(curve), key.secret_sec1_der()))
+            .map(|curve| wrap_in_pkcs8(EC, Some(curve), key.secret_sec1_der()))
             .collect(),
         _ => Vec::new(),
     };
@@ -207,8 +218,7 @@ fn key_pair(pem: &[u8]) -> Result<KeyPair> {
         .into_iter()
         .find_map(|der| KeyPair::try_from(der).ok())
         .ok_or_else(|| {
-            Error::invalid(KEY, format!("has an unsupported key type: {KINDS}"))
-                .hint(MAKE_ONE)
+            Error::invalid(KEY, format!("has an unsupported key type: {KINDS}")).hint(MAKE_ONE)
         })
 }
 
@@ -218,7 +228,7 @@ const P256: &[u64] = &[1, 2, 840, 10_045, 3, 1, 7];
 const P384: &[u64] = &[1, 3, 132, 0, 34];
 
 /// Wraps an older key format in a `PrivateKeyInfo` (RFC 5208).
-fn pkcs8(algorithm: &[u64], curve: Option<&[u64]>, key: &[u8]) -> Vec<u8> {
+fn wrap_in_pkcs8(algorithm: &[u64], curve: Option<&[u64]>, key: &[u8]) -> Vec<u8> {
     yasna::construct_der(|writer| {
         writer.write_sequence(|writer| {
             writer.next().write_u8(0);
@@ -238,7 +248,7 @@ fn pkcs8(algorithm: &[u64], curve: Option<&[u64]>, key: &[u8]) -> Vec<u8> {
     })
 }
 
-fn pem_of(tag: &str, der: &[u8]) -> Vec<u8> {
+fn to_pem(tag: &str, der: &[u8]) -> Vec<u8> {
     let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     pem::encode_config(&pem::Pem::new(tag, der), lines).into_bytes()
 }

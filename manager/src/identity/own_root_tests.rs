@@ -42,7 +42,7 @@ fn made(spoil: impl FnOnce(&mut CertificateParams)) -> RotateRootCa {
 }
 
 fn refused(asked: &RotateRootCa) -> Error {
-    own_root(asked, now_ns()).map(|_| ()).unwrap_err()
+    parse_custom_root(asked, now_ns()).map(|_| ()).unwrap_err()
 }
 
 #[test]
@@ -56,9 +56,9 @@ fn keys_of_every_kind_and_form_make_a_root_that_both_sides_accept() {
         (RSA_KEY.to_owned(), "RSA, PKCS#1"),
         (P384_KEY.to_owned(), "P-384, SEC 1 after its parameters"),
     ] {
-        let pair = key_pair(key.as_bytes()).unwrap_or_else(|e| panic!("{form}: {e}"));
+        let pair = parse_key_pair(key.as_bytes()).unwrap_or_else(|e| panic!("{form}: {e}"));
         let asked = asked(&params(), &pair, &key);
-        let own = own_root(&asked, now_ns()).unwrap().unwrap();
+        let own = parse_custom_root(&asked, now_ns()).unwrap().unwrap();
         let root = own.root_ca().clone();
         assert_eq!(root.digest, root_digest(&root.cert_pem), "{form}");
         assert!(same_certificate(&root.cert_pem, &asked.ca_cert), "{form}");
@@ -67,11 +67,11 @@ fn keys_of_every_kind_and_form_make_a_root_that_both_sides_accept() {
             "{form}"
         );
         // `following` verifies that nodes that trust either root accept it.
-        let next = own.following(older.root_ca(), now_ns()).unwrap();
+        let next = own.into_successor_of(older.root_ca(), now_ns()).unwrap();
         assert_eq!(next.previous_pem, older.root_ca().cert_pem, "{form}");
         // Rotates back to a generated root, cross-signed by this key.
         let back = RootAuthority::generate(now_ns()).unwrap();
-        back.following(&root, now_ns())
+        back.into_successor_of(&root, now_ns())
             .unwrap_or_else(|e| panic!("{form}: {e}"));
     }
 }
@@ -80,7 +80,7 @@ fn keys_of_every_kind_and_form_make_a_root_that_both_sides_accept() {
 fn neither_means_a_new_root_and_one_alone_is_refused() {
     let good = made(|_| {});
     assert!(
-        own_root(&RotateRootCa::default(), now_ns())
+        parse_custom_root(&RotateRootCa::default(), now_ns())
             .unwrap()
             .is_none()
     );
@@ -190,7 +190,7 @@ fn a_name_that_the_libraries_cannot_write_is_refused_before_they_see_it() {
         der[place + 2] = b'?';
     }
     let asked = RotateRootCa {
-        ca_cert: pem_of("CERTIFICATE", &der),
+        ca_cert: to_pem("CERTIFICATE", &der),
         ..good
     };
     let error = refused(&asked);
@@ -213,7 +213,7 @@ fn a_name_with_a_type_that_no_numbering_has_is_refused_before_the_libraries_see_
         der[place] = 0x7f;
     }
     let asked = RotateRootCa {
-        ca_cert: pem_of("CERTIFICATE", &der),
+        ca_cert: to_pem("CERTIFICATE", &der),
         ..good
     };
     assert!(refused(&asked).message.contains("subject"));
@@ -243,7 +243,7 @@ proptest::proptest! {
             for (place, byte) in der.iter_mut().skip(at).zip(&bytes) {
                 *place = *byte;
             }
-            pem_of(tag, &der)
+            to_pem(tag, &der)
         };
         for (cert, key) in [
             (bytes.clone(), bytes.clone()),
@@ -252,7 +252,7 @@ proptest::proptest! {
             (good.ca_cert.clone(), spoil(&good.ca_key, "EC PRIVATE KEY")),
         ] {
             let asked = RotateRootCa { ca_cert: cert, ca_key: key, ..RotateRootCa::default() };
-            let _ = own_root(&asked, now_ns());
+            let _ = parse_custom_root(&asked, now_ns());
         }
     }
 }

@@ -17,7 +17,7 @@ use super::random::random_id;
 const REQUEST_ID_LEN_MAX: usize = 64;
 
 /// A well-formed join request.
-pub(super) struct Wanted {
+pub(super) struct ValidatedJoin {
     request_id: String,
     pub token: JoinToken,
     csr: Csr,
@@ -27,12 +27,12 @@ pub(super) struct Wanted {
 
 /// Start and end of the certificate's validity, Unix ns.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Times {
+pub(super) struct Validity {
     pub now_ns: i64,
     pub not_after_ns: i64,
 }
 
-impl Wanted {
+impl ValidatedJoin {
     /// Validates everything that can be checked without the swarm's state.
     pub fn parse(request: IssueRequest) -> Result<Self> {
         if request.request_id.is_empty() || request.request_id.len() > REQUEST_ID_LEN_MAX {
@@ -44,7 +44,10 @@ impl Wanted {
         let availability = Availability::try_from(request.availability).map_err(|_| {
             Error::invalid(
                 "availability",
-                format!("must be active, pause or drain, got {}", request.availability),
+                format!(
+                    "must be active, pause or drain, got {}",
+                    request.availability
+                ),
             )
         })?;
         Ok(Self {
@@ -62,12 +65,12 @@ impl Wanted {
     /// requested.
     pub fn into_write(
         self,
-        granted: Granted,
-        times: Times,
+        granted: TokenGrant,
+        times: Validity,
         from: IpAddr,
         trust: &str,
     ) -> Result<(Csr, WriteRequest)> {
-        let Granted { role, labels } = granted;
+        let TokenGrant { role, labels } = granted;
         let request_id = request_id(&self.request_id, role, self.csr.public_key());
         let node = Node {
             meta: Some(Meta {
@@ -103,15 +106,15 @@ impl Wanted {
 
 /// Role and labels of a node that joins with a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Granted {
+pub(super) struct TokenGrant {
     pub role: Role,
     pub labels: BTreeMap<String, String>,
 }
 
 /// Returns what a join token grants in this swarm.
-pub(super) fn granted(token: &JoinToken, cluster: &Cluster) -> Result<Granted> {
+pub(super) fn grant_for_token(token: &JoinToken, cluster: &Cluster) -> Result<TokenGrant> {
     let tokens = cluster.join_tokens.clone().unwrap_or_default();
-    let of_role = |role| Granted {
+    let of_role = |role| TokenGrant {
         role,
         labels: BTreeMap::new(),
     };
@@ -121,7 +124,7 @@ pub(super) fn granted(token: &JoinToken, cluster: &Cluster) -> Result<Granted> {
         (token.matches(&tokens.worker), of_role(Role::Worker)),
     ];
     let labelled = cluster.labelled_tokens.iter().map(|other| {
-        let granted = Granted {
+        let granted = TokenGrant {
             role: other.role(),
             labels: other.labels.clone(),
         };
@@ -150,7 +153,7 @@ pub(super) fn granted(token: &JoinToken, cluster: &Cluster) -> Result<Granted> {
 }
 
 /// Returns the registered node, created now or by an earlier attempt.
-pub(super) fn registered(response: WriteResponse, role: Role) -> Result<Node> {
+pub(super) fn registered_node(response: WriteResponse, role: Role) -> Result<Node> {
     let node = match response.object.and_then(|object| object.object) {
         Some(object::Object::Node(node)) => node,
         _ => {

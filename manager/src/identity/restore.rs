@@ -5,11 +5,11 @@ use skep_proto::v1::{Availability, BackupHead, ManagerStatus, NodeDescription};
 use skep_proto::{Error, Result};
 
 use super::ca::RootAuthority;
-use super::found::first_manager;
+use super::found::create_first_manager;
 use super::{cert_expiry_ns, trust_digest};
 use crate::clock::now_ns;
 use crate::control::resolve::node_name;
-use crate::control::verbs::{restored, was_manager};
+use crate::control::verbs::{restored_world, was_manager};
 use crate::state::World;
 
 /// Settings for the host that is a swarm's only manager.
@@ -63,7 +63,7 @@ pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<
         .ok_or_else(|| unusable("it contains no root certificate"))?;
     let expiry_ns = cert_expiry_ns(cluster.spec.as_ref());
     let authority = RootAuthority::from_root_ca(root)?;
-    let first = first_manager(&authority, cluster.id(), expiry_ns, options)?;
+    let first = create_first_manager(&authority, cluster.id(), expiry_ns, options)?;
     let mut node = first.node;
     node.cert_trust = trust_digest(&cluster);
     if let Some(status) = &mut node.status {
@@ -72,11 +72,11 @@ pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<
     let lost = world.nodes().filter(|node| was_manager(node));
     let lost = lost.map(|node| node_name(node).to_owned()).collect();
     let root_pem = root.trusted_pem();
-    let world = restored(world, node, now_ns);
+    let world = restored_world(world, node, now_ns);
     let awaited = world.nodes().filter(|node| node.is_awaited());
     let awaited = awaited.map(|node| node_name(node).to_owned()).collect();
     Ok(Restored {
-        term: above_all_terms(head.term, now_ns),
+        term: next_safe_term(head.term, now_ns),
         node_id: first.node_id,
         cert_pem: first.cert_pem,
         key_pem: first.key_pem,
@@ -89,7 +89,7 @@ pub fn restore(head: &BackupHead, world: World, options: HostOptions) -> Result<
 
 /// Returns a term above all that workers may know: those since the backup, and those of an earlier
 /// restore. A swarm has less than one election a second, so the seconds since 1970 are such a term.
-pub(crate) fn above_all_terms(term: u64, now_ns: i64) -> u64 {
+pub(crate) fn next_safe_term(term: u64, now_ns: i64) -> u64 {
     let second = u64::try_from(now_ns / 1_000_000_000).unwrap_or(0);
     second.max(term + (1 << 20))
 }
@@ -142,10 +142,10 @@ mod tests {
     #[test]
     fn terms_grow_with_every_restore() {
         let hour_ns = 3_600_000_000_000;
-        let first = above_all_terms(40, 1_800_000_000_000_000_000);
+        let first = next_safe_term(40, 1_800_000_000_000_000_000);
         assert!(first > 40 + 1_000);
-        assert!(above_all_terms(40, 1_800_000_000_000_000_000 + hour_ns) > first + 1_000);
+        assert!(next_safe_term(40, 1_800_000_000_000_000_000 + hour_ns) > first + 1_000);
         // Even with a host clock at 1970, the term must rise.
-        assert!(above_all_terms(first, 0) > first + 1_000);
+        assert!(next_safe_term(first, 0) > first + 1_000);
     }
 }

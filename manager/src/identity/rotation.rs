@@ -21,7 +21,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
 use super::ca::RootAuthority;
-use super::own_root::{own_root, same_certificate};
+use super::own_root::{parse_custom_root, same_certificate};
 use super::random::{join_token, random_id, token_secret};
 use super::trust_digest;
 use crate::clock::now_ns;
@@ -41,7 +41,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
         .as_ref()
         .ok_or_else(|| Error::internal("the cluster has no root certificate").on("cluster"))?;
     let now_ns = now_ns();
-    let own = own_root(asked, now_ns)?;
+    let own = parse_custom_root(asked, now_ns)?;
     let is_present = own
         .as_ref()
         .is_some_and(|own| same_certificate(&own.root_ca().cert_pem, &root.cert_pem));
@@ -70,7 +70,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
         )
         .hint("generate a new key, and create a certificate with it"));
     }
-    let new = newer.following(root, now_ns)?;
+    let new = newer.into_successor_of(root, now_ns)?;
     // One for each token that there may be, because some may be made in the meantime.
     let secrets = match cluster.labelled_tokens.as_slice() {
         [] => 0,
@@ -90,7 +90,7 @@ pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateR
 }
 
 /// Returns the write that drops the old root, once every node trusts the new one.
-fn ended(world: &World) -> Option<RotateRootCa> {
+fn completion_write(world: &World) -> Option<RotateRootCa> {
     let cluster = world.cluster()?;
     let root = cluster.root_ca.as_ref()?;
     if root.previous_pem.is_empty() {
@@ -111,7 +111,7 @@ fn ended(world: &World) -> Option<RotateRootCa> {
 }
 
 /// Whether this change may complete the condition for dropping the old root.
-fn concerns(applied: &Applied) -> bool {
+fn may_complete_rotation(applied: &Applied) -> bool {
     applied.changed.iter().any(|changed| match changed {
         Changed::Cluster(..) | Changed::Node(_, None) => true,
         Changed::Node(before, Some(after)) => before
@@ -141,7 +141,7 @@ pub async fn finish_rotations(
         };
         let mut failed = false;
         if let Some(term) = leads
-            && let Some(verb) = ended(&follow.world())
+            && let Some(verb) = completion_write(&follow.world())
         {
             let request = random_id().map(|request_id| WriteRequest {
                 request_id,
@@ -164,7 +164,7 @@ pub async fn finish_rotations(
         let concerned = async {
             loop {
                 match applied.recv().await {
-                    Ok(now) if concerns(&now) => return true,
+                    Ok(now) if may_complete_rotation(&now) => return true,
                     Ok(_) => {}
                     Err(RecvError::Lagged(_)) => return true,
                     Err(RecvError::Closed) => return false,

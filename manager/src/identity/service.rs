@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_proto::objects::Identified;
-use skep_proto::transport::{Caller, Expired, PeerRole, caller};
+use skep_proto::transport::{Caller, ExpiredCertificate, PeerRole, caller};
 use skep_proto::v1::identity_server::{Identity, IdentityServer};
 use skep_proto::v1::{
     CertificateIssued, Cluster, IssueRequest, IssueResponse, ManagerPeer, Node,
@@ -18,10 +18,10 @@ use skep_proto::{Error, Result};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Request, Response, Status};
 
-use super::alone::EXPIRY_NS_MAX;
 use super::authorize::{authorize, authorize_expired};
 use super::ca::{Csr, RootAuthority, Subject};
 use super::random::random_id;
+use super::self_issue::EXPIRY_NS_MAX;
 use super::{cert_expiry_ns, register, trust_digest, wanted_role};
 use crate::clock::now_ns;
 use crate::seam::{Follow, Write};
@@ -66,7 +66,7 @@ impl IdentityService {
         IdentityServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    fn slot(&self) -> Result<SemaphorePermit<'_>> {
+    fn acquire_permit(&self) -> Result<SemaphorePermit<'_>> {
         self.slots.try_acquire().map_err(|_| {
             Error::unavailable(format!(
                 "{ISSUING_MAX} certificates are already being issued"
@@ -82,30 +82,30 @@ impl IdentityService {
     }
 
     async fn issue_checked(&self, request: IssueRequest, from: IpAddr) -> Result<IssueResponse> {
-        let wanted = register::Wanted::parse(request)?;
+        let wanted = register::ValidatedJoin::parse(request)?;
         let deadline = Instant::now() + CALL_TIMEOUT;
         // Linearizable read, because a token that was just rotated must not work anywhere.
         let world = self.follow.fresh_world(deadline).await?;
-        let cluster = founded(&world)?;
-        let granted = register::granted(&wanted.token, cluster)?;
+        let cluster = require_cluster(&world)?;
+        let granted = register::grant_for_token(&wanted.token, cluster)?;
         let (role, labels) = (granted.role, granted.labels.len());
         let (now_ns, expiry_ns) = (now_ns(), self.expiry_ns(cluster));
         let (csr, write) = wanted.into_write(
             granted,
-            register::Times {
+            register::Validity {
                 now_ns,
                 not_after_ns: now_ns.saturating_add(expiry_ns),
             },
             from,
             &trust_digest(cluster),
         )?;
-        let node = register::registered(self.write.write(write, deadline).await?, role)?;
+        let node = register::registered_node(self.write.write(write, deadline).await?, role)?;
         // A retry finds the node that the first attempt registered, and its expiry.
         let not_after_ns = if node.cert_not_after_ns.saturating_sub(now_ns) > expiry_ns / 2 {
             node.cert_not_after_ns
         } else {
             let not_after_ns = now_ns.saturating_add(expiry_ns);
-            self.record(&node, role, trust_digest(cluster), not_after_ns, deadline)
+            self.record_expiry(&node, role, trust_digest(cluster), not_after_ns, deadline)
                 .await?;
             not_after_ns
         };
@@ -132,7 +132,7 @@ impl IdentityService {
         let node = world
             .node(&peer.node_id)
             .ok_or_else(|| Error::not_found("node", &peer.node_id))?;
-        let cluster = founded(&world)?;
+        let cluster = require_cluster(&world)?;
         let (role, trust) = (wanted_role(node), trust_digest(cluster));
         // The answer may be lost, or the node unable to save it. If it counted as trusting a new root
         // all the same, the old one would be dropped, and the node locked out.
@@ -147,7 +147,7 @@ impl IdentityService {
             trust
         };
         let not_after_ns = now_ns().saturating_add(self.expiry_ns(cluster));
-        self.record(node, role, recorded, not_after_ns, deadline)
+        self.record_expiry(node, role, recorded, not_after_ns, deadline)
             .await?;
         let response = self.sign(&world, cluster, &csr, node, role, not_after_ns)?;
         Ok(IssueResponse {
@@ -161,9 +161,9 @@ impl IdentityService {
     /// whose answer got lost could not ask again.
     async fn renew_expired_checked(&self, request: &RenewExpiredRequest) -> Result<IssueResponse> {
         let csr = Csr::parse(&request.csr_pem)?;
-        let roots = root(founded(&self.follow.world())?)?.trusted_pem();
+        let roots = require_root(require_cluster(&self.follow.world())?)?.trusted_pem();
         let (cert, signature) = (&request.cert_pem, &request.signature);
-        let expired = Expired::verify(cert, signature, &request.csr_pem, &roots)?;
+        let expired = ExpiredCertificate::verify(cert, signature, &request.csr_pem, &roots)?;
         let deadline = Instant::now() + CALL_TIMEOUT;
         let world = self.follow.fresh_world(deadline).await?;
         let node = authorize_expired(&world, &expired)?;
@@ -172,7 +172,7 @@ impl IdentityService {
             hostname = node.hostname(),
             "renewing a node's expired certificate"
         );
-        let cluster = founded(&world)?;
+        let cluster = require_cluster(&world)?;
         let expiry_ns = self.expiry_ns(cluster).min(EXPIRY_NS_MAX);
         let not_after_ns = now_ns().saturating_add(expiry_ns);
         self.sign(&world, cluster, &csr, node, wanted_role(node), not_after_ns)
@@ -180,7 +180,7 @@ impl IdentityService {
 
     /// Commits a certificate's expiry before the certificate is returned, so that a removed node is
     /// refused until then.
-    async fn record(
+    async fn record_expiry(
         &self,
         node: &Node,
         role: Role,
@@ -218,7 +218,7 @@ impl IdentityService {
             },
             cluster_id: cluster.id().to_owned(),
         };
-        let root = root(cluster)?;
+        let root = require_root(cluster)?;
         let cert_pem =
             RootAuthority::from_root_ca(root)?.sign(csr, &subject, now_ns(), not_after_ns)?;
         Ok(IssueResponse {
@@ -250,21 +250,21 @@ impl IdentityService {
     }
 }
 
-fn founded(world: &World) -> Result<&Cluster> {
+fn require_cluster(world: &World) -> Result<&Cluster> {
     world.cluster().map(AsRef::as_ref).ok_or_else(|| {
         Error::unavailable("this manager has not received the cluster state yet")
             .hint("try again in a moment, or use another manager")
     })
 }
 
-fn root(cluster: &Cluster) -> Result<&RootCa> {
+fn require_root(cluster: &Cluster) -> Result<&RootCa> {
     cluster
         .root_ca
         .as_ref()
         .ok_or_else(|| Error::internal("the cluster has no root certificate").on("cluster"))
 }
 
-fn source(caller: &Caller) -> IpAddr {
+fn caller_ip(caller: &Caller) -> IpAddr {
     match caller {
         Caller::Certified(_, remote) | Caller::Unknown(remote) => remote.ip(),
         Caller::Local => IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -278,7 +278,7 @@ impl Identity for IdentityService {
         _: Request<RootCertificateRequest>,
     ) -> Result<Response<RootCertificateResponse>, Status> {
         let world = self.follow.world();
-        let cert_pem = root(founded(&world)?)?.cert_pem.clone();
+        let cert_pem = require_root(require_cluster(&world)?)?.cert_pem.clone();
         Ok(Response::new(RootCertificateResponse { cert_pem }))
     }
 
@@ -286,8 +286,8 @@ impl Identity for IdentityService {
         &self,
         request: Request<IssueRequest>,
     ) -> Result<Response<IssueResponse>, Status> {
-        let from = source(&caller(&request)?);
-        let _slot = self.slot()?;
+        let from = caller_ip(&caller(&request)?);
+        let _slot = self.acquire_permit()?;
         let issued = self.issue_checked(request.into_inner(), from).await;
         if let Err(error) = &issued {
             tracing::info!(%from, %error, "rejected a join request");
@@ -300,7 +300,7 @@ impl Identity for IdentityService {
         request: Request<RenewRequest>,
     ) -> Result<Response<IssueResponse>, Status> {
         let caller = caller(&request)?;
-        let _slot = self.slot()?;
+        let _slot = self.acquire_permit()?;
         let renewed = self.renew_checked(request.get_ref(), &caller).await?;
         Ok(Response::new(renewed))
     }
@@ -309,8 +309,8 @@ impl Identity for IdentityService {
         &self,
         request: Request<RenewExpiredRequest>,
     ) -> Result<Response<IssueResponse>, Status> {
-        let from = source(&caller(&request)?);
-        let _slot = self.slot()?;
+        let from = caller_ip(&caller(&request)?);
+        let _slot = self.acquire_permit()?;
         let renewed = self.renew_expired_checked(request.get_ref()).await;
         if let Err(error) = &renewed {
             tracing::info!(%from, %error, "refused to renew an expired certificate");

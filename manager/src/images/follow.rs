@@ -1,5 +1,5 @@
 //! Keeps services at the images that their tags refer to: looks the tags up while this manager
-//! leads, and commits what [`Tags`] decides.
+//! leads, and commits what [`LookupSchedule`] decides.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use skep_proto::{Code, Result, registry};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use super::registry::{Fault, Registries, is_on_hub};
+use super::registry::{LookupError, RegistryClient, is_on_hub};
 use super::{ImagesService, LOOKUP_TIMEOUT, nodes};
-use crate::control::about;
-use crate::engine::follow_image::{Answer, Inquiry, Tag, Tags};
+use crate::control::new_audit_record;
+use crate::engine::follow_image::{LookupResult, LookupSchedule, Tag, TagLookup};
 use crate::seam::{Leadership, Write};
 use crate::state::Nanos;
 
@@ -37,15 +37,15 @@ impl ImagesService {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 changed = leadership.wait_for(is_over) => if changed.is_err() { return },
-                () = self.lead(&*write, now.term), if now.is_self => {}
+                () = self.follow_as_leader(&*write, now.term), if now.is_self => {}
             }
         }
     }
 
-    async fn lead(&self, write: &dyn Write, term: u64) {
+    async fn follow_as_leader(&self, write: &dyn Write, term: u64) {
         let begun = Instant::now();
         let now = || Nanos::try_from(begun.elapsed().as_nanos()).unwrap_or(Nanos::MAX);
-        let mut tags = Tags::default();
+        let mut tags = LookupSchedule::default();
         let mut asked = FuturesUnordered::new();
         let mut pause = tokio::time::interval(PAUSE);
         pause.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -53,11 +53,11 @@ impl ImagesService {
             tokio::select! {
                 _ = pause.tick(), if asked.len() < ASKED_MAX => {
                     let due = tags.due(&self.follow.world(), now());
-                    asked.extend(due.into_iter().map(|inquiry| self.look_up(inquiry)));
+                    asked.extend(due.into_iter().map(|inquiry| self.look_up_tag(inquiry)));
                 }
                 Some((tag, answer)) = asked.next() => {
                     let world = self.follow.world();
-                    for verb in tags.answered(&world, &tag, &answer, now()) {
+                    for verb in tags.handle_result(&world, &tag, &answer, now()) {
                         self.commit(write, term, &tag, verb).await;
                     }
                 }
@@ -115,15 +115,15 @@ impl ImagesService {
         let (service, world) = (service.to_owned(), self.follow.world());
         audit.write(AuditRecord {
             detail: cause,
-            ..about(&origin, "service update", service, &world, &self.node_id)
+            ..new_audit_record(&origin, "service update", service, &world, &self.node_id)
         });
     }
 
-    async fn look_up(&self, inquiry: Inquiry) -> (Tag, Answer) {
+    async fn look_up_tag(&self, inquiry: TagLookup) -> (Tag, LookupResult) {
         let image = &inquiry.tag.image;
-        let answer = match self.current(&inquiry).await {
-            Ok(Answer::Found(found)) if found.pinned.is_empty() => {
-                Answer::Failed(match (&*found.registry_error, &*found.image_id) {
+        let answer = match self.resolve_tag(&inquiry).await {
+            Ok(LookupResult::Found(found)) if found.pinned.is_empty() => {
+                LookupResult::Failed(match (&*found.registry_error, &*found.image_id) {
                     ("", "") => "its registry returned no digest".to_owned(),
                     ("", _) => format!(
                         "the engine on {} has a local-only image with that name (remove it there \
@@ -134,19 +134,19 @@ impl ImagesService {
                 })
             }
             Ok(answer) => answer,
-            Err(error) => Answer::Failed(error.message),
+            Err(error) => LookupResult::Failed(error.message),
         };
         (inquiry.tag, answer)
     }
 
     /// Returns the image that the tag refers to. Its platforms are read only if its digest is new.
-    async fn current(&self, inquiry: &Inquiry) -> Result<Answer> {
+    async fn resolve_tag(&self, inquiry: &TagLookup) -> Result<LookupResult> {
         let image = &inquiry.tag.image;
         let mut auth = inquiry.tag.registry_auth.clone();
-        let registries = Registries::default();
+        let registries = RegistryClient::default();
         let mut found = registries.digest(image, &auth).await;
-        if let Err(Fault::Denied(_)) = found
-            && let Some(own) = own_credentials(image).await
+        if let Err(LookupError::Denied(_)) = found
+            && let Some(own) = host_credentials(image).await
         {
             // Those of this host may be renewed by a helper, while the service's have expired.
             auth = own;
@@ -156,24 +156,24 @@ impl ImagesService {
             Ok(digest) => {
                 let pinned = format!("{image}@{digest}");
                 if inquiry.known.contains(&digest) {
-                    return Ok(Answer::Found(ResolvedImage {
+                    return Ok(LookupResult::Found(ResolvedImage {
                         pinned,
                         ..ResolvedImage::default()
                     }));
                 }
                 pinned
             }
-            Err(Fault::Limited(wait)) => {
+            Err(LookupError::Limited(wait)) => {
                 let wait = wait.and_then(|wait| Nanos::try_from(wait.as_nanos()).ok());
                 let why = "its registry is rate limiting requests (429)".to_owned();
-                return Ok(Answer::Limited(why, wait));
+                return Ok(LookupResult::Limited(why, wait));
             }
             // Docker Hub would count each of the engine's requests as a pull.
-            Err(Fault::Unreachable(why) | Fault::Denied(why)) if is_on_hub(image) => {
-                return Ok(Answer::Failed(format!("Docker Hub {why}")));
+            Err(LookupError::Unreachable(why) | LookupError::Denied(why)) if is_on_hub(image) => {
+                return Ok(LookupResult::Failed(format!("Docker Hub {why}")));
             }
             // The engine knows registries without TLS or with a CA of their own, and proxies.
-            Err(Fault::Unreachable(_) | Fault::Denied(_)) => image.clone(),
+            Err(LookupError::Unreachable(_) | LookupError::Denied(_)) => image.clone(),
         };
         let node = self.own_node().await?;
         let request = ResolveImageRequest {
@@ -182,23 +182,23 @@ impl ImagesService {
             registry_auth: auth,
         };
         let mut peer = self.nodes.peer(&node)?;
-        let found = nodes::within(LOOKUP_TIMEOUT, peer.lookup(request)).await?;
-        Ok(if is_limit(&found.registry_error) {
-Answer::Limited(found.registry_error, None)
-} else {
-Answer::Found(found)
-})
+        let found = nodes::call_with_timeout(LOOKUP_TIMEOUT, peer.lookup(request)).await?;
+        Ok(if is_rate_limit(&found.registry_error) {
+            LookupResult::Limited(found.registry_error, None)
+        } else {
+            LookupResult::Found(found)
+        })
     }
 }
 
 /// Whether an engine's error is about a registry's rate limit.
-fn is_limit(error: &str) -> bool {
+fn is_rate_limit(error: &str) -> bool {
     let error = error.to_lowercase();
     error.contains("toomanyrequests") || error.contains("too many requests")
 }
 
 /// Returns this host's own credentials for the image's registry.
-async fn own_credentials(image: &str) -> Option<String> {
+async fn host_credentials(image: &str) -> Option<String> {
     // Without `HOME`, as in a systemd service, they are root's.
     let path = registry::config_path();
     let path = path.unwrap_or_else(|| Path::new("/root").join(".docker/config.json"));

@@ -14,11 +14,11 @@ const GRANTS_MAX: usize = 65_536;
 
 /// Expiry of each read permission, by node and image id. Clones share the permissions.
 #[derive(Debug, Clone, Default)]
-pub struct Grants(Arc<Mutex<BTreeMap<(String, String), Instant>>>);
+pub struct ReadGrants(Arc<Mutex<BTreeMap<(String, String), Instant>>>);
 
-impl Grants {
+impl ReadGrants {
     /// Grants the node access to the image.
-    pub fn give(&self, node_id: &str, image_id: &str, now: Instant) {
+    pub fn grant(&self, node_id: &str, image_id: &str, now: Instant) {
         if image_id.is_empty() {
             return;
         }
@@ -36,7 +36,7 @@ impl Grants {
     }
 
     /// Whether the node may read an image with one of these ids.
-    pub fn cover(&self, node_id: &str, image_ids: &[String], now: Instant) -> bool {
+    pub fn allows(&self, node_id: &str, image_ids: &[String], now: Instant) -> bool {
         let grants = self.0.lock();
         image_ids.iter().any(|id| {
             let until = grants.get(&(node_id.to_owned(), id.clone()));
@@ -51,12 +51,12 @@ mod tests {
 
     #[test]
     fn a_grant_is_for_one_node_and_ends() {
-        let (grants, now) = (Grants::default(), Instant::now());
-        grants.give("a", "sha256:1", now);
+        let (grants, now) = (ReadGrants::default(), Instant::now());
+        grants.grant("a", "sha256:1", now);
         let ids = ["sha256:0".to_owned(), "sha256:1".to_owned()];
-        assert!(grants.cover("a", &ids, now));
-        assert!(!grants.cover("b", &ids, now));
-        assert!(!grants.cover("a", &ids[..1], now));
-        assert!(!grants.cover("a", &ids, now + HOLDS));
+        assert!(grants.allows("a", &ids, now));
+        assert!(!grants.allows("b", &ids, now));
+        assert!(!grants.allows("a", &ids[..1], now));
+        assert!(!grants.allows("a", &ids, now + HOLDS));
     }
 }

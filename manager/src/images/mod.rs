@@ -4,13 +4,13 @@
 //! Managers query the nodes on demand: the images of a host are not part of the replicated state,
 //! because they change outside the swarm's control and would be most of its size.
 
+mod fetch_group;
 mod follow;
 mod grants;
-mod line;
 mod nodes;
 mod push;
 mod registry;
-mod whom;
+mod sources;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,12 +27,12 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 use tonic::{Request, Response, Status};
 
-use self::grants::Grants;
-use self::line::Lines;
-use self::nodes::Nodes;
-pub(crate) use self::nodes::addr as peer_addr;
+use self::fetch_group::FetchGroupCache;
+use self::grants::ReadGrants;
+use self::nodes::NodeClients;
+pub(crate) use self::nodes::peer_addr;
 use crate::audit::AuditLog;
-use crate::control::about;
+use crate::control::new_audit_record;
 use crate::identity::{admit, authorize};
 use crate::seam::Follow;
 use crate::state::World;
@@ -48,17 +48,17 @@ const NEEDED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for resolving an image name, including the registry's answer.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(18);
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 /// Images service of one manager. Clones share all state.
 #[derive(Clone)]
 pub struct ImagesService {
     follow: Arc<dyn Follow>,
-    nodes: Nodes,
+    nodes: NodeClients,
     /// Id of this manager's node.
     node_id: String,
-    grants: Grants,
-    lines: Lines,
+    grants: ReadGrants,
+    lines: FetchGroupCache,
     audit: Option<AuditLog>,
 }
 
@@ -75,10 +75,10 @@ impl ImagesService {
     pub fn new(follow: Arc<dyn Follow>, credentials: Credentials, node_id: String) -> Self {
         Self {
             follow,
-            nodes: Nodes::new(credentials),
+            nodes: NodeClients::new(credentials),
             node_id,
-            grants: Grants::default(),
-            lines: Lines::default(),
+            grants: ReadGrants::default(),
+            lines: FetchGroupCache::default(),
             audit: None,
         }
     }
@@ -90,7 +90,7 @@ impl ImagesService {
 
     /// Records calls of people in the audit log of this manager.
     #[must_use]
-    pub fn recorded(mut self, audit: AuditLog) -> Self {
+    pub fn with_audit_log(mut self, audit: AuditLog) -> Self {
         self.audit = Some(audit);
         self
     }
@@ -109,7 +109,12 @@ impl ImagesService {
         if let Err(error) = &admitted
             && error.code() == Code::Permission
         {
-            self.record(&Origin::of(request), action, reference, Some(error));
+            self.record(
+                &Origin::from_request(request),
+                action,
+                reference,
+                Some(error),
+            );
         }
         admitted.map(|_| ())
     }
@@ -120,22 +125,26 @@ impl ImagesService {
             let (world, object) = (self.follow.world(), reference.to_owned());
             audit.write(AuditRecord {
                 refused: refused.map(Error::to_string).unwrap_or_default(),
-                ..about(origin, action, object, &world, &self.node_id)
+                ..new_audit_record(origin, action, object, &world, &self.node_id)
             });
         }
     }
 
-    async fn held(&self, node: &skep_proto::v1::Node, reference: &str) -> Result<NodeImages> {
+    async fn images_on_node(
+        &self,
+        node: &skep_proto::v1::Node,
+        reference: &str,
+    ) -> Result<NodeImages> {
         let request = HeldRequest {
             reference: reference.to_owned(),
         };
         let mut peer = self.nodes.peer(node)?;
-        nodes::within(HELD_TIMEOUT, peer.held(request)).await
+        nodes::call_with_timeout(HELD_TIMEOUT, peer.held(request)).await
     }
 
     /// Returns the image id that the managers' engines agree on for a name. Workers are not asked,
     /// because their answer is not trusted to decide what other nodes run.
-    async fn meaning(&self, reference: &str) -> Option<String> {
+    async fn resolve_image_id(&self, reference: &str) -> Option<String> {
         let world = self.follow.world();
         let asked = world
             .managers()
@@ -148,19 +157,20 @@ impl ImagesService {
                 };
                 async move {
                     let mut peer = self.nodes.peer(node).ok()?;
-                    let found = nodes::within(MEANING_TIMEOUT, peer.lookup(request)).await;
+                    let found =
+                        nodes::call_with_timeout(MEANING_TIMEOUT, peer.lookup(request)).await;
                     found.ok()
                 }
             });
         let found = futures_util::future::join_all(asked).await;
-        agreed(found.into_iter().flatten().collect())
+        unanimous_id(found.into_iter().flatten().collect())
     }
 }
 
 /// Returns the ids by which the managers' engines know the image `id`.
-async fn aliases(service: &ImagesService, world: &World, id: &str) -> Vec<String> {
+async fn alias_ids(service: &ImagesService, world: &World, id: &str) -> Vec<String> {
     let asked = world.managers().filter(|node| nodes::is_up(node));
-    let asked = asked.map(|node| service.held(node, id));
+    let asked = asked.map(|node| service.images_on_node(node, id));
     let known = futures_util::future::join_all(asked).await;
     let images = known.into_iter().flatten().flat_map(|node| node.images);
     images
@@ -178,7 +188,7 @@ async fn aliases(service: &ImagesService, world: &World, id: &str) -> Vec<String
 
 /// Returns the image id, if all engines that know the name mean the same image. Engines may have
 /// different ids for the same image.
-fn agreed(found: Vec<ResolvedImage>) -> Option<String> {
+fn unanimous_id(found: Vec<ResolvedImage>) -> Option<String> {
     let mut known = found.into_iter().filter(|image| !image.image_id.is_empty());
     let first = known.next()?;
     let ids = |image: &ResolvedImage| -> BTreeSet<String> {
@@ -196,7 +206,7 @@ impl Images for ImagesService {
     type ListStream = BoxStream<'static, Result<NodeImages, Status>>;
     type PushStream = BoxStream<'static, Result<PushedImage, Status>>;
 
-    async fn list(&self, request: Request<ListImagesRequest>) -> Answer<Self::ListStream> {
+    async fn list(&self, request: Request<ListImagesRequest>) -> RpcResult<Self::ListStream> {
         self.admit(&request, "List", "image ls", &request.get_ref().reference)?;
         let reference = request.into_inner().reference;
         let world = self.follow.world();
@@ -207,10 +217,10 @@ impl Images for ImagesService {
                 let (service, reference) = (service.clone(), reference.clone());
                 async move {
                     let answer = if nodes::is_up(&node) {
-service.held(&node, &reference).await
-} else {
-Err(Error::unavailable("the node is not up"))
-};
+                        service.images_on_node(&node, &reference).await
+                    } else {
+                        Err(Error::unavailable("the node is not up"))
+                    };
                     let mut images = answer.unwrap_or_else(|error| NodeImages {
                         error: error.message,
                         ..NodeImages::default()
@@ -224,36 +234,37 @@ Err(Error::unavailable("the node is not up"))
         Ok(Response::new(answers.boxed()))
     }
 
-    async fn resolve(&self, request: Request<ResolveImageRequest>) -> Answer<ResolvedImage> {
+    async fn resolve(&self, request: Request<ResolveImageRequest>) -> RpcResult<ResolvedImage> {
         let reference = &request.get_ref().reference;
         self.admit(&request, "Resolve", "looking up an image", reference)?;
         let node = self.own_node().await?;
         let mut peer = self.nodes.peer(&node)?;
-        let found = nodes::within(LOOKUP_TIMEOUT, peer.lookup(request.into_inner())).await?;
+        let found =
+            nodes::call_with_timeout(LOOKUP_TIMEOUT, peer.lookup(request.into_inner())).await?;
         Ok(Response::new(found))
     }
 
-    async fn push(&self, request: Request<PushImageRequest>) -> Answer<Self::PushStream> {
+    async fn push(&self, request: Request<PushImageRequest>) -> RpcResult<Self::PushStream> {
         let (action, reference) = ("image push", request.get_ref().reference.clone());
         self.admit(&request, "Push", action, &reference)?;
-        let origin = Origin::of(&request);
-        let pushed = self.push_from_here(request.into_inner()).await;
+        let origin = Origin::from_request(&request);
+        let pushed = self.push_local_image(request.into_inner()).await;
         self.record(&origin, action, &reference, pushed.as_ref().err());
         Ok(Response::new(pushed?))
     }
 
-    async fn locate(&self, request: Request<LocateImageRequest>) -> Answer<ImageSources> {
+    async fn locate(&self, request: Request<LocateImageRequest>) -> RpcResult<ImageSources> {
         let caller = caller(&request)?;
         let mut world = self.follow.world();
         let roles = [PeerRole::Worker, PeerRole::Manager];
         let node_id = authorize(&world, &caller, &roles)?.node_id.clone();
         let task_id = &request.get_ref().task_id;
-        let mut needed = whom::image_of(&world, &node_id, task_id);
+        let mut needed = sources::task_image(&world, &node_id, task_id);
         if needed.is_none() {
             // This manager's state may not include the task yet.
             let deadline = Instant::now() + NEEDED_TIMEOUT;
             world = self.follow.fresh_world(deadline).await?;
-            needed = whom::image_of(&world, &node_id, task_id);
+            needed = sources::task_image(&world, &node_id, task_id);
         }
         let (name, pinned) = needed.ok_or_else(|| {
             Error::permission(format!("node {node_id} has no task {task_id}"))
@@ -261,46 +272,46 @@ Err(Error::unavailable("the node is not up"))
         })?;
         let asked = request.into_inner();
         let image_id = if pinned.is_empty() {
-let image_id = self.meaning(&name).await.unwrap_or_default();
-                self.grants.give(&node_id, &image_id, Instant::now());
-                image_id
-} else {
-pinned
-};
+            let image_id = self.resolve_image_id(&name).await.unwrap_or_default();
+            self.grants.grant(&node_id, &image_id, Instant::now());
+            image_id
+        } else {
+            pinned
+        };
         let sources = if image_id.is_empty() {
-Vec::new()
-} else {
-let lines = &self.lines;
-                let line = lines.of(&world, &node_id, &asked.task_id, Instant::now());
-                whom::to_ask(&world, &node_id, &line)
-};
+            Vec::new()
+        } else {
+            let lines = &self.lines;
+            let line = lines.group_for(&world, &node_id, &asked.task_id, Instant::now());
+            sources::choose_sources(&world, &node_id, &line)
+        };
         Ok(Response::new(ImageSources { image_id, sources }))
     }
 
-    async fn needed(&self, request: Request<NeededImagesRequest>) -> Answer<NeededImages> {
+    async fn needed(&self, request: Request<NeededImagesRequest>) -> RpcResult<NeededImages> {
         let caller = caller(&request)?;
         let deadline = Instant::now() + NEEDED_TIMEOUT;
         // Linearizable read, so that a service that was just created is not missing.
         let world = self.follow.fresh_world(deadline).await?;
         authorize(&world, &caller, &[PeerRole::Worker, PeerRole::Manager])?;
-        Ok(Response::new(whom::needed(&world)))
+        Ok(Response::new(sources::needed_images(&world)))
     }
 
-    async fn may_read(&self, request: Request<MayReadRequest>) -> Answer<MayReadResponse> {
+    async fn may_read(&self, request: Request<MayReadRequest>) -> RpcResult<MayReadResponse> {
         let caller = caller(&request)?;
         let world = self.follow.world();
         authorize(&world, &caller, &[PeerRole::Worker, PeerRole::Manager])?;
         let MayReadRequest { node_id, image_ids } = request.into_inner();
         let may = |ids: &[String]| {
-            self.grants.cover(&node_id, ids, Instant::now())
-                || whom::is_fetching(&world, &node_id, ids)
+            self.grants.allows(&node_id, ids, Instant::now())
+                || sources::is_fetching(&world, &node_id, ids)
         };
         if may(&image_ids) {
             return Ok(Response::new(MayReadResponse {}));
         }
         // A service is pinned to one manager's image id; the node may know the image by another.
         if let Some(id) = image_ids.first()
-            && may(&aliases(self, &world, id).await)
+            && may(&alias_ids(self, &world, id).await)
         {
             return Ok(Response::new(MayReadResponse {}));
         }
@@ -323,8 +334,8 @@ mod tests {
         let known = image("config", &["manifest"]);
         let lacks = ResolvedImage::default();
         let all = vec![lacks.clone(), known.clone(), image("manifest", &[])];
-        assert_eq!(agreed(all).as_deref(), Some("config"));
-        assert_eq!(agreed(vec![known, image("another", &[])]), None);
-        assert_eq!(agreed(vec![lacks]), None);
+        assert_eq!(unanimous_id(all).as_deref(), Some("config"));
+        assert_eq!(unanimous_id(vec![known, image("another", &[])]), None);
+        assert_eq!(unanimous_id(vec![lacks]), None);
     }
 }

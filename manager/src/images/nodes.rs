@@ -17,16 +17,16 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// Client factory for the nodes.
 #[derive(Clone)]
-pub struct Nodes(Credentials);
+pub struct NodeClients(Credentials);
 
-impl Nodes {
+impl NodeClients {
     pub fn new(credentials: Credentials) -> Self {
         Self(credentials)
     }
 
     /// Returns a client for a node; it connects on first use.
     pub fn peer(&self, node: &Node) -> Result<ImagePeerClient<Channel>> {
-        let addr = addr(node).ok_or_else(|| {
+        let addr = peer_addr(node).ok_or_else(|| {
             Error::precondition(format!(
                 "node {} does not accept connections from other nodes",
                 node.hostname()
@@ -46,7 +46,7 @@ impl Nodes {
 }
 
 /// Waits for a response, with a timeout.
-pub async fn within<T>(
+pub async fn call_with_timeout<T>(
     limit: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T> {
@@ -66,7 +66,7 @@ pub fn is_up(node: &Node) -> bool {
 }
 
 /// Returns the address at which other nodes reach this one, if it announces one.
-pub fn addr(node: &Node) -> Option<String> {
+pub fn peer_addr(node: &Node) -> Option<String> {
     let port = node.description.as_ref().map_or(0, |d| d.peer_port);
     let port = u16::try_from(port).ok().filter(|port| *port > 0)?;
     let ip: IpAddr = node.status.as_ref()?.addr.parse().ok()?;
@@ -74,11 +74,11 @@ pub fn addr(node: &Node) -> Option<String> {
 }
 
 /// Returns the node as a source for an image.
-pub fn source(node: &Node, relay: bool) -> Option<ImageSource> {
+pub fn image_source(node: &Node, relay: bool) -> Option<ImageSource> {
     Some(ImageSource {
         node_id: node.id().to_owned(),
         hostname: node.hostname().to_owned(),
-        addr: addr(node)?,
+        addr: peer_addr(node)?,
         relay,
     })
 }

@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::nodes::{is_up, source, within};
-use super::whom::LINE_MAX;
+use super::nodes::{call_with_timeout, image_source, is_up};
+use super::sources::LINE_MAX;
 use super::{ImagesService, NodeImages};
 use crate::control::resolve;
 
@@ -27,7 +27,7 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum progress messages queued for the client.
 const NEWS_MAX: usize = 64;
 
-type News = mpsc::Sender<Result<PushedImage, Status>>;
+type ProgressSender = mpsc::Sender<Result<PushedImage, Status>>;
 
 impl ImagesService {
     /// Returns this manager's own node, after a short wait if it has yet to announce its port.
@@ -37,7 +37,9 @@ impl ImagesService {
             let world = self.follow.world();
             let node = world.node(&self.node_id).cloned();
             match node {
-                Some(node) if source(&node, false).is_some() || Instant::now() >= deadline => {
+                Some(node)
+                    if image_source(&node, false).is_some() || Instant::now() >= deadline =>
+                {
                     return Ok(node);
                 }
                 None if Instant::now() >= deadline => {
@@ -51,33 +53,36 @@ impl ImagesService {
 
     /// Returns the image as this manager's engine has it.
     async fn own_image(&self, node: &Node, reference: &str) -> Result<HeldImage> {
-        let NodeImages { images, .. } = self.held(node, reference).await?;
+        let NodeImages { images, .. } = self.images_on_node(node, reference).await?;
         images.into_iter().next().ok_or_else(|| {
             Error::new(
                 skep_proto::Code::NotFound,
                 format!("the engine on {} has no image {reference}", node.hostname()),
             )
             .on(format!("image {reference}"))
-            .hint("docker build, pull or load it there first; docker image ls lists the available \
-                 images")
+            .hint(
+                "docker build, pull or load it there first; docker image ls lists the available \
+                 images",
+            )
         })
     }
 
     /// Starts to push the image to every target node, and streams the progress.
-    pub(super) async fn push_from_here(
+    pub(super) async fn push_local_image(
         &self,
         request: PushImageRequest,
     ) -> Result<BoxStream<'static, Result<PushedImage, Status>>> {
         let own = self.own_node().await?;
         let image = self.own_image(&own, &request.reference).await?;
-        let origin = source(&own, false)
-            .ok_or_else(|| Error::precondition("this node does not accept connections from other nodes"))?;
+        let origin = image_source(&own, false).ok_or_else(|| {
+            Error::precondition("this node does not accept connections from other nodes")
+        })?;
         let targets = self.targets(&request, &own)?;
-        let names = if is_name(&image, &request.reference) {
-vec![request.reference]
-} else {
-Vec::new()
-};
+        let names = if is_image_name(&image, &request.reference) {
+            vec![request.reference]
+        } else {
+            Vec::new()
+        };
         let (news, waiting) = mpsc::channel(NEWS_MAX);
         let service = self.clone();
         tokio::spawn(async move {
@@ -86,28 +91,28 @@ Vec::new()
             for node in targets {
                 let place = before.as_ref().map_or(0, |(_, place)| place + 1) % LINE_MAX;
                 let relay = before.as_ref().filter(|_| place > 0);
-                let relay = relay.and_then(|(node, _)| source(node, true));
+                let relay = relay.and_then(|(node, _)| image_source(node, true));
                 let take = TakeImageRequest {
                     image_id: image.image_id.clone(),
                     names: names.clone(),
                     sources: relay.into_iter().chain([origin.clone()]).collect(),
                 };
                 let ids = [&image.image_id].into_iter().chain(&image.other_ids);
-                ids.for_each(|id| service.grants.give(node.id(), id, Instant::now()));
-                match service.begin(&node, take).await {
+                ids.for_each(|id| service.grants.grant(node.id(), id, Instant::now()));
+                match service.start_transfer(&node, take).await {
                     Ok((first, rest)) => {
                         let over = first.done || !first.error.is_empty();
-                        if tell(&news, &node, first).await.is_err() {
+                        if send_progress(&news, &node, first).await.is_err() {
                             return;
                         }
                         if !over {
-                            tokio::spawn(pass_on(news.clone(), node.clone(), rest));
+                            tokio::spawn(forward_progress(news.clone(), node.clone(), rest));
                             before = Some((node, place));
                         }
                     }
                     Err(error) => {
-                        let failed = failed(error);
-                        if tell(&news, &node, failed).await.is_err() {
+                        let failed = failed_transfer(error);
+                        if send_progress(&news, &node, failed).await.is_err() {
                             return;
                         }
                     }
@@ -121,12 +126,12 @@ Vec::new()
     fn targets(&self, request: &PushImageRequest, own: &Node) -> Result<Vec<Arc<Node>>> {
         let world = self.follow.world();
         let mut targets: Vec<Arc<Node>> = if request.nodes.is_empty() {
-world.nodes().filter(|n| is_up(n)).cloned().collect()
-} else {
-let named = request.nodes.iter();
-                let named = named.map(|node| resolve::node(&world, node).cloned());
-                named.collect::<Result<_>>()?
-};
+            world.nodes().filter(|n| is_up(n)).cloned().collect()
+        } else {
+            let named = request.nodes.iter();
+            let named = named.map(|node| resolve::node(&world, node).cloned());
+            named.collect::<Result<_>>()?
+        };
         targets.retain(|node| node.id() != own.id());
         // Ordered by id, because a node waits for an image still arriving elsewhere only if that
         // node's id is smaller, which prevents cycles.
@@ -137,7 +142,7 @@ let named = request.nodes.iter();
 
     /// Starts the transfer to a node. Its first message comes when it can serve the image to the
     /// next node, or already has it.
-    async fn begin(
+    async fn start_transfer(
         &self,
         node: &Node,
         take: TakeImageRequest,
@@ -146,29 +151,30 @@ let named = request.nodes.iter();
         let begun = async {
             let mut news = peer.take(take).await?.into_inner();
             let first = news.message().await?;
-            let first =
-                first.ok_or_else(|| Status::unavailable("the transfer ended without an error message"))?;
+            let first = first.ok_or_else(|| {
+                Status::unavailable("the transfer ended without an error message")
+            })?;
             Ok(tonic::Response::new((first, news)))
         };
-        within(BEGIN_TIMEOUT, begun).await
+        call_with_timeout(BEGIN_TIMEOUT, begun).await
     }
 }
 
 /// Whether `reference` is a name of the image, rather than an id.
-fn is_name(image: &HeldImage, reference: &str) -> bool {
+fn is_image_name(image: &HeldImage, reference: &str) -> bool {
     let full = format!("{reference}:latest");
     let mut names = image.names.iter();
     names.any(|name| *name == reference || *name == full)
 }
 
-fn failed(error: Error) -> TakenImage {
+fn failed_transfer(error: Error) -> TakenImage {
     TakenImage {
         error: error.message,
         ..TakenImage::default()
     }
 }
 
-async fn tell(news: &News, node: &Node, taken: TakenImage) -> Result<(), ()> {
+async fn send_progress(news: &ProgressSender, node: &Node, taken: TakenImage) -> Result<(), ()> {
     let news_of_it = PushedImage {
         node_id: node.id().to_owned(),
         hostname: node.hostname().to_owned(),
@@ -179,7 +185,7 @@ async fn tell(news: &News, node: &Node, taken: TakenImage) -> Result<(), ()> {
 
 /// Forwards a node's progress until its transfer ends. If the client is gone, the node's stream is
 /// dropped, and the node cancels.
-async fn pass_on(news: News, node: Arc<Node>, mut rest: Streaming<TakenImage>) {
+async fn forward_progress(news: ProgressSender, node: Arc<Node>, mut rest: Streaming<TakenImage>) {
     loop {
         let taken = tokio::select! {
             taken = rest.message() => taken,
@@ -187,13 +193,13 @@ async fn pass_on(news: News, node: Arc<Node>, mut rest: Streaming<TakenImage>) {
         };
         let taken = match taken {
             Ok(Some(taken)) => taken,
-            Ok(None) => failed(Error::unavailable(
+            Ok(None) => failed_transfer(Error::unavailable(
                 "the node ended the transfer without an error message",
             )),
-            Err(status) => failed(status.into()),
+            Err(status) => failed_transfer(status.into()),
         };
         let over = taken.done || !taken.error.is_empty();
-        if tell(&news, &node, taken).await.is_err() || over {
+        if send_progress(&news, &node, taken).await.is_err() || over {
             return;
         }
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use skep_proto::seal::{KEY_BYTES, Key, name};
+use skep_proto::seal::{KEY_BYTES, Key, format_key_id};
 use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, LEVEL, Result};
 
@@ -20,7 +20,7 @@ const FOLDER_MODE: u32 = 0o700;
 
 /// Decrypted content of the key file.
 #[derive(Debug, Clone)]
-pub struct Content {
+pub struct KeyFileContent {
     /// Key that encrypts the manager's store.
     pub current: Key,
     /// Older keys, newest first; parts of the store may still be encrypted with them.
@@ -36,39 +36,39 @@ pub struct Content {
 }
 
 /// State of the key file on disk.
-pub enum File {
+pub enum KeyFile {
     /// Unencrypted: usable at once.
-    Open(Box<Content>),
+    Open(Box<KeyFileContent>),
     /// Encrypted: the swarm's unlock key is needed.
-    Locked(Locked),
+    Locked(LockedContent),
 }
 
 /// Encrypted content, which an unlock key decrypts.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Locked {
+pub struct LockedContent {
     /// Name of the unlock key, which reveals nothing about it.
     pub key: String,
     /// When the keys were locked, ns since 1970.
     pub since_ns: i64,
-    /// The encrypted [`Content`].
+    /// The encrypted [`KeyFileContent`].
     sealed: String,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Written {
-    Open(Keys),
-    Locked(Locked),
+enum StoredKeyFile {
+    Open(StoredKeys),
+    Locked(LockedContent),
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Keys {
+struct StoredKeys {
     /// Present from level 2 on. Versions that know level 1 only refuse the file because of this field,
     /// and name it: without the keys they cannot open a state that they would damage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    needs_newer_skep: Option<Needs>,
+    needs_newer_skep: Option<RequiredLevel>,
     /// Data keys, newest first.
     data: Vec<String>,
     unsealed: bool,
@@ -77,45 +77,48 @@ struct Keys {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Needs {
+struct RequiredLevel {
     level: u32,
     /// Version of Skep that wrote the state.
     version: String,
 }
 
 /// Reads the key file; `None` if it does not exist.
-pub fn read(path: &Path) -> Result<Option<File>> {
+pub fn read(path: &Path) -> Result<Option<KeyFile>> {
     let text = match std::fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(unusable(path, &error.to_string())),
+        Err(error) => return Err(unusable_error(path, &error.to_string())),
     };
-    let written = serde_json::from_slice(&text).map_err(|e| unusable(path, &e.to_string()))?;
+    let written =
+        serde_json::from_slice(&text).map_err(|e| unusable_error(path, &e.to_string()))?;
     Ok(Some(match written {
-        Written::Open(keys) => File::Open(Box::new(content(path, &keys)?)),
-        Written::Locked(locked) => File::Locked(locked),
+        StoredKeyFile::Open(keys) => KeyFile::Open(Box::new(parse_content(path, &keys)?)),
+        StoredKeyFile::Locked(locked) => KeyFile::Locked(locked),
     }))
 }
 
 /// Decrypts the content. The key's name has been checked, so a failure means a damaged file, not a
 /// wrong key.
-pub fn open(path: &Path, locked: &Locked, key: &UnlockKey) -> Result<Content> {
+pub fn open(path: &Path, locked: &LockedContent, key: &UnlockKey) -> Result<KeyFileContent> {
     let sealed = STANDARD
         .decode(&locked.sealed)
-        .map_err(|e| unusable(path, &e.to_string()))?;
+        .map_err(|e| unusable_error(path, &e.to_string()))?;
     let text = key
         .key()
-        .open(&place(locked.since_ns), &sealed)
-        .ok_or_else(|| unusable(path, "it was modified or damaged: integrity check failed"))?;
-    let keys = serde_json::from_slice(&text).map_err(|e| unusable(path, &e.to_string()))?;
-    content(path, &keys)
+        .open(&associated_data(locked.since_ns), &sealed)
+        .ok_or_else(|| {
+            unusable_error(path, "it was modified or damaged: integrity check failed")
+        })?;
+    let keys = serde_json::from_slice(&text).map_err(|e| unusable_error(path, &e.to_string()))?;
+    parse_content(path, &keys)
 }
 
 /// Replaces the key file atomically, even if the power fails.
-pub fn write(path: &Path, content: &Content, lock: Option<&UnlockKey>) -> Result<()> {
+pub fn write(path: &Path, content: &KeyFileContent, lock: Option<&UnlockKey>) -> Result<()> {
     let encoded = |key: &Key| STANDARD.encode(key.secret());
-    let keys = Keys {
-        needs_newer_skep: (content.level > 1).then(|| Needs {
+    let keys = StoredKeys {
+        needs_newer_skep: (content.level > 1).then(|| RequiredLevel {
             level: content.level,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }),
@@ -129,26 +132,26 @@ pub fn write(path: &Path, content: &Content, lock: Option<&UnlockKey>) -> Result
         version: content.version,
     };
     let written = match lock {
-        None => Written::Open(keys),
+        None => StoredKeyFile::Open(keys),
         Some(lock) => {
             let text = serde_json::to_vec(&keys).map_err(|e| Error::internal(e.to_string()))?;
             let since_ns = now_ns();
-            let sealed = lock.key().seal(&place(since_ns), &text)?;
-            Written::Locked(Locked {
-                key: name(lock.key().id()),
+            let sealed = lock.key().seal(&associated_data(since_ns), &text)?;
+            StoredKeyFile::Locked(LockedContent {
+                key: format_key_id(lock.key().id()),
                 since_ns,
                 sealed: STANDARD.encode(sealed),
             })
         }
     };
     let text = serde_json::to_vec_pretty(&written).map_err(|e| Error::internal(e.to_string()))?;
-    replace(path, &text).map_err(|error| {
+    replace_atomically(path, &text).map_err(|error| {
         Error::precondition(format!("cannot write {}: {error}", path.display()))
             .hint("the folder must be on a writable disk with free space")
     })
 }
 
-fn replace(path: &Path, text: &[u8]) -> std::io::Result<()> {
+fn replace_atomically(path: &Path, text: &[u8]) -> std::io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     DirBuilder::new()
         .recursive(true)
@@ -170,11 +173,11 @@ fn replace(path: &Path, text: &[u8]) -> std::io::Result<()> {
     Disk::open(folder)?.sync_all()
 }
 
-fn place(since_ns: i64) -> Vec<u8> {
+fn associated_data(since_ns: i64) -> Vec<u8> {
     format!("manager keys since {since_ns}").into_bytes()
 }
 
-fn content(path: &Path, keys: &Keys) -> Result<Content> {
+fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
     let level = keys
         .needs_newer_skep
         .as_ref()
@@ -196,14 +199,14 @@ fn content(path: &Path, keys: &Keys) -> Result<Content> {
             .decode(text)
             .ok()
             .and_then(|bytes| bytes.try_into().ok());
-        Key::from_secret(secret.ok_or_else(|| unusable(path, "it contains an invalid key"))?)
+        Key::from_secret(secret.ok_or_else(|| unusable_error(path, "it contains an invalid key"))?)
     };
     let mut data = keys.data.iter().map(key).collect::<Result<Vec<Key>>>()?;
     if data.is_empty() {
-        return Err(unusable(path, "it contains no key for the store"));
+        return Err(unusable_error(path, "it contains no key for the store"));
     }
     let current = data.remove(0);
-    Ok(Content {
+    Ok(KeyFileContent {
         current,
         older: data,
         unsealed: keys.unsealed,
@@ -213,7 +216,7 @@ fn content(path: &Path, keys: &Keys) -> Result<Content> {
     })
 }
 
-fn unusable(path: &Path, why: &str) -> Error {
+fn unusable_error(path: &Path, why: &str) -> Error {
     Error::precondition(format!(
         "cannot read this manager's keys from {}: {why}",
         path.display()

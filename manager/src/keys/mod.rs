@@ -8,21 +8,22 @@
 //! Invariant: no key is written to the log or leaves this host, so that no other host can decrypt
 //! this one's disk.
 
+mod autolock;
 mod file;
-mod follow;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use arc_swap::ArcSwap;
-use skep_proto::seal::{Key, KeyId, name};
+use parking_lot::Mutex;
+use skep_proto::seal::{Key, KeyId, format_key_id};
 use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, Result};
 use tokio::sync::watch;
 
-use self::file::Content;
-pub(crate) use follow::follow;
+use self::file::KeyFileContent;
+pub use crate::compat::keys::*;
+pub(crate) use autolock::follow_autolock;
 
 /// Name of the key file, beside the node's certificate.
 const FILE: &str = "manager-keys.json";
@@ -60,12 +61,12 @@ impl DataKeys {
 pub struct ManagerKeys {
     path: PathBuf,
     data: ArcSwap<DataKeys>,
-    held: Mutex<Held>,
+    held: Mutex<KeyState>,
     node_key: watch::Sender<Option<Key>>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct KeyState {
     /// Keys that may wrap the node's private key on disk, newest first. Older ones are kept until
     /// the private key is known to be wrapped with the newest.
     node_keys: Vec<Key>,
@@ -78,7 +79,7 @@ struct Held {
 
 /// A manager's keys as found on disk.
 #[derive(Debug)]
-pub enum Found {
+pub enum LoadedKeys {
     /// Decrypted keys, ready for use.
     Open(Arc<ManagerKeys>),
     /// Locked: the swarm's unlock key is needed first.
@@ -89,7 +90,7 @@ pub enum Found {
 #[derive(Debug, Clone)]
 pub struct LockedKeys {
     path: PathBuf,
-    locked: file::Locked,
+    locked: file::LockedContent,
 }
 
 /// Returns the path of the key file, given the folder of the manager's certificates.
@@ -99,13 +100,13 @@ pub fn path(certificates: &Path) -> PathBuf {
 
 impl ManagerKeys {
     /// Loads the key file. `None`: no manager has run here, or only one without encryption.
-    pub fn load(path: &Path) -> Result<Option<Found>> {
+    pub fn load(path: &Path) -> Result<Option<LoadedKeys>> {
         Ok(match file::read(path)? {
             None => None,
-            Some(file::File::Open(content)) => {
-                Some(Found::Open(Arc::new(Self::of(path, *content, None))))
-            }
-            Some(file::File::Locked(locked)) => Some(Found::Locked(LockedKeys {
+            Some(file::KeyFile::Open(content)) => Some(LoadedKeys::Open(Arc::new(
+                Self::from_content(path, *content, None),
+            ))),
+            Some(file::KeyFile::Locked(locked)) => Some(LoadedKeys::Locked(LockedKeys {
                 path: path.to_owned(),
                 locked,
             })),
@@ -115,7 +116,7 @@ impl ManagerKeys {
     /// Generates new keys and stores them. `unsealed`: the store already exists, written by a
     /// version without encryption.
     pub fn create(path: &Path, unsealed: bool) -> Result<Arc<Self>> {
-        let content = Content {
+        let content = KeyFileContent {
             current: Key::generate()?,
             older: Vec::new(),
             unsealed,
@@ -124,10 +125,10 @@ impl ManagerKeys {
             level: 1,
         };
         file::write(path, &content, None)?;
-        Ok(Arc::new(Self::of(path, content, None)))
+        Ok(Arc::new(Self::from_content(path, content, None)))
     }
 
-    fn of(path: &Path, content: Content, lock: Option<UnlockKey>) -> Self {
+    fn from_content(path: &Path, content: KeyFileContent, lock: Option<UnlockKey>) -> Self {
         let wraps = content
             .node_keys
             .first()
@@ -141,7 +142,7 @@ impl ManagerKeys {
                 unsealed: content.unsealed,
                 retired: Vec::new(),
             }),
-            held: Mutex::new(Held {
+            held: Mutex::new(KeyState {
                 node_keys: content.node_keys,
                 lock,
                 version: content.version,
@@ -168,30 +169,30 @@ impl ManagerKeys {
 
     /// Returns the keys that may wrap the node's private key on disk.
     pub fn node_keys_on_disk(&self) -> Vec<Key> {
-        self.held().node_keys.clone()
+        self.lock_state().node_keys.clone()
     }
 
     /// Records which key wraps the node's private key, if any, and drops the others.
-    pub fn wrapped_with(&self, key: Option<&Key>) -> Result<()> {
-        let mut held = self.held();
+    pub fn record_wrapping_key(&self, key: Option<&Key>) -> Result<()> {
+        let mut held = self.lock_state();
         let newest = held.lock.as_ref().and_then(|_| held.node_keys.first());
         if newest != key || held.node_keys.len() == usize::from(key.is_some()) {
             return Ok(());
         }
-        let next = Held {
+        let next = KeyState {
             node_keys: key.cloned().into_iter().collect(),
             lock: held.lock.clone(),
             version: held.version,
             level: held.level,
         };
-        self.keep(&next, DataKeys::clone(&self.data.load()))?;
+        self.persist(&next, DataKeys::clone(&self.data.load()))?;
         *held = next;
         Ok(())
     }
 
     /// Records that the whole store is encrypted with `newest`, and drops the older keys.
     pub fn settle(&self, newest: KeyId) -> Result<()> {
-        let held = self.held();
+        let held = self.lock_state();
         let now = self.data.load_full();
         if now.current.id() != newest {
             return Ok(());
@@ -202,20 +203,20 @@ impl ManagerKeys {
             unsealed: false,
             retired: [now.older.clone(), now.retired.clone()].concat(),
         };
-        self.keep(&held, settled)
+        self.persist(&held, settled)
     }
 
     /// Applies the lock setting of the cluster object of this `version`: locked with this key, or
     /// not locked. Returns true if the store must be re-encrypted, because its key was stored
     /// unencrypted until then.
     pub fn lock_with(&self, lock: Option<&UnlockKey>, version: u64) -> Result<bool> {
-        let mut held = self.held();
+        let mut held = self.lock_state();
         if version < held.version || held.lock.as_ref() == lock {
             return Ok(false);
         }
         let mut data = DataKeys::clone(&self.data.load());
         let begins = held.lock.is_none() && lock.is_some();
-        let mut next = Held {
+        let mut next = KeyState {
             node_keys: held.node_keys.clone(),
             lock: lock.cloned(),
             version,
@@ -226,7 +227,7 @@ impl ManagerKeys {
             let before = std::mem::replace(&mut data.current, Key::generate()?);
             data.older.insert(0, before);
         }
-        self.keep(&next, data)?;
+        self.persist(&next, data)?;
         *held = next;
         let wraps = held.node_keys.first().filter(|_| lock.is_some()).cloned();
         self.node_key.send_replace(wraps);
@@ -235,24 +236,24 @@ impl ManagerKeys {
 
     /// Records the level of the state before anything of it is stored. From then on, a version of Skep
     /// that does not know the level is refused the keys.
-    pub fn needs_level(&self, level: u32) -> Result<()> {
-        let mut held = self.held();
+    pub fn record_level(&self, level: u32) -> Result<()> {
+        let mut held = self.lock_state();
         if level <= held.level {
             return Ok(());
         }
-        let next = Held {
+        let next = KeyState {
             node_keys: held.node_keys.clone(),
             lock: held.lock.clone(),
             version: held.version,
             level,
         };
-        self.keep(&next, DataKeys::clone(&self.data.load()))?;
+        self.persist(&next, DataKeys::clone(&self.data.load()))?;
         *held = next;
         Ok(())
     }
 
-    fn keep(&self, held: &Held, data: DataKeys) -> Result<()> {
-        let content = Content {
+    fn persist(&self, held: &KeyState, data: DataKeys) -> Result<()> {
+        let content = KeyFileContent {
             current: data.current.clone(),
             older: data.older.clone(),
             unsealed: data.unsealed,
@@ -265,7 +266,7 @@ impl ManagerKeys {
         Ok(())
     }
 
-    fn held(&self) -> parking_lot::MutexGuard<'_, Held> {
+    fn lock_state(&self) -> parking_lot::MutexGuard<'_, KeyState> {
         self.held.lock()
     }
 }
@@ -273,7 +274,7 @@ impl ManagerKeys {
 impl LockedKeys {
     /// Decrypts the keys. Distinguishes a wrong key from a damaged file.
     pub fn open(&self, key: &UnlockKey) -> Result<Arc<ManagerKeys>> {
-        let (wanted, given) = (&self.locked.key, name(key.key().id()));
+        let (wanted, given) = (&self.locked.key, format_key_id(key.key().id()));
         if *wanted != given {
             return Err(Error::permission(format!(
                 "invalid key: this manager was locked on {} with key {wanted}, but got key {given}",
@@ -286,7 +287,7 @@ impl LockedKeys {
             ));
         }
         let content = file::open(&self.path, &self.locked, key)?;
-        Ok(Arc::new(ManagerKeys::of(
+        Ok(Arc::new(ManagerKeys::from_content(
             &self.path,
             content,
             Some(key.clone()),

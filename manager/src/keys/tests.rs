@@ -16,15 +16,15 @@ fn folder() -> (tempfile::TempDir, PathBuf) {
 
 fn locked(path: &Path) -> LockedKeys {
     match ManagerKeys::load(path).unwrap().unwrap() {
-        Found::Locked(locked) => locked,
-        Found::Open(_) => panic!("open"),
+        LoadedKeys::Locked(locked) => locked,
+        LoadedKeys::Open(_) => panic!("open"),
     }
 }
 
 fn open(path: &Path) -> Arc<ManagerKeys> {
     match ManagerKeys::load(path).unwrap().unwrap() {
-        Found::Open(keys) => keys,
-        Found::Locked(_) => panic!("locked"),
+        LoadedKeys::Open(keys) => keys,
+        LoadedKeys::Locked(_) => panic!("locked"),
     }
 }
 
@@ -85,13 +85,13 @@ fn a_lock_that_is_taken_away_leaves_everything_to_be_read() {
     // The first wrapping key is kept only as long as it may still wrap the node's key.
     let both = [second.clone().unwrap(), node_key.clone().unwrap()];
     assert_eq!(keys.node_keys_on_disk(), both);
-    keys.wrapped_with(node_key.as_ref()).unwrap();
+    keys.record_wrapping_key(node_key.as_ref()).unwrap();
     assert_eq!(keys.node_keys_on_disk(), both);
-    keys.wrapped_with(second.as_ref()).unwrap();
+    keys.record_wrapping_key(second.as_ref()).unwrap();
     let found = locked(&path).open(&unlock(1)).unwrap();
     assert_eq!(found.node_keys_on_disk(), [second.unwrap()]);
     keys.lock_with(None, 4).unwrap();
-    keys.wrapped_with(None).unwrap();
+    keys.record_wrapping_key(None).unwrap();
     assert!(open(&path).node_keys_on_disk().is_empty());
 }
 

@@ -18,18 +18,18 @@ fn rate(now: u64, before: u64, seconds: f64) -> Option<f64> {
 }
 
 #[allow(clippy::cast_precision_loss)]
-fn level(value: u64) -> f64 {
+fn gauge_value(value: u64) -> f64 {
     value as f64
 }
 
 /// Returns a task's resource use between two readings. `None` if its container restarted in
 /// between, or if the result exceeds the host's CPUs.
-pub fn of_task(now: &TaskLoad, before: &TaskLoad, seconds: f64, cpus: u32) -> Option<Usage> {
+pub fn task_usage(now: &TaskLoad, before: &TaskLoad, seconds: f64, cpus: u32) -> Option<Usage> {
     let rate = |counter: fn(&TaskLoad) -> u64| rate(counter(now), counter(before), seconds);
     let usage = Usage {
         cpus: rate(|task| task.cpu_ns)? / 1e9,
         throttled: rate(|task| task.throttled_ns)? / 1e9,
-        memory: level(now.memory_bytes),
+        memory: gauge_value(now.memory_bytes),
         pids: f64::from(now.pids),
         read: rate(|task| task.read_bytes)?,
         written: rate(|task| task.written_bytes)?,
@@ -41,41 +41,41 @@ pub fn of_task(now: &TaskLoad, before: &TaskLoad, seconds: f64, cpus: u32) -> Op
 }
 
 /// Returns a host's use of CPUs and memory between two readings.
-pub fn of_host(now: &HostLoad, before: &HostLoad, seconds: f64) -> Option<Usage> {
+pub fn host_usage(now: &HostLoad, before: &HostLoad, seconds: f64) -> Option<Usage> {
     let cpus = rate(now.cpu_ns, before.cpu_ns, seconds)? / 1e9;
     let used = now
         .memory_total_bytes
         .saturating_sub(now.memory_available_bytes);
     (cpus <= f64::from(now.cpus.max(1)) * CPUS_TOLERANCE).then_some(Usage {
         cpus,
-        memory: level(used),
+        memory: gauge_value(used),
         ..Usage::default()
     })
 }
 
 /// Counters of new connections, by service, published port and protocol.
-pub type Opened<'a> = BTreeMap<(&'a str, u32, u32), u64>;
+pub type ConnectionCounters<'a> = BTreeMap<(&'a str, u32, u32), u64>;
 
 /// Returns the counters of new connections in one reading.
-pub fn opened(traffic: &[TrafficLoad]) -> Opened<'_> {
+pub fn connection_counters(traffic: &[TrafficLoad]) -> ConnectionCounters<'_> {
     traffic
         .iter()
-        .map(|port| (place(port), port.opened))
+        .map(|port| (port_key(port), port.opened))
         .collect()
 }
 
-fn place(port: &TrafficLoad) -> (&str, u32, u32) {
+fn port_key(port: &TrafficLoad) -> (&str, u32, u32) {
     (&port.service_id, port.published_port, port.protocol)
 }
 
 /// Returns the open connections to a service through one host, and the rate of new ones, over all
 /// its ports. A new port has no rate until its second reading.
-pub fn of_traffic(now: &[&TrafficLoad], before: &Opened<'_>, seconds: f64) -> Flow {
+pub fn traffic_flow(now: &[&TrafficLoad], before: &ConnectionCounters<'_>, seconds: f64) -> Flow {
     let opened = now
         .iter()
-        .filter_map(|port| rate(port.opened, *before.get(&place(port))?, seconds));
+        .filter_map(|port| rate(port.opened, *before.get(&port_key(port))?, seconds));
     Flow {
-        open: now.iter().map(|port| level(port.open)).sum(),
+        open: now.iter().map(|port| gauge_value(port.open)).sum(),
         opened: opened.sum(),
     }
 }
@@ -105,7 +105,7 @@ mod tests {
             load("a", 81, 6, 500),
         ];
         let now: Vec<&TrafficLoad> = now.iter().collect();
-        let flow = of_traffic(&now, &opened(&before), 5.0);
+        let flow = traffic_flow(&now, &connection_counters(&before), 5.0);
         assert_eq!((flow.open, flow.opened), (3.0, 3.0));
     }
 }

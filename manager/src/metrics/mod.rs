@@ -8,13 +8,13 @@
 //!
 //! Invariant: memory is bounded, whatever workers send.
 
-mod answer;
 mod counters;
+mod query;
 mod series;
 mod store;
 #[cfg(test)]
 mod tests;
 
-pub use answer::answer;
+pub use query::query_load;
 pub use series::Flow;
-pub use store::{Store, slot};
+pub use store::{Store, time_slot};

@@ -20,17 +20,17 @@ pub const POINTS_MIN: usize = 12;
 
 /// Non-negative number with eight significant bits: the upper half of an `f32`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Rough(u16);
+struct CompactFloat(u16);
 
-impl From<f64> for Rough {
+impl From<f64> for CompactFloat {
     fn from(value: f64) -> Self {
         let bits = (value.max(0.0) as f32).to_bits();
         Self((bits.saturating_add(0x8000) >> 16) as u16)
     }
 }
 
-impl From<Rough> for f64 {
-    fn from(value: Rough) -> Self {
+impl From<CompactFloat> for f64 {
+    fn from(value: CompactFloat) -> Self {
         f32::from_bits(u32::from(value.0) << 16).into()
     }
 }
@@ -128,22 +128,22 @@ pub trait Value: Copy + Default + Add<Output = Self> + Mul<f64, Output = Self> {
 }
 
 impl Value for Usage {
-    type Kept = KeptUsage;
+    type Kept = CompactUsage;
 }
 
 impl Value for Flow {
-    type Kept = KeptFlow;
+    type Kept = CompactFlow;
 }
 
 /// [`Usage`], compressed to 20 bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct KeptUsage {
+pub struct CompactUsage {
     cpus: f32,
     memory: f32,
-    others: [Rough; 6],
+    others: [CompactFloat; 6],
 }
 
-impl From<Usage> for KeptUsage {
+impl From<Usage> for CompactUsage {
     fn from(usage: Usage) -> Self {
         let others = [
             usage.throttled,
@@ -156,13 +156,13 @@ impl From<Usage> for KeptUsage {
         Self {
             cpus: usage.cpus as f32,
             memory: usage.memory as f32,
-            others: others.map(Rough::from),
+            others: others.map(CompactFloat::from),
         }
     }
 }
 
-impl From<KeptUsage> for Usage {
-    fn from(kept: KeptUsage) -> Self {
+impl From<CompactUsage> for Usage {
+    fn from(kept: CompactUsage) -> Self {
         let [throttled, pids, read, written, received, sent] = kept.others.map(f64::from);
         Self {
             cpus: kept.cpus.into(),
@@ -179,16 +179,16 @@ impl From<KeptUsage> for Usage {
 
 /// [`Flow`], compressed to 8 bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct KeptFlow([f32; 2]);
+pub struct CompactFlow([f32; 2]);
 
-impl From<Flow> for KeptFlow {
+impl From<Flow> for CompactFlow {
     fn from(flow: Flow) -> Self {
         Self([flow.open as f32, flow.opened as f32])
     }
 }
 
-impl From<KeptFlow> for Flow {
-    fn from(KeptFlow([open, opened]): KeptFlow) -> Self {
+impl From<CompactFlow> for Flow {
+    fn from(CompactFlow([open, opened]): CompactFlow) -> Self {
         Self {
             open: open.into(),
             opened: opened.into(),
@@ -248,7 +248,7 @@ impl<V: Value> Series<V> {
         let coarse_max = points_max.saturating_sub(fine_max).min(COARSE_MAX);
         while self.fine.len() >= fine_max.max(1) {
             if let Some(oldest) = self.fine.pop_front() {
-                self.age(oldest);
+                self.downsample(oldest);
             }
         }
         while self.coarse.len() > coarse_max {
@@ -261,7 +261,7 @@ impl<V: Value> Series<V> {
         self.fine.push_back(new);
     }
 
-    fn age(&mut self, mut point: Point<V::Kept>) {
+    fn downsample(&mut self, mut point: Point<V::Kept>) {
         point.slot -= point.slot % MINUTE;
         match self.coarse.back_mut() {
             Some(last) if last.slot == point.slot => merge::<V>(last, point),
@@ -275,7 +275,7 @@ impl<V: Value> Series<V> {
     }
 
     /// Removes values from before `slot`.
-    pub fn forget(&mut self, slot: u32) {
+    pub fn remove_before(&mut self, slot: u32) {
         for points in [&mut self.coarse, &mut self.fine] {
             while points.front().is_some_and(|oldest| oldest.slot < slot) {
                 points.pop_front();
@@ -294,7 +294,7 @@ impl<V: Value> Series<V> {
 
     /// Returns the average in each of `count` intervals of `step` time slots from slot `from`. A
     /// gap of up to `hold` slots repeats the value before it.
-    pub fn curve(&self, from: u32, step: u32, count: usize, hold: u32) -> Vec<Option<V>> {
+    pub fn averages(&self, from: u32, step: u32, count: usize, hold: u32) -> Vec<Option<V>> {
         let mut sums = vec![(0.0, V::default()); count];
         let mut last: Option<(u32, V)> = None;
         for point in self.coarse.iter().chain(&self.fine) {

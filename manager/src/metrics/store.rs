@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::v1::{HostLoad, LoadReading, TaskLoad, TrafficLoad};
 
-use super::counters::{of_host, of_task, of_traffic, opened};
+use super::counters::{connection_counters, host_usage, task_usage, traffic_flow};
 use super::series::{Flow, HOUR, POINTS_MAX, POINTS_MIN, SLOT_NS, Series, Usage};
 
 /// Maximum values of all tasks together; with more tasks, each keeps fewer.
@@ -29,7 +29,7 @@ const SWEEP_NS: u64 = 60_000_000_000;
 
 /// Time of a measurement, by two clocks.
 #[derive(Debug, Clone, Copy, Default)]
-struct Instant {
+struct SampleTime {
     run: u64,
     /// Time by the worker's clock.
     at_ns: u64,
@@ -37,10 +37,10 @@ struct Instant {
     here_ns: u64,
 }
 
-impl Instant {
+impl SampleTime {
     /// Returns the seconds since `before`; `None` if the clocks disagree, or if the interval is too
     /// short or too long.
-    fn since(&self, before: &Self) -> Option<f64> {
+    fn seconds_since(&self, before: &Self) -> Option<f64> {
         let there = self.at_ns.checked_sub(before.at_ns)?;
         let here = self.here_ns.checked_sub(before.here_ns)?;
         let is_sound = self.run == before.run
@@ -51,7 +51,7 @@ impl Instant {
 
     /// Whether the reading is no newer than `last`, because a worker repeats its readings in every
     /// new session.
-    fn is_known(&self, last: &Self) -> bool {
+    fn is_duplicate(&self, last: &Self) -> bool {
         self.run == last.run
             && self.at_ns <= last.at_ns
             && self.here_ns < last.here_ns.saturating_add(NEWER_NS)
@@ -60,8 +60,8 @@ impl Instant {
 
 /// A task that was measured within the last hour.
 #[derive(Debug)]
-pub struct Measured {
-    instant: Instant,
+pub struct TaskMetrics {
+    instant: SampleTime,
     /// Id of the task's service.
     pub service_id: String,
     /// Id of the task's node.
@@ -74,8 +74,8 @@ pub struct Measured {
 
 /// A host that was measured within the last hour.
 #[derive(Debug, Default)]
-pub struct Host {
-    instant: Instant,
+pub struct HostMetrics {
+    instant: SampleTime,
     /// Time slots between the host's last two load readings.
     pub every: u32,
     /// Newest load reading of the host.
@@ -94,8 +94,8 @@ pub struct Host {
 /// Resource use of tasks, hosts and services in the last hour.
 #[derive(Debug, Default)]
 pub struct Store {
-    tasks: BTreeMap<String, Measured>,
-    hosts: BTreeMap<String, Host>,
+    tasks: BTreeMap<String, TaskMetrics>,
+    hosts: BTreeMap<String, HostMetrics>,
     /// Connections by service and host.
     flows: BTreeMap<(String, String), Series<Flow>>,
     /// Time of the newest count that found a connection, by service.
@@ -104,14 +104,14 @@ pub struct Store {
 }
 
 /// Returns the time slot that contains `now_ns`.
-pub fn slot(now_ns: u64) -> u32 {
+pub fn time_slot(now_ns: u64) -> u32 {
     u32::try_from(now_ns / SLOT_NS).unwrap_or(u32::MAX)
 }
 
 impl Store {
     /// Adds a host's reading. `service_of` returns a task's service if the task is on that host;
     /// `is_service`, whether a service exists. A host may report only on itself.
-    pub fn take(
+    pub fn add_reading(
         &mut self,
         node_id: &str,
         reading: &LoadReading,
@@ -119,21 +119,21 @@ impl Store {
         service_of: impl Fn(&str) -> Option<String>,
         is_service: impl Fn(&str) -> bool,
     ) {
-        let now = Instant {
+        let now = SampleTime {
             run: reading.run,
             at_ns: reading.at_ns,
             here_ns: now_ns.saturating_sub(reading.age_ns),
         };
         let host_now = reading.host.unwrap_or_default();
         let host = self.hosts.entry(node_id.to_owned()).or_default();
-        if now.is_known(&host.instant) {
+        if now.is_duplicate(&host.instant) {
             return;
         }
-        let seconds = now.since(&host.instant);
-        let at = slot(now.here_ns);
+        let seconds = now.seconds_since(&host.instant);
+        let at = time_slot(now.here_ns);
         if let Some(seconds) = seconds {
-            host.every = at.saturating_sub(slot(host.instant.here_ns));
-            if let Some(usage) = of_host(&host_now, &host.last, seconds) {
+            host.every = at.saturating_sub(time_slot(host.instant.here_ns));
+            if let Some(usage) = host_usage(&host_now, &host.last, seconds) {
                 host.series.push(at, usage, POINTS_MAX);
             }
         }
@@ -151,7 +151,7 @@ impl Store {
                 *used_ns = host.counted_ns.max(*used_ns);
             }
         }
-        self.flow(node_id, traffic, &before, at, seconds, is_service);
+        self.add_traffic(node_id, traffic, &before, at, seconds, is_service);
         let points_max = (TASK_POINTS_MAX / self.tasks.len().max(1)).clamp(POINTS_MIN, POINTS_MAX);
         for load in &reading.tasks {
             if let Some(task) = self.tasks.get_mut(&load.task_id) {
@@ -159,8 +159,8 @@ impl Store {
                 if task.node_id != node_id {
                     continue;
                 }
-                if let Some(seconds) = now.since(&task.instant)
-                    && let Some(usage) = of_task(load, &task.last, seconds, host_now.cpus)
+                if let Some(seconds) = now.seconds_since(&task.instant)
+                    && let Some(usage) = task_usage(load, &task.last, seconds, host_now.cpus)
                 {
                     task.series.push(at, usage, points_max);
                 }
@@ -169,7 +169,7 @@ impl Store {
             } else if self.tasks.len() < TASKS_MAX
                 && let Some(service_id) = service_of(&load.task_id)
             {
-                let task = Measured {
+                let task = TaskMetrics {
                     instant: now,
                     service_id,
                     node_id: node_id.to_owned(),
@@ -182,7 +182,7 @@ impl Store {
         self.sweep(now_ns);
     }
 
-    fn flow(
+    fn add_traffic(
         &mut self,
         node_id: &str,
         traffic: &[TrafficLoad],
@@ -192,7 +192,7 @@ impl Store {
         is_service: impl Fn(&str) -> bool,
     ) {
         let Some(seconds) = seconds else { return };
-        let before = opened(before);
+        let before = connection_counters(before);
         let mut services = BTreeMap::<&str, Vec<&TrafficLoad>>::new();
         for port in traffic {
             services.entry(&port.service_id).or_default().push(port);
@@ -200,10 +200,10 @@ impl Store {
         for (service_id, ports) in services {
             let key = (service_id.to_owned(), node_id.to_owned());
             if let Some(series) = self.flows.get_mut(&key) {
-                series.push(at, of_traffic(&ports, &before, seconds), POINTS_MAX);
+                series.push(at, traffic_flow(&ports, &before, seconds), POINTS_MAX);
             } else if self.flows.len() < FLOWS_MAX && is_service(service_id) {
                 let mut series = Series::default();
-                series.push(at, of_traffic(&ports, &before, seconds), POINTS_MAX);
+                series.push(at, traffic_flow(&ports, &before, seconds), POINTS_MAX);
                 self.flows.insert(key, series);
             }
         }
@@ -215,41 +215,41 @@ impl Store {
             return;
         }
         self.swept_ns = now_ns;
-        let oldest = slot(now_ns).saturating_sub(HOUR);
+        let oldest = time_slot(now_ns).saturating_sub(HOUR);
         self.tasks.retain(|_, task| {
-            task.series.forget(oldest);
-            slot(task.instant.here_ns) >= oldest
+            task.series.remove_before(oldest);
+            time_slot(task.instant.here_ns) >= oldest
         });
         self.flows.retain(|_, series| {
-            series.forget(oldest);
+            series.remove_before(oldest);
             series.newest().is_some()
         });
-        self.used.retain(|_, used_ns| slot(*used_ns) >= oldest);
+        self.used.retain(|_, used_ns| time_slot(*used_ns) >= oldest);
         self.hosts.retain(|_, host| {
-            host.series.forget(oldest);
-            slot(host.instant.here_ns) >= oldest
+            host.series.remove_before(oldest);
+            time_slot(host.instant.here_ns) >= oldest
         });
     }
 
     /// Returns the tasks that were measured, ended ones included.
-    pub fn tasks(&self) -> impl Iterator<Item = (&String, &Measured)> {
+    pub fn tasks(&self) -> impl Iterator<Item = (&String, &TaskMetrics)> {
         self.tasks.iter()
     }
 
     /// Returns a task's measurements.
-    pub fn task(&self, task_id: &str) -> Option<&Measured> {
+    pub fn task(&self, task_id: &str) -> Option<&TaskMetrics> {
         self.tasks.get(task_id)
     }
 
     /// Returns a host's measurements.
-    pub fn host(&self, node_id: &str) -> Option<&Host> {
+    pub fn host(&self, node_id: &str) -> Option<&HostMetrics> {
         self.hosts.get(node_id)
     }
 
     /// Whether any host was measured since the time slot `oldest`.
-    pub fn is_current(&self, oldest: u32) -> bool {
+    pub fn has_readings_since(&self, oldest: u32) -> bool {
         let mut hosts = self.hosts.values();
-        hosts.any(|host| slot(host.instant.here_ns) >= oldest)
+        hosts.any(|host| time_slot(host.instant.here_ns) >= oldest)
     }
 
     /// Returns when a host last counted its connections; 0 if it has not.
@@ -258,13 +258,13 @@ impl Store {
     }
 
     /// Whether a host forwarded new connections to a service that scales to zero, when it last counted.
-    pub fn forwards(&self, node_id: &str, service_id: &str) -> bool {
+    pub fn is_forwarding(&self, node_id: &str, service_id: &str) -> bool {
         let host = self.hosts.get(node_id);
         host.is_some_and(|host| host.forwarded.contains(service_id))
     }
 
     /// Returns when a host last found a connection to a service; 0 if none has within an hour.
-    pub fn used_at(&self, service_id: &str) -> u64 {
+    pub fn last_used_at(&self, service_id: &str) -> u64 {
         self.used.get(service_id).copied().unwrap_or(0)
     }
 
@@ -284,12 +284,15 @@ impl Store {
     pub fn bytes(&self) -> usize {
         let tasks = self.tasks.iter().map(|(id, task)| {
             let names = id.len() + task.service_id.len() + task.node_id.len();
-            size_of::<(String, Measured)>() + names + task.last.task_id.len() + task.series.bytes()
+            size_of::<(String, TaskMetrics)>()
+                + names
+                + task.last.task_id.len()
+                + task.series.bytes()
         });
         let hosts = self
             .hosts
             .iter()
-            .map(|(id, host)| size_of::<(String, Host)>() + id.len() + host.series.bytes());
+            .map(|(id, host)| size_of::<(String, HostMetrics)>() + id.len() + host.series.bytes());
         let flows = self.flows.values().map(|series| 100 + series.bytes());
         tasks.sum::<usize>() + hosts.sum::<usize>() + flows.sum::<usize>()
     }

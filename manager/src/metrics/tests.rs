@@ -131,11 +131,11 @@ impl Worker {
         let is_service = |id: &str| world.service(id).is_some();
         let reading = &self.reading;
         self.store
-            .take(node_id, reading, now_ns, service_of, is_service);
+            .add_reading(node_id, reading, now_ns, service_of, is_service);
     }
 
     fn read(&self, request: &LoadRequest, now_ns: u64) -> LoadResponse {
-        answer(&self.store, &self.world, request, now_ns, WALL).unwrap()
+        query_load(&self.store, &self.world, request, now_ns, WALL).unwrap()
     }
 
     /// Returns the present CPU use of the service, in thousandths.
@@ -359,11 +359,11 @@ fn older_values_are_averages_of_minutes() {
         series.push(slot, cpus(f64::from(slot % 12)), POINTS_MAX);
     }
     assert_eq!(series.len(), POINTS_MAX);
-    let minutes = series.curve(60, 12, 55, 0);
+    let minutes = series.averages(60, 12, 55, 0);
     let is_mean = |usage: &Option<Usage>| usage.is_some_and(|u| (u.cpus - 5.5).abs() < 0.01);
     assert!(minutes.iter().all(is_mean), "{minutes:?}");
     let newest: Vec<f64> = series
-        .curve(717, 1, 3, 0)
+        .averages(717, 1, 3, 0)
         .iter()
         .map(|u| u.unwrap().cpus)
         .collect();
@@ -386,7 +386,7 @@ fn a_thousand_tasks_take_less_than_five_mebibytes() {
 fn bad_requests_are_refused() {
     let worker = Worker::new(1);
     let refused = |request: LoadRequest| {
-        let answer = answer(&worker.store, &worker.world, &request, SECOND, WALL);
+        let answer = query_load(&worker.store, &worker.world, &request, SECOND, WALL);
         answer.unwrap_err()
     };
     let error = refused(LoadRequest {
@@ -463,12 +463,15 @@ fn a_repeated_count_keeps_its_own_time() {
             }),
             ..LoadReading::default()
         };
-        store.take("n1", &reading, second * SECOND, |_| None, |id| id == "s1");
+        store.add_reading("n1", &reading, second * SECOND, |_| None, |id| id == "s1");
     };
     take(100, 0);
     take(150, 50);
     assert_eq!(store.counted_at("n1"), 100 * SECOND);
-    assert_eq!(store.used_at("s1"), 100 * SECOND);
-    assert!(store.forwards("n1", "s1"));
-    assert_eq!((store.counted_at("n2"), store.used_at("unknown")), (0, 0));
+    assert_eq!(store.last_used_at("s1"), 100 * SECOND);
+    assert!(store.is_forwarding("n1", "s1"));
+    assert_eq!(
+        (store.counted_at("n2"), store.last_used_at("unknown")),
+        (0, 0)
+    );
 }

@@ -2,12 +2,12 @@
 //! send after its commit. Pure except for the response channels.
 
 use prost::Message;
-use skep_core::level::lowered;
+use skep_core::level::downgrade_changes;
 use skep_proto::v1::{Boundary, Change, Outcome, Transaction, WriteResponse, change};
 use skep_proto::{Error, Result};
 use tokio::sync::oneshot;
 
-use super::{Answer, Queued};
+use super::{QueuedWrite, WriteOutcome};
 use crate::control;
 use crate::engine::{Engine, Reason};
 use crate::state::{Applied, Nanos, Seed, World};
@@ -21,7 +21,7 @@ const BATCH_BYTES_SOFT_MAX: usize = 512 << 10;
 const LOWERED_PAUSE_NS: Nanos = 1_000_000_000;
 
 /// A response to send once the log entry is committed.
-type Pending = (oneshot::Sender<Answer>, Result<WriteResponse>);
+type PendingResponse = (oneshot::Sender<WriteOutcome>, Result<WriteResponse>);
 
 /// A Raft log entry being built.
 pub(super) struct Batch {
@@ -31,7 +31,7 @@ pub(super) struct Batch {
     world: World,
     changes: Vec<Change>,
     outcomes: Vec<Outcome>,
-    answers: Vec<Pending>,
+    answers: Vec<PendingResponse>,
     bytes: usize,
     requests: u64,
 }
@@ -57,9 +57,9 @@ impl Batch {
     }
 
     /// Adds one request's changes, or the remembered response if it is a retry.
-    pub fn request(&mut self, queued: Queued, engine: &mut Engine) {
-        let Queued { request, answer } = queued;
-        if let Some(remembered) = self.remembered(&request.request_id) {
+    pub fn add_request(&mut self, queued: QueuedWrite, engine: &mut Engine) {
+        let QueuedWrite { request, answer } = queued;
+        if let Some(remembered) = self.cached_response(&request.request_id) {
             self.answers.push((answer, remembered));
             return;
         }
@@ -71,8 +71,8 @@ impl Batch {
             Ok(execution) => {
                 let mut response = execution.response;
                 // A report may have fields that a manager of an older version does not know.
-                let (changes, _) = lowered(execution.changes, self.world.level());
-                if let Some(applied) = self.step(changes) {
+                let (changes, _) = downgrade_changes(execution.changes, self.world.level());
+                if let Some(applied) = self.apply_changes(changes) {
                     engine.observe(&applied);
                 }
                 response.version = self.world.version();
@@ -94,7 +94,7 @@ impl Batch {
 
     /// Adds the planner's decision on the current state. Returns when the planner wants to run
     /// again.
-    pub fn decide(&mut self, engine: &mut Engine) -> Option<Nanos> {
+    pub fn add_decision(&mut self, engine: &mut Engine) -> Option<Nanos> {
         let decision = engine.decide(&self.world, self.at_ns, self.seed);
         for reason in &decision.reasons {
             match reason {
@@ -104,19 +104,19 @@ impl Batch {
                 _ => tracing::debug!(%reason, "decided"),
             }
         }
-        let (changes, is_whole) = lowered(decision.changes, self.world.level());
+        let (changes, is_whole) = downgrade_changes(decision.changes, self.world.level());
         // The planner need not observe its own decision.
-        drop(self.step(changes));
+        drop(self.apply_changes(changes));
         if is_whole {
-decision.wake_at
-} else {
-// It decides the same again, until all managers know what it wants to note.
-Some(self.at_ns.saturating_add(LOWERED_PAUSE_NS))
-}
+            decision.wake_at
+        } else {
+            // It decides the same again, until all managers know what it wants to note.
+            Some(self.at_ns.saturating_add(LOWERED_PAUSE_NS))
+        }
     }
 
     /// Returns the log entry and the responses that wait for its commit.
-    pub fn finish(self) -> (Transaction, Vec<Pending>) {
+    pub fn finish(self) -> (Transaction, Vec<PendingResponse>) {
         let transaction = Transaction {
             at_ns: self.at_ns,
             changes: self.changes,
@@ -125,7 +125,7 @@ Some(self.at_ns.saturating_add(LOWERED_PAUSE_NS))
         (transaction, self.answers)
     }
 
-    fn step(&mut self, changes: Vec<Change>) -> Option<Applied> {
+    fn apply_changes(&mut self, changes: Vec<Change>) -> Option<Applied> {
         if changes.is_empty() {
             return None;
         }
@@ -145,7 +145,7 @@ Some(self.at_ns.saturating_add(LOWERED_PAUSE_NS))
         Some(applied)
     }
 
-    fn remembered(&self, request_id: &str) -> Option<Result<WriteResponse>> {
+    fn cached_response(&self, request_id: &str) -> Option<Result<WriteResponse>> {
         if request_id.is_empty() {
             return None;
         }
@@ -160,7 +160,7 @@ Some(self.at_ns.saturating_add(LOWERED_PAUSE_NS))
             ))
         });
         Some(response.map(|response| WriteResponse {
-            object: control::shown_again(&self.world, &response.id),
+            object: control::replayed_object(&self.world, &response.id),
             ..response
         }))
     }

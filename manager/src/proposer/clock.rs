@@ -31,8 +31,8 @@ pub(super) struct Clock {
 
 impl Clock {
     /// Continues from the newest timestamp in `world`.
-    pub fn after(world: &World) -> Self {
-        Self::new(newest(world), now_ns(), Instant::now())
+    pub fn resume_from(world: &World) -> Self {
+        Self::new(latest_timestamp(world), now_ns(), Instant::now())
     }
 
     fn new(newest: Nanos, host: Nanos, read_at: Instant) -> Self {
@@ -92,7 +92,7 @@ fn is_near(a: Nanos, b: Nanos) -> bool {
     a.saturating_sub(b).saturating_abs() <= SKEW_NS_MAX
 }
 
-fn newest(world: &World) -> Nanos {
+fn latest_timestamp(world: &World) -> Nanos {
     let services = world.services().map(|s| s.meta().updated_at_ns);
     let tasks = world.tasks().map(|t| t.meta().updated_at_ns);
     let nodes = world.nodes().map(|n| n.meta().updated_at_ns);
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn no_two_entries_are_of_the_same_time() {
-        let mut clock = Clock::after(&World::default());
+        let mut clock = Clock::resume_from(&World::default());
         let times: Vec<Nanos> = (0..1000).map(|_| clock.now()).collect();
         assert!(times.windows(2).all(|pair| pair[0] < pair[1]));
     }

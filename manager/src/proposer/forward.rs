@@ -16,7 +16,7 @@ use crate::seam::Leader;
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
 /// Cached connection to the current leader.
-pub(super) struct Forward {
+pub(super) struct Forwarder {
     credentials: Credentials,
     connection: Mutex<Option<Connection>>,
     dialled: AtomicU64,
@@ -30,7 +30,7 @@ struct Connection {
     channel: Channel,
 }
 
-impl Forward {
+impl Forwarder {
     pub fn new(credentials: Credentials) -> Self {
         Self {
             credentials,

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::batch::Batch;
 use super::clock::Clock;
-use super::{Answer, Propose, Queued};
+use super::{Propose, QueuedWrite, WriteOutcome};
 use crate::engine::Engine;
 use crate::seam::{Follow, Leadership};
 use crate::state::{Nanos, Seed, World};
@@ -27,18 +27,18 @@ const IDLE_PAUSE_NS: Nanos = 5_000_000;
 /// Maximum time between two runs of the planner, in case a timer was missed.
 const WAKE_MAX: Duration = Duration::from_secs(30);
 
-pub(super) struct Lead {
+pub(super) struct LeaderLoop {
     follow: Arc<dyn Follow>,
     propose: Arc<dyn Propose>,
-    requests: mpsc::Receiver<Queued>,
+    requests: mpsc::Receiver<QueuedWrite>,
     leadership: watch::Receiver<Leadership>,
 }
 
-impl Lead {
+impl LeaderLoop {
     pub fn new(
         follow: Arc<dyn Follow>,
         propose: Arc<dyn Propose>,
-        requests: mpsc::Receiver<Queued>,
+        requests: mpsc::Receiver<QueuedWrite>,
     ) -> Self {
         let leadership = follow.leadership();
         Self {
@@ -55,20 +55,20 @@ impl Lead {
         loop {
             let now = self.leadership.borrow_and_update().clone();
             if now.is_self {
-                if failed_in == Some(now.term) && !self.settle(now.term).await {
+                if failed_in == Some(now.term) && !self.commit_barrier(now.term).await {
                     continue;
                 }
                 failed_in = Some(now.term);
                 tracing::info!(term = now.term, "leading");
                 let why = self.lead(now.term).await;
                 tracing::info!(term = now.term, why, "no longer the leader");
-                self.refuse_waiting();
+                self.reject_queued();
                 continue;
             }
             tokio::select! {
                 changed = self.leadership.changed() => if changed.is_err() { return },
                 queued = self.requests.recv() => match queued {
-                    Some(queued) => refuse(queued.answer),
+                    Some(queued) => reject_not_leader(queued.answer),
                     None => return,
                 },
             }
@@ -79,7 +79,7 @@ impl Lead {
     async fn lead(&mut self, term: u64) -> &'static str {
         let mut world = (*self.follow.world()).clone();
         let mut engine = Engine::new(&world);
-        let mut clock = Clock::after(&world);
+        let mut clock = Clock::resume_from(&world);
         let mut wake_at = Some(0);
         loop {
             let now = clock.now();
@@ -92,7 +92,7 @@ impl Lead {
                     tokio::select! {
                         biased;
                         changed = self.leadership.changed() => {
-                            if changed.is_err() || !self.still_leads(term) {
+                            if changed.is_err() || !self.is_still_leader(term) {
                                 return "another manager is the leader";
                             }
                             continue;
@@ -105,9 +105,9 @@ impl Lead {
                     }
                 }
             };
-            if !self.still_leads(term) {
+            if !self.is_still_leader(term) {
                 if let Some(queued) = first {
-                    refuse(queued.answer);
+                    reject_not_leader(queued.answer);
                 }
                 return "another manager is the leader";
             }
@@ -120,9 +120,11 @@ impl Lead {
             }
             if let Some(by_ns) = clock.correction() {
                 let at_ns = clock.now();
-                if let Err(error) = self.shift(&mut world, by_ns, at_ns, term).await {
+                if let Err(error) = self.shift_timestamps(&mut world, by_ns, at_ns, term).await {
                     tracing::warn!(%error, term, "cannot correct the swarm's timestamps");
-                    first.into_iter().for_each(|queued| refuse(queued.answer));
+                    first
+                        .into_iter()
+                        .for_each(|queued| reject_not_leader(queued.answer));
                     return "failed to commit a log entry";
                 }
                 engine = Engine::new(&world);
@@ -132,9 +134,9 @@ impl Lead {
             let mut next = first;
             while let Some(queued) = next {
                 if queued.request.term != 0 && queued.request.term != term {
-                    refuse(queued.answer);
+                    reject_not_leader(queued.answer);
                 } else {
-                    batch.request(queued, &mut engine);
+                    batch.add_request(queued, &mut engine);
                 }
                 count += 1;
                 next = if count < REQUESTS_MAX && !batch.is_full() {
@@ -143,7 +145,7 @@ impl Lead {
                     None
                 };
             }
-            wake_at = batch.decide(&mut engine);
+            wake_at = batch.add_decision(&mut engine);
             let (transaction, answers) = batch.finish();
             if transaction.changes.is_empty() {
                 // Keeps a planner that decided nothing from running again at once.
@@ -154,7 +156,7 @@ impl Lead {
                 Ok(()) => {
                     let unconfirmed_at = (world.version() == version).then_some(version);
                     for (answer, result) in answers {
-                        let _ = answer.send(Answer {
+                        let _ = answer.send(WriteOutcome {
                             result,
                             unconfirmed_at,
                         });
@@ -163,7 +165,7 @@ impl Lead {
                 Err(error) => {
                     tracing::warn!(%error, term, "failed to commit a log entry");
                     for (answer, _) in answers {
-                        refuse(answer);
+                        reject_not_leader(answer);
                     }
                     return "failed to commit a log entry";
                 }
@@ -173,8 +175,8 @@ impl Lead {
 
     /// Commits an empty entry after one with an unknown outcome in the same term. Once the
     /// empty entry is applied, the unknown one either was applied before it or never will be.
-    async fn settle(&mut self, term: u64) -> bool {
-        self.refuse_waiting();
+    async fn commit_barrier(&mut self, term: u64) -> bool {
+        self.reject_queued();
         match self.propose.propose(Transaction::default(), term).await {
             Ok(_) => true,
             Err(error) => {
@@ -186,7 +188,13 @@ impl Lead {
     }
 
     /// Shifts all timestamps of the replicated state, which were written by a wrong clock.
-    async fn shift(&self, world: &mut World, by_ns: Nanos, at_ns: Nanos, term: u64) -> Result<()> {
+    async fn shift_timestamps(
+        &self,
+        world: &mut World,
+        by_ns: Nanos,
+        at_ns: Nanos,
+        term: u64,
+    ) -> Result<()> {
         tracing::warn!(
             seconds = by_ns / 1_000_000_000,
             "this host's clock differs from the one that wrote the swarm's timestamps: shifting \
@@ -208,7 +216,7 @@ impl Lead {
         if transaction.changes.is_empty() && transaction.outcomes.is_empty() {
             return Ok(());
         }
-        for part in split(transaction, ENTRY_BYTES_MAX) {
+        for part in split_transaction(transaction, ENTRY_BYTES_MAX) {
             let expected = world.apply(&part).version;
             let applied = self.propose.propose(part, term).await?;
             if applied.version != expected {
@@ -221,21 +229,21 @@ impl Lead {
         Ok(())
     }
 
-    fn still_leads(&self, term: u64) -> bool {
+    fn is_still_leader(&self, term: u64) -> bool {
         let now = self.leadership.borrow();
         now.is_self && now.term == term
     }
 
-    fn refuse_waiting(&mut self) {
+    fn reject_queued(&mut self) {
         while let Ok(queued) = self.requests.try_recv() {
-            refuse(queued.answer);
+            reject_not_leader(queued.answer);
         }
     }
 }
 
 /// Splits a transaction into parts of at most `bytes_max` bytes of changes; a single larger
 /// change is a part of its own. The last part has the outcomes.
-fn split(transaction: Transaction, bytes_max: usize) -> Vec<Transaction> {
+fn split_transaction(transaction: Transaction, bytes_max: usize) -> Vec<Transaction> {
     let Transaction {
         at_ns,
         changes,
@@ -275,8 +283,8 @@ fn split(transaction: Transaction, bytes_max: usize) -> Vec<Transaction> {
 }
 
 /// Tells the caller to retry at the new leader; the request id makes that idempotent.
-fn refuse(answer: oneshot::Sender<Answer>) {
-    let _ = answer.send(Answer {
+fn reject_not_leader(answer: oneshot::Sender<WriteOutcome>) {
+    let _ = answer.send(WriteOutcome {
         result: Err(Error::unavailable("the leader changed")),
         unconfirmed_at: None,
     });
@@ -301,7 +309,7 @@ mod tests {
             changes: changes.clone(),
             outcomes: vec![Outcome::default()],
         };
-        let parts = split(whole, 500);
+        let parts = split_transaction(whole, 500);
         assert!(parts.len() > 5);
         for part in &parts {
             let bytes: usize = part.changes.iter().map(Message::encoded_len).sum();
@@ -317,6 +325,6 @@ mod tests {
 
     #[test]
     fn a_small_decision_stays_one_entry() {
-        assert_eq!(split(Transaction::default(), 500).len(), 1);
+        assert_eq!(split_transaction(Transaction::default(), 500).len(), 1);
     }
 }

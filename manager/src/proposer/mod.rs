@@ -28,9 +28,9 @@ use skep_proto::{Code, Error, LEVEL, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::seam::{Follow, Leadership, Write, another_leads};
+use crate::seam::{Follow, Leadership, Write, wait_for_new_leader};
 use crate::state::{Applied, World};
-use forward::Forward;
+use forward::Forwarder;
 
 /// Queue length for the leader's next entry. Beyond it, writers are held back (backpressure).
 const QUEUE_MAX: usize = 1024;
@@ -45,13 +45,13 @@ pub trait Propose: Send + Sync + 'static {
 }
 
 /// Write request queued for the next log entry.
-struct Queued {
+struct QueuedWrite {
     request: WriteRequest,
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<WriteOutcome>,
 }
 
 /// The leader's answer to a queued request.
-struct Answer {
+struct WriteOutcome {
     result: Result<WriteResponse>,
     /// Version of the state that the answer was derived from, if no log entry was committed with
     /// it. A leader that was deposed unawares gives such answers, too.
@@ -62,8 +62,8 @@ struct Answer {
 #[derive(Clone)]
 pub struct Proposer {
     follow: Arc<dyn Follow>,
-    queue: mpsc::Sender<Queued>,
-    forward: Arc<Forward>,
+    queue: mpsc::Sender<QueuedWrite>,
+    forward: Arc<Forwarder>,
 }
 
 impl Proposer {
@@ -76,7 +76,7 @@ impl Proposer {
         shutdown: CancellationToken,
     ) -> Self {
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
-        let task = lead::Lead::new(follow.clone(), propose, requests);
+        let task = lead::LeaderLoop::new(follow.clone(), propose, requests);
         tokio::spawn(async move {
             tokio::select! {
                 () = task.run() => {}
@@ -86,7 +86,7 @@ impl Proposer {
         Self {
             follow,
             queue,
-            forward: Arc::new(Forward::new(credentials)),
+            forward: Arc::new(Forwarder::new(credentials)),
         }
     }
 
@@ -139,10 +139,10 @@ impl Proposer {
         answer.result
     }
 
-    async fn enqueue(&self, request: WriteRequest) -> Result<Answer> {
+    async fn enqueue(&self, request: WriteRequest) -> Result<WriteOutcome> {
         let (answer, answered) = oneshot::channel();
         self.queue
-            .send(Queued { request, answer })
+            .send(QueuedWrite { request, answer })
             .await
             .map_err(|_| Error::unavailable("this manager is shutting down"))?;
         answered
@@ -157,12 +157,12 @@ impl Proposer {
         if world.level() >= LEVEL {
             return Ok(None);
         }
-        let Some(newer) = level::needed(request, world.level()) else {
+        let Some(newer) = level::required_level(request, world.level()) else {
             return Ok(None);
         };
-        let behind = level::behind(world, &self.follow.levels(), newer.level);
+        let behind = level::outdated_managers(world, &self.follow.levels(), newer.level);
         if !behind.is_empty() {
-            return Err(level::refused(&newer, &behind));
+            return Err(level::unsupported_error(&newer, &behind));
         }
         let verb = Verb::RaiseLevel(RaiseLevel { level: newer.level });
         Ok(Some(WriteRequest {
@@ -172,7 +172,11 @@ impl Proposer {
         }))
     }
 
-    async fn until(&self, request: WriteRequest, deadline: Instant) -> Result<WriteResponse> {
+    async fn write_with_retry(
+        &self,
+        request: WriteRequest,
+        deadline: Instant,
+    ) -> Result<WriteResponse> {
         let mut leadership = self.follow.leadership();
         let mut last = Error::unavailable("the swarm currently has no leader");
         loop {
@@ -185,7 +189,7 @@ impl Proposer {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(give_up(&last));
+                return Err(timeout_error(&last));
             }
             // A leader that died silently never answers, so a new leader ends the attempt.
             // The request id makes the retry idempotent.
@@ -193,12 +197,12 @@ impl Proposer {
             let attempt = tokio::time::timeout(left, self.attempt(&now, &request, deadline));
             let answer = tokio::select! {
                 answer = attempt => answer,
-                () = another_leads(&mut watched, &now), if !now.is_self => continue,
+                () = wait_for_new_leader(&mut watched, &now), if !now.is_self => continue,
             };
             match answer {
                 Ok(Err(error)) if error.is_retryable() => last = error,
                 Ok(answer) => return answer,
-                Err(_) => return Err(give_up(&last)),
+                Err(_) => return Err(timeout_error(&last)),
             }
             // Retries once leadership changes or the pause is over, because the same leader may be
             // reachable again.
@@ -214,18 +218,15 @@ impl Write for Proposer {
         request: WriteRequest,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<WriteResponse>> {
-        Box::pin(self.until(request, deadline))
+        Box::pin(self.write_with_retry(request, deadline))
     }
 }
 
 /// Timeout error. Whether the last attempt was applied is unknown.
-fn give_up(last: &Error) -> Error {
+fn timeout_error(last: &Error) -> Error {
     Error::new(
         Code::Timeout,
-        format!(
-            "timed out waiting for the swarm's leader: {}",
-            last.message
-        ),
+        format!("timed out waiting for the swarm's leader: {}", last.message),
     )
     .hint(
         "more than half of the managers must be online; `skep node ls` on any manager shows which \

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use prost::Message;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{

@@ -22,7 +22,7 @@ pub struct Bounded<R> {
     at: u64,
     /// Bytes to pass over before `part`.
     before: u64,
-    part: Part,
+    part: MetadataPart,
     /// Content of `part` so far, and how many bytes of it are missing.
     content: Vec<u8>,
     missing: u64,
@@ -36,7 +36,7 @@ pub struct Bounded<R> {
 
 /// Part of an archive that has to be understood.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum MetadataPart {
     Header,
     /// Attributes of the next file.
     Attributes,
@@ -53,7 +53,7 @@ impl<R> Bounded<R> {
             archive,
             at: 0,
             before: 0,
-            part: Part::Header,
+            part: MetadataPart::Header,
             content: Vec::new(),
             missing: BLOCK_BYTES,
             after: 0,
@@ -63,8 +63,8 @@ impl<R> Bounded<R> {
     }
 
     /// Follows the archive through the bytes that were read last.
-    fn follow(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        while !bytes.is_empty() && self.part != Part::Rest {
+    fn track_bytes(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() && self.part != MetadataPart::Rest {
             let mut take = |left: &mut u64| {
                 let most = usize::try_from(*left).map_or(bytes.len(), |left| left.min(bytes.len()));
                 let taken = bytes.split_off(..most).unwrap_or_default();
@@ -77,28 +77,28 @@ impl<R> Bounded<R> {
             self.content.extend_from_slice(take(&mut self.missing));
             if self.before == 0 && self.missing == 0 {
                 let content = std::mem::take(&mut self.content);
-                self.understand(&content)?;
+                self.parse_part(&content)?;
             }
         }
         Ok(())
     }
 
-    fn turn_to(&mut self, before: u64, part: Part, size: u64) {
+    fn expect_part(&mut self, before: u64, part: MetadataPart, size: u64) {
         self.before = before;
         self.part = part;
         self.missing = size;
     }
 
-    fn understand(&mut self, content: &[u8]) -> io::Result<()> {
+    fn parse_part(&mut self, content: &[u8]) -> io::Result<()> {
         match self.part {
-            Part::Header => return self.header(content),
-            Part::Attributes => {
-                self.size = size(content);
-                self.turn_to(self.after, Part::Header, BLOCK_BYTES);
+            MetadataPart::Header => return self.parse_header(content),
+            MetadataPart::Attributes => {
+                self.size = pax_file_size(content);
+                self.expect_part(self.after, MetadataPart::Header, BLOCK_BYTES);
             }
-            Part::Holes => {
+            MetadataPart::Holes => {
                 let mut list = GnuExtSparseHeader::new();
-                fill(list.as_mut_bytes(), content);
+                fill_block(list.as_mut_bytes(), content);
                 let is_empty = |part: &&tar::GnuSparseHeader| {
                     !part.is_empty() && part.length().is_ok_and(|length| length == 0)
                 };
@@ -106,26 +106,26 @@ impl<R> Bounded<R> {
                 // The last part may be empty, to give the file's size. All others come with data,
                 // and memory for them grows no faster than that.
                 if self.empty > 1 {
-                    return Err(self.refused("a sparse file map has empty entries"));
+                    return Err(self.limit_error("a sparse file map has empty entries"));
                 }
                 if list.is_extended() {
-self.turn_to(0, Part::Holes, BLOCK_BYTES)
-} else {
-self.turn_to(self.after, Part::Header, BLOCK_BYTES)
-}
+                    self.expect_part(0, MetadataPart::Holes, BLOCK_BYTES)
+                } else {
+                    self.expect_part(self.after, MetadataPart::Header, BLOCK_BYTES)
+                }
             }
-            Part::Rest => {}
+            MetadataPart::Rest => {}
         }
         Ok(())
     }
 
-    fn header(&mut self, content: &[u8]) -> io::Result<()> {
+    fn parse_header(&mut self, content: &[u8]) -> io::Result<()> {
         let mut header = Header::new_old();
-        fill(header.as_mut_bytes(), content);
+        fill_block(header.as_mut_bytes(), content);
         let is_end = content.iter().all(|byte| *byte == 0);
         // Where the size cannot be read, the archive is refused by the one who reads it.
         let Some(size) = header.entry_size().ok().filter(|_| !is_end) else {
-            self.part = Part::Rest;
+            self.part = MetadataPart::Rest;
             return Ok(());
         };
         let kind = header.entry_type();
@@ -135,36 +135,36 @@ self.turn_to(self.after, Part::Header, BLOCK_BYTES)
             EntryType::XHeader => "an extended header",
             EntryType::XGlobalHeader => "a global header",
             _ => {
-                let data = padded(self.size.take().unwrap_or(size));
+                let data = padded_size(self.size.take().unwrap_or(size));
                 self.empty = 0;
                 self.after = data;
                 let gnu = header.as_gnu().filter(|_| kind.is_gnu_sparse());
                 if gnu.is_some_and(tar::GnuHeader::is_extended) {
-self.turn_to(0, Part::Holes, BLOCK_BYTES)
-} else {
-self.turn_to(data, Part::Header, BLOCK_BYTES)
-}
+                    self.expect_part(0, MetadataPart::Holes, BLOCK_BYTES)
+                } else {
+                    self.expect_part(data, MetadataPart::Header, BLOCK_BYTES)
+                }
                 return Ok(());
             }
         };
         if size > NOTE_BYTES_MAX {
             let text = format!("{what} is {size} bytes long; the limit is {NOTE_BYTES_MAX}");
-            return Err(self.refused(&text));
+            return Err(self.limit_error(&text));
         }
         // In archives older than these kinds, they are files like any other.
         let is_known = header.as_gnu().is_some() || header.as_ustar().is_some();
         if is_known && kind.is_pax_local_extensions() {
-            self.after = padded(size) - size;
-            self.turn_to(0, Part::Attributes, size);
+            self.after = padded_size(size) - size;
+            self.expect_part(0, MetadataPart::Attributes, size);
         } else {
             self.size = self.size.filter(|_| is_known);
-            self.turn_to(padded(size), Part::Header, BLOCK_BYTES);
+            self.expect_part(padded_size(size), MetadataPart::Header, BLOCK_BYTES);
         }
         Ok(())
     }
 
     /// Returns the error for what the block says that was read last.
-    fn refused(&self, text: &str) -> io::Error {
+    fn limit_error(&self, text: &str) -> io::Error {
         let at = self.at - BLOCK_BYTES;
         io::Error::new(
             ErrorKind::InvalidData,
@@ -176,24 +176,24 @@ self.turn_to(data, Part::Header, BLOCK_BYTES)
 impl<R: Read> Read for Bounded<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let length = self.archive.read(into)?;
-        self.follow(into.get(..length).unwrap_or_default())?;
+        self.track_bytes(into.get(..length).unwrap_or_default())?;
         Ok(length)
     }
 }
 
-fn fill(block: &mut [u8], content: &[u8]) {
+fn fill_block(block: &mut [u8], content: &[u8]) {
     for (to, from) in block.iter_mut().zip(content) {
         *to = *from;
     }
 }
 
-fn padded(size: u64) -> u64 {
+fn padded_size(size: u64) -> u64 {
     size.checked_next_multiple_of(BLOCK_BYTES)
         .unwrap_or(u64::MAX)
 }
 
 /// Returns the size of a file according to its attributes.
-fn size(attributes: &[u8]) -> Option<u64> {
+fn pax_file_size(attributes: &[u8]) -> Option<u64> {
     let mut readable = PaxExtensions::new(attributes).map_while(Result::ok);
     let size = readable.find(|attribute| attribute.key() == Ok("size"))?;
     size.value().ok()?.parse().ok()
@@ -307,9 +307,13 @@ mod tests {
         for length in [1, 7, 512, 5000, archive.len()] {
             let mut followed = Bounded::new(io::empty());
             for piece in archive.chunks(length) {
-                followed.follow(piece).unwrap();
+                followed.track_bytes(piece).unwrap();
             }
-            assert_eq!(followed.part, Part::Rest, "{length} bytes at a time");
+            assert_eq!(
+                followed.part,
+                MetadataPart::Rest,
+                "{length} bytes at a time"
+            );
         }
     }
 }

@@ -9,9 +9,9 @@ use http_body::{Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::nested::Nested;
+use super::memory_estimate::MemoryEstimator;
 use super::table::Method;
-use super::usage::Open;
+use super::usage::OpenCall;
 use crate::{Error, Result};
 
 /// Length of the header before each gRPC message: a compression flag, and the message's size.
@@ -20,7 +20,7 @@ const HEADER_BYTES: u8 = 5;
 /// Body of a request. If a message is too large, it ends with an error right
 /// after that message's header, before the message itself is buffered. If a message contains too many
 /// others, it ends before the message is decoded.
-pub(super) struct Limited {
+pub(super) struct LimitedBody {
     body: Body,
     method: &'static Method,
     /// Remaining bytes of the current message.
@@ -28,17 +28,17 @@ pub(super) struct Limited {
     /// Number of header bytes that were read, and their value so far.
     header: (u8, u64),
     /// Counter of the messages within the current one.
-    nested: Nested,
+    nested: MemoryEstimator,
 }
 
-impl Limited {
+impl LimitedBody {
     pub fn new(body: Body, method: &'static Method) -> Self {
         Self {
             body,
             method,
             rest: 0,
             header: (0, 0),
-            nested: Nested::of(method.path),
+            nested: MemoryEstimator::for_method(method.path),
         }
     }
 
@@ -75,7 +75,7 @@ impl Limited {
     }
 }
 
-impl http_body::Body for Limited {
+impl http_body::Body for LimitedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -103,12 +103,12 @@ impl http_body::Body for Limited {
 }
 
 /// Data in memory that something belongs to.
-struct Held<T> {
+struct GuardedBytes<T> {
     data: Bytes,
     _with: T,
 }
 
-impl<T> AsRef<[u8]> for Held<T> {
+impl<T> AsRef<[u8]> for GuardedBytes<T> {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
@@ -116,17 +116,17 @@ impl<T> AsRef<[u8]> for Held<T> {
 
 /// Returns the data, which keep `with` until they have gone to the connection or are dropped. A body is
 /// dropped earlier: HTTP/2 buffers what a client does not read.
-pub fn held(data: Bytes, with: impl Send + 'static) -> Bytes {
-    Bytes::from_owner(Held { data, _with: with })
+pub fn bytes_with_guard(data: Bytes, with: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(GuardedBytes { data, _with: with })
 }
 
 /// Body of a response. The call counts as open until all data have gone or are dropped.
-pub(super) struct Counted {
+pub(super) struct CountedBody {
     pub body: Body,
-    pub open: Arc<Open>,
+    pub open: Arc<OpenCall>,
 }
 
-impl http_body::Body for Counted {
+impl http_body::Body for CountedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -136,9 +136,9 @@ impl http_body::Body for Counted {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         let open = &self.open;
-        Poll::Ready(
-            frame.map(|frame| frame.map(|frame| frame.map_data(|data| held(data, open.clone())))),
-        )
+        Poll::Ready(frame.map(|frame| {
+            frame.map(|frame| frame.map_data(|data| bytes_with_guard(data, open.clone())))
+        }))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -169,7 +169,7 @@ mod tests {
         stream.extend(message(0));
         stream.extend(message(1025));
         for length in 1..=stream.len() {
-            let mut body = Limited::new(Body::empty(), method);
+            let mut body = LimitedBody::new(Body::empty(), method);
             let checked: Vec<Result<()>> =
                 stream.chunks(length).map(|data| body.check(data)).collect();
             let (last, before) = checked.split_last().unwrap();
@@ -189,7 +189,7 @@ mod tests {
             let mut batch = vec![0x12];
             prost::encode_length_delimiter(reports.len(), &mut batch).unwrap();
             batch.extend(reports);
-            let mut body = Limited::new(Body::empty(), method);
+            let mut body = LimitedBody::new(Body::empty(), method);
             body.check(&message(u32::try_from(batch.len()).unwrap()))?;
             body.check(&batch)
         };

@@ -12,29 +12,29 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
-use super::body::{Counted, Limited};
-use super::table::{Method, Who, method};
-use super::unread::{Room, Unread};
-use super::usage::{Open, Usage};
-use crate::transport::{Caller, Peer, PeerRole, caller_of};
+use super::body::{CountedBody, LimitedBody};
+use super::table::{AllowedCallers, Method, method};
+use super::unread::{MethodBudget, ResponseBudgets};
+use super::usage::{OpenCall, RateLimiter};
+use crate::transport::{Caller, Peer, PeerRole, caller_from_extensions};
 use crate::{Code, Error, Result};
 
 /// Function that refuses certificates for all methods, such as that of a removed node.
-type Refuse = Arc<dyn Fn(&Peer) -> Result<()> + Send + Sync>;
+type CertificateFilter = Arc<dyn Fn(&Peer) -> Result<()> + Send + Sync>;
 
 /// Checks each call against [`super::METHODS`] before its body is read, and limits the answers that a
 /// caller leaves unread. Clones share their counts.
 #[derive(Clone)]
 pub struct AccessLayer {
-    refuse: Refuse,
-    usage: Usage,
-    unread: Arc<Unread>,
+    refuse: CertificateFilter,
+    usage: RateLimiter,
+    unread: Arc<ResponseBudgets>,
 }
 
 /// Limits of a caller that a call counts towards.
-struct Counts {
-    open: Open,
-    room: Option<Room>,
+struct CallLimits {
+    open: OpenCall,
+    room: Option<MethodBudget>,
 }
 
 impl AccessLayer {
@@ -43,19 +43,25 @@ impl AccessLayer {
     pub fn new(refuse: impl Fn(&Peer) -> Result<()> + Send + Sync + 'static) -> Self {
         Self {
             refuse: Arc::new(refuse),
-            usage: Usage::default(),
+            usage: RateLimiter::default(),
             unread: Arc::default(),
         }
     }
 
-    fn admit(&self, request: &Request<Body>) -> Result<(&'static Method, Option<Counts>)> {
+    fn admit(&self, request: &Request<Body>) -> Result<(&'static Method, Option<CallLimits>)> {
         let path = request.uri().path();
-        let method = method(path)
-            .ok_or_else(|| Error::new(Code::Unsupported, "this version does not support the method"))?;
-        let caller = caller_of(request.extensions())?;
+        let method = method(path).ok_or_else(|| {
+            Error::new(
+                Code::Unsupported,
+                "this version does not support the method",
+            )
+        })?;
+        let caller = caller_from_extensions(request.extensions())?;
         method.who.admit(&caller)?;
         match &caller {
-            Caller::Certified(peer, _) if method.who != Who::Anyone => (self.refuse)(peer)?,
+            Caller::Certified(peer, _) if method.who != AllowedCallers::Anyone => {
+                (self.refuse)(peer)?
+            }
             _ => {}
         }
         let forwards = match &caller {
@@ -64,13 +70,13 @@ impl AccessLayer {
             Caller::Unknown(_) => false,
         };
         let counts = if forwards {
-None
-} else {
-Some(Counts {
-                open: self.usage.begin(method, &caller, Instant::now())?,
-                room: self.unread.room(method, &caller),
+            None
+        } else {
+            Some(CallLimits {
+                open: self.usage.begin_call(method, &caller, Instant::now())?,
+                room: self.unread.budget_for(method, &caller),
             })
-};
+        };
         Ok((method, counts))
     }
 }
@@ -121,21 +127,21 @@ where
                 return Box::pin(std::future::ready(Ok(refused)));
             }
         };
-        let request = request.map(|body| Body::new(Limited::new(body, method)));
-        let Some(Counts { open, room }) = counts else {
+        let request = request.map(|body| Body::new(LimitedBody::new(body, method)));
+        let Some(CallLimits { open, room }) = counts else {
             return Box::pin(self.inner.call(request));
         };
         let answer: Self::Future = match room {
             None => Box::pin(self.inner.call(request)),
             Some(room) => {
-                let answer = room.answer(self.inner.clone(), request);
+                let answer = room.respond(self.inner.clone(), request);
                 Box::pin(async { Ok(answer.await) })
             }
         };
         let open = Arc::new(open);
         Box::pin(async move {
             let response = answer.await?;
-            Ok(response.map(|body| Body::new(Counted { body, open })))
+            Ok(response.map(|body| Body::new(CountedBody { body, open })))
         })
     }
 }

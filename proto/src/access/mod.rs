@@ -6,16 +6,17 @@
 //! also checks whether its caller is still a member, and with which role.
 
 mod body;
+mod buffered;
 mod layer;
-mod nested;
+mod memory_estimate;
 mod table;
 mod unread;
 mod usage;
-mod whole;
 
-pub use body::held;
+pub use crate::compat::access::*;
+pub use body::bytes_with_guard;
 pub use layer::{AccessLayer, Guarded};
-pub use table::{METHODS, Method, Who, method};
+pub use table::{AllowedCallers, METHODS, Method, method};
 
 /// Maximum size of one answer of a manager to people's clients, bytes. Lists grow with the swarm: one
 /// of 2,000 services has 20 MB if their specs are large.

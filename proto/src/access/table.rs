@@ -1,13 +1,15 @@
 //! All gRPC methods, with the callers that they admit and their limits.
 
-use Who::{Administrators, Anyone, Deployers, Managers, Nodes, Operators, Socket, Viewers};
 use crate::transport::{Caller, PeerRole};
 use crate::v1::ContextRole;
 use crate::{Error, Result};
+use AllowedCallers::{
+    Administrators, Anyone, Deployers, Managers, Nodes, Operators, Socket, Viewers,
+};
 
 /// Callers that a method admits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Who {
+pub enum AllowedCallers {
     /// Also callers without a certificate.
     Anyone,
     /// Workers and managers.
@@ -26,7 +28,7 @@ pub enum Who {
     Socket,
 }
 
-impl Who {
+impl AllowedCallers {
     /// Returns an error unless the method admits the caller's certificate, or the socket that the
     /// call came through.
     pub fn admit(self, caller: &Caller) -> Result<()> {
@@ -58,7 +60,7 @@ impl Who {
     }
 
     /// Returns the least role of a context that may call the method; `None` if none may.
-    pub fn least(self) -> Option<ContextRole> {
+    pub fn minimum_role(self) -> Option<ContextRole> {
         match self {
             Viewers => Some(ContextRole::Viewer),
             Deployers => Some(ContextRole::Deployer),
@@ -75,7 +77,7 @@ pub struct Method {
     /// Path of the method's requests: `/package.Service/Method`.
     pub path: &'static str,
     /// Callers that the method admits.
-    pub who: Who,
+    pub who: AllowedCallers,
     /// Maximum size of one message to the server, bytes.
     pub message_bytes_max: usize,
     /// Maximum concurrent calls of one caller: a certificate or, without one, an address. Managers
@@ -88,9 +90,9 @@ pub struct Method {
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-const fn row(
+const fn method_entry(
     path: &'static str,
-    who: Who,
+    who: AllowedCallers,
     message_bytes_max: usize,
     concurrent_max: u32,
     per_second_max: u32,
@@ -108,76 +110,76 @@ const fn row(
 #[rustfmt::skip]
 pub const METHODS: &[Method] = &[
     // Used by hosts that join, which send a token, a signing request and their description.
-    row("/skep.v1.Identity/RootCertificate", Anyone, KIB, 64, 50),
-    row("/skep.v1.Identity/Issue", Anyone, 64 * KIB, 64, 50),
-    row("/skep.v1.Identity/Renew", Nodes, 16 * KIB, 8, 10),
-    row("/skep.v1.Identity/RenewExpired", Anyone, 16 * KIB, 64, 50),
+    method_entry("/skep.v1.Identity/RootCertificate", Anyone, KIB, 64, 50),
+    method_entry("/skep.v1.Identity/Issue", Anyone, 64 * KIB, 64, 50),
+    method_entry("/skep.v1.Identity/Renew", Nodes, 16 * KIB, 8, 10),
+    method_entry("/skep.v1.Identity/RenewExpired", Anyone, 16 * KIB, 64, 50),
 
     // The first message of a session describes up to 10,000 tasks.
-    row("/skep.v1.Dispatch/Session", Nodes, 8 * MIB, 16, 20),
-    row("/skep.v1.Dispatch/Heartbeats", Nodes, KIB, 16, 20),
-    row("/skep.v1.Dispatch/PublishLogs", Nodes, 2 * MIB, 256, 200),
-    row("/skep.v1.Dispatch/Reached", Nodes, 2 * MIB, 512, 500),
+    method_entry("/skep.v1.Dispatch/Session", Nodes, 8 * MIB, 16, 20),
+    method_entry("/skep.v1.Dispatch/Heartbeats", Nodes, KIB, 16, 20),
+    method_entry("/skep.v1.Dispatch/PublishLogs", Nodes, 2 * MIB, 256, 200),
+    method_entry("/skep.v1.Dispatch/Reached", Nodes, 2 * MIB, 512, 500),
 
-    row("/skep.v1.Images/Locate", Nodes, 16 * KIB, 256, 200),
-    row("/skep.v1.Images/MayRead", Nodes, 128 * KIB, 256, 200),
-    row("/skep.v1.Images/Needed", Nodes, KIB, 8, 10),
-    row("/skep.v1.Images/List", Viewers, 64 * KIB, 64, 0),
-    row("/skep.v1.Images/Resolve", Deployers, 256 * KIB, 256, 0),
-    row("/skep.v1.Images/Push", Operators, 4 * MIB, 64, 0),
+    method_entry("/skep.v1.Images/Locate", Nodes, 16 * KIB, 256, 200),
+    method_entry("/skep.v1.Images/MayRead", Nodes, 128 * KIB, 256, 200),
+    method_entry("/skep.v1.Images/Needed", Nodes, KIB, 8, 10),
+    method_entry("/skep.v1.Images/List", Viewers, 64 * KIB, 64, 0),
+    method_entry("/skep.v1.Images/Resolve", Deployers, 256 * KIB, 256, 0),
+    method_entry("/skep.v1.Images/Push", Operators, 4 * MIB, 64, 0),
 
-    row("/skep.v1.ImagePeer/ReadPart", Nodes, 4 * KIB, 256, 0),
-    row("/skep.v1.ImagePeer/Held", Managers, 64 * KIB, 256, 0),
-    row("/skep.v1.ImagePeer/Lookup", Managers, 256 * KIB, 256, 0),
-    row("/skep.v1.ImagePeer/Take", Managers, 4 * MIB, 256, 0),
+    method_entry("/skep.v1.ImagePeer/ReadPart", Nodes, 4 * KIB, 256, 0),
+    method_entry("/skep.v1.ImagePeer/Held", Managers, 64 * KIB, 256, 0),
+    method_entry("/skep.v1.ImagePeer/Lookup", Managers, 256 * KIB, 256, 0),
+    method_entry("/skep.v1.ImagePeer/Take", Managers, 4 * MIB, 256, 0),
     // A manager offers each volume to one node, for one reading.
-    row("/skep.v1.VolumePeer/Read", Nodes, KIB, 64, 20),
+    method_entry("/skep.v1.VolumePeer/Read", Nodes, KIB, 64, 20),
 
     // The rule of the verb, or of the way into a container, may ask for more (`manager/core/src/rights`).
-    row("/skep.v1.Control/Write", Deployers, 8 * MIB, 4_096, 0),
-    row("/skep.v1.Control/Plan", Deployers, 8 * MIB, 64, 0),
-    row("/skep.v1.Control/Check", Deployers, 8 * MIB, 64, 0),
-    row("/skep.v1.Control/CheckRights", Viewers, MIB, 4_096, 0),
-    row("/skep.v1.Control/Get", Viewers, MIB, 4_096, 0),
-    row("/skep.v1.Control/List", Viewers, MIB, 4_096, 0),
-    row("/skep.v1.Control/Mark", Viewers, KIB, 4_096, 0),
-    row("/skep.v1.Control/Watch", Viewers, MIB, 1_024, 0),
-    row("/skep.v1.Control/Explain", Viewers, MIB, 1_024, 0),
-    row("/skep.v1.Control/Logs", Viewers, MIB, 1_024, 0),
-    row("/skep.v1.Control/Reach", Viewers, 4 * MIB, 1_024, 0),
-    row("/skep.v1.Control/EndManager", Administrators, KIB, 16, 0),
-    row("/skep.v1.Control/CheckNetworks", Viewers, KIB, 64, 0),
-    row("/skep.v1.Control/Load", Viewers, MIB, 1_024, 0),
-    row("/skep.v1.Control/GetUnlockKey", Administrators, KIB, 64, 0),
-    row("/skep.v1.Control/Backup", Administrators, KIB, 16, 0),
-    row("/skep.v1.Control/Audit", Administrators, 64 * KIB, 64, 0),
-    row("/skep.v1.Control/Volumes", Viewers, 64 * KIB, 64, 0),
-    row("/skep.v1.Control/MoveVolume", Operators, 4 * KIB, 64, 0),
+    method_entry("/skep.v1.Control/Write", Deployers, 8 * MIB, 4_096, 0),
+    method_entry("/skep.v1.Control/Plan", Deployers, 8 * MIB, 64, 0),
+    method_entry("/skep.v1.Control/Check", Deployers, 8 * MIB, 64, 0),
+    method_entry("/skep.v1.Control/CheckRights", Viewers, MIB, 4_096, 0),
+    method_entry("/skep.v1.Control/Get", Viewers, MIB, 4_096, 0),
+    method_entry("/skep.v1.Control/List", Viewers, MIB, 4_096, 0),
+    method_entry("/skep.v1.Control/Mark", Viewers, KIB, 4_096, 0),
+    method_entry("/skep.v1.Control/Watch", Viewers, MIB, 1_024, 0),
+    method_entry("/skep.v1.Control/Explain", Viewers, MIB, 1_024, 0),
+    method_entry("/skep.v1.Control/Logs", Viewers, MIB, 1_024, 0),
+    method_entry("/skep.v1.Control/Reach", Viewers, 4 * MIB, 1_024, 0),
+    method_entry("/skep.v1.Control/EndManager", Administrators, KIB, 16, 0),
+    method_entry("/skep.v1.Control/CheckNetworks", Viewers, KIB, 64, 0),
+    method_entry("/skep.v1.Control/Load", Viewers, MIB, 1_024, 0),
+    method_entry("/skep.v1.Control/GetUnlockKey", Administrators, KIB, 64, 0),
+    method_entry("/skep.v1.Control/Backup", Administrators, KIB, 16, 0),
+    method_entry("/skep.v1.Control/Audit", Administrators, 64 * KIB, 64, 0),
+    method_entry("/skep.v1.Control/Volumes", Viewers, 64 * KIB, 64, 0),
+    method_entry("/skep.v1.Control/MoveVolume", Operators, 4 * KIB, 64, 0),
 
-    row("/skep.v1.Raft/Append", Managers, 4 * MIB, 0, 0),
-    row("/skep.v1.Raft/Vote", Managers, 4 * KIB, 0, 0),
-    row("/skep.v1.Raft/PreVote", Managers, 4 * KIB, 0, 0),
-    row("/skep.v1.Raft/TransferLeader", Managers, 4 * KIB, 0, 0),
-    row("/skep.v1.Raft/InstallSnapshot", Managers, 4 * MIB, 0, 0),
-    row("/skep.v1.Raft/Confirm", Managers, 4 * KIB, 0, 0),
-    row("/skep.v1.Raft/ReadIndex", Managers, 4 * KIB, 0, 0),
-    row("/skep.v1.Raft/Evidence", Managers, 4 * KIB, 0, 0),
-    row("/skep.v1.Raft/Link", Managers, 4 * KIB, 0, 0),
-    row("/skep.v1.Raft/Hello", Managers, 64 * KIB, 0, 0),
-    row("/skep.v1.Raft/Report", Managers, 4 * KIB, 0, 0),
-    row("/skep.v1.Raft/Probe", Managers, 4 * KIB, 0, 0),
-    row("/skep.v1.Raft/AddMember", Managers, 64 * KIB, 0, 0),
-    row("/skep.v1.Raft/RemoveMember", Managers, 64 * KIB, 0, 0),
-    row("/skep.v1.Raft/StepDown", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/Append", Managers, 4 * MIB, 0, 0),
+    method_entry("/skep.v1.Raft/Vote", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/PreVote", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/TransferLeader", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/InstallSnapshot", Managers, 4 * MIB, 0, 0),
+    method_entry("/skep.v1.Raft/Confirm", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/ReadIndex", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/Evidence", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/Link", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/Hello", Managers, 64 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/Report", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/Probe", Managers, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/AddMember", Managers, 64 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/RemoveMember", Managers, 64 * KIB, 0, 0),
+    method_entry("/skep.v1.Raft/StepDown", Managers, 4 * KIB, 0, 0),
 
-    row("/skep.v1.Local/Info", Socket, KIB, 0, 0),
-    row("/skep.v1.Local/Init", Socket, 4 * MIB, 0, 0),
-    row("/skep.v1.Local/Join", Socket, 4 * MIB, 0, 0),
-    row("/skep.v1.Local/Restore", Socket, MIB, 0, 0),
-    row("/skep.v1.Local/Rejoin", Socket, 64 * KIB, 0, 0),
-    row("/skep.v1.Local/Leave", Socket, KIB, 0, 0),
-    row("/skep.v1.Local/Unlock", Socket, 4 * KIB, 0, 0),
-    row("/skep.v1.Local/IssueOperator", Socket, 64 * KIB, 0, 0),
+    method_entry("/skep.v1.Local/Info", Socket, KIB, 0, 0),
+    method_entry("/skep.v1.Local/Init", Socket, 4 * MIB, 0, 0),
+    method_entry("/skep.v1.Local/Join", Socket, 4 * MIB, 0, 0),
+    method_entry("/skep.v1.Local/Restore", Socket, MIB, 0, 0),
+    method_entry("/skep.v1.Local/Rejoin", Socket, 64 * KIB, 0, 0),
+    method_entry("/skep.v1.Local/Leave", Socket, KIB, 0, 0),
+    method_entry("/skep.v1.Local/Unlock", Socket, 4 * KIB, 0, 0),
+    method_entry("/skep.v1.Local/IssueOperator", Socket, 64 * KIB, 0, 0),
 ];
 
 /// Returns the method for the path of a request.

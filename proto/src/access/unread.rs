@@ -16,8 +16,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::Service;
 
+use super::buffered::{BufferedResponse, RecordingBody, chunked_response};
 use super::table::Method;
-use super::whole::{Copied, Whole, pieces};
 use crate::shares::Shares;
 use crate::transport::Caller;
 use crate::{Code, Error};
@@ -36,7 +36,7 @@ const READS: &[&str] = &[
 /// Write whose answer has the changed object. It cannot be made again.
 const WRITE: &str = "/skep.v1.Control/Write";
 
-const LIMITS: Limits = Limits {
+const LIMITS: ResponseLimits = ResponseLimits {
     short_bytes_max: 64 << 10,
     short: 16 << 20,
     long: super::ANSWER_BYTES_MAX,
@@ -48,7 +48,7 @@ const LIMITS: Limits = Limits {
 
 /// Limits on the answers of one caller.
 #[derive(Debug, Clone, Copy)]
-struct Limits {
+struct ResponseLimits {
     /// Maximum size of a short answer, bytes. Short ones have room of their own, so as not to wait for
     /// long ones.
     short_bytes_max: usize,
@@ -66,21 +66,21 @@ struct Limits {
 
 /// Room for the answers of all callers.
 #[derive(Debug)]
-pub(super) struct Unread {
-    limits: Limits,
+pub(super) struct ResponseBudgets {
+    limits: ResponseLimits,
     short: Shares<String>,
     long: Shares<String>,
     writes: Shares<String>,
 }
 
-impl Default for Unread {
+impl Default for ResponseBudgets {
     fn default() -> Self {
         Self::new(LIMITS)
     }
 }
 
-impl Unread {
-    fn new(limits: Limits) -> Self {
+impl ResponseBudgets {
+    fn new(limits: ResponseLimits) -> Self {
         Self {
             limits,
             short: Shares::new(limits.short),
@@ -91,7 +91,7 @@ impl Unread {
 
     /// Returns the caller's room for answers of `method`; `None` if they need none, because they are
     /// small, or streams with limits of their own.
-    pub fn room(&self, method: &Method, caller: &Caller) -> Option<Room> {
+    pub fn budget_for(&self, method: &Method, caller: &Caller) -> Option<MethodBudget> {
         let Caller::Certified(peer, _) = caller else {
             return None;
         };
@@ -106,7 +106,7 @@ impl Unread {
         } else {
             return None;
         };
-        Some(Room {
+        Some(MethodBudget {
             name,
             short,
             long,
@@ -125,132 +125,141 @@ struct Budget {
 
 impl Budget {
     fn new(of: &Shares<String>, name: &str, bytes: usize) -> Self {
-        let free = of.of(name.to_owned());
+        let free = of.semaphore_for(name.to_owned());
         Self { free, bytes }
     }
 
     /// Returns the permits for an answer. One that is larger than the whole room takes all of it.
-    fn permits(&self, bytes: usize) -> u32 {
+    fn permits_for(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.min(self.bytes)).unwrap_or(u32::MAX)
     }
 
-    fn take_now(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    fn try_acquire(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let free = self.free.clone();
-        free.try_acquire_many_owned(self.permits(bytes)).ok()
+        free.try_acquire_many_owned(self.permits_for(bytes)).ok()
     }
 
-    async fn take(&self, bytes: usize, give_up_at: Instant) -> Option<OwnedSemaphorePermit> {
+    async fn acquire(&self, bytes: usize, give_up_at: Instant) -> Option<OwnedSemaphorePermit> {
         if Instant::now() >= give_up_at {
             return None;
         }
-        let place = self.free.clone().acquire_many_owned(self.permits(bytes));
+        let place = self
+            .free
+            .clone()
+            .acquire_many_owned(self.permits_for(bytes));
         timeout_at(give_up_at, place).await.ok()?.ok()
     }
 }
 
 /// Room of one caller for answers of one method.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct MethodBudget {
     name: String,
     short: Budget,
     long: Budget,
     is_write: bool,
-    limits: Limits,
+    limits: ResponseLimits,
 }
 
-impl Room {
+impl MethodBudget {
     /// Calls the service, and returns its answer once there is room for it, or an error.
-    pub async fn answer<S>(self, service: S, request: Request<Body>) -> Response<Body>
+    pub async fn respond<S>(self, service: S, request: Request<Body>) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {
         if self.is_write {
-self.write(service, request).await
-} else {
-self.read(service, request).await
-}
+            self.serve_write(service, request).await
+        } else {
+            self.serve_read(service, request).await
+        }
     }
 
-    async fn write<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
+    async fn serve_write<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {
         let give_up_at = Instant::now() + self.limits.wait;
-        let Some(mut place) = self.long.take(self.limits.write, give_up_at).await else {
+        let Some(mut place) = self.long.acquire(self.limits.write, give_up_at).await else {
             // Clients may try again elsewhere, because nothing was written.
-            let why = "has too many concurrent writes or unread responses: this change was not applied";
-            return self.refused(Code::Unavailable, why);
+            let why =
+                "has too many concurrent writes or unread responses: this change was not applied";
+            return self.error_response(Code::Unavailable, why);
         };
-        let answer = Whole::of(call(&mut service, request).await).await;
-        let needed = place.split(answer.bytes());
-        self.keep(answer, needed.unwrap_or(place))
+        let answer = BufferedResponse::collect(call_service(&mut service, request).await).await;
+        let needed = place.split(answer.size_bytes());
+        self.attach_permit(answer, needed.unwrap_or(place))
     }
 
-    async fn read<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
+    async fn serve_read<S>(self, mut service: S, request: Request<Body>) -> Response<Body>
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     {
         let give_up_at = Instant::now() + self.limits.wait;
         let (head, body) = request.into_parts();
-        let (mut body, copy) = Copied::of(body);
+        let (mut body, copy) = RecordingBody::wrap(body);
         let mut waited: Option<OwnedSemaphorePermit> = None;
         loop {
             let request = Request::from_parts(head.clone(), body);
-            let answer = Whole::of(call(&mut service, request).await).await;
-            let bytes = answer.bytes();
+            let answer = BufferedResponse::collect(call_service(&mut service, request).await).await;
+            let bytes = answer.size_bytes();
             let budget = if bytes > self.limits.short_bytes_max {
-&self.long
-} else {
-&self.short
-};
+                &self.long
+            } else {
+                &self.short
+            };
             let place = match waited.take() {
                 // `None` if the answer has grown by more than there is room for.
                 Some(mut place) => place.split(bytes.min(budget.bytes)),
-                None => budget.take_now(bytes),
+                None => budget.try_acquire(bytes),
             };
             if let Some(place) = place {
-                return self.keep(answer, place);
+                return self.attach_permit(answer, place);
             }
             // Nothing is kept while the call waits.
             drop(answer);
-            let again = copy.again();
+            let again = copy.replay_body();
             if again.is_some() {
                 // A little more, because the answer may grow until it is made again.
-                waited = budget.take(bytes + bytes / 8, give_up_at).await;
+                waited = budget.acquire(bytes + bytes / 8, give_up_at).await;
             }
             body = match again {
                 Some(again) if waited.is_some() => again,
                 _ => {
                     let why = "has too many unread responses";
-                    return self.refused(Code::Exhausted, why);
+                    return self.error_response(Code::Exhausted, why);
                 }
             };
         }
     }
 
     /// Returns the response, whose data have their places until they have gone.
-    fn keep(&self, answer: Whole, place: OwnedSemaphorePermit) -> Response<Body> {
-        if answer.bytes() > self.limits.short_bytes_max {
-pieces(
+    fn attach_permit(
+        &self,
+        answer: BufferedResponse,
+        place: OwnedSemaphorePermit,
+    ) -> Response<Body> {
+        if answer.size_bytes() > self.limits.short_bytes_max {
+            chunked_response(
                 answer,
                 place,
                 self.limits.short_bytes_max,
                 self.limits.pause,
             )
-} else {
-answer.held(place)
-}
+        } else {
+            answer.into_response(place)
+        }
     }
 
-    fn refused(&self, code: Code, why: &str) -> Response<Body> {
-        let error = Error::new(code, format!("{} {why}", self.name))
-            .hint("cancel calls whose responses are not being read, and retry when the others have \
-                 finished");
+    fn error_response(&self, code: Code, why: &str) -> Response<Body> {
+        let error = Error::new(code, format!("{} {why}", self.name)).hint(
+            "cancel calls whose responses are not being read, and retry when the others have \
+                 finished",
+        );
         Status::from(error).into_http()
     }
 }
 
-async fn call<S>(service: &mut S, request: Request<Body>) -> Response<Body>
+async fn call_service<S>(service: &mut S, request: Request<Body>) -> Response<Body>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
 {

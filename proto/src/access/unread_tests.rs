@@ -9,14 +9,14 @@ use http::HeaderMap;
 use http_body::{Body as _, Frame};
 
 use super::*;
+use crate::access::buffered::BufferedBody;
 use crate::access::method;
-use crate::access::whole::Frames;
 use crate::transport::{Peer, PeerRole};
 
 const SOON: Duration = Duration::from_millis(50);
 const LATE: Duration = Duration::from_secs(30);
 
-const SMALL: Limits = Limits {
+const SMALL: ResponseLimits = ResponseLimits {
     short_bytes_max: 10,
     short: 20,
     long: 100,
@@ -41,15 +41,15 @@ async fn size(mut body: Body) -> usize {
 }
 
 struct Lab {
-    unread: Unread,
+    unread: ResponseBudgets,
     /// Number of calls that the service has answered.
     calls: Arc<AtomicUsize>,
 }
 
 impl Lab {
-    fn new(limits: Limits) -> Self {
+    fn new(limits: ResponseLimits) -> Self {
         Self {
-            unread: Unread::new(limits),
+            unread: ResponseBudgets::new(limits),
             calls: Arc::default(),
         }
     }
@@ -73,7 +73,7 @@ impl Lab {
         };
         let caller = Caller::Certified(peer, ([10, 0, 0, 1], 1).into());
         let method = method(&format!("/skep.v1.Control/{path}")).unwrap();
-        let room = self.unread.room(method, &caller).unwrap();
+        let room = self.unread.budget_for(method, &caller).unwrap();
         let calls = self.calls.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
             let calls = calls.clone();
@@ -81,13 +81,13 @@ impl Lab {
                 let data = Bytes::from(vec![7; size(request.into_body()).await]);
                 calls.fetch_add(1, Ordering::SeqCst);
                 let answer = [Frame::data(data), Frame::trailers(HeaderMap::new())];
-                Ok::<_, Infallible>(Response::new(Body::new(Frames(answer.into()))))
+                Ok::<_, Infallible>(Response::new(Body::new(BufferedBody(answer.into()))))
             }
         });
         let asked = Frame::data(Bytes::from(vec![0; bytes]));
-        let request = Request::new(Body::new(Frames([asked].into())));
+        let request = Request::new(Body::new(BufferedBody([asked].into())));
         async move {
-            let answer = room.answer(service, request);
+            let answer = room.respond(service, request);
             tokio::time::timeout(LATE, answer).await.unwrap()
         }
     }
@@ -122,7 +122,7 @@ async fn an_answer_waits_until_earlier_ones_are_read_and_nothing_is_kept_for_it(
 
 #[tokio::test]
 async fn data_take_room_until_the_connection_has_sent_them() {
-    let lab = Lab::new(Limits {
+    let lab = Lab::new(ResponseLimits {
         wait: SOON,
         ..SMALL
     });
@@ -135,19 +135,22 @@ async fn data_take_room_until_the_connection_has_sent_them() {
     }
     let refused = refusal(&lab.call("ann", "Get", 1).await);
     assert_eq!(refused.code(), Code::Exhausted);
-    assert!(refused.message.contains("ann has too many unread"), "{refused}");
+    assert!(
+        refused.message.contains("ann has too many unread"),
+        "{refused}"
+    );
     buffered.pop();
     assert_eq!(size(lab.call("ann", "Get", 1).await.into_body()).await, 1);
 }
 
 #[tokio::test]
 async fn a_long_answer_that_nobody_reads_is_dropped() {
-    let lab = Lab::new(Limits {
+    let lab = Lab::new(ResponseLimits {
         pause: SOON,
         ..SMALL
     });
     let mut unread = lab.call("ann", "List", 100).await.into_body();
-    let room = lab.unread.long.of("ann".to_owned());
+    let room = lab.unread.long.semaphore_for("ann".to_owned());
     let free = async {
         while room.available_permits() < 100 {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -162,7 +165,7 @@ async fn a_long_answer_that_nobody_reads_is_dropped() {
 
 #[tokio::test]
 async fn a_write_has_room_before_it_begins() {
-    let lab = Lab::new(Limits {
+    let lab = Lab::new(ResponseLimits {
         wait: SOON,
         ..SMALL
     });
@@ -180,6 +183,6 @@ async fn a_write_has_room_before_it_begins() {
 fn every_method_with_room_exists_and_one_answer_fits() {
     assert!(READS.iter().all(|path| method(path).is_some()));
     assert!(method(WRITE).is_some());
-    let limits = Unread::default().limits;
+    let limits = ResponseBudgets::default().limits;
     assert!(limits.long >= crate::access::ANSWER_BYTES_MAX && limits.writes >= limits.write);
 }

@@ -9,7 +9,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::table::Method;
-use crate::transport::{Caller, network};
+use crate::transport::{Caller, rate_limit_addr};
 use crate::{Error, Result};
 
 /// Maximum burst of calls, as seconds of the method's rate limit.
@@ -19,7 +19,7 @@ const SOURCES_MAX: usize = 4_096;
 
 /// One caller of one method.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Key {
+enum UsageKey {
     /// Network of a caller without a certificate.
     Source(IpAddr, &'static str),
     /// Name in a certificate.
@@ -28,38 +28,38 @@ enum Key {
 
 /// Token bucket for new calls, and number of open ones.
 #[derive(Debug, Clone, Copy)]
-struct Used {
+struct CallerUsage {
     open: u32,
     begun: f64,
     at: Instant,
 }
 
-impl Used {
-    fn decayed(self, per_second: u32, now: Instant) -> f64 {
+impl CallerUsage {
+    fn recent_calls(self, per_second: u32, now: Instant) -> f64 {
         let passed = now.saturating_duration_since(self.at).as_secs_f64();
         (self.begun - passed * f64::from(per_second)).max(0.0)
     }
 }
 
 #[derive(Debug, Default)]
-struct Calls {
-    all: HashMap<Key, Used>,
+struct UsageTable {
+    all: HashMap<UsageKey, CallerUsage>,
     /// Number of entries at which unused ones are removed.
     prune_at: usize,
 }
 
 /// Calls of all callers that have limits, shared by clones.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Usage(Arc<Mutex<Calls>>);
+pub(super) struct RateLimiter(Arc<Mutex<UsageTable>>);
 
 /// Open call, which ends on drop.
 #[derive(Debug)]
-pub(super) struct Open {
-    usage: Usage,
-    key: Key,
+pub(super) struct OpenCall {
+    usage: RateLimiter,
+    key: UsageKey,
 }
 
-impl Drop for Open {
+impl Drop for OpenCall {
     fn drop(&mut self) {
         let mut calls = self.usage.0.lock();
         if let Some(used) = calls.all.get_mut(&self.key) {
@@ -68,31 +68,36 @@ impl Drop for Open {
     }
 }
 
-impl Usage {
+impl RateLimiter {
     /// Counts a call, or refuses it if over a limit. `caller` must not be a manager or local.
-    pub fn begin(&self, method: &'static Method, caller: &Caller, now: Instant) -> Result<Open> {
+    pub fn begin_call(
+        &self,
+        method: &'static Method,
+        caller: &Caller,
+        now: Instant,
+    ) -> Result<OpenCall> {
         let mut calls = self.0.lock();
         calls.prune(now);
         let key = match caller {
-            Caller::Certified(peer, _) => Key::Name(peer.node_id.clone(), method.path),
+            Caller::Certified(peer, _) => UsageKey::Name(peer.node_id.clone(), method.path),
             Caller::Unknown(remote) => {
-                let own = Key::Source(network(remote.ip()), method.path);
+                let own = UsageKey::Source(rate_limit_addr(remote.ip()), method.path);
                 let is_full = calls.all.len() >= SOURCES_MAX && !calls.all.contains_key(&own);
                 if is_full {
-Key::Source(IpAddr::V6(Ipv6Addr::UNSPECIFIED), method.path)
-} else {
-own
-}
+                    UsageKey::Source(IpAddr::V6(Ipv6Addr::UNSPECIFIED), method.path)
+                } else {
+                    own
+                }
             }
-            Caller::Local => Key::Name(String::new(), method.path),
+            Caller::Local => UsageKey::Name(String::new(), method.path),
         };
-        let used = calls.all.entry(key.clone()).or_insert(Used {
+        let used = calls.all.entry(key.clone()).or_insert(CallerUsage {
             open: 0,
             begun: 0.0,
             at: now,
         });
         let rate = method.per_second_max;
-        let begun = used.decayed(rate, now);
+        let begun = used.recent_calls(rate, now);
         let refused = if used.open >= method.concurrent_max {
             Some(format!("{} open", method.concurrent_max))
         } else if rate > 0 && begun + 1.0 > f64::from(rate) * BURST_SECONDS {
@@ -104,40 +109,40 @@ own
             return Err(Error::unavailable(format!(
                 "too many calls to {} from {}: the limit is {limit}",
                 method.path,
-                name(caller)
+                caller_name(caller)
             ))
             .hint("try again in a few seconds"));
         }
-        *used = Used {
+        *used = CallerUsage {
             open: used.open + 1,
             begun: begun + 1.0,
             at: now,
         };
         drop(calls);
-        Ok(Open {
+        Ok(OpenCall {
             usage: self.clone(),
             key,
         })
     }
 }
 
-impl Calls {
+impl UsageTable {
     /// Removes callers without open or recent calls, whenever the number of callers has doubled.
     fn prune(&mut self, now: Instant) {
         if self.all.len() < self.prune_at.max(SOURCES_MAX) {
             return;
         }
-        let is_used = |key: &Key, used: &Used| {
-            let (Key::Source(_, path) | Key::Name(_, path)) = key;
+        let is_used = |key: &UsageKey, used: &CallerUsage| {
+            let (UsageKey::Source(_, path) | UsageKey::Name(_, path)) = key;
             let rate = super::method(path).map_or(0, |method| method.per_second_max);
-            used.open > 0 || (rate > 0 && used.decayed(rate, now) > 0.0)
+            used.open > 0 || (rate > 0 && used.recent_calls(rate, now) > 0.0)
         };
         self.all.retain(|key, used| is_used(key, used));
         self.prune_at = self.all.len().saturating_mul(2);
     }
 }
 
-fn name(caller: &Caller) -> String {
+fn caller_name(caller: &Caller) -> String {
     match caller {
         Caller::Certified(peer, _) => peer.node_id.clone(),
         Caller::Unknown(remote) => remote.ip().to_string(),
@@ -158,37 +163,37 @@ mod tests {
 
     #[test]
     fn a_flood_from_one_address_stops_nobody_else() {
-        let (usage, now) = (Usage::default(), Instant::now());
+        let (usage, now) = (RateLimiter::default(), Instant::now());
         let method = method("/skep.v1.Identity/Issue").unwrap();
         let (loud, calm) = (from([10, 0, 0, 1]), from([10, 0, 0, 2]));
-        let begun = (0..1000).filter(|_| usage.begin(method, &loud, now).is_ok());
+        let begun = (0..1000).filter(|_| usage.begin_call(method, &loud, now).is_ok());
         assert_eq!(begun.count(), 200);
-        assert!(usage.begin(method, &calm, now).is_ok());
+        assert!(usage.begin_call(method, &calm, now).is_ok());
         let later = now + Duration::from_secs(1);
-        assert!(usage.begin(method, &loud, later).is_ok());
+        assert!(usage.begin_call(method, &loud, later).is_ok());
     }
 
     #[test]
     fn open_calls_are_counted_until_they_end() {
-        let (usage, now) = (Usage::default(), Instant::now());
+        let (usage, now) = (RateLimiter::default(), Instant::now());
         let method = method("/skep.v1.Identity/Issue").unwrap();
         let caller = from([10, 0, 0, 1]);
-        let mut open: Vec<Open> = (0..method.concurrent_max)
-            .map(|_| usage.begin(method, &caller, now).unwrap())
+        let mut open: Vec<OpenCall> = (0..method.concurrent_max)
+            .map(|_| usage.begin_call(method, &caller, now).unwrap())
             .collect();
-        let refused = usage.begin(method, &caller, now).unwrap_err();
+        let refused = usage.begin_call(method, &caller, now).unwrap_err();
         assert!(refused.is_retryable());
         assert!(refused.message.contains("64 open"), "{refused}");
         open.pop();
-        assert!(usage.begin(method, &caller, now).is_ok());
+        assert!(usage.begin_call(method, &caller, now).is_ok());
     }
 
     #[test]
     fn the_number_of_addresses_told_apart_is_bounded() {
-        let (usage, now) = (Usage::default(), Instant::now());
+        let (usage, now) = (RateLimiter::default(), Instant::now());
         let method = method("/skep.v1.Identity/Issue").unwrap();
         for n in 0..10_000u32 {
-            let _ = usage.begin(method, &from(n.to_be_bytes()), now);
+            let _ = usage.begin_call(method, &from(n.to_be_bytes()), now);
         }
         let calls = usage.0.lock();
         assert!(calls.all.len() <= SOURCES_MAX + 1, "{}", calls.all.len());

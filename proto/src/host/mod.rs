@@ -22,18 +22,18 @@ use tokio::task::JoinHandle;
 pub use net::{Listener, SimulatedListener, SimulatedStream, Stream, connect, listen};
 
 /// Boxed future of a [`Simulation`].
-pub type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub type SimulationFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Network and threads of a simulated host.
 pub trait Simulation {
     /// Connects to `host:port`.
-    fn connect(&self, addr: &str) -> Pending<io::Result<Box<dyn SimulatedStream>>>;
+    fn connect(&self, addr: &str) -> SimulationFuture<io::Result<Box<dyn SimulatedStream>>>;
 
     /// Listens at an address.
     fn listen(&self, addr: SocketAddr) -> io::Result<Box<dyn SimulatedListener>>;
 
     /// Waits for as long as work on another thread would take. The work then runs at once.
-    fn blocking_delay(&self) -> Pending<()>;
+    fn blocking_delay(&self) -> SimulationFuture<()>;
 
     /// Returns a value for a threshold that a short simulation would never reach.
     fn threshold(&self, usual: u64) -> u64;
@@ -48,18 +48,18 @@ pub fn simulate(simulation: Rc<dyn Simulation>) {
     SIMULATION.set(Some(simulation));
 }
 
-fn simulation() -> Option<Rc<dyn Simulation>> {
+fn current_simulation() -> Option<Rc<dyn Simulation>> {
     SIMULATION.with_borrow(Clone::clone)
 }
 
 /// Whether this thread runs a simulation, and so must not start others.
 pub fn is_simulated() -> bool {
-    simulation().is_some()
+    current_simulation().is_some()
 }
 
 /// Returns `usual`, or a lower value in a simulation, so that what is rare happens there too.
 pub fn threshold(usual: u64) -> u64 {
-    simulation().map_or(usual, |simulation| simulation.threshold(usual))
+    current_simulation().map_or(usual, |simulation| simulation.threshold(usual))
 }
 
 /// Runs `work` where it may block on a disk or use a processor for long. It must not wait for a
@@ -67,7 +67,7 @@ pub fn threshold(usual: u64) -> u64 {
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    let Some(simulation) = simulation() else {
+    let Some(simulation) = current_simulation() else {
         return tokio::task::spawn_blocking(work);
     };
     let delay = simulation.blocking_delay();
@@ -89,7 +89,7 @@ pub fn spawn_consumer<T: Send + 'static>(
     if is_simulated() {
         tokio::spawn(async move {
             while queue.recv_many(&mut batch, batch_max).await > 0 {
-                let delay = simulation().map(|simulation| simulation.blocking_delay());
+                let delay = current_simulation().map(|simulation| simulation.blocking_delay());
                 if let Some(delay) = delay {
                     delay.await;
                 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::simulation;
+use super::current_simulation;
 use crate::transport;
 
 /// Connection in a simulated network.
@@ -46,7 +46,7 @@ pub enum Listener {
 
 /// Connects to `host:port`.
 pub async fn connect(addr: &str) -> io::Result<Stream> {
-    let simulated = simulation().map(|simulation| simulation.connect(addr));
+    let simulated = current_simulation().map(|simulation| simulation.connect(addr));
     match simulated {
         Some(connecting) => connecting.await.map(Stream::Simulated),
         None => TcpStream::connect(addr).await.map(Stream::Real),
@@ -55,7 +55,7 @@ pub async fn connect(addr: &str) -> io::Result<Stream> {
 
 /// Listens at `addr`, as [`transport::listen`] does.
 pub fn listen(addr: SocketAddr) -> io::Result<Listener> {
-    match simulation() {
+    match current_simulation() {
         Some(simulation) => simulation.listen(addr).map(Listener::Simulated),
         None => transport::listen(addr).map(Listener::Real),
     }

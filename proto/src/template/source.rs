@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::{Fault, fault};
+use super::{TemplateError, error_at};
 
 /// Maximum nesting of parentheses.
 const PARENTHESES_MAX: usize = 32;
@@ -13,9 +13,9 @@ const PARENTHESES_MAX: usize = 32;
 const ELSE_IFS_MAX: usize = 100;
 
 /// Returns the template with characters in place of their numbers; fails if it is nested too deeply.
-pub fn prepare(text: &str) -> Result<Cow<'_, str>, Fault> {
-    let wrong = |at, message| fault(text.as_bytes(), at, message);
-    let quoted = check(text).map_err(|at| wrong(at, "it is nested too deeply"))?;
+pub fn prepare(text: &str) -> Result<Cow<'_, str>, TemplateError> {
+    let wrong = |at, message| error_at(text.as_bytes(), at, message);
+    let quoted = scan_actions(text).map_err(|at| wrong(at, "it is nested too deeply"))?;
     if quoted.is_empty() {
         return Ok(Cow::Borrowed(text));
     }
@@ -26,10 +26,10 @@ pub fn prepare(text: &str) -> Result<Cow<'_, str>, Fault> {
         done = range.end;
         let inner = text.get(range.clone()).unwrap_or_default();
         let characters = if before.ends_with('`') {
-Some(inner.replace('\\', "\\\\"))
-} else {
-spell(inner)
-};
+            Some(inner.replace('\\', "\\\\"))
+        } else {
+            unescape_numeric(inner)
+        };
         spelled.push_str(&characters.ok_or_else(|| {
             let message = "invalid numeric escape; use the character itself";
             wrong(range.start, message)
@@ -41,7 +41,7 @@ spell(inner)
 
 /// Returns where quoted texts with numbers of characters are; fails with the place where the template is
 /// nested too deeply.
-fn check(text: &str) -> Result<Vec<Range<usize>>, usize> {
+fn scan_actions(text: &str) -> Result<Vec<Range<usize>>, usize> {
     let (mut rest, mut quoted) = (text, Vec::new());
     // For each open block, its number of `else if`; and their sum.
     let (mut blocks, mut else_ifs) = (Vec::new(), 0_usize);
@@ -55,10 +55,10 @@ fn check(text: &str) -> Result<Vec<Range<usize>>, usize> {
             rest = comment.split_once("*/").unwrap_or_default().1;
             continue;
         }
-        let (first, after) = word(action);
+        let (first, after) = split_word(action);
         match first {
             "if" | "range" | "with" | "block" | "define" => blocks.push(0),
-            "else" if word(after).0 == "if" => {
+            "else" if split_word(after).0 == "if" => {
                 else_ifs += 1;
                 if let Some(own) = blocks.last_mut() {
                     *own += 1;
@@ -86,7 +86,7 @@ fn is_space(c: char) -> bool {
 }
 
 /// Returns the word with which the text begins, and the rest.
-fn word(text: &str) -> (&str, &str) {
+fn split_word(text: &str) -> (&str, &str) {
     let text = text.trim_start_matches(is_space);
     let end = text.find(|c: char| !c.is_alphanumeric() && c != '_');
     text.split_at(end.unwrap_or(text.len()))
@@ -105,7 +105,7 @@ fn skip_action(action: &str, mut quoted: impl FnMut(usize, &str)) -> (usize, &st
             }
             ')' => depth = depth.saturating_sub(1),
             '"' | '\'' | '`' => {
-                let end = end_of_quoted(rest, c);
+                let end = quoted_len(rest, c);
                 let (inner, after) = rest.split_at(end);
                 quoted(rest.len(), inner);
                 rest = after.get(1..).unwrap_or_default();
@@ -119,7 +119,7 @@ fn skip_action(action: &str, mut quoted: impl FnMut(usize, &str)) -> (usize, &st
 
 /// Returns the length of a quoted text. Like the engine, takes a quote after any number of backslashes
 /// for a part of it.
-fn end_of_quoted(text: &str, quote: char) -> usize {
+fn quoted_len(text: &str, quote: char) -> usize {
     let mut escaped = false;
     let end = text.find(|c: char| {
         let ends = c == quote && !escaped;
@@ -130,7 +130,7 @@ fn end_of_quoted(text: &str, quote: char) -> usize {
 }
 
 /// Replaces the numbers in a quoted text by their characters; `None` if there is no such character.
-fn spell(quoted: &str) -> Option<String> {
+fn unescape_numeric(quoted: &str) -> Option<String> {
     // Bytes, as several numbers can be one character: `\xc3\xa9`.
     let (mut spelled, mut rest) = (Vec::new(), quoted);
     while let Some((before, escape)) = rest.split_once('\\') {

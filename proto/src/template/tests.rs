@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn facts() -> Facts {
-    Facts {
+fn facts() -> TemplateContext {
+    TemplateContext {
         service_id: "s1".into(),
         service_name: "web".into(),
         service_labels: [("zone".into(), "eu".into()), ("a.b/c".into(), "x".into())].into(),
@@ -35,7 +35,7 @@ impl Contents for Task {
     }
 }
 
-fn file(text: &str) -> Result<String, Fault> {
+fn file(text: &str) -> Result<String, TemplateError> {
     expand_file(text.as_bytes(), &facts(), Rc::new(Task))
         .map(|bytes| String::from_utf8(bytes).unwrap())
 }
@@ -211,7 +211,7 @@ fn many_calls_in_each_round_of_a_loop_are_cut_off() {
     assert!(message.contains("did not finish within 2s"), "{message}");
 
     let too_long = "template expansion timed out";
-    let allowance = Allowance::begin();
+    let allowance = TimeBudget::begin();
     assert_eq!(check("{{.Task.Slot}}"), Ok(()));
     assert_eq!(check(&busy).unwrap_err().message, too_long);
     let next = check(r#"{{len "a"}}"#).unwrap_err();

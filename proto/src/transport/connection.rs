@@ -22,20 +22,20 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 pub struct TlsConnection {
     pub(super) stream: TlsStream<Stream>,
     pub(super) info: PeerInfo,
-    pub(super) stranger: Option<Stranger>,
+    pub(super) stranger: Option<AnonymousTimeouts>,
     /// Semaphore permits that count the connection for as long as it is open.
     pub(super) _places: Vec<OwnedSemaphorePermit>,
 }
 
 /// Time limits on the connection of a client without a certificate.
 #[derive(Debug)]
-pub(super) struct Stranger {
+pub(super) struct AnonymousTimeouts {
     /// Time at which the connection ends in any case; `end` comes earlier if the client is idle.
     until: Instant,
     end: Pin<Box<Sleep>>,
 }
 
-impl Stranger {
+impl AnonymousTimeouts {
     /// Limits a connection to `duration`, and its idle time to `IDLE_MAX`.
     pub fn new(duration: Duration) -> Self {
         Self {
@@ -45,11 +45,11 @@ impl Stranger {
     }
 
     /// Whether the connection has to end. Wakes the Tokio task at that time.
-    fn is_over(&mut self, cx: &mut Context<'_>) -> bool {
+    fn has_timed_out(&mut self, cx: &mut Context<'_>) -> bool {
         self.end.as_mut().poll(cx).is_ready()
     }
 
-    fn heard(&mut self) {
+    fn record_activity(&mut self) {
         let end = self.until.min(Instant::now() + IDLE_MAX);
         self.end.as_mut().reset(end);
     }
@@ -79,12 +79,12 @@ impl AsyncRead for TlsConnection {
         let Some(stranger) = &mut this.stranger else {
             return Pin::new(&mut this.stream).poll_read(cx, buf);
         };
-        if stranger.is_over(cx) {
+        if stranger.has_timed_out(cx) {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         let read = Pin::new(&mut this.stream).poll_read(cx, buf);
         if read.is_ready() {
-            stranger.heard();
+            stranger.record_activity();
         }
         read
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rustls::client::{Resumption, Tls12Resumption};
 use rustls::crypto::ring::{Ticketer, default_provider};
 use rustls::sign::SigningKey;
@@ -12,8 +12,8 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::begun::{Callers, Servers};
-use super::expired::statement;
+use super::clock_skew::{ClientVerifier, ServerVerifier};
+use super::expired::renewal_statement;
 use super::peer::Peer;
 
 /// Error in the PEM files of credentials.
@@ -39,7 +39,7 @@ pub enum CredentialError {
 /// Maximum addresses with cached session tickets, which is more than any swarm has managers.
 const KNOWN_MAX: usize = 32;
 
-struct Material {
+struct TlsMaterial {
     peer: Peer,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
@@ -53,7 +53,7 @@ struct Material {
 /// Shared handle to a node's TLS credentials. After [`Credentials::replace`], all clones use the
 /// new ones for new connections.
 #[derive(Clone)]
-pub struct Credentials(Arc<ArcSwap<Material>>);
+pub struct Credentials(Arc<ArcSwap<TlsMaterial>>);
 
 impl std::fmt::Debug for Credentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -65,14 +65,14 @@ impl Credentials {
     /// Creates credentials from PEM: the certificate with its chain up to the root, its private
     /// key, and the roots to trust.
     pub fn from_pem(cert: &[u8], key: &[u8], roots: &[u8]) -> Result<Self, CredentialError> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(material(
+        Ok(Self(Arc::new(ArcSwap::from_pointee(parse_material(
             cert, key, roots,
         )?))))
     }
 
     /// Replaces the credentials; open connections keep the old ones.
     pub fn replace(&self, cert: &[u8], key: &[u8], roots: &[u8]) -> Result<(), CredentialError> {
-        self.0.store(Arc::new(material(cert, key, roots)?));
+        self.0.store(Arc::new(parse_material(cert, key, roots)?));
         Ok(())
     }
 
@@ -96,21 +96,21 @@ impl Credentials {
         let key = self.0.load().key.clone();
         let signer = key
             .choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256])
-            .ok_or_else(|| rustls::Error::General("the key is not an ECDSA P-256 key".to_owned()))?;
-        Ok(signer.sign(&statement(csr_pem))?)
+            .ok_or_else(|| {
+                rustls::Error::General("the key is not an ECDSA P-256 key".to_owned())
+            })?;
+        Ok(signer.sign(&renewal_statement(csr_pem))?)
     }
 
-    pub(super) fn server(&self) -> Arc<ServerConfig> {
+    pub(super) fn server_config(&self) -> Arc<ServerConfig> {
         self.0.load().server.clone()
     }
 
     /// Returns the client configuration for `addr`. It resumes the last TLS session if the manager
     /// still accepts the ticket.
-    pub(super) fn client(&self, addr: &str) -> Arc<ClientConfig> {
+    pub(super) fn client_config(&self, addr: &str) -> Arc<ClientConfig> {
         let material = self.0.load();
-        let mut known = material
-            .known
-            .lock();
+        let mut known = material.known.lock();
         if let Some(client) = known.get(addr) {
             return client.clone();
         }
@@ -126,7 +126,7 @@ impl Credentials {
     }
 }
 
-pub(super) fn certificates(
+pub(super) fn parse_certificates(
     what: &'static str,
     pem: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
@@ -141,14 +141,14 @@ pub(super) fn certificates(
 
 pub(super) fn root_store(pem: &[u8]) -> Result<RootCertStore, CredentialError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates("root certificate", pem)? {
+    for certificate in parse_certificates("root certificate", pem)? {
         roots.add(certificate)?;
     }
     Ok(roots)
 }
 
-fn material(cert: &[u8], key: &[u8], roots: &[u8]) -> Result<Material, CredentialError> {
-    let chain = certificates("certificate", cert)?;
+fn parse_material(cert: &[u8], key: &[u8], roots: &[u8]) -> Result<TlsMaterial, CredentialError> {
+    let chain = parse_certificates("certificate", cert)?;
     let private =
         || PrivateKeyDer::from_pem_slice(key).map_err(|e| CredentialError::Pem("private key", e));
     let store = Arc::new(root_store(roots)?);
@@ -163,7 +163,7 @@ fn material(cert: &[u8], key: &[u8], roots: &[u8]) -> Result<Material, Credentia
     // the identity service to join; each RPC checks its caller.
     let mut server = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
-        .with_client_cert_verifier(Callers::of(store.clone())?)
+        .with_client_cert_verifier(ClientVerifier::from_roots(store.clone())?)
         .with_single_cert(chain.clone(), private()?)?;
     server.alpn_protocols = vec![b"h2".to_vec()];
     // Session resumption skips the verification of certificates, the most expensive part of
@@ -178,12 +178,12 @@ fn material(cert: &[u8], key: &[u8], roots: &[u8]) -> Result<Material, Credentia
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Servers::of(store)?)
+        .with_custom_certificate_verifier(ServerVerifier::from_roots(store)?)
         .with_client_auth_cert(chain, private()?)?;
     client.alpn_protocols = vec![b"h2".to_vec()];
     client.resumption = Resumption::disabled();
 
-    Ok(Material {
+    Ok(TlsMaterial {
         peer,
         server: Arc::new(server),
         client: Arc::new(client),

@@ -14,7 +14,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use super::begun::Servers;
+use super::clock_skew::ServerVerifier;
 use super::credentials::{CredentialError, Credentials, root_store};
 use super::peer::PeerRole;
 use crate::host::{self, Stream};
@@ -67,14 +67,16 @@ impl Default for DialOptions {
 }
 
 impl Trust {
-    pub(super) fn client(&self, addr: &str) -> Result<Arc<ClientConfig>, CredentialError> {
+    pub(super) fn client_config(&self, addr: &str) -> Result<Arc<ClientConfig>, CredentialError> {
         match self {
-            Self::Credentials(credentials) => Ok(credentials.client(addr)),
+            Self::Credentials(credentials) => Ok(credentials.client_config(addr)),
             Self::Root(pem) => {
                 let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
                     .with_safe_default_protocol_versions()?
                     .dangerous()
-                    .with_custom_certificate_verifier(Servers::of(Arc::new(root_store(pem)?))?)
+                    .with_custom_certificate_verifier(ServerVerifier::from_roots(Arc::new(
+                        root_store(pem)?,
+                    ))?)
                     .with_no_client_auth();
                 config.alpn_protocols = vec![b"h2".to_vec()];
                 Ok(Arc::new(config))
@@ -83,7 +85,7 @@ impl Trust {
                 let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
                     .with_safe_default_protocol_versions()?
                     .dangerous()
-                    .with_custom_certificate_verifier(Arc::new(AnyServer))
+                    .with_custom_certificate_verifier(Arc::new(AcceptAnyServer))
                     .with_no_client_auth();
                 config.alpn_protocols = vec![b"h2".to_vec()];
                 Ok(Arc::new(config))
@@ -122,7 +124,10 @@ impl Connector {
 
     /// Makes one attempt to connect, with TCP and TLS.
     async fn open(self) -> io::Result<TokioIo<TlsStream<Stream>>> {
-        let config = self.trust.client(&self.addr).map_err(io::Error::other)?;
+        let config = self
+            .trust
+            .client_config(&self.addr)
+            .map_err(io::Error::other)?;
         let name = match self.options.node_id {
             Some(node_id) => ServerName::try_from(node_id).map_err(io::Error::other)?,
             None => ServerName::try_from(PeerRole::Manager.unit()).map_err(io::Error::other)?,
@@ -162,7 +167,7 @@ pub async fn dial(addr: &str, trust: &Trust, options: &DialOptions) -> Result<Ch
     endpoint(options)
         .connect_with_connector(service_fn(move |_: Uri| connector.clone().open()))
         .await
-        .map_err(|e| Error::unavailable(format!("cannot connect to {addr}: {}", chain(&e))))
+        .map_err(|e| Error::unavailable(format!("cannot connect to {addr}: {}", root_cause(&e))))
 }
 
 /// Creates a channel that connects at its first call.
@@ -173,7 +178,7 @@ pub fn dial_lazy(addr: &str, trust: &Trust, options: &DialOptions) -> Channel {
 }
 
 /// Formats the root cause of an error, or the error itself if it has none.
-fn chain(error: &dyn std::error::Error) -> String {
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut text = String::new();
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -190,9 +195,9 @@ fn chain(error: &dyn std::error::Error) -> String {
 /// Verifier that accepts any certificate. Only for fetching a root
 /// certificate that is then compared with the digest in a join token.
 #[derive(Debug)]
-struct AnyServer;
+struct AcceptAnyServer;
 
-impl ServerCertVerifier for AnyServer {
+impl ServerCertVerifier for AcceptAnyServer {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -9,8 +9,8 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::UnixTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::begun::Callers;
-use super::credentials::{certificates, root_store};
+use super::clock_skew::ClientVerifier;
+use super::credentials::{parse_certificates, root_store};
 use super::peer::{CERT_BACKDATE_NS, Peer, validity_ns};
 use crate::{Error, Result};
 
@@ -18,27 +18,27 @@ use crate::{Error, Result};
 const PURPOSE: &[u8] = b"skep: renew an expired certificate\n";
 
 /// Returns what the owner of an expired certificate signs: its request for a new one.
-pub(super) fn statement(csr_pem: &[u8]) -> Vec<u8> {
+pub(super) fn renewal_statement(csr_pem: &[u8]) -> Vec<u8> {
     [PURPOSE, csr_pem].concat()
 }
 
 /// Certificate whose owner has proved that it has the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expired {
+pub struct ExpiredCertificate {
     /// Identity in the certificate.
     pub peer: Peer,
     /// When it was issued, Unix ns.
     pub issued_ns: i64,
 }
 
-impl Expired {
+impl ExpiredCertificate {
     /// Verifies that one of `roots` issued the certificate, and that `signature` of the signing request
     /// was made with its key. All arguments but the signature are PEM.
     pub fn verify(cert: &[u8], signature: &[u8], csr: &[u8], roots: &[u8]) -> Result<Self> {
         let refused = |why: &dyn std::fmt::Display| {
             Error::permission(format!("the expired certificate was rejected: {why}"))
         };
-        let chain = certificates("certificate", cert).map_err(|e| refused(&e))?;
+        let chain = parse_certificates("certificate", cert).map_err(|e| refused(&e))?;
         let Some((leaf, issuers)) = chain.split_first() else {
             return Err(refused(&"no certificate was sent"));
         };
@@ -49,14 +49,14 @@ impl Expired {
         // As of its last second, because it was good until then.
         let last = Duration::from_nanos(u64::try_from(until_ns).unwrap_or(0));
         let last = last.saturating_sub(Duration::from_secs(1));
-        Callers::of(Arc::new(roots))
+        ClientVerifier::from_roots(Arc::new(roots))
             .map_err(|e| refused(&e))?
             .verify_client_cert(leaf, issuers, UnixTime::since_unix_epoch(last))
             .map_err(|e| refused(&e))?;
         let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| refused(&e))?;
         let key = &parsed.public_key().subject_public_key.data;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
-            .verify(&statement(csr), signature)
+            .verify(&renewal_statement(csr), signature)
             .map_err(|_| refused(&"the caller does not have its private key"))?;
         Ok(Self {
             peer,
@@ -79,7 +79,7 @@ mod tests {
         let owner = Credentials::from_pem(cert.as_bytes(), key.as_bytes(), roots).unwrap();
         let signature = owner.sign_renewal(b"request").unwrap();
         let verify = |cert: &str, signature: &[u8], csr: &[u8], roots: &[u8]| {
-            Expired::verify(cert.as_bytes(), signature, csr, roots)
+            ExpiredCertificate::verify(cert.as_bytes(), signature, csr, roots)
         };
         let proved = verify(&cert, &signature, b"request", roots).unwrap();
         assert_eq!(proved.peer, owner.peer());

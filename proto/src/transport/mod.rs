@@ -6,11 +6,11 @@
 //! OU, which clients verify.
 
 mod addr;
-mod begun;
+mod admission;
+mod clock_skew;
 mod connection;
 mod credentials;
 mod dial;
-mod door;
 mod expired;
 mod network;
 mod origin;
@@ -21,16 +21,20 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+pub use crate::compat::transport::*;
 pub use addr::{DEFAULT_PORT, FORWARDED_METADATA, with_port};
 pub use connection::TlsConnection;
 pub use credentials::{CredentialError, Credentials};
 pub use dial::{DialOptions, Trust, dial, dial_lazy};
-pub use expired::Expired;
-pub(crate) use network::network;
-pub use origin::{Behalf, Origin, VIA_METADATA};
-pub(crate) use peer::caller_of;
-pub use peer::{CERT_BACKDATE_NS, Caller, Inside, Peer, PeerInfo, PeerRole, caller, validity_ns};
+pub use expired::ExpiredCertificate;
+pub(crate) use network::rate_limit_addr;
+pub use origin::{OnBehalfOf, Origin, VIA_METADATA};
+pub(crate) use peer::caller_from_extensions;
+pub use peer::{
+    CERT_BACKDATE_NS, Caller, InProcess, Peer, PeerInfo, PeerRole, caller, validity_ns,
+};
 pub use serve::{
-    AcceptOptions, Accepted, accept, accept_apart, accept_by_role, accept_on, accept_with, listen,
+    AcceptOptions, IncomingByRole, accept, accept_apart, accept_by_role, accept_on, accept_with,
+    listen,
 };
 pub use socket::{TASK_SOURCE_PORTS, tune};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use tonic::Request;
 use tonic::transport::server::UdsConnectInfo;
 
-use super::peer::{Caller, Inside, caller};
+use super::peer::{Caller, InProcess, caller};
 use crate::v1::ContextRole;
 
 /// Metadata key with which a client names the interface that its user works with.
@@ -15,10 +15,10 @@ const INTERFACES: &[&str] = &["dashboard"];
 /// API name of calls within the daemon.
 const VIA_DAEMON: &str = "daemon";
 
-/// Extension beside [`Inside`]: the client for which another API of the daemon makes a request, as
+/// Extension beside [`InProcess`]: the client for which another API of the daemon makes a request, as
 /// that API has authenticated it.
 #[derive(Debug, Clone)]
-pub struct Behalf {
+pub struct OnBehalfOf {
     /// Determines the client's rights.
     pub caller: Caller,
     /// Name of the client, and the API that it uses.
@@ -55,10 +55,10 @@ impl Origin {
     }
 
     /// Returns the origin of a request.
-    pub fn of<T>(request: &Request<T>) -> Self {
+    pub fn from_request<T>(request: &Request<T>) -> Self {
         let extensions = request.extensions();
-        let inside = extensions.get::<Inside>().is_some();
-        if let Some(behalf) = extensions.get::<Behalf>().filter(|_| inside) {
+        let inside = extensions.get::<InProcess>().is_some();
+        if let Some(behalf) = extensions.get::<OnBehalfOf>().filter(|_| inside) {
             return behalf.origin.clone();
         }
         let mut origin = match caller(request) {
@@ -101,7 +101,7 @@ mod tests {
             cluster_id: "c".to_owned(),
             not_after_ns: i64::MAX,
         };
-        let behalf = Behalf {
+        let behalf = OnBehalfOf {
             caller: Caller::Local,
             origin: Origin::local(Some(0), "docker"),
         };
@@ -113,18 +113,18 @@ mod tests {
         request.extensions_mut().insert(info);
         request.extensions_mut().insert(behalf.clone());
         assert_eq!(caller(&request), Ok(Caller::Certified(peer, from)));
-        let origin = Origin::of(&request);
+        let origin = Origin::from_request(&request);
         assert_eq!((origin.user.as_str(), origin.via.as_str()), ("ann", "skep"));
         assert_eq!(origin.role, ContextRole::Viewer);
 
         let mut request = Request::new(());
-        request.extensions_mut().insert(Inside);
-        assert_eq!(Origin::of(&request).via, "daemon");
-        assert!(Origin::of(&request).is_daemon());
+        request.extensions_mut().insert(InProcess);
+        assert_eq!(Origin::from_request(&request).via, "daemon");
+        assert!(Origin::from_request(&request).is_daemon());
         request.extensions_mut().insert(behalf.clone());
-        assert!(!Origin::of(&request).is_daemon());
+        assert!(!Origin::from_request(&request).is_daemon());
         assert_eq!(caller(&request), Ok(Caller::Local));
-        assert_eq!(Origin::of(&request), behalf.origin);
+        assert_eq!(Origin::from_request(&request), behalf.origin);
     }
 
     #[test]
@@ -135,10 +135,10 @@ mod tests {
             ("x", "daemon"),
         ] {
             let mut request = Request::new(());
-            request.extensions_mut().insert(Inside);
+            request.extensions_mut().insert(InProcess);
             let metadata = request.metadata_mut();
             metadata.insert(VIA_METADATA, named.parse().unwrap());
-            assert_eq!(Origin::of(&request).via, via);
+            assert_eq!(Origin::from_request(&request).via, via);
         }
     }
 }

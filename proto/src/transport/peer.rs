@@ -8,7 +8,7 @@ use tonic::Request;
 use tonic::transport::server::UdsConnectInfo;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::origin::Behalf;
+use super::origin::OnBehalfOf;
 use crate::v1::ContextRole;
 use crate::{Error, Result};
 
@@ -55,7 +55,7 @@ impl PeerRole {
     }
 
     /// Returns the role in the certificates of contexts with this role; `None` if it is unknown.
-    pub fn of_context(role: ContextRole) -> Option<Self> {
+    pub fn from_context_role(role: ContextRole) -> Option<Self> {
         let found = CONTEXTS.iter().find(|(_, given)| *given == role);
         found.map(|(role, _)| *role)
     }
@@ -132,9 +132,9 @@ pub struct PeerInfo {
 }
 
 /// Extension that marks a request from within the daemon's process. No listener adds it, so a
-/// remote caller cannot forge it. A [`Behalf`] beside it names the client that it is made for.
+/// remote caller cannot forge it. A [`OnBehalfOf`] beside it names the client that it is made for.
 #[derive(Debug, Clone, Copy)]
-pub struct Inside;
+pub struct InProcess;
 
 /// Origin of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -174,19 +174,19 @@ impl Caller {
 
 /// Returns the origin of a request.
 pub fn caller<T>(request: &Request<T>) -> Result<Caller> {
-    caller_of(request.extensions())
+    caller_from_extensions(request.extensions())
 }
 
 /// Returns the origin of a request with these extensions.
-pub(crate) fn caller_of(extensions: &http::Extensions) -> Result<Caller> {
+pub(crate) fn caller_from_extensions(extensions: &http::Extensions) -> Result<Caller> {
     if let Some(info) = extensions.get::<PeerInfo>() {
         return Ok(match &info.peer {
             Some(peer) => Caller::Certified(peer.clone(), info.remote),
             None => Caller::Unknown(info.remote),
         });
     }
-    if extensions.get::<Inside>().is_some() {
-        let behalf = extensions.get::<Behalf>();
+    if extensions.get::<InProcess>().is_some() {
+        let behalf = extensions.get::<OnBehalfOf>();
         return Ok(behalf.map_or(Caller::Local, |behalf| behalf.caller.clone()));
     }
     if extensions.get::<UdsConnectInfo>().is_some() {

@@ -10,9 +10,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::admission::Admission;
 use super::connection::TlsConnection;
 use super::credentials::Credentials;
-use super::door::Door;
 use super::peer::PeerRole;
 use crate::host::Listener;
 
@@ -22,7 +22,7 @@ const BACKLOG: u32 = 4_096;
 /// Maximum accepted connections that wait for the gRPC server.
 const READY_MAX: usize = 16;
 
-type Sender = mpsc::Sender<io::Result<TlsConnection>>;
+type ConnectionSender = mpsc::Sender<io::Result<TlsConnection>>;
 
 /// Limits on unauthenticated connections. One source address gets three quarters of the pending
 /// connections, half of the handshakes, and a quarter of the connections without a certificate.
@@ -68,7 +68,7 @@ pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
     socket.set_reuseaddr(true)?;
-    super::socket::ignore_tasks(&socket)?;
+    super::socket::drop_task_packets(&socket)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
 }
@@ -89,12 +89,12 @@ pub fn accept_with(
     options: AcceptOptions,
 ) -> ReceiverStream<io::Result<TlsConnection>> {
     let (sender, connections) = mpsc::channel(READY_MAX);
-    let ways = Ways {
+    let ways = RoleChannels {
         managers: sender.clone(),
         members: sender.clone(),
         strangers: sender,
     };
-    receive(
+    accept_loop(
         listener.into(),
         credentials,
         options,
@@ -114,19 +114,19 @@ pub fn accept_apart(
 ) -> [ReceiverStream<io::Result<TlsConnection>>; 2] {
     let (managers, of_managers) = mpsc::channel(READY_MAX);
     let (others, of_others) = mpsc::channel(READY_MAX);
-    let ways = Ways {
+    let ways = RoleChannels {
         managers,
         members: others.clone(),
         strangers: others,
     };
-    receive(listener.into(), credentials, options, ways, threads);
+    accept_loop(listener.into(), credentials, options, ways, threads);
     [of_managers, of_others].map(ReceiverStream::new)
 }
 
 /// Accepted connections, in one stream per kind of client
 /// certificate, so that each kind can be served with its own limits.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct IncomingByRole {
     /// Connections from managers.
     pub managers: ReceiverStream<io::Result<TlsConnection>>,
     /// Connections from workers and operators.
@@ -141,7 +141,7 @@ pub fn accept_by_role(
     credentials: Credentials,
     options: AcceptOptions,
     threads: Handle,
-) -> Accepted {
+) -> IncomingByRole {
     accept_on(listener.into(), credentials, options, threads)
 }
 
@@ -151,17 +151,17 @@ pub fn accept_on(
     credentials: Credentials,
     options: AcceptOptions,
     threads: Handle,
-) -> Accepted {
+) -> IncomingByRole {
     let (managers, of_managers) = mpsc::channel(READY_MAX);
     let (members, of_members) = mpsc::channel(READY_MAX);
     let (strangers, of_strangers) = mpsc::channel(READY_MAX);
-    let ways = Ways {
+    let ways = RoleChannels {
         managers,
         members,
         strangers,
     };
-    receive(listener, credentials, options, ways, threads);
-    Accepted {
+    accept_loop(listener, credentials, options, ways, threads);
+    IncomingByRole {
         managers: ReceiverStream::new(of_managers),
         members: ReceiverStream::new(of_members),
         strangers: ReceiverStream::new(of_strangers),
@@ -170,14 +170,14 @@ pub fn accept_on(
 
 /// Channels for accepted connections, by role.
 #[derive(Clone)]
-struct Ways {
-    managers: Sender,
-    members: Sender,
-    strangers: Sender,
+struct RoleChannels {
+    managers: ConnectionSender,
+    members: ConnectionSender,
+    strangers: ConnectionSender,
 }
 
-impl Ways {
-    async fn pass(self, connection: TlsConnection) {
+impl RoleChannels {
+    async fn route(self, connection: TlsConnection) {
         let way = match connection.role() {
             Some(PeerRole::Manager) => self.managers,
             Some(_) => self.members,
@@ -197,32 +197,32 @@ impl Ways {
 }
 
 /// Accepts connections until the receiver of a channel in `ways` is dropped.
-fn receive(
+fn accept_loop(
     listener: Listener,
     credentials: Credentials,
     options: AcceptOptions,
-    ways: Ways,
+    ways: RoleChannels,
     threads: Handle,
 ) {
-    let door = Arc::new(Door::new(credentials, options));
+    let door = Arc::new(Admission::new(credentials, options));
     tokio::spawn(async move {
         loop {
-            let next = async { (door.place().await, listener.accept().await) };
+            let next = async { (door.acquire_accept_permit().await, listener.accept().await) };
             let (place, accepted) = tokio::select! {
                 next = next => next,
                 () = ways.closed() => return,
             };
             match accepted {
                 Ok((tcp, remote)) => {
-                    let Some(share) = door.share(remote) else {
+                    let Some(share) = door.acquire_address_permit(remote) else {
                         tracing::debug!(%remote, "too many connections from this address");
                         continue;
                     };
                     let (door, ways) = (door.clone(), ways.clone());
                     threads.spawn(async move {
                         let _pending = (place, share);
-                        if let Some(connection) = door.enter(tcp, remote).await {
-                            ways.pass(connection).await;
+                        if let Some(connection) = door.admit(tcp, remote).await {
+                            ways.route(connection).await;
                         }
                     });
                 }

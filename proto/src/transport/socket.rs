@@ -35,7 +35,7 @@ pub const TASK_SOURCE_PORTS: RangeInclusive<u32> = 600..=1023;
 
 /// Has the kernel drop the packets from [`TASK_SOURCE_PORTS`] before a handshake. Unlike a firewall
 /// rule, this also works on a host that carries no network.
-pub(super) fn ignore_tasks(listener: &TcpSocket) -> io::Result<()> {
+pub(super) fn drop_task_packets(listener: &TcpSocket) -> io::Result<()> {
     // Opcodes of classic BPF. The filter of a TCP socket sees a packet from its TCP header on.
     const LOAD_HALF_WORD: u16 = 0x28;
     const JUMP_IF_AT_LEAST: u16 = 0x35;

@@ -175,7 +175,7 @@ async fn a_caller_without_a_certificate_is_unknown() {
 fn a_call_within_the_daemon_is_local_and_one_from_nowhere_is_refused() {
     let mut request = Request::new(());
     assert!(caller(&request).is_err());
-    request.extensions_mut().insert(Inside);
+    request.extensions_mut().insert(InProcess);
     assert_eq!(caller(&request).unwrap(), Caller::Local);
 }
 
@@ -347,7 +347,7 @@ async fn a_connection_goes_on_from_the_last_one_until_trust_changes() {
     let (trust, options) = (Trust::Credentials(client.clone()), DialOptions::default());
     let handshake = || async {
         let tcp = TcpStream::connect(addr).await.unwrap();
-        let connector = tokio_rustls::TlsConnector::from(client.client(&addr.to_string()));
+        let connector = tokio_rustls::TlsConnector::from(client.client_config(&addr.to_string()));
         let name = "swarm-manager".try_into().unwrap();
         let tls = connector.connect(name, tcp).await.unwrap();
         tls.get_ref().1.handshake_kind().unwrap()
@@ -407,7 +407,7 @@ async fn a_caller_without_a_certificate_may_not_stay() {
     };
     let addr = serve(manager(&ours), options).await;
     let trust = Trust::Root(ours.pem.clone().into_bytes());
-    let connector = tokio_rustls::TlsConnector::from(trust.client("").unwrap());
+    let connector = tokio_rustls::TlsConnector::from(trust.client_config("").unwrap());
     let stay = || async {
         let tcp = TcpStream::connect(addr).await.unwrap();
         let name = "swarm-manager".try_into().unwrap();

@@ -1,9 +1,9 @@
 //! `skep context create`
 
+use skep_client::{Bundle, Contexts};
 use skep_proto::names::Words;
 use skep_proto::v1::{ContextRole, IssueOperatorRequest};
 use skep_proto::{Code, Error};
-use skep_client::{Bundle, Contexts};
 
 use crate::cli::{CommandResult, Session, parse};
 use crate::ui::Ui;
@@ -21,7 +21,7 @@ pub struct Args {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     valid_for: Option<i64>,
     /// viewer, deployer, operator or administrator
-    #[arg(long, value_name = "ROLE", default_value = "administrator", value_parser = role)]
+    #[arg(long, value_name = "ROLE", default_value = "administrator", value_parser = parse_role)]
     role: ContextRole,
     /// Stack that a deployer may write (can be repeated)
     #[arg(long, value_name = "NAME")]
@@ -34,7 +34,7 @@ pub struct Args {
     name: String,
 }
 
-fn role(word: &str) -> Result<ContextRole, String> {
+fn parse_role(word: &str) -> Result<ContextRole, String> {
     let roles = [
         ContextRole::Viewer,
         ContextRole::Deployer,
@@ -46,12 +46,12 @@ fn role(word: &str) -> Result<ContextRole, String> {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let contexts = Contexts::of_user()?;
+    let contexts = Contexts::for_user()?;
     contexts.check_free(&args.name)?;
     let client = session.client().await?;
     let mut local = client.local("context create")?;
     let issued = client
-        .bounded(local.issue_operator(IssueOperatorRequest {
+        .call_with_timeout(local.issue_operator(IssueOperatorRequest {
             name: args.name.clone(),
             valid_for_ns: args.valid_for.unwrap_or_default(),
             role: args.role.into(),

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap_complete::ArgValueCandidates;
-use skep_proto::Error;
 use skep_client::{Contexts, write_private, write_secret};
+use skep_proto::Error;
 
 use crate::cli::{CommandResult, completion};
 use crate::ui::Ui;
@@ -27,7 +27,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
-    let bundle = Contexts::of_user()?.load(&args.name)?;
+    let bundle = Contexts::for_user()?.load(&args.name)?;
     if let Some(dir) = &args.docker {
         for (name, text) in [("cert.pem", &bundle.cert_pem), ("key.pem", &bundle.key_pem)] {
             write_secret(dir, name, text.as_bytes())?;
@@ -50,9 +50,11 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
                     .into(),
             );
         }
-        ui.line(&serde_json::to_string_pretty(&bundle).map_err(|e| {
-            Error::internal(format!("failed to encode the context as JSON: {e}"))
-        })?)?;
+        ui.line(
+            &serde_json::to_string_pretty(&bundle).map_err(|e| {
+                Error::internal(format!("failed to encode the context as JSON: {e}"))
+            })?,
+        )?;
         return Ok(());
     }
     write_private(&path, &bundle)?;

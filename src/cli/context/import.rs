@@ -3,8 +3,8 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use skep_proto::{Error, Result};
 use skep_client::{Contexts, parse_bundle};
+use skep_proto::{Error, Result};
 
 use crate::cli::CommandResult;
 use crate::ui::Ui;
@@ -24,12 +24,12 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
-    let text = read(&args.file)
+    let text = read_bundle_file(&args.file)
         .map_err(|e| Error::invalid("FILE", format!("{}: {e}", args.file.display())))?;
     let mut bundle = parse_bundle(&text, &args.file.display().to_string())?;
     bundle.name = args.name.clone();
-    check(&bundle.cert_pem, &bundle.key_pem, &bundle.root_pem)?;
-    Contexts::of_user()?.save(&bundle)?;
+    check_credentials(&bundle.cert_pem, &bundle.key_pem, &bundle.root_pem)?;
+    Contexts::for_user()?.save(&bundle)?;
     ui.line(&args.name)?;
     ui.status(&format!(
         "Successfully imported context \"{name}\"; skep context use {name} makes it current.",
@@ -38,7 +38,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     Ok(())
 }
 
-fn read(path: &Path) -> std::io::Result<String> {
+fn read_bundle_file(path: &Path) -> std::io::Result<String> {
     let mut text = String::new();
     if path.as_os_str() == "-" {
         std::io::stdin()
@@ -53,7 +53,7 @@ fn read(path: &Path) -> std::io::Result<String> {
 }
 
 /// Checks that certificate, key and root match, before they are stored.
-fn check(cert: &str, key: &str, root: &str) -> Result<()> {
+fn check_credentials(cert: &str, key: &str, root: &str) -> Result<()> {
     skep_proto::transport::Credentials::from_pem(cert.as_bytes(), key.as_bytes(), root.as_bytes())
         .map(|_| ())
         .map_err(|e| {

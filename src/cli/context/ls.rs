@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use skep_client::{Bundle, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET};
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::transport::Peer;
 use skep_proto::v1::ContextGrant;
-use skep_client::{Bundle, Contexts, DEFAULT_CONTEXT, DEFAULT_SOCKET};
-use skep_proto::human;
 
 use crate::cli::{CommandResult, Session};
 use crate::format::{Column, Listing};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Timeout for this host's manager to say who else has a context.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let contexts = Contexts::of_user()?;
+    let contexts = Contexts::for_user()?;
     let current = contexts.current();
     let mut listing = Listing::new(COLUMNS);
     let names = contexts.names()?;
@@ -54,7 +54,7 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         return Ok(());
     }
-    let mut swarm = swarm(args, session).await?;
+    let mut swarm = fetch_swarm_contexts(args, session).await?;
     let is_table = args.format.as_deref().is_none_or(|f| f.trim() == "table");
     let mut shown = vec![DEFAULT_CONTEXT.to_owned()];
     let mut row = |name: &str, cluster: String, managers: String, rights: [String; 3]| {
@@ -83,7 +83,7 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     for name in names {
         match contexts.load(&name) {
             Ok(bundle) => {
-                let rights = swarm.rights(&bundle);
+                let rights = swarm.take_access_cells(&bundle);
                 row(&name, bundle.cluster_id, bundle.managers.join(","), rights);
             }
             Err(error) => {
@@ -99,7 +99,12 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
             .iter()
             .filter(|grant| grant.revoked_at_ns == 0)
         {
-            row(&grant.name, swarm.id.clone(), String::new(), rights(grant));
+            row(
+                &grant.name,
+                swarm.id.clone(),
+                String::new(),
+                grant_cells(grant),
+            );
             shown.push(grant.name.clone());
         }
     }
@@ -115,31 +120,34 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 /// Contexts that the managers have recorded, without those that were shown.
 #[derive(Default)]
-struct Swarm {
+struct SwarmContexts {
     id: String,
     contexts: Vec<ContextGrant>,
 }
 
 /// Asks the managers. Without `--all` it is an addition, so that errors are ignored.
-async fn swarm(args: &Args, session: &Session) -> Result<Swarm, skep_proto::Error> {
+async fn fetch_swarm_contexts(
+    args: &Args,
+    session: &Session,
+) -> Result<SwarmContexts, skep_proto::Error> {
     let cluster = if args.all {
         session.client().await?.cluster().await?
     } else {
         let asked = async { session.local_client(PATIENCE).await?.cluster().await.ok() };
         match tokio::time::timeout(PATIENCE, asked).await {
             Ok(Some(cluster)) => cluster,
-            Ok(None) | Err(_) => return Ok(Swarm::default()),
+            Ok(None) | Err(_) => return Ok(SwarmContexts::default()),
         }
     };
-    Ok(Swarm {
+    Ok(SwarmContexts {
         id: cluster.id().to_owned(),
         contexts: cluster.contexts,
     })
 }
 
-impl Swarm {
+impl SwarmContexts {
     /// Returns role, scope and expiry of a context whose file is here.
-    fn rights(&mut self, bundle: &Bundle) -> [String; 3] {
+    fn take_access_cells(&mut self, bundle: &Bundle) -> [String; 3] {
         let Some(peer) = bundle.peer() else {
             return Default::default();
         };
@@ -149,13 +157,13 @@ impl Swarm {
                 && grant.not_after_ns == peer.not_after_ns
         };
         match self.contexts.iter().position(is_same) {
-            Some(at) => rights(&self.contexts.remove(at)),
-            None => of_certificate(&peer),
+            Some(at) => grant_cells(&self.contexts.remove(at)),
+            None => certificate_cells(&peer),
         }
     }
 }
 
-fn rights(grant: &ContextGrant) -> [String; 3] {
+fn grant_cells(grant: &ContextGrant) -> [String; 3] {
     let expires = match grant.revoked_at_ns {
         0 => human::rfc3339(grant.not_after_ns),
         _ => "revoked".to_owned(),
@@ -167,7 +175,7 @@ fn rights(grant: &ContextGrant) -> [String; 3] {
     [grant.role().word().to_owned(), scope.join(","), expires]
 }
 
-fn of_certificate(peer: &Peer) -> [String; 3] {
+fn certificate_cells(peer: &Peer) -> [String; 3] {
     let role = peer.role.context().map(Words::word).unwrap_or_default();
     let expires = human::rfc3339(peer.not_after_ns);
     [role.to_owned(), String::new(), expires]

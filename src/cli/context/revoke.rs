@@ -3,7 +3,7 @@
 use skep_proto::v1::RevokeContext;
 use skep_proto::v1::write_request::Verb;
 
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -20,15 +20,15 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for name in args.names {
         let verb = Verb::RevokeContext(RevokeContext { name: name.clone() });
-        if let Some(done) = each.went(ui, client.write(verb).await) {
+        if let Some(done) = each.record(ui, client.write(verb).await) {
             for warning in &done.warnings {
                 ui.warning(warning);
             }
             ui.line(&name)?;
         }
     }
-    each.end()
+    each.finish()
 }

@@ -1,10 +1,10 @@
 //! `skep context rm`
 
 use clap_complete::ArgValueCandidates;
-use skep_proto::Code;
 use skep_client::Contexts;
+use skep_proto::Code;
 
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, completion};
 use crate::ui::Ui;
 
@@ -22,8 +22,8 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
-    let contexts = Contexts::of_user()?;
-    let mut each = Each::default();
+    let contexts = Contexts::for_user()?;
+    let mut each = BatchOutcome::default();
     for name in &args.names {
         let removed = contexts
             .remove(name, args.force)
@@ -38,7 +38,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
                 }
                 _ => error,
             });
-        if each.went(ui, removed).is_some() {
+        if each.record(ui, removed).is_some() {
             ui.line(name)?;
             ui.hint(&format!(
                 "only the local copy was removed, nothing was revoked; to revoke every copy, run \
@@ -46,5 +46,5 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
             ));
         }
     }
-    each.end()
+    each.finish()
 }

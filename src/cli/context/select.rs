@@ -15,7 +15,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
-    Contexts::of_user()?.choose(&args.name)?;
+    Contexts::for_user()?.choose(&args.name)?;
     ui.line(&args.name)?;
     ui.status(&format!("Current context is now \"{}\".", args.name));
     for name in ["SKEP_SOCKET", "SKEP_HOST", "SKEP_CONTEXT"] {

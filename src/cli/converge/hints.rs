@@ -1,7 +1,7 @@
 //! Hints of the errors that end a wait for a service or a job.
 
 /// Returns the hint for tasks that keep failing before they run.
-pub(super) fn failing(name: &str) -> String {
+pub(super) fn for_failing_tasks(name: &str) -> String {
     format!(
         "the swarm keeps trying: skep explain {name} shows the reason, skep service update {name} \
          changes the service"
@@ -9,13 +9,17 @@ pub(super) fn failing(name: &str) -> String {
 }
 
 /// Returns the hint for tasks that no node can take.
-pub(super) fn not_placed(name: &str) -> String {
-    format!("skep explain {name} shows what is missing; the tasks start as soon as a suitable node is \
-         available")
+pub(super) fn for_unplaced_tasks(name: &str) -> String {
+    format!(
+        "skep explain {name} shows what is missing; the tasks start as soon as a suitable node is \
+         available"
+    )
 }
 
 /// Returns the hint for tasks that take longer than the wait.
-pub(super) fn in_progress(name: &str) -> String {
-    format!("the operation continues in the background: see skep service ps {name} and skep explain \
-         {name}")
+pub(super) fn for_slow_tasks(name: &str) -> String {
+    format!(
+        "the operation continues in the background: see skep service ps {name} and skep explain \
+         {name}"
+    )
 }

@@ -7,8 +7,8 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Node, Service, Task, TaskState};
 
-use super::{hints, hopeless};
-use crate::cli::rows::reason;
+use super::{hints, start_failures};
+use crate::cli::rows::status_reason;
 use crate::ui::Progress;
 use crate::ui::progress::bar;
 
@@ -24,11 +24,11 @@ pub struct JobView {
     total: u64,
     completed: u64,
     concurrent: u64,
-    rows: Vec<Row>,
+    rows: Vec<TaskRow>,
 }
 
 #[derive(Debug)]
-struct Row {
+struct TaskRow {
     label: String,
     state: TaskState,
     node: String,
@@ -68,7 +68,7 @@ impl JobView {
                 spec.max_concurrent().min(total - completed.min(total)),
             )
         };
-        let rows = live.into_iter().take(ROWS_MAX).map(|t| Row {
+        let rows = live.into_iter().take(ROWS_MAX).map(|t| TaskRow {
             label: if t.slot == 0 {
                 hostname(&t.node_id)
             } else {
@@ -76,13 +76,13 @@ impl JobView {
             },
             state: t.state(),
             node: hostname(&t.node_id),
-            reason: reason(t).to_owned(),
+            reason: status_reason(t).to_owned(),
             unplaced: t.state() <= TaskState::Pending && t.verdict.is_some(),
             never_starts: {
                 let is_older = |o: &&&Task| !o.is_live() && o.short_name() == t.short_name();
                 let mut older: Vec<&Task> = of_run.iter().filter(is_older).copied().collect();
                 older.sort_by_key(|o| std::cmp::Reverse(o.meta().created_at_ns));
-                hopeless::never_starts(t, &older)
+                start_failures::start_failure_reason(t, &older)
             },
         });
         Self {
@@ -101,7 +101,7 @@ impl JobView {
     }
 
     /// Returns a progress score, which rises with task states and completions.
-    pub fn advance(&self) -> u64 {
+    pub fn progress_score(&self) -> u64 {
         let states = self.rows.iter().map(|r| r.state as u64);
         self.completed.saturating_mul(1_000) + states.sum::<u64>()
     }
@@ -117,24 +117,26 @@ impl JobView {
     }
 
     /// Returns an error if every remaining task keeps failing before it runs.
-    pub fn hopeless(&self, name: &str) -> Option<Error> {
+    pub fn start_failure_error(&self, name: &str) -> Option<Error> {
         let why = self.rows.first()?.never_starts.as_ref()?;
         let all = self.rows.iter().all(|r| r.never_starts.is_some());
-        all.then(|| Error::precondition(format!("job {name}: {why}")).hint(hints::failing(name)))
+        all.then(|| {
+            Error::precondition(format!("job {name}: {why}")).hint(hints::for_failing_tasks(name))
+        })
     }
 
     /// Returns the error for tasks that have no node.
-    pub fn not_placed(&self, name: &str) -> Error {
+    pub fn unplaced_error(&self, name: &str) -> Error {
         let why = self
             .rows
             .first()
             .map_or("no suitable node", |r| r.reason.as_str());
         Error::precondition(format!("job {name} cannot be scheduled: {why}"))
-            .hint(hints::not_placed(name))
+            .hint(hints::for_unplaced_tasks(name))
     }
 
     /// Returns the error for a failed run, with the reason of its newest failed task.
-    pub fn failed(&self, name: &str, tasks: &[Task]) -> Error {
+    pub fn run_failed_error(&self, name: &str, tasks: &[Task]) -> Error {
         let run = self.run.unwrap_or_default();
         let last = tasks
             .iter()
@@ -142,7 +144,7 @@ impl JobView {
             .filter(|t| matches!(t.state(), TaskState::Failed | TaskState::Rejected))
             .max_by_key(|t| t.meta().created_at_ns);
         let why = match last {
-            Some(task) => format!(": {} {}", task.short_name(), reason(task)),
+            Some(task) => format!(": {} {}", task.short_name(), status_reason(task)),
             None => String::new(),
         };
         let what = if run.failed == 0 {
@@ -151,13 +153,15 @@ impl JobView {
             format!("failed (task failures: {})", run.failed)
         };
         Error::precondition(format!("run {} of job {name} {what}{why}", run.iteration)).hint(
-            format!("see skep service ps {name} and skep service logs {name} for details; to retry: \
-                 skep service run {name}"),
+            format!(
+                "see skep service ps {name} and skep service logs {name} for details; to retry: \
+                 skep service run {name}"
+            ),
         )
     }
 
     /// Returns the error for a job run without progress for `patience`.
-    pub fn too_slow(&self, name: &str, patience: std::time::Duration) -> Error {
+    pub fn stalled_error(&self, name: &str, patience: std::time::Duration) -> Error {
         let why = self.rows.iter().map(|r| r.reason.as_str());
         let why = why
             .filter(|r| !r.is_empty())
@@ -169,7 +173,7 @@ impl JobView {
             self.total,
             why.unwrap_or_default()
         ))
-        .hint(hints::in_progress(name))
+        .hint(hints::for_slow_tasks(name))
     }
 
     /// Draws the progress of the job's run.
@@ -195,18 +199,21 @@ impl JobView {
     }
 }
 
-impl Row {
+impl TaskRow {
     fn text(&self, with_bar: bool) -> String {
         let word = self.state.word();
         if !self.reason.is_empty() {
             return if self.node.is_empty() {
-format!("{word}: {}", self.reason)
-} else {
-format!("{word} on {}: {}", self.node, self.reason)
-};
+                format!("{word}: {}", self.reason)
+            } else {
+                format!("{word} on {}: {}", self.node, self.reason)
+            };
         }
         if with_bar {
-            format!("{word:<9} {}", bar(super::view::step(self.state), STEPS))
+            format!(
+                "{word:<9} {}",
+                bar(super::view::progress_step(self.state), STEPS)
+            )
         } else {
             word.to_owned()
         }
@@ -286,7 +293,7 @@ mod tests {
         let view = JobView::new(&service, &[failed.clone()], &[]);
         assert_eq!(view.outcome(), Some(false));
         assert_eq!(
-            view.failed("mail", &[failed]).message,
+            view.run_failed_error("mail", &[failed]).message,
             "run 2 of job mail failed (task failures: 1): web.1 task: non-zero exit (3)"
         );
     }

@@ -1,8 +1,8 @@
 //! Waits for a service to converge, and shows its progress.
 
 mod hints;
-mod hopeless;
 mod job;
+mod start_failures;
 mod stop;
 mod update;
 mod view;
@@ -10,18 +10,18 @@ mod view;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use skep_client::{Client, term};
+use skep_proto::human;
 use skep_proto::v1::{Event, Node, Service, Task, WatchRequest};
 use skep_proto::{Code, Error, Result};
 use tokio::time::Instant;
 use tonic::Streaming;
-use skep_client::{Client, term};
-use skep_proto::human;
 
 use super::{CommandError, CommandResult, Exit, parse};
 use crate::ui::{Progress, Ui};
 use job::JobView;
 use update::UpdateProgress;
-use view::View;
+use view::ServiceView;
 
 /// Polling interval; an event triggers a poll sooner.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -39,7 +39,7 @@ const MONITOR_NS: i64 = 5_000_000_000;
 /// Flags for waiting until a service has converged.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[group(skip)]
-pub struct Waiting {
+pub struct WaitFlags {
     /// Exit immediately instead of waiting for the service to converge
     #[arg(long, short, value_name = "BOOL", num_args = 0..=1, require_equals = true,
           default_value = "false", default_missing_value = "true", hide_default_value = true,
@@ -71,7 +71,7 @@ enum Goal {
     Stop,
 }
 
-impl Waiting {
+impl WaitFlags {
     /// Makes a rollback the goal of the wait, so that it counts as success.
     #[must_use]
     pub fn for_rollback(mut self) -> Self {
@@ -107,7 +107,12 @@ impl Waiting {
 }
 
 /// Waits for the service with this id to converge, unless `--detach` is set.
-pub async fn converge(ui: &mut Ui, client: &Client, id: &str, waiting: &Waiting) -> CommandResult {
+pub async fn converge(
+    ui: &mut Ui,
+    client: &Client,
+    id: &str,
+    waiting: &WaitFlags,
+) -> CommandResult {
     if waiting.detach {
         return Ok(());
     }
@@ -115,17 +120,18 @@ pub async fn converge(ui: &mut Ui, client: &Client, id: &str, waiting: &Waiting)
     let mut warnings = Vec::new();
     let followed = async {
         if waiting.goal == Goal::Stop {
-            warnings = stop::wait(&mut progress, client, id, waiting.patience()).await?;
+            warnings =
+                stop::wait_until_stopped(&mut progress, client, id, waiting.patience()).await?;
         }
         if warnings.is_empty() {
-follow(&mut progress, client, id, waiting).await
-} else {
-Ok(())
-}
+            poll_until_converged(&mut progress, client, id, waiting).await
+        } else {
+            Ok(())
+        }
     };
     let result = tokio::select! {
         result = followed => result,
-        _ = tokio::signal::ctrl_c() => Err(CommandError::said(Exit::NotConverged)),
+        _ = tokio::signal::ctrl_c() => Err(CommandError::already_reported(Exit::NotConverged)),
     };
     progress.end();
     for warning in &warnings {
@@ -147,7 +153,7 @@ pub async fn converge_all(
     ui: &mut Ui,
     client: &Client,
     ids: &[String],
-    waiting: &Waiting,
+    waiting: &WaitFlags,
 ) -> CommandResult {
     let mut worst = Ok(());
     for id in ids {
@@ -155,14 +161,14 @@ pub async fn converge_all(
             if let Some(said) = &error.error {
                 ui.error(said);
             }
-            worst = Err(CommandError::said(error.exit));
+            worst = Err(CommandError::already_reported(error.exit));
         }
     }
     worst
 }
 
 /// State of a wait between polls.
-struct Wait {
+struct WaitState {
     stable_since: Option<Instant>,
     blocked_since: Option<Instant>,
     hopeless_since: Option<Instant>,
@@ -171,11 +177,11 @@ struct Wait {
     most_done: u64,
 }
 
-async fn follow(
+async fn poll_until_converged(
     progress: &mut Progress<'_>,
     client: &Client,
     id: &str,
-    waiting: &Waiting,
+    waiting: &WaitFlags,
 ) -> CommandResult {
     let mut events = client
         .watch(WatchRequest {
@@ -185,7 +191,7 @@ async fn follow(
         })
         .await
         .ok();
-    let mut wait = Wait {
+    let mut wait = WaitState {
         stable_since: None,
         blocked_since: None,
         hopeless_since: None,
@@ -194,7 +200,7 @@ async fn follow(
         most_done: 0,
     };
     loop {
-        let (service, tasks, nodes) = look(client, id).await?;
+        let (service, tasks, nodes) = fetch_service_state(client, id).await?;
         if wait.blocked_since.is_some()
             && let Some(volume) = awaited_move(client, &tasks).await?
         {
@@ -202,24 +208,24 @@ async fn follow(
             wait.blocked_since = None;
         }
         if service.is_job() {
-            if let Some(said) = rests(&service, waiting.goal) {
+            if let Some(said) = idle_job_reason(&service, waiting.goal) {
                 progress.footer(&said);
                 return Ok(());
             }
             let view = JobView::new(&service, &tasks, &nodes);
             view.show(progress);
-            if let Some(result) = wait.judge_job(progress, &service, &view, &tasks, waiting) {
-                return explained(client, &service, result).await;
+            if let Some(result) = wait.evaluate_job(progress, &service, &view, &tasks, waiting) {
+                return add_explanation(client, &service, result).await;
             }
-            pause(&mut events).await;
+            wait_for_event(&mut events).await;
             continue;
         }
-        let view = View::new(&service, &tasks, &nodes, waiting.goal == Goal::Scale);
+        let view = ServiceView::new(&service, &tasks, &nodes, waiting.goal == Goal::Scale);
         view.show(progress);
-        if let Some(result) = wait.judge(progress, &service, &view, waiting) {
-            return explained(client, &service, result).await;
+        if let Some(result) = wait.evaluate_service(progress, &service, &view, waiting) {
+            return add_explanation(client, &service, result).await;
         }
-        pause(&mut events).await;
+        wait_for_event(&mut events).await;
     }
 }
 
@@ -236,7 +242,7 @@ async fn awaited_move(client: &Client, tasks: &[Task]) -> Result<Option<String>>
 }
 
 /// Returns why there is nothing to wait for, if the job is stopped or waits for its schedule.
-fn rests(service: &Service, goal: Goal) -> Option<String> {
+fn idle_job_reason(service: &Service, goal: Goal) -> Option<String> {
     let name = service.name();
     if service.is_stopped() {
         return Some(format!("job {name} is stopped"));
@@ -253,7 +259,7 @@ fn rests(service: &Service, goal: Goal) -> Option<String> {
     })
 }
 
-async fn look(client: &Client, id: &str) -> Result<(Service, Vec<Task>, Vec<Node>)> {
+async fn fetch_service_state(client: &Client, id: &str) -> Result<(Service, Vec<Task>, Vec<Node>)> {
     let service = client.service(id);
     let tasks = client.tasks(vec![term("service", id)]);
     let nodes = client.nodes(Vec::new());
@@ -264,7 +270,7 @@ async fn look(client: &Client, id: &str) -> Result<(Service, Vec<Task>, Vec<Node
 }
 
 /// Waits for the next event, or until the next poll is due.
-async fn pause(events: &mut Option<Streaming<Event>>) {
+async fn wait_for_event(events: &mut Option<Streaming<Event>>) {
     tokio::time::sleep(LOOK_INTERVAL_MIN).await;
     let Some(stream) = events else {
         tokio::time::sleep(LOOK_INTERVAL - LOOK_INTERVAL_MIN).await;
@@ -277,15 +283,15 @@ async fn pause(events: &mut Option<Streaming<Event>>) {
     }
 }
 
-impl Wait {
+impl WaitState {
     /// Returns the result of waiting for a job, or `None` while its newest run is in progress.
-    fn judge_job(
+    fn evaluate_job(
         &mut self,
         progress: &mut Progress<'_>,
         service: &Service,
         view: &JobView,
         tasks: &[Task],
-        waiting: &Waiting,
+        waiting: &WaitFlags,
     ) -> Option<CommandResult> {
         let name = service.name();
         match view.outcome() {
@@ -294,14 +300,14 @@ impl Wait {
                 return Some(Ok(()));
             }
             Some(false) => {
-                let error = view.failed(name, tasks);
+                let error = view.run_failed_error(name, tasks);
                 return Some(Err(CommandError::new(Exit::NotConverged, error)));
             }
             None => {}
         }
         let now = Instant::now();
-        if view.advance() != self.most_running || view.is_running() {
-            self.most_running = view.advance();
+        if view.progress_score() != self.most_running || view.is_running() {
+            self.most_running = view.progress_score();
             self.progress_at = now;
         }
         let error = |exit, error| Some(Err(CommandError::new(exit, error)));
@@ -309,32 +315,32 @@ impl Wait {
             let since = *self.blocked_since.get_or_insert(now);
             let patience = waiting.patience().unwrap_or(PLACEMENT_PATIENCE);
             if now.saturating_duration_since(since) >= PLACEMENT_PATIENCE.min(patience) {
-                return error(Exit::NotPlaced, view.not_placed(name));
+                return error(Exit::NotPlaced, view.unplaced_error(name));
             }
         } else {
             self.blocked_since = None;
         }
-        if let Some(end) = self.hopeless(view.hopeless(name), now) {
+        if let Some(end) = self.fail_if_persistent(view.start_failure_error(name), now) {
             return Some(end);
         }
         let still = now.saturating_duration_since(self.progress_at);
         let patience = waiting.patience().filter(|patience| still >= *patience)?;
-        error(Exit::NotConverged, view.too_slow(name, patience))
+        error(Exit::NotConverged, view.stalled_error(name, patience))
     }
 
     /// Returns the result of waiting for a service, or `None` while it may still converge.
-    fn judge(
+    fn evaluate_service(
         &mut self,
         progress: &mut Progress<'_>,
         service: &Service,
-        view: &View,
-        waiting: &Waiting,
+        view: &ServiceView,
+        waiting: &WaitFlags,
     ) -> Option<CommandResult> {
         let name = service.name();
         let now = Instant::now();
         let said = match waiting.goal {
             Goal::Scale => UpdateProgress::Nothing,
-            goal => update::interpret(name, service, goal == Goal::Rollback),
+            goal => update::interpret_status(name, service, goal == Goal::Rollback),
         };
         match said {
             UpdateProgress::Failed(error) => {
@@ -347,7 +353,7 @@ impl Wait {
             UpdateProgress::Over => {
                 let bad = service.update_status.as_ref().filter(|s| s.failures > 0);
                 if let Some(status) = bad.filter(|_| !view.is_converged()) {
-                    let error = update::with_failures(name, status);
+                    let error = update::partial_failure_error(name, status);
                     return Some(Err(CommandError::new(Exit::NotConverged, error)));
                 }
                 if view.is_converged() {
@@ -356,19 +362,21 @@ impl Wait {
                 }
             }
             UpdateProgress::UnderWay => {
-                progress.footer(&update::progress(service));
+                progress.footer(&update::format_progress(service));
                 self.note_progress(service, view, now);
                 // Time that the health check adds to the monitor period is no lack of progress.
-                let excused = now.checked_sub(added_monitor(service)).unwrap_or(now);
+                let excused = now
+                    .checked_sub(extra_monitor_period(service))
+                    .unwrap_or(now);
                 return self
-                    .hopeless(view.hopeless(name), now)
-                    .or_else(|| self.too_slow(name, view, waiting, excused));
+                    .fail_if_persistent(view.start_failure_error(name), now)
+                    .or_else(|| self.fail_if_stalled(name, view, waiting, excused));
             }
             UpdateProgress::Nothing => {}
         }
         if view.is_converged() {
             let since = *self.stable_since.get_or_insert(now);
-            let monitor = monitor(service, view);
+            let monitor = monitor_period(service, view);
             let stable = now.saturating_duration_since(since);
             if stable >= monitor {
                 progress.footer(&format!("verify: Service {name} converged"));
@@ -376,10 +384,10 @@ impl Wait {
             }
             // In a log, shows the whole period once instead of a line per second.
             let left = if progress.is_live() {
-(monitor - stable).as_secs() + 1
-} else {
-monitor.as_secs().max(1)
-};
+                (monitor - stable).as_secs() + 1
+            } else {
+                monitor.as_secs().max(1)
+            };
             progress.footer(&format!(
                 "verify: Waiting {left} seconds to verify that tasks are stable..."
             ));
@@ -395,18 +403,18 @@ monitor.as_secs().max(1)
             if now.saturating_duration_since(since) >= PLACEMENT_PATIENCE.min(patience) {
                 return Some(Err(CommandError::new(
                     Exit::NotPlaced,
-                    view.not_placed(name),
+                    view.unplaced_error(name),
                 )));
             }
         } else {
             self.blocked_since = None;
         }
-        self.hopeless(view.hopeless(name), now)
-            .or_else(|| self.too_slow(name, view, waiting, now))
+        self.fail_if_persistent(view.start_failure_error(name), now)
+            .or_else(|| self.fail_if_stalled(name, view, waiting, now))
     }
 
     /// Ends the wait with `error` once it has persisted for `HOPELESS_PATIENCE`.
-    fn hopeless(&mut self, error: Option<Error>, now: Instant) -> Option<CommandResult> {
+    fn fail_if_persistent(&mut self, error: Option<Error>, now: Instant) -> Option<CommandResult> {
         let Some(error) = error else {
             self.hopeless_since = None;
             return None;
@@ -416,27 +424,27 @@ monitor.as_secs().max(1)
             .then(|| Err(CommandError::new(Exit::NotConverged, error)))
     }
 
-    fn note_progress(&mut self, service: &Service, view: &View, now: Instant) {
+    fn note_progress(&mut self, service: &Service, view: &ServiceView, now: Instant) {
         let done = service.update_status.as_ref().map_or(0, |s| s.done);
-        if view.running() > self.most_running || done > self.most_done {
-            self.most_running = self.most_running.max(view.running());
+        if view.running_count() > self.most_running || done > self.most_done {
+            self.most_running = self.most_running.max(view.running_count());
             self.most_done = self.most_done.max(done);
             self.progress_at = now;
         }
     }
 
-    fn too_slow(
+    fn fail_if_stalled(
         &self,
         name: &str,
-        view: &View,
-        waiting: &Waiting,
+        view: &ServiceView,
+        waiting: &WaitFlags,
         now: Instant,
     ) -> Option<CommandResult> {
         match waiting.patience() {
             Some(patience) if now.saturating_duration_since(self.progress_at) >= patience => {
                 Some(Err(CommandError::new(
                     Exit::NotConverged,
-                    view.too_slow(name, patience),
+                    view.stalled_error(name, patience),
                 )))
             }
             _ => None,
@@ -445,7 +453,7 @@ monitor.as_secs().max(1)
 }
 
 /// Returns by how much the service's health check prolongs the default monitor period.
-fn added_monitor(service: &Service) -> Duration {
+fn extra_monitor_period(service: &Service) -> Duration {
     let ns = service
         .spec
         .as_ref()
@@ -455,7 +463,7 @@ fn added_monitor(service: &Service) -> Duration {
 
 /// Returns how long tasks are watched outside an update. Nothing is rolled back then, so the health
 /// check does not prolong it.
-fn monitor(service: &Service, view: &View) -> Duration {
+fn monitor_period(service: &Service, view: &ServiceView) -> Duration {
     if view.is_empty() {
         return Duration::ZERO;
     }
@@ -475,7 +483,11 @@ fn monitor(service: &Service, view: &View) -> Duration {
 }
 
 /// Adds the scheduler's explanation to an error about tasks without a node.
-async fn explained(client: &Client, service: &Service, result: CommandResult) -> CommandResult {
+async fn add_explanation(
+    client: &Client,
+    service: &Service,
+    result: CommandResult,
+) -> CommandResult {
     match result {
         Err(CommandError {
             exit: Exit::NotPlaced,

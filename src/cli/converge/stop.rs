@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_client::Client;
 use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Task};
 use tokio::time::Instant;
-use skep_client::Client;
 
-use super::{LOOK_INTERVAL, hints, look};
+use super::{LOOK_INTERVAL, fetch_service_state, hints};
 use crate::cli::{CommandError, Exit};
 use crate::ui::Progress;
 
@@ -18,15 +18,15 @@ const ROWS_MAX: usize = 20;
 
 /// Tasks that have not ended.
 #[derive(Debug, Default)]
-struct Remaining {
+struct RemainingTasks {
     /// Progress lines of those whose node is up, by task id.
     stopping: BTreeMap<String, String>,
     /// Warnings about those whose node is down.
     lost: Vec<String>,
 }
 
-impl Remaining {
-    fn of(tasks: &[Task], nodes: &[Node]) -> Self {
+impl RemainingTasks {
+    fn from_tasks(tasks: &[Task], nodes: &[Node]) -> Self {
         let mut remaining = Self::default();
         for task in tasks.iter().filter(|t| t.is_placed() && !t.is_terminal()) {
             let Some(node) = nodes.iter().find(|node| node.id() == task.node_id) else {
@@ -48,7 +48,7 @@ impl Remaining {
 }
 
 /// Waits for the tasks on nodes that are up. Returns warnings about the others.
-pub async fn wait(
+pub async fn wait_until_stopped(
     progress: &mut Progress<'_>,
     client: &Client,
     id: &str,
@@ -56,16 +56,18 @@ pub async fn wait(
 ) -> Result<Vec<String>, CommandError> {
     let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
     loop {
-        let (service, tasks, nodes) = look(client, id).await?;
+        let (service, tasks, nodes) = fetch_service_state(client, id).await?;
         let name = service.name();
         let failed = |message| {
-            let error = Error::precondition(message).hint(hints::in_progress(name));
+            let error = Error::precondition(message).hint(hints::for_slow_tasks(name));
             Err(CommandError::new(Exit::NotConverged, error))
         };
         if !service.is_stopped() {
-            return failed(format!("service {name} was started again before it had stopped"));
+            return failed(format!(
+                "service {name} was started again before it had stopped"
+            ));
         }
-        let Remaining { stopping, lost } = Remaining::of(&tasks, &nodes);
+        let RemainingTasks { stopping, lost } = RemainingTasks::from_tasks(&tasks, &nodes);
         progress.rows(&stopping.clone().into_iter().take(ROWS_MAX).collect());
         let Some(first) = stopping.values().next() else {
             return Ok(lost);
@@ -96,14 +98,14 @@ mod tests {
             task("b", 2, Shutdown, Shutdown, 1),
         ];
         let mut alpha = node("n1", "alpha", None);
-        let up = Remaining::of(&tasks, std::slice::from_ref(&alpha));
+        let up = RemainingTasks::from_tasks(&tasks, std::slice::from_ref(&alpha));
         assert_eq!(
             Vec::from_iter(up.stopping.values()),
             ["web.1 is stopping on alpha"]
         );
         assert!(up.lost.is_empty());
         alpha.status.as_mut().unwrap().set_state(NodeState::Down);
-        let down = Remaining::of(&tasks, &[alpha]);
+        let down = RemainingTasks::from_tasks(&tasks, &[alpha]);
         assert!(down.stopping.is_empty());
         assert!(down.lost[0].starts_with("web.1 may still be running: its node alpha is down"));
     }

@@ -21,22 +21,24 @@ pub enum UpdateProgress {
 }
 
 /// Interprets the service's update status. `goes_back`: a rollback is the goal, not a failure.
-pub fn interpret(name: &str, service: &Service, goes_back: bool) -> UpdateProgress {
+pub fn interpret_status(name: &str, service: &Service, goes_back: bool) -> UpdateProgress {
     let Some(status) = &service.update_status else {
         return UpdateProgress::Nothing;
     };
     match status.state() {
         State::Updating | State::RollbackStarted => UpdateProgress::UnderWay,
         State::Canary => UpdateProgress::Canary(status.message.clone()),
-        State::Paused => UpdateProgress::Failed(paused(name, "update", status)),
-        State::RollbackPaused => UpdateProgress::Failed(paused(name, "rollback", status)),
-        State::RollbackCompleted if !goes_back => UpdateProgress::Failed(rolled_back(name, status)),
+        State::Paused => UpdateProgress::Failed(paused_error(name, "update", status)),
+        State::RollbackPaused => UpdateProgress::Failed(paused_error(name, "rollback", status)),
+        State::RollbackCompleted if !goes_back => {
+            UpdateProgress::Failed(rolled_back_error(name, status))
+        }
         State::Completed | State::RollbackCompleted => UpdateProgress::Over,
     }
 }
 
 /// Formats progress as `update: 3 of 10 done, 1 failed`; empty if nothing is in progress.
-pub fn progress(service: &Service) -> String {
+pub fn format_progress(service: &Service) -> String {
     let Some(status) = &service.update_status else {
         return String::new();
     };
@@ -56,7 +58,7 @@ pub fn progress(service: &Service) -> String {
     )
 }
 
-fn paused(name: &str, what: &str, status: &UpdateStatus) -> Error {
+fn paused_error(name: &str, what: &str, status: &UpdateStatus) -> Error {
     let error = Error::precondition(format!("service {what} paused: {}", status.message));
     error.hint(if status.by_operator {
         format!("to continue: skep service resume {name}")
@@ -69,7 +71,7 @@ fn paused(name: &str, what: &str, status: &UpdateStatus) -> Error {
 }
 
 /// Returns the error for an update that was rolled back, with its first failure.
-fn rolled_back(name: &str, status: &UpdateStatus) -> Error {
+fn rolled_back_error(name: &str, status: &UpdateStatus) -> Error {
     let why = match status.first_failure.as_str() {
         "" => &status.message,
         first => first,
@@ -80,7 +82,7 @@ fn rolled_back(name: &str, status: &UpdateStatus) -> Error {
 }
 
 /// Returns the error for an update that completed although some of its tasks failed.
-pub fn with_failures(name: &str, status: &UpdateStatus) -> Error {
+pub fn partial_failure_error(name: &str, status: &UpdateStatus) -> Error {
     Error::precondition(format!("service {name}: {}", status.message)).hint(format!(
         "skep service ps {name} shows why they failed; skep service rollback {name} reverts the \
          update"
@@ -110,16 +112,16 @@ mod tests {
     fn a_rollback_is_a_failure_of_the_update_and_the_aim_of_a_rollback() {
         let back = with(State::RollbackCompleted);
         assert!(matches!(
-            interpret("web", &back, false),
+            interpret_status("web", &back, false),
             UpdateProgress::Failed(_)
         ));
         assert!(matches!(
-            interpret("web", &back, true),
+            interpret_status("web", &back, true),
             UpdateProgress::Over
         ));
         let paused = with(State::RollbackPaused);
         assert!(matches!(
-            interpret("web", &paused, true),
+            interpret_status("web", &paused, true),
             UpdateProgress::Failed(_)
         ));
     }
@@ -129,7 +131,7 @@ mod tests {
         let mut back = with(State::RollbackCompleted);
         let status = back.update_status.as_mut().unwrap();
         status.first_failure = "web.2 is failed: task: non-zero exit (1)".into();
-        let UpdateProgress::Failed(error) = interpret("web", &back, false) else {
+        let UpdateProgress::Failed(error) = interpret_status("web", &back, false) else {
             panic!("it is no success");
         };
         assert_eq!(
@@ -141,9 +143,9 @@ mod tests {
     #[test]
     fn progress_is_told_while_there_is_some() {
         assert_eq!(
-            progress(&with(State::Updating)),
+            format_progress(&with(State::Updating)),
             "update: 3 of 10 done, 1 failed"
         );
-        assert_eq!(progress(&with(State::Completed)), "");
+        assert_eq!(format_progress(&with(State::Completed)), "");
     }
 }

@@ -13,8 +13,8 @@ use skep_proto::v1::{
     update_status::State,
 };
 
-use super::{hints, hopeless};
-use crate::cli::rows::reason;
+use super::{hints, start_failures};
+use crate::cli::rows::status_reason;
 use crate::ui::Progress;
 use crate::ui::progress::bar;
 
@@ -27,19 +27,19 @@ const STATE_WIDTH: usize = 9;
 
 /// Current tasks of a service, one per slot or node.
 #[derive(Debug)]
-pub struct View {
+pub struct ServiceView {
     wanted: u64,
     running: u64,
     is_global: bool,
     is_stopped: bool,
     is_rollback: bool,
-    slots: Vec<Slot>,
+    slots: Vec<SlotView>,
     /// Reasons of slots whose last task failed and is not restarted.
     given_up: Vec<String>,
 }
 
 #[derive(Debug)]
-struct Slot {
+struct SlotView {
     label: String,
     state: TaskState,
     desired: TaskState,
@@ -53,7 +53,7 @@ struct Slot {
     never_starts: Option<String>,
 }
 
-impl View {
+impl ServiceView {
     /// Builds the view from a service, all its tasks and all nodes. `any_template`: tasks count
     /// whatever task template they were created from.
     pub fn new(service: &Service, tasks: &[Task], nodes: &[Node], any_template: bool) -> Self {
@@ -80,11 +80,11 @@ impl View {
             if !current.wants_to_run() {
                 let is_wanted = is_global || number <= service.replicas();
                 let is_last = is_wanted && !service.is_stopped() && !current.is_live();
-                given_up.extend(hopeless::given_up(current).filter(|_| is_last));
+                given_up.extend(start_failures::no_restart_reason(current).filter(|_| is_last));
                 continue;
             }
             let is_down = node(&current.node_id).is_some_and(|n| n.state() == NodeState::Down);
-            slots.push(Slot {
+            slots.push(SlotView {
                 label: if number == 0 {
                     hostname(&on)
                 } else {
@@ -95,7 +95,7 @@ impl View {
                 counts: current.state() == TaskState::Running
                     && current.desired() == TaskState::Running
                     && !is_down,
-                reason: reason(current).to_owned(),
+                reason: status_reason(current).to_owned(),
                 unplaced: current.state() <= TaskState::Pending && current.verdict.is_some(),
                 node: hostname(&current.node_id),
                 last_error: older
@@ -103,7 +103,7 @@ impl View {
                     .and_then(|t| t.status.as_ref())
                     .map(|s| s.error.clone())
                     .unwrap_or_default(),
-                never_starts: hopeless::never_starts(current, older),
+                never_starts: start_failures::start_failure_reason(current, older),
             });
         }
         let running = slots.iter().filter(|s| s.counts).count() as u64;
@@ -144,13 +144,13 @@ impl View {
     }
 
     /// Returns the number of tasks that run and are to go on running, on nodes that are not down.
-    pub fn running(&self) -> u64 {
+    pub fn running_count(&self) -> u64 {
         self.running
     }
 
     /// Returns whether every missing task waits because the scheduler found no node for it.
     pub fn is_blocked(&self) -> bool {
-        let waiting: Vec<&Slot> = self.slots.iter().filter(|s| !s.counts).collect();
+        let waiting: Vec<&SlotView> = self.slots.iter().filter(|s| !s.counts).collect();
         if waiting.is_empty() {
             return self.is_global && self.wanted == 0 && !self.is_stopped;
         }
@@ -158,7 +158,7 @@ impl View {
     }
 
     /// Returns an error if every missing task keeps failing before it runs, or is not restarted.
-    pub fn hopeless(&self, name: &str) -> Option<Error> {
+    pub fn start_failure_error(&self, name: &str) -> Option<Error> {
         let mut missing = self.slots.iter().filter(|s| !s.counts).peekable();
         let first = missing.peek().and_then(|s| s.never_starts.as_ref());
         let why = first.or(self.given_up.first())?;
@@ -170,13 +170,13 @@ impl View {
             Error::precondition(format!(
                 "service {name}: {running} of {wanted} tasks running; {why}"
             ))
-            .hint(hints::failing(name)),
+            .hint(hints::for_failing_tasks(name)),
         )
     }
 
     /// Returns the error for tasks that have no node.
-    pub fn not_placed(&self, name: &str) -> Error {
-        let unplaced: Vec<&Slot> = self.slots.iter().filter(|s| s.is_unplaced()).collect();
+    pub fn unplaced_error(&self, name: &str) -> Error {
+        let unplaced: Vec<&SlotView> = self.slots.iter().filter(|s| s.is_unplaced()).collect();
         let why = unplaced
             .first()
             .map_or("no suitable node", |s| s.reason.as_str());
@@ -190,11 +190,11 @@ impl View {
                 self.wanted
             )
         })
-        .hint(hints::not_placed(name))
+        .hint(hints::for_unplaced_tasks(name))
     }
 
     /// Returns the error for a service without progress for `patience`.
-    pub fn too_slow(&self, name: &str, patience: Duration) -> Error {
+    pub fn stalled_error(&self, name: &str, patience: Duration) -> Error {
         let why = self
             .slots
             .iter()
@@ -213,7 +213,7 @@ impl View {
             "service {name}: {} of {} tasks running, with no progress for {patience:?}{why}",
             self.running, self.wanted
         ))
-        .hint(hints::in_progress(name))
+        .hint(hints::for_slow_tasks(name))
     }
 
     /// Draws the progress of the service's tasks.
@@ -236,7 +236,7 @@ impl View {
 
     fn rows(&self, with_bars: bool) -> BTreeMap<String, String> {
         let all = self.slots.len() <= ROWS_MAX;
-        let shown: Vec<&Slot> = self
+        let shown: Vec<&SlotView> = self
             .slots
             .iter()
             .filter(|s| all || !s.counts)
@@ -261,7 +261,7 @@ impl View {
     }
 }
 
-impl Slot {
+impl SlotView {
     fn is_unplaced(&self) -> bool {
         self.unplaced
     }
@@ -269,14 +269,17 @@ impl Slot {
     fn text(&self, with_bar: bool) -> String {
         if !self.reason.is_empty() {
             return if self.state <= TaskState::Pending || self.node.is_empty() {
-format!("{}: {}", self.state.word(), self.reason)
-} else {
-format!("{} on {}: {}", self.state.word(), self.node, self.reason)
-};
+                format!("{}: {}", self.state.word(), self.reason)
+            } else {
+                format!("{} on {}: {}", self.state.word(), self.node, self.reason)
+            };
         }
         let word = self.state.word();
         let mut text = if with_bar {
-            format!("{word:<STATE_WIDTH$} {}", bar(step(self.state), STEPS))
+            format!(
+                "{word:<STATE_WIDTH$} {}",
+                bar(progress_step(self.state), STEPS)
+            )
         } else {
             word.to_owned()
         };
@@ -288,7 +291,7 @@ format!("{} on {}: {}", self.state.word(), self.node, self.reason)
 }
 
 /// Returns the step that a task has reached, out of [`STEPS`].
-pub(super) fn step(state: TaskState) -> usize {
+pub(super) fn progress_step(state: TaskState) -> usize {
     match state {
         TaskState::New => 1,
         TaskState::Pending => 3,
@@ -313,12 +316,12 @@ fn is_up_to_date(service: &Service, task: &Task) -> bool {
         service.template(task.template_version),
         service.current_template(),
     ) {
-        (Some(of_task), Some(newest)) => essence(of_task) == essence(newest),
+        (Some(of_task), Some(newest)) => comparable_specs(of_task) == comparable_specs(newest),
         _ => false,
     }
 }
 
-fn essence(template: &Template) -> (TaskSpec, EndpointSpec) {
+fn comparable_specs(template: &Template) -> (TaskSpec, EndpointSpec) {
     let mut task = template.task.clone().unwrap_or_default();
     task.placement = None;
     for container in task.containers_mut() {
@@ -333,8 +336,8 @@ mod tests {
     use crate::cli::rows::tests::{node, service, task};
     use skep_proto::v1::{Placement, UpdateStatus, Verdict, service_spec::Mode};
 
-    fn view(service: &Service, tasks: &[Task]) -> View {
-        View::new(service, tasks, &[node("n1", "alpha", None)], false)
+    fn view(service: &Service, tasks: &[Task]) -> ServiceView {
+        ServiceView::new(service, tasks, &[node("n1", "alpha", None)], false)
     }
 
     fn running(id: &str, slot: u64) -> Task {
@@ -368,7 +371,7 @@ mod tests {
         if let Some(status) = &mut lost.status {
             status.set_state(NodeState::Down);
         }
-        assert!(!View::new(&web, &[running("a", 1)], &[lost], false).is_converged());
+        assert!(!ServiceView::new(&web, &[running("a", 1)], &[lost], false).is_converged());
     }
 
     #[test]
@@ -386,7 +389,7 @@ mod tests {
         let newest = web.templates[1].task.as_mut().unwrap();
         newest.force_update = 1;
         assert!(!view(&web, &[running("a", 1)]).is_converged());
-        assert!(View::new(&web, &[running("a", 1)], &[], true).is_converged());
+        assert!(ServiceView::new(&web, &[running("a", 1)], &[], true).is_converged());
     }
 
     #[test]
@@ -395,7 +398,7 @@ mod tests {
         assert!(view(&web, &[running("a", 1), pending("b", 2)]).is_blocked());
         let starting = task("a", 1, TaskState::Starting, TaskState::Running, 1);
         assert!(!view(&web, &[starting, pending("b", 2)]).is_blocked());
-        let error = view(&web, &[running("a", 1), pending("b", 2)]).not_placed("web");
+        let error = view(&web, &[running("a", 1), pending("b", 2)]).unplaced_error("web");
         assert_eq!(
             error.message,
             "service web: 1 of 2 tasks has no node: no suitable node (1 drained)"
@@ -412,16 +415,16 @@ mod tests {
         let slow = task("s", 3, TaskState::Preparing, TaskState::Running, 9);
         let tasks = [running("a", 1), rejected, next, slow];
         assert!(
-            view(&web, &tasks).hopeless("web").is_none(),
+            view(&web, &tasks).start_failure_error("web").is_none(),
             "one still pulls"
         );
-        let error = view(&web, &tasks[..3]).hopeless("web").unwrap();
+        let error = view(&web, &tasks[..3]).start_failure_error("web").unwrap();
         assert_eq!(
             error.message,
             "service web: 1 of 3 tasks running; web.2 failed to start after 3 attempts: \
              image x:1 cannot be pulled"
         );
-        assert!(view(&web, &tasks[..1]).hopeless("web").is_none());
+        assert!(view(&web, &tasks[..1]).start_failure_error("web").is_none());
     }
 
     #[test]
@@ -430,7 +433,7 @@ mod tests {
         let mut failed = task("f", 2, TaskState::Failed, TaskState::Shutdown, 9);
         failed.status.as_mut().unwrap().error = "task: non-zero exit (1)".into();
         let tasks = [running("a", 1), failed];
-        let error = view(&web, &tasks).hopeless("web").unwrap();
+        let error = view(&web, &tasks).start_failure_error("web").unwrap();
         assert!(
             error
                 .message
@@ -439,7 +442,7 @@ mod tests {
         );
         let fewer = service("s1", "web", 1);
         assert!(
-            view(&fewer, &tasks).hopeless("web").is_none(),
+            view(&fewer, &tasks).start_failure_error("web").is_none(),
             "nobody wants it"
         );
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use skep_proto::{Code, Error};
 
 use super::super::{CommandError, CommandResult, Exit, Session, parse};
-use super::{COLUMNS, managers, print_json};
+use super::{COLUMNS, connect_to_managers, print_json};
 use crate::drill::{self, Mode, Options, Report};
 use crate::ui::Ui;
 
@@ -43,9 +43,9 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let options = options(&args);
+    let options = drill_options(&args);
     let client = session.client().await?;
-    let managers = managers(&client).await?;
+    let managers = connect_to_managers(&client).await?;
     let mut reports: Vec<Report> = Vec::new();
     for round in 1..=args.rounds {
         ui.status(&format!(
@@ -64,11 +64,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     } else if reports.len() > 1 {
         ui.data(&drill::summary(&reports))?;
     }
-    verdict(&reports)
+    check_reports(&reports)
 }
 
 /// Fails if a write was lost or a task changed.
-pub(super) fn verdict(reports: &[Report]) -> CommandResult {
+pub(super) fn check_reports(reports: &[Report]) -> CommandResult {
     let lost: usize = reports.iter().map(|r| r.writes_lost).sum();
     let changed: usize = reports.iter().map(|r| r.tasks_changed).sum();
     if lost == 0 && changed == 0 {
@@ -87,7 +87,7 @@ pub(super) fn verdict(reports: &[Report]) -> CommandResult {
     ))
 }
 
-fn options(args: &Args) -> Options {
+fn drill_options(args: &Args) -> Options {
     let duration = |ns: i64| Duration::from_nanos(u64::try_from(ns).unwrap_or(0));
     Options {
         mode: match (args.stop, args.cut) {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skep_proto::{Code, Error};
 
-use super::super::volume::answers_yes;
+use super::super::volume::read_confirmation;
 use super::super::{CommandError, CommandResult, Exit, Session, parse};
-use super::{managers, print_json};
-use crate::drill::{HostDrill, HostReport, show};
+use super::{connect_to_managers, print_json};
+use crate::drill::{HostDrill, HostReport, format_duration};
 use crate::ui::Ui;
 
 /// Cut a host off from the leader, and measure how long until its tasks run elsewhere
@@ -36,7 +36,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let node = client.node(&args.node).await?;
     let nodes = client.nodes(Vec::new()).await?;
-    let drill = HostDrill::prepare(&managers(&client).await?, &nodes, node).await?;
+    let drill = HostDrill::prepare(&connect_to_managers(&client).await?, &nodes, node).await?;
     let name = drill.node.hostname();
     let tasks: Vec<String> = drill.tasks.iter().map(|task| task.short_name()).collect();
     ui.status(&format!(
@@ -45,7 +45,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     ));
     if !args.force {
         ui.status("Are you sure you want to continue? [y/N]");
-        if !answers_yes().await? {
+        if !read_confirmation().await? {
             let error = Error::precondition(format!("{name} was not cut off"));
             return Err(error.hint("answer y, or add --force").into());
         }
@@ -55,7 +55,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.format == "json" {
         print_json(ui, &to_json(name, &report))?;
     } else {
-        for line in lines(name, &report) {
+        for line in report_lines(name, &report) {
             ui.line(&line)?;
         }
     }
@@ -75,14 +75,18 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Err(CommandError::new(Exit::Failed, error))
 }
 
-fn lines(name: &str, report: &HostReport) -> Vec<String> {
+fn report_lines(name: &str, report: &HostReport) -> Vec<String> {
     let after = |time: Option<Duration>, what: &str| match time {
-        Some(time) => format!("{name} was {what} after {}", show(time)),
+        Some(time) => format!("{name} was {what} after {}", format_duration(time)),
         None => format!("{name} was not {what} in time"),
     };
     let mut lines = vec![after(report.down_after, "down")];
     lines.extend(report.tasks.iter().map(|task| match &task.running {
-        Some((node, time)) => format!("{} was running on {node} after {}", task.name, show(*time)),
+        Some((node, time)) => format!(
+            "{} was running on {node} after {}",
+            task.name,
+            format_duration(*time)
+        ),
         None => format!("{} did not start on another node", task.name),
     }));
     lines.push(after(report.back_after, "reconnected"));

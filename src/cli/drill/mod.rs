@@ -6,8 +6,8 @@ mod partition;
 
 use std::time::Duration;
 
-use skep_proto::{Error, Result};
 use skep_client::Client;
+use skep_proto::{Error, Result};
 
 use super::{CommandResult, Session};
 use crate::drill::Manager;
@@ -35,7 +35,7 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
 }
 
 /// Connects to every manager of the swarm separately.
-async fn managers(client: &Client) -> Result<Vec<Manager>> {
+async fn connect_to_managers(client: &Client) -> Result<Vec<Manager>> {
     let credentials = client.credentials("drill", CERTIFICATE_LIFE).await?;
     let nodes = client.nodes(Vec::new()).await?;
     Ok(Manager::all(&nodes, credentials))

@@ -6,9 +6,9 @@ use serde_json::{Map, Value, json};
 use skep_proto::{Code, Error};
 
 use super::super::{CommandError, CommandResult, Exit, Session, parse};
-use super::failover::verdict;
-use super::{COLUMNS, managers, print_json};
-use crate::drill::{self, Minority, Mode, Options, Progress, Reaction};
+use super::failover::check_reports;
+use super::{COLUMNS, connect_to_managers, print_json};
+use crate::drill::{self, MinorityReport, Mode, Options, Progress, Reaction};
 use crate::ui::Ui;
 
 /// Cut the leader off from the other managers, and check both sides of the partition
@@ -32,11 +32,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         patience: Duration::from_nanos(u64::try_from(args.wait).unwrap_or(0)),
         ..Options::default()
     };
-    let managers = managers(&session.client().await?).await?;
+    let managers = connect_to_managers(&session.client().await?).await?;
     ui.status("the majority is put under load, then the leader is cut off");
-    let (mut minority, progress) = (Minority::default(), Progress::default());
+    let (mut minority, progress) = (MinorityReport::default(), Progress::default());
     let report = drill::run_round(&managers, &options, 1, &progress, Some(&mut minority)).await?;
-    let Minority {
+    let MinorityReport {
         reactions,
         caught_up,
     } = minority;
@@ -44,7 +44,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.format == "json" {
         let words = reactions
             .iter()
-            .map(|(call, r)| ((*call).to_owned(), Value::from(r.word())));
+            .map(|(call, r)| ((*call).to_owned(), Value::from(r.label())));
         let all = json!({
             "majority": drill::json(reports),
             "minority": words.collect::<Map<_, _>>(),
@@ -55,13 +55,16 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.data(&drill::text(&report, ui.out_columns().unwrap_or(COLUMNS)))?;
         let words: Vec<_> = reactions
             .iter()
-            .map(|(call, r)| format!("{call} {}", r.word()))
+            .map(|(call, r)| format!("{call} {}", r.label()))
             .collect();
-        ui.line(&format!("{name} during the partition: {}", words.join(", ")))?;
+        ui.line(&format!(
+            "{name} during the partition: {}",
+            words.join(", ")
+        ))?;
         let has = if caught_up { "has" } else { "does not have" };
         ui.line(&format!("{name} after the partition: {has} every write"))?;
     }
-    verdict(reports)?;
+    check_reports(reports)?;
     let any = |wanted: Reaction| reactions.iter().any(|(_, reaction)| *reaction == wanted);
     let (why, hint) = if any(Reaction::Answered) {
         (

@@ -3,9 +3,9 @@
 use std::marker::PhantomData;
 use std::path::PathBuf;
 
+use skep_compose::parse::{self, Pair};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateFile, FileSpec};
-use skep_compose::parse::{self, Pair};
 
 use super::{FileKind, data};
 use crate::cli::{CommandResult, Session};

@@ -12,9 +12,9 @@ const BYTES_MAX: u64 = 2 << 20;
 pub fn read(path: &Path) -> Result<Vec<u8>> {
     let failed = |e: std::io::Error| Error::invalid("FILE", format!("{}: {e}", path.display()));
     let data = if path == Path::new("-") {
-        bounded(std::io::stdin().lock())
+        read_bounded(std::io::stdin().lock())
     } else {
-        std::fs::File::open(path).and_then(bounded)
+        std::fs::File::open(path).and_then(read_bounded)
     };
     data.map_err(failed)?.ok_or_else(|| {
         Error::invalid("FILE", format!("exceeds {BYTES_MAX} bytes"))
@@ -23,7 +23,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Reads all of `reader`; `None` if it has more than `BYTES_MAX`.
-pub fn bounded(reader: impl Read) -> std::io::Result<Option<Vec<u8>>> {
+pub fn read_bounded(reader: impl Read) -> std::io::Result<Option<Vec<u8>>> {
     let mut data = Vec::new();
     reader.take(BYTES_MAX + 1).read_to_end(&mut data)?;
     Ok((data.len() as u64 <= BYTES_MAX).then_some(data))
@@ -35,9 +35,9 @@ mod tests {
 
     #[test]
     fn a_file_is_read_whole_or_refused() {
-        let data = bounded(&b"abc"[..]).unwrap().unwrap();
+        let data = read_bounded(&b"abc"[..]).unwrap().unwrap();
         assert_eq!(data, b"abc");
-        assert_eq!(bounded(std::io::repeat(0)).unwrap(), None);
+        assert_eq!(read_bounded(std::io::repeat(0)).unwrap(), None);
         let error = read(Path::new("/dev/zero")).unwrap_err();
         assert_eq!(error.field, "FILE");
         let error = read(Path::new("/no/such/file")).unwrap_err();

@@ -4,20 +4,20 @@ use std::fmt::Write;
 use std::marker::PhantomData;
 
 use clap_complete::ArgValueCandidates;
-use skep_proto::v1::{Kind, Object};
 use skep_docker::json;
 use skep_proto::human;
+use skep_proto::v1::{Kind, Object};
 
 use super::{FileKind, StoredFile};
-use crate::cli::inspect::{Format, each, print_found};
+use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
 use crate::cli::{CommandResult, Session};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
 #[command(about = format!("Show all about {}s", K::WORD))]
 pub struct Args<K: FileKind> {
     #[command(flatten)]
-    format: Format,
+    format: FormatFlag,
     /// Print in a human-readable format
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
@@ -30,7 +30,7 @@ pub struct Args<K: FileKind> {
 
 pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = each(ui, &args.names, |name| {
+    let found = inspect_each(ui, &args.names, |name| {
         let client = &client;
         async move { client.get(K::KIND, &name).await }
     })
@@ -42,19 +42,20 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
         };
         let texts: Vec<String> = objects
             .iter()
-            .filter_map(StoredFile::of)
-            .map(|file| pretty(K::KIND, &file))
+            .filter_map(StoredFile::from_object)
+            .map(|file| format_pretty(K::KIND, &file))
             .collect();
         ui.data(&texts.join("\n"))?;
         return result;
     }
-    let shapes = |objects: Vec<Object>| objects.iter().filter_map(json::File::of).collect();
+    let shapes =
+        |objects: Vec<Object>| objects.iter().filter_map(json::File::from_object).collect();
     let found = found.map(shapes).map_err(|(o, e)| (shapes(o), e));
     print_found(ui, args.format.format.as_deref(), found)
 }
 
 /// Formats a secret or config for `--pretty`, in Docker's layout.
-pub(super) fn pretty(kind: Kind, file: &StoredFile) -> String {
+pub(super) fn format_pretty(kind: Kind, file: &StoredFile) -> String {
     let StoredFile { meta, spec } = file;
     let mut text = String::new();
     // Writing to a String cannot fail.

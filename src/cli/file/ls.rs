@@ -2,8 +2,8 @@
 
 use std::marker::PhantomData;
 
-use skep_proto::v1::{FilterTerm, Kind};
 use skep_proto::human;
+use skep_proto::v1::{FilterTerm, Kind};
 
 use super::{FileKind, StoredFile};
 use crate::cli::{CommandResult, Session, parse};
@@ -47,7 +47,7 @@ const CONFIGS: &[Column] = &[
 pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let objects = client.list(K::KIND, args.filter).await?;
-    let mut found: Vec<StoredFile> = objects.iter().filter_map(StoredFile::of).collect();
+    let mut found: Vec<StoredFile> = objects.iter().filter_map(StoredFile::from_object).collect();
     found.sort_by(|a, b| natural(&a.spec.name, &b.spec.name));
     if args.quiet {
         for file in &found {

@@ -86,7 +86,7 @@ pub struct StoredFile {
 
 impl StoredFile {
     /// Returns the object if it is a secret or config, else `None`.
-    pub fn of(object: &Object) -> Option<Self> {
+    pub fn from_object(object: &Object) -> Option<Self> {
         let (meta, spec) = match object.object.as_ref()? {
             object::Object::Secret(s) => (&s.meta, &s.spec),
             object::Object::Config(c) => (&c.meta, &c.spec),

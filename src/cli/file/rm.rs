@@ -7,7 +7,7 @@ use skep_proto::v1::RemoveFile;
 use skep_proto::v1::write_request::Verb;
 
 use super::FileKind;
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -23,18 +23,18 @@ pub struct Args<K: FileKind> {
 
 pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for name in &args.names {
         let verb = Verb::RemoveFile(RemoveFile {
             kind: K::KIND.into(),
             reference: name.clone(),
         });
-        if let Some(response) = each.went(ui, client.write(verb).await) {
+        if let Some(response) = each.record(ui, client.write(verb).await) {
             ui.line(name)?;
             for warning in &response.warnings {
                 ui.warning(warning);
             }
         }
     }
-    each.end()
+    each.finish()
 }

@@ -39,9 +39,9 @@ fn the_columns_are_dockers() {
 
 #[test]
 fn a_config_is_shown_with_its_data_and_a_secret_without() {
-    let config = inspect::pretty(Kind::Config, &found("site"));
+    let config = inspect::format_pretty(Kind::Config, &found("site"));
     assert!(config.ends_with("Data:\nlisten 80;\n"), "{config}");
-    let secret = inspect::pretty(Kind::Secret, &found("key"));
+    let secret = inspect::format_pretty(Kind::Secret, &found("key"));
     assert!(!secret.contains("listen"), "{secret}");
     assert!(secret.contains("Driver:"));
 }

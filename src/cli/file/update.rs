@@ -4,13 +4,13 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 
 use clap_complete::ArgValueCandidates;
+use skep_compose::parse::{self, Pair};
 use skep_proto::Error;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, UpdateFile};
-use skep_compose::parse::{self, Pair};
 
 use super::{FileKind, StoredFile, data};
-use crate::cli::converge::{Waiting, converge};
+use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -37,7 +37,7 @@ pub struct Args<K: FileKind> {
     #[arg(long)]
     keep_services: bool,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     /// Id, name or unique prefix
     #[arg(value_name = "NAME", add = ArgValueCandidates::new(K::names))]
     name: String,
@@ -64,14 +64,14 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
     }
     let client = session.client().await?;
     let object = client.get(K::KIND, &args.name).await?;
-    let found = StoredFile::of(&object)
+    let found = StoredFile::from_object(&object)
         .ok_or_else(|| Error::internal(format!("the manager returned no {}", K::WORD)))?;
     for key in &args.label_rm {
         if !found.spec.labels.contains_key(key) {
             ui.warning(&format!("--label-rm {key}: nothing to remove"));
         }
     }
-    let spec = edited(&args, &found.spec, data);
+    let spec = updated_spec(&args, &found.spec, data);
     let response = client
         .write(Verb::UpdateFile(UpdateFile {
             kind: K::KIND.into(),
@@ -98,7 +98,7 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
 }
 
 /// Applies the flags to the spec; without new data the content stays the same.
-fn edited<K: FileKind>(args: &Args<K>, old: &FileSpec, data: Vec<u8>) -> FileSpec {
+fn updated_spec<K: FileKind>(args: &Args<K>, old: &FileSpec, data: Vec<u8>) -> FileSpec {
     let mut labels = old.labels.clone();
     labels.retain(|key, _| !args.label_rm.contains(key));
     labels.extend(args.label_add.iter().cloned());

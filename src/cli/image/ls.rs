@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_proto::v1::{HeldImage, NodeImages};
 use skep_proto::human;
+use skep_proto::v1::{HeldImage, NodeImages};
 
-use super::{held, short};
+use super::{list_node_images, short_image_id};
 use crate::cli::{CommandResult, Session};
 use crate::format::{Column, Listing};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// List images on the nodes, and how many nodes lack each
 #[derive(Debug, clap::Args)]
@@ -34,7 +34,7 @@ const NAMED_MAX: usize = 3;
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let nodes = held(&client, &args.image).await?;
+    let nodes = list_node_images(&client, &args.image).await?;
     ui.data(&render(&nodes, args.format.as_deref())?)?;
     for node in nodes.iter().filter(|node| !node.error.is_empty()) {
         ui.warning(&format!("{} is not counted: {}", node.hostname, node.error));
@@ -43,7 +43,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Returns an image's tags, else its repository.
-fn names(image: &HeldImage) -> Vec<String> {
+fn display_names(image: &HeldImage) -> Vec<String> {
     if !image.names.is_empty() {
         return image.names.clone();
     }
@@ -53,7 +53,7 @@ fn names(image: &HeldImage) -> Vec<String> {
 
 /// Maps image ids to the id to show. Engines may have different ids for one image, of which the
 /// smallest that any node has is shown.
-fn shown_ids<'a>(nodes: &[&'a NodeImages]) -> BTreeMap<&'a str, &'a str> {
+fn display_ids<'a>(nodes: &[&'a NodeImages]) -> BTreeMap<&'a str, &'a str> {
     let held: BTreeSet<&str> = nodes
         .iter()
         .flat_map(|node| &node.images)
@@ -78,11 +78,11 @@ fn shown_ids<'a>(nodes: &[&'a NodeImages]) -> BTreeMap<&'a str, &'a str> {
 
 fn render(nodes: &[NodeImages], format: Option<&str>) -> skep_proto::Result<String> {
     let known: Vec<&NodeImages> = nodes.iter().filter(|n| n.error.is_empty()).collect();
-    let shown = shown_ids(&known);
+    let shown = display_ids(&known);
     let mut images: BTreeMap<(String, &str), (i64, Vec<&str>)> = BTreeMap::new();
     for node in &known {
         for image in &node.images {
-            for name in names(image) {
+            for name in display_names(image) {
                 let id = image.image_id.as_str();
                 let id = shown.get(id).copied().unwrap_or(id);
                 let row = images.entry((name, id)).or_default();
@@ -109,7 +109,7 @@ fn render(nodes: &[NodeImages], format: Option<&str>) -> skep_proto::Result<Stri
         }
         listing.push(vec![
             name,
-            short(id),
+            short_image_id(id),
             human::bytes(size),
             format!("{}/{}", holders.len(), known.len()),
             named,

@@ -5,9 +5,9 @@ mod ps;
 mod push;
 
 use futures_util::TryStreamExt;
+use skep_client::Client;
 use skep_proto::v1::{ListImagesRequest, NodeImages};
 use skep_proto::{Error, Result};
-use skep_client::Client;
 
 use super::{CommandResult, Session};
 use crate::ui::Ui;
@@ -29,18 +29,21 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
 }
 
 /// Lists the images of every node, sorted by hostname.
-async fn held(client: &Client, reference: &str) -> Result<Vec<NodeImages>> {
+async fn list_node_images(client: &Client, reference: &str) -> Result<Vec<NodeImages>> {
     let request = ListImagesRequest {
         reference: reference.to_owned(),
     };
     let mut images = client.images()?;
-    let nodes = client.bounded(images.list(request)).await?;
+    let nodes = client.call_with_timeout(images.list(request)).await?;
     let all = tokio::time::timeout(client.timeout(), nodes.try_collect::<Vec<_>>());
     let mut nodes = all
         .await
         .map_err(|_| {
-            Error::new(skep_proto::Code::Timeout, "some nodes did not respond in time")
-                .hint("increase --timeout to wait longer")
+            Error::new(
+                skep_proto::Code::Timeout,
+                "some nodes did not respond in time",
+            )
+            .hint("increase --timeout to wait longer")
         })?
         .map_err(Error::from)?;
     nodes.sort_by(|a, b| natural(&a.hostname, &b.hostname));
@@ -48,7 +51,7 @@ async fn held(client: &Client, reference: &str) -> Result<Vec<NodeImages>> {
 }
 
 /// Returns the first twelve digits of an id, as Docker's client shows them.
-fn short(id: &str) -> String {
+fn short_image_id(id: &str) -> String {
     let digits = id.strip_prefix("sha256:").unwrap_or(id);
     digits.chars().take(12).collect()
 }

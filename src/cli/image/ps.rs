@@ -1,6 +1,6 @@
 //! `skep image ps`
 
-use super::{held, short};
+use super::{list_node_images, short_image_id};
 use crate::cli::{CommandResult, Session};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -26,9 +26,9 @@ const COLUMNS: &[Column] = &[
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut listing = Listing::new(COLUMNS);
-    for node in held(&client, &args.image).await? {
+    for node in list_node_images(&client, &args.image).await? {
         let (state, id) = match node.images.first() {
-            Some(image) => ("has it", short(&image.image_id)),
+            Some(image) => ("has it", short_image_id(&image.image_id)),
             None if node.error.is_empty() => ("lacks it", String::new()),
             None => ("unknown", String::new()),
         };

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
+use skep_proto::human;
 use skep_proto::v1::{PushImageRequest, TakenImage};
 use skep_proto::{Code, Error};
-use skep_proto::human;
 
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Push an image from this host's engine to the other nodes, without a registry
 ///
@@ -38,7 +38,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         nodes: args.node,
     };
     let mut images = client.images()?;
-    let mut news = client.bounded(images.push(request)).await?;
+    let mut news = client.call_with_timeout(images.push(request)).await?;
     let mut nodes: BTreeMap<String, TakenImage> = BTreeMap::new();
     let mut progress = ui.progress(args.quiet);
     let ended = loop {
@@ -46,7 +46,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             Ok(Ok(Some(pushed))) => {
                 nodes.insert(pushed.hostname, pushed.taken.unwrap_or_default());
                 let rows = nodes.iter();
-                progress.rows(&rows.map(|(node, taken)| row(node, taken)).collect());
+                progress.rows(
+                    &rows
+                        .map(|(node, taken)| progress_row(node, taken))
+                        .collect(),
+                );
             }
             Ok(Ok(None)) => break Ok(()),
             Ok(Err(status)) => break Err(Error::from(status)),
@@ -60,7 +64,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         for (node, taken) in nodes.iter().filter(|(_, taken)| !taken.done) {
             ui.error(&Error::unavailable(format!("{node}: {}", taken.error)));
         }
-        return Err(CommandError::said(Exit::Failed));
+        return Err(CommandError::already_reported(Exit::Failed));
     }
     if !args.quiet {
         ui.line(&format!("{}: on {} other nodes", args.image, nodes.len()))?;
@@ -68,7 +72,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Ok(())
 }
 
-fn row(node: &str, taken: &TakenImage) -> (String, String) {
+fn progress_row(node: &str, taken: &TakenImage) -> (String, String) {
     let bytes = |bytes: u64| human::bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
     let text = if taken.done {
         "has it".to_owned()

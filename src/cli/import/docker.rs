@@ -1,60 +1,72 @@
 //! `skep import --from-docker`: migrates a live Docker Swarm.
 
+use skep_client::Client;
+use skep_docker::import::plan::{ExistingNames, Plan, plan};
+use skep_docker::import::takeover::subnets::SubnetAllocator;
 use skep_proto::Result;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateFile, CreateNetwork, CreateService, Kind, object};
-use skep_client::Client;
-use skep_docker::import::plan::{ExistingNames, Plan, plan};
-use skep_docker::import::takeover::subnets::Subnets;
 
 use super::swarm::DockerSwarm;
-use super::volumes::{Present, Volumes};
+use super::volumes::{ExistingObjects, VolumeAdoptions};
 use crate::cli::file::StoredFile;
-use crate::cli::node::change;
+use crate::cli::node::update_spec;
 use crate::cli::{CommandError, CommandResult, Exit, Session};
 use crate::ui::Ui;
 
 /// Options for executing the migration plan.
 #[derive(Debug, Clone, Copy)]
-pub struct How {
+pub struct ImportOptions {
     /// Whether to apply the plan, not only show it.
     pub apply: bool,
     /// Whether to create services without starting them.
     pub stopped: bool,
 }
 
-pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> CommandResult {
-    let (there, tasks) = DockerSwarm::at(socket)?.objects().await?;
+pub async fn run(
+    socket: &str,
+    how: &ImportOptions,
+    ui: &mut Ui,
+    session: &Session,
+) -> CommandResult {
+    let (there, tasks) = DockerSwarm::from_socket(socket)?.objects().await?;
     let client = session.client().await;
     let here = match &client {
-        Ok(client) => tokio::try_join!(here(client), Present::of(client)),
+        Ok(client) => {
+            tokio::try_join!(fetch_existing_names(client), ExistingObjects::fetch(client))
+        }
         Err(error) => Err(error.clone()),
     };
     let (here, present) = match here {
         Ok(here) => here,
         // The plan can be shown without a swarm to apply it to.
         Err(error) if !how.apply => {
-            ui.warning(&format!("cannot list this swarm's existing objects: {error}"));
+            ui.warning(&format!(
+                "cannot list this swarm's existing objects: {error}"
+            ));
             Default::default()
         }
         Err(error) => return Err(error.into()),
     };
     let mut plan = plan(&there, &here);
     let remarks = std::mem::take(&mut plan.remarks);
-    let mut volumes = Volumes::new(&plan, &there, &tasks, present);
+    let mut volumes = VolumeAdoptions::new(&plan, &there, &tasks, present);
     if plan.is_empty() && volumes.is_empty() {
         ui.status("Everything in the Docker Swarm has already been imported.");
     }
     let failed = match (&client, how.apply) {
         (Ok(client), true) => {
-            let mut subnets = Subnets::new(&there.networks, &super::takeover::read(client).await?);
+            let mut subnets = SubnetAllocator::new(
+                &there.networks,
+                &super::takeover::fetch_new_swarm(client).await?,
+            );
             for network in &mut plan.networks {
                 subnets.assign(network)?;
             }
-            apply(ui, client, &plan, &mut volumes, how).await?
+            apply_plan(ui, client, &plan, &mut volumes, how).await?
         }
         _ => {
-            show(ui, &plan, &volumes)?;
+            print_plan(ui, &plan, &volumes)?;
             false
         }
     };
@@ -67,15 +79,15 @@ pub async fn run(socket: &str, how: &How, ui: &mut Ui, session: &Session) -> Com
     for error in &plan.refused {
         ui.error(error);
     }
-    secrets(ui, &plan);
+    print_secret_instructions(ui, &plan);
     if failed || !plan.refused.is_empty() {
-Err(CommandError::said(Exit::Failed))
-} else {
-Ok(())
-}
+        Err(CommandError::already_reported(Exit::Failed))
+    } else {
+        Ok(())
+    }
 }
 
-pub(super) async fn here(client: &Client) -> Result<ExistingNames> {
+pub(super) async fn fetch_existing_names(client: &Client) -> Result<ExistingNames> {
     let (networks, services, configs, secrets, nodes) = tokio::try_join!(
         client.list(Kind::Network, Vec::new()),
         client.services(Vec::new()),
@@ -84,7 +96,7 @@ pub(super) async fn here(client: &Client) -> Result<ExistingNames> {
         client.nodes(Vec::new()),
     )?;
     let names = |files: Vec<_>| {
-        let found = files.iter().filter_map(StoredFile::of);
+        let found = files.iter().filter_map(StoredFile::from_object);
         found.map(|file| file.spec.name.to_lowercase()).collect()
     };
     Ok(ExistingNames {
@@ -108,7 +120,7 @@ pub(super) async fn here(client: &Client) -> Result<ExistingNames> {
     })
 }
 
-fn show(ui: &mut Ui, plan: &Plan, volumes: &Volumes) -> Result<(), CommandError> {
+fn print_plan(ui: &mut Ui, plan: &Plan, volumes: &VolumeAdoptions) -> Result<(), CommandError> {
     for network in &plan.networks {
         ui.line(&format!("network {}: create", network.name))?;
     }
@@ -122,7 +134,7 @@ fn show(ui: &mut Ui, plan: &Plan, volumes: &Volumes) -> Result<(), CommandError>
     for secret in &plan.secrets {
         ui.line(&format!("secret {}: create manually", secret.name))?;
     }
-    volumes.show(ui)?;
+    volumes.print_plan(ui)?;
     for service in &plan.services {
         match plan.waits_for(service).as_slice() {
             [] => ui.line(&format!("service {}: create", service.name))?,
@@ -137,12 +149,12 @@ fn show(ui: &mut Ui, plan: &Plan, volumes: &Volumes) -> Result<(), CommandError>
 }
 
 /// Applies the plan; returns whether any part of it failed.
-async fn apply(
+async fn apply_plan(
     ui: &mut Ui,
     client: &Client,
     plan: &Plan,
-    volumes: &mut Volumes,
-    how: &How,
+    volumes: &mut VolumeAdoptions,
+    how: &ImportOptions,
 ) -> Result<bool, CommandError> {
     let mut failed = false;
     for network in &plan.networks {
@@ -150,7 +162,7 @@ async fn apply(
         let verb = Verb::CreateNetwork(CreateNetwork {
             spec: Some(network.clone()),
         });
-        failed |= !write(ui, client, verb).await;
+        failed |= !try_write(ui, client, verb).await;
     }
     for config in &plan.configs {
         ui.line(&format!("Creating config {}", config.name))?;
@@ -158,11 +170,11 @@ async fn apply(
             kind: Kind::Config.into(),
             spec: Some(config.clone()),
         });
-        failed |= !write(ui, client, verb).await;
+        failed |= !try_write(ui, client, verb).await;
     }
     for (node, labels) in &plan.labels {
         ui.line(&format!("Updating node {node}"))?;
-        let changed = change(client, node, |spec| {
+        let changed = update_spec(client, node, |spec| {
             spec.labels.extend(labels.clone());
             Ok(())
         });
@@ -190,15 +202,15 @@ async fn apply(
         ui.line(&format!("Creating service {}", service.name))?;
         let mut spec = service.clone();
         spec.stopped |= how.stopped;
-        volumes.guard(ui, &mut spec);
+        volumes.stop_if_unsafe(ui, &mut spec);
         let verb = Verb::CreateService(CreateService { spec: Some(spec) });
-        failed |= !write(ui, client, verb).await;
+        failed |= !try_write(ui, client, verb).await;
     }
     Ok(failed)
 }
 
 /// Returns whether the write succeeded. Reports a failure, which does not stop the migration.
-pub(super) async fn write(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
+pub(super) async fn try_write(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
     match client.write(verb).await {
         Ok(response) => {
             response.warnings.iter().for_each(|w| ui.warning(w));
@@ -212,7 +224,7 @@ pub(super) async fn write(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
 }
 
 /// Explains how to recreate the secrets, whose content Docker does not return.
-fn secrets(ui: &mut Ui, plan: &Plan) {
+fn print_secret_instructions(ui: &mut Ui, plan: &Plan) {
     for secret in &plan.secrets {
         let place = match secret.service.as_str() {
             "" => "if you need it (no service uses it), run:".to_owned(),

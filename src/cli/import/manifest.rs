@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use skep_proto::{Error, Result};
-use skep_compose::{Disk, Files};
 use skep_compose::text;
+use skep_compose::{Disk, Files};
+use skep_proto::{Error, Result};
 
 use crate::cli::CommandResult;
 use crate::import::{System, import};
@@ -13,15 +13,15 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Convert Kubernetes objects to a stack file
-    Kube(Manifest),
+    Kube(ManifestArgs),
     /// Convert a Nomad job, as JSON, to a stack file
-    Nomad(Manifest),
+    Nomad(ManifestArgs),
     /// Convert Marathon apps to a stack file
-    Marathon(Manifest),
+    Marathon(ManifestArgs),
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Manifest {
+pub struct ManifestArgs {
     /// File to read, - for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -33,7 +33,7 @@ pub fn run(command: &Command, ui: &mut Ui) -> CommandResult {
         Command::Nomad(manifest) => (System::Nomad, &manifest.file),
         Command::Marathon(manifest) => (System::Marathon, &manifest.file),
     };
-    let imported = import(system, &read(file)?)?;
+    let imported = import(system, &read_manifest(file)?)?;
     ui.data(&imported.file.print()?)?;
     for line in imported.remarks.lines() {
         ui.warning(&line);
@@ -41,7 +41,7 @@ pub fn run(command: &Command, ui: &mut Ui) -> CommandResult {
     Ok(())
 }
 
-fn read(file: &Path) -> Result<String> {
+fn read_manifest(file: &Path) -> Result<String> {
     let name = file.display();
     let data = Disk.read(file).map_err(|e| e.to_string());
     let text = data.and_then(text::decode);

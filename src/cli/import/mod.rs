@@ -44,7 +44,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         (Some(Command::Takeover(args)), _) => takeover::run(args, ui, session).await,
         (Some(Command::Manifest(command)), _) => manifest::run(command, ui),
         (None, Some(socket)) => {
-            let how = docker::How {
+            let how = docker::ImportOptions {
                 apply: args.apply,
                 stopped: args.stopped,
             };

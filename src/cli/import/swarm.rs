@@ -6,11 +6,11 @@ use std::path::Path;
 use hyper::Method;
 use hyper::body::Bytes;
 use serde_json::{Map, Value, json};
-use skep_proto::{Code, Error, Result};
 use skep_client::engine::Engine;
-use skep_docker::import::plan::{DockerObjects, text};
-use skep_docker::import::takeover::items;
+use skep_docker::import::plan::{DockerObjects, text_at};
+use skep_docker::import::takeover::items_at;
 use skep_docker::import::takeover::old::OldSwarm;
+use skep_proto::{Code, Error, Result};
 
 /// Attempts to update a service that changes in between; Docker's own status updates count as changes.
 const UPDATE_ATTEMPTS: usize = 10;
@@ -23,7 +23,7 @@ pub struct DockerSwarm {
 }
 
 impl DockerSwarm {
-    pub fn at(socket: &str) -> Result<Self> {
+    pub fn from_socket(socket: &str) -> Result<Self> {
         let path = match socket.split_once("://") {
             Some(("unix", path)) => path,
             None if socket.starts_with('/') => socket,
@@ -39,7 +39,7 @@ impl DockerSwarm {
             }
         };
         Ok(Self {
-            engine: Engine::at(Path::new(path)),
+            engine: Engine::from_socket(Path::new(path)),
             socket: socket.to_owned(),
         })
     }
@@ -47,10 +47,10 @@ impl DockerSwarm {
     /// Sends a request, with a body unless that is null. Returns the body of a successful response.
     pub async fn send(&self, method: Method, target: &str, body: &Value) -> Result<Bytes> {
         let response = match body {
-            Value::Null => self.engine.ask(method, target).await?,
+            Value::Null => self.engine.send_empty(method, target).await?,
             body => {
                 self.engine
-                    .act(method, target, body.to_string().into())
+                    .send_slow(method, target, body.to_string().into())
                     .await?
             }
         };
@@ -72,15 +72,16 @@ impl DockerSwarm {
     }
 
     pub async fn get(&self, target: &str) -> Result<Value> {
-        self.parse(&self.send(Method::GET, target, &Value::Null).await?)
+        self.parse_response(&self.send(Method::GET, target, &Value::Null).await?)
     }
 
     pub async fn post(&self, target: &str, body: &Value) -> Result<Value> {
-        self.parse(&self.send(Method::POST, target, body).await?)
+        self.parse_response(&self.send(Method::POST, target, body).await?)
     }
 
-    fn parse(&self, body: &[u8]) -> Result<Value> {
-        let invalid = |_| Error::precondition(format!("{}: the response is not valid JSON", self.socket));
+    fn parse_response(&self, body: &[u8]) -> Result<Value> {
+        let invalid =
+            |_| Error::precondition(format!("{}: the response is not valid JSON", self.socket));
         serde_json::from_slice(body).map_err(invalid)
     }
 
@@ -94,7 +95,7 @@ impl DockerSwarm {
         }
     }
 
-    async fn tasks_with(&self, key: &str, values: &[&str]) -> Result<Vec<Value>> {
+    async fn filtered_tasks(&self, key: &str, values: &[&str]) -> Result<Vec<Value>> {
         let values = values
             .iter()
             .map(|value| ((*value).to_owned(), true.into()));
@@ -105,7 +106,7 @@ impl DockerSwarm {
 
     /// Lists the tasks of the services with these ids.
     pub async fn tasks(&self, services: &[&str]) -> Result<Vec<Value>> {
-        self.tasks_with("service", services).await
+        self.filtered_tasks("service", services).await
     }
 
     /// Reads all objects of the swarm, and its tasks.
@@ -113,8 +114,8 @@ impl DockerSwarm {
         let services = self.list("/services").await?;
         let mut networks = self.list("/networks").await?;
         // Services may use networks of the engine itself, which are listed under other ids.
-        for id in attached(&services) {
-            if networks.iter().any(|network| text(network, "/Id") == id) {
+        for id in attached_network_ids(&services) {
+            if networks.iter().any(|network| text_at(network, "/Id") == id) {
                 continue;
             }
             match self.get(&format!("/networks/{id}?scope=swarm")).await {
@@ -134,17 +135,17 @@ impl DockerSwarm {
     }
 
     /// Reads all that a takeover needs to know.
-    pub async fn survey(&self) -> Result<OldSwarm> {
+    pub async fn snapshot(&self) -> Result<OldSwarm> {
         let (objects, tasks) = self.objects().await?;
         Ok(OldSwarm {
             settings: self.get("/swarm").await?,
-            attachments: self.tasks_with("runtime", &["attachment"]).await?,
+            attachments: self.filtered_tasks("runtime", &["attachment"]).await?,
             ..OldSwarm::new(objects, tasks)?
         })
     }
 
     /// Replaces the spec of a service by what `edit` makes of it.
-    pub async fn update(&self, id: &str, edit: impl Fn(&Value) -> Value) -> Result<()> {
+    pub async fn update_service(&self, id: &str, edit: impl Fn(&Value) -> Value) -> Result<()> {
         let mut attempts = 0;
         loop {
             let service = self.get(&format!("/services/{id}")).await?;
@@ -171,10 +172,10 @@ impl DockerSwarm {
 }
 
 /// Returns the ids of the networks that services use.
-fn attached(services: &[Value]) -> BTreeSet<String> {
+fn attached_network_ids(services: &[Value]) -> BTreeSet<String> {
     let networks = services
         .iter()
-        .flat_map(|s| items(s, "/Spec/TaskTemplate/Networks"));
+        .flat_map(|s| items_at(s, "/Spec/TaskTemplate/Networks"));
     networks
         .filter_map(|network| network.get("Target")?.as_str())
         .filter(|id| id.chars().all(|c| c.is_ascii_alphanumeric()))

@@ -1,29 +1,29 @@
 //! Adopts the volumes of a Docker Swarm's services, and keeps services stopped that would lack theirs.
 
 use serde_json::Value;
+use skep_client::Client;
+use skep_docker::import::plan::{DockerObjects, Plan};
+use skep_docker::import::volumes::{AdoptionStep, MISSING_LABEL, UsedVolume, locate_volumes};
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{AdoptVolume, Node, Service, ServiceSpec, SwarmVolume, UpdateService};
-use skep_client::Client;
-use skep_docker::import::plan::{DockerObjects, Plan};
-use skep_docker::import::volumes::{MISSING_LABEL, Step, UsedVolume, locate};
 
 use crate::cli::CommandResult;
 use crate::ui::Ui;
 
 /// Objects of this swarm that decide about volumes.
 #[derive(Debug, Default)]
-pub struct Present {
+pub struct ExistingObjects {
     nodes: Vec<Node>,
     records: Vec<SwarmVolume>,
     /// Stopped services, which an earlier import may have created.
     stopped: Vec<Service>,
 }
 
-impl Present {
-    pub async fn of(client: &Client) -> Result<Self> {
+impl ExistingObjects {
+    pub async fn fetch(client: &Client) -> Result<Self> {
         let (nodes, records, mut stopped) = tokio::try_join!(
             client.nodes(Vec::new()),
             client.volume_records(),
@@ -40,17 +40,22 @@ impl Present {
 
 /// Volumes of the services that are to be created, or were and have not been started.
 #[derive(Debug)]
-pub struct Volumes {
+pub struct VolumeAdoptions {
     used: Vec<UsedVolume>,
     /// Services of an earlier import that lacked volumes.
     held: Vec<Service>,
 }
 
-impl Volumes {
-    pub fn new(plan: &Plan, there: &DockerObjects, tasks: &[Value], present: Present) -> Self {
+impl VolumeAdoptions {
+    pub fn new(
+        plan: &Plan,
+        there: &DockerObjects,
+        tasks: &[Value],
+        present: ExistingObjects,
+    ) -> Self {
         let stopped = present.stopped.iter().filter_map(|s| s.spec.as_ref());
         let specs: Vec<&ServiceSpec> = plan.services.iter().chain(stopped).collect();
-        let used = locate(&specs, there, tasks, &present.nodes, &present.records);
+        let used = locate_volumes(&specs, there, tasks, &present.nodes, &present.records);
         let mut held = present.stopped;
         held.retain(|s| {
             s.spec
@@ -62,25 +67,27 @@ impl Volumes {
 
     /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
-        self.used.iter().all(|used| used.step == Step::Known)
+        self.used
+            .iter()
+            .all(|used| used.step == AdoptionStep::Known)
     }
 
     /// Prints the planned adoptions, and warns of obstacles.
-    pub fn show(&self, ui: &mut Ui) -> CommandResult {
+    pub fn print_plan(&self, ui: &mut Ui) -> CommandResult {
         for used in &self.used {
-            if let Step::Adopt { node, .. } = &used.step {
+            if let AdoptionStep::Adopt { node, .. } = &used.step {
                 ui.line(&format!("volume {}: adopt on {node}", used.name))?;
             }
         }
-        self.warn(ui);
+        self.warn_of_obstacles(ui);
         Ok(())
     }
 
     /// Warns of obstacles; returns whether there are any.
-    fn warn(&self, ui: &mut Ui) -> bool {
+    fn warn_of_obstacles(&self, ui: &mut Ui) -> bool {
         let mut any = false;
         for used in &self.used {
-            if let Step::Obstacle(why) = &used.step {
+            if let AdoptionStep::Obstacle(why) = &used.step {
                 let service = &used.service;
                 ui.warning(&format!(
                     "service {service} would start without its data: {why}"
@@ -95,7 +102,7 @@ impl Volumes {
     /// Returns whether everything succeeded.
     pub async fn adopt(&mut self, ui: &mut Ui, client: &Client) -> std::io::Result<bool> {
         for used in self.used.clone() {
-            let Step::Adopt { node_id, node } = used.step else {
+            let AdoptionStep::Adopt { node_id, node } = used.step else {
                 continue;
             };
             ui.line(&format!("Adopting volume {} on {node}", used.name))?;
@@ -108,15 +115,18 @@ impl Volumes {
                 Err(error) => {
                     let why = format!("failed to adopt its volume {}: {error}", used.name);
                     let same = self.used.iter_mut().filter(|other| other.name == used.name);
-                    same.for_each(|other| other.step = Step::Obstacle(why.clone()));
+                    same.for_each(|other| other.step = AdoptionStep::Obstacle(why.clone()));
                 }
             }
         }
-        let mut succeeded = !self.warn(ui);
+        let mut succeeded = !self.warn_of_obstacles(ui);
         for service in &self.held {
             let mut spec = service.spec.clone().unwrap_or_default();
             let lacked = spec.labels.remove(MISSING_LABEL).unwrap_or_default();
-            if !lacked.split(", ").all(|name| self.has(&spec.name, name)) {
+            if !lacked
+                .split(", ")
+                .all(|name| self.has_data(&spec.name, name))
+            {
                 continue;
             }
             ui.line(&format!("Updating service {}", spec.name))?;
@@ -126,26 +136,28 @@ impl Volumes {
                 spec: Some(spec),
                 ..UpdateService::default()
             });
-            succeeded &= super::docker::write(ui, client, update).await;
+            succeeded &= super::docker::try_write(ui, client, update).await;
         }
         Ok(succeeded)
     }
 
-    fn of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a UsedVolume> {
+    fn used_by<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a UsedVolume> {
         self.used.iter().filter(move |used| used.service == service)
     }
 
     /// Whether the service gets the data of this volume.
-    fn has(&self, service: &str, name: &str) -> bool {
-        self.of(service)
-            .any(|used| used.name == name && !matches!(used.step, Step::Obstacle(_)))
+    fn has_data(&self, service: &str, name: &str) -> bool {
+        self.used_by(service)
+            .any(|used| used.name == name && !matches!(used.step, AdoptionStep::Obstacle(_)))
     }
 
     /// Stops a new service that would lack its data, or write to it together with the old task.
-    pub fn guard(&self, ui: &mut Ui, spec: &mut ServiceSpec) {
+    pub fn stop_if_unsafe(&self, ui: &mut Ui, spec: &mut ServiceSpec) {
         let service = spec.name.clone();
-        let names = self.of(&service).map(|used| used.name.as_str());
-        let missing: Vec<&str> = names.filter(|name| !self.has(&service, name)).collect();
+        let names = self.used_by(&service).map(|used| used.name.as_str());
+        let missing: Vec<&str> = names
+            .filter(|name| !self.has_data(&service, name))
+            .collect();
         if !missing.is_empty() {
             let missing = missing.join(", ");
             ui.warning(&format!(
@@ -154,7 +166,7 @@ impl Volumes {
             spec.labels.insert(MISSING_LABEL.into(), missing);
             spec.stopped = true;
         }
-        let written = self.of(&service).find(|used| used.is_written);
+        let written = self.used_by(&service).find(|used| used.is_written);
         if let Some(used) = written.filter(|_| !spec.stopped) {
             ui.warning(&format!(
                 "service {service} stays stopped because its task in the Docker Swarm is still \

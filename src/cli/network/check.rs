@@ -30,17 +30,17 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut hosts = client.check_networks().await?;
     hosts.sort_by(|a, b| natural(&a.hostname, &b.hostname));
     ui.data(&render(&hosts, args.format.as_deref())?)?;
-    if hosts.iter().all(|host| state(host) == READY) {
-Ok(())
-} else {
-Err(CommandError::said(Exit::Failed))
-}
+    if hosts.iter().all(|host| state_name(host) == READY) {
+        Ok(())
+    } else {
+        Err(CommandError::already_reported(Exit::Failed))
+    }
 }
 
 const READY: &str = "ready";
 
 /// Returns the state of the host's networks in one word.
-fn state(host: &HostCheck) -> &'static str {
+fn state_name(host: &HostCheck) -> &'static str {
     match &host.report {
         _ if !host.connected => "disconnected",
         Some(report) if !report.faults.is_empty() => "faulty",
@@ -56,7 +56,7 @@ fn render(hosts: &[HostCheck], format: Option<&str>) -> Result<String> {
         let report = host.report.clone().unwrap_or_default();
         listing.push(vec![
             host.hostname.clone(),
-            state(host).to_owned(),
+            state_name(host).to_owned(),
             report.repaired.to_string(),
             report.faults.join("; "),
         ]);

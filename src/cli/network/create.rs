@@ -1,9 +1,9 @@
 //! `skep network create`
 
+use skep_compose::parse::{self, Pair};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateNetwork, NetworkSpec, Subnet};
 use skep_proto::{Error, Result};
-use skep_compose::parse::{self, Pair};
 
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
@@ -57,7 +57,7 @@ pub struct Args {
     #[arg(long, value_name = "WORD", value_parser = ["swarm"], hide_possible_values = true)]
     scope: Option<String>,
     #[command(flatten)]
-    other: Other,
+    other: SingleHostFlags,
     /// Name of the network
     #[arg(value_name = "NAME")]
     name: String,
@@ -66,7 +66,7 @@ pub struct Args {
 /// Docker's flags for networks of a single host.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
-struct Other {
+struct SingleHostFlags {
     /// Networks of a swarm carry IPv4
     #[arg(long, hide = true, value_name = "BOOL", num_args = 0..=1, require_equals = true,
           default_missing_value = "true")]
@@ -75,19 +75,19 @@ struct Other {
     #[arg(long, hide = true, value_name = "NAME", value_parser = ["default"])]
     ipam_driver: Option<String>,
     /// Managers assign the addresses
-    #[arg(long, hide = true, value_name = "KEY=VALUE", value_parser = ipam_option)]
+    #[arg(long, hide = true, value_name = "KEY=VALUE", value_parser = reject_ipam_option)]
     ipam_opt: Vec<String>,
     /// For networks of one host
-    #[arg(long, hide = true, value_name = "NETWORK", num_args = 0..=1, value_parser = copied,
+    #[arg(long, hide = true, value_name = "NETWORK", num_args = 0..=1, value_parser = reject_config_flag,
           default_missing_value = "", visible_alias = "config-only")]
     config_from: Option<String>,
 }
 
-fn ipam_option(_: &str) -> std::result::Result<String, String> {
+fn reject_ipam_option(_: &str) -> std::result::Result<String, String> {
     Err("IPAM options are not supported: the managers allocate addresses themselves".into())
 }
 
-fn copied(_: &str) -> std::result::Result<String, String> {
+fn reject_config_flag(_: &str) -> std::result::Result<String, String> {
     Err(
         "only single-host networks can copy a configuration; a swarm network is the same on every \
          host"
@@ -96,10 +96,13 @@ fn copied(_: &str) -> std::result::Result<String, String> {
 }
 
 impl Args {
-    fn spec(self) -> Result<NetworkSpec> {
+    fn into_spec(self) -> Result<NetworkSpec> {
         let subnets = self.subnets()?;
         if self.other.ipv4 == Some(false) {
-            return Err(Error::invalid("--ipv4", "cannot be disabled on swarm networks"));
+            return Err(Error::invalid(
+                "--ipv4",
+                "cannot be disabled on swarm networks",
+            ));
         }
         let is_ipv6 = |subnet: &Subnet| subnet.subnet.contains(':');
         if self.ipv6 == Some(false) && (self.ingress || subnets.iter().any(is_ipv6)) {
@@ -163,7 +166,7 @@ impl Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let spec = args.spec().map_err(CommandError::usage)?;
+    let spec = args.into_spec().map_err(CommandError::usage)?;
     let client = session.client().await?;
     let verb = Verb::CreateNetwork(CreateNetwork { spec: Some(spec) });
     let response = client.write(verb).await?;
@@ -188,7 +191,7 @@ mod tests {
 
     fn spec(line: &[&str]) -> Result<NetworkSpec> {
         let line = Line::try_parse_from([&["create"], line].concat()).unwrap();
-        line.args.spec()
+        line.args.into_spec()
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use clap_complete::ArgValueCandidates;
 use skep_docker::json::network;
 
-use crate::cli::inspect::{Format, each, print_found};
+use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -11,7 +11,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    format: Format,
+    format: FormatFlag,
     /// Also show what is attached to the network
     #[arg(long, short)]
     verbose: bool,
@@ -29,7 +29,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         members = tokio::try_join!(client.services(Vec::new()), client.tasks(Vec::new()))?;
     }
     let (services, tasks) = &members;
-    let found = each(ui, &args.networks, |name| {
+    let found = inspect_each(ui, &args.networks, |name| {
         let client = &client;
         async move { client.network(&name).await }
     })
@@ -38,10 +38,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let shown = networks.iter().map(|found| {
             let shown = network::Network::from(found).with_containers(found, nodes);
             if args.verbose {
-shown.with_members(services, tasks, nodes)
-} else {
-shown
-}
+                shown.with_members(services, tasks, nodes)
+            } else {
+                shown
+            }
         });
         shown.collect::<Vec<_>>()
     };

@@ -1,16 +1,16 @@
 //! `skep network ls`
 
+use skep_docker::json::network::OVERLAY;
 use skep_proto::Result;
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Network};
-use skep_docker::json::network::OVERLAY;
-use skep_proto::human;
 
 use crate::cli::rows::short_id;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
+use crate::ui::Ui;
 use crate::ui::table::natural;
-use crate::ui::{Ui};
 
 /// List networks
 #[derive(Debug, clap::Args)]
@@ -47,11 +47,13 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut networks = client.networks(args.filter).await?;
     networks.sort_by(|a, b| natural(a.name(), b.name()));
-    let id = |network: &Network| if args.no_trunc {
-network.id().to_owned()
-} else {
-short_id(network.id())
-};
+    let id = |network: &Network| {
+        if args.no_trunc {
+            network.id().to_owned()
+        } else {
+            short_id(network.id())
+        }
+    };
     if args.quiet {
         for network in &networks {
             ui.line(&id(network))?;

@@ -11,7 +11,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Filter by label=KEY[=VALUE], label!=KEY[=VALUE] or until=TIME (can be repeated)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = filter)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_filter)]
     filter: Vec<FilterTerm>,
     /// Confirm the removal (required)
     #[arg(long, short)]
@@ -19,10 +19,10 @@ pub struct Args {
 }
 
 /// Parses a filter; `until` becomes Unix seconds, as managers expect.
-fn filter(text: &str) -> Result<FilterTerm, String> {
+fn parse_filter(text: &str) -> Result<FilterTerm, String> {
     let mut term = parse::filter(text)?;
     if term.key == "until" {
-        term.value = parse::until(&term.value)?;
+        term.value = parse::until_filter(&term.value)?;
     }
     Ok(term)
 }
@@ -30,11 +30,8 @@ fn filter(text: &str) -> Result<FilterTerm, String> {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if !args.force {
         return Err(CommandError::usage(
-            Error::invalid(
-                "--force",
-                "is required: this removes every unused network",
-            )
-            .hint("skep network ls --filter dangling=true lists them"),
+            Error::invalid("--force", "is required: this removes every unused network")
+                .hint("skep network ls --filter dangling=true lists them"),
         ));
     }
     let client = session.client().await?;

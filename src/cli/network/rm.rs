@@ -5,7 +5,7 @@ use skep_proto::Code;
 use skep_proto::v1::RemoveNetwork;
 use skep_proto::v1::write_request::Verb;
 
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -24,7 +24,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for name in &args.networks {
         let verb = Verb::RemoveNetwork(RemoveNetwork {
             network: name.clone(),
@@ -34,12 +34,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         if args.force && removed.as_ref().is_err_and(|error| is_gone(error.code())) {
             continue;
         }
-        if let Some(response) = each.went(ui, removed) {
+        if let Some(response) = each.record(ui, removed) {
             ui.line(name)?;
             for warning in &response.warnings {
                 ui.warning(warning);
             }
         }
     }
-    each.end()
+    each.finish()
 }

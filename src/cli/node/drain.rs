@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_client::{Client, term};
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Availability, Node, NodeState, PlannedVolume, SwarmVolume, Task, TaskState};
 use skep_proto::{Error, Result};
 use tokio::time::Instant;
-use skep_client::{Client, term};
 
-use super::volumes::{Moves, leaving};
-use crate::cli::rows::Names;
+use super::volumes::{DrainMoves, outgoing_move};
+use crate::cli::rows::NameResolver;
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::{Progress, Ui};
 
@@ -23,7 +23,7 @@ const TROUBLE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Waits until no tasks are left on `node` and its `planned` volumes have moved; zero `patience`
 /// means no timeout.
-pub async fn wait(
+pub async fn wait_until_drained(
     ui: &mut Ui,
     client: &Client,
     node: &str,
@@ -32,14 +32,14 @@ pub async fn wait(
 ) -> CommandResult {
     let mut progress = ui.progress(false);
     let result = tokio::select! {
-        result = follow(&mut progress, client, node, planned, patience) => result,
-        _ = tokio::signal::ctrl_c() => Err(CommandError::said(Exit::NotConverged)),
+        result = poll_until_drained(&mut progress, client, node, planned, patience) => result,
+        _ = tokio::signal::ctrl_c() => Err(CommandError::already_reported(Exit::NotConverged)),
     };
     progress.end();
     result
 }
 
-async fn follow(
+async fn poll_until_drained(
     progress: &mut Progress<'_>,
     client: &Client,
     reference: &str,
@@ -50,16 +50,16 @@ async fn follow(
     let mut untroubled_at = since;
     loop {
         let node = client.node(reference).await?;
-        let names = Names::of(Vec::new(), client.nodes(Vec::new()).await?);
+        let names = NameResolver::from_objects(Vec::new(), client.nodes(Vec::new()).await?);
         let records = client.volume_records().await?;
-        let left = left(client, &node, &names, &records).await?;
+        let left = remaining_tasks(client, &node, &names, &records).await?;
         // Without a terminal, a line for every step of a copy would fill the log.
-        let moves = Moves::of(&node, &records, planned, &names, progress.is_live());
+        let moves = DrainMoves::from_records(&node, &records, planned, &names, progress.is_live());
         let name = node.hostname();
         let volumes = moves.pending.iter();
         let volumes = volumes.map(|(name, text)| format!("volume {name} {text}"));
         let volumes: Vec<String> = volumes.collect();
-        let tasks = left.iter().map(|l| (l.name.clone(), l.line()));
+        let tasks = left.iter().map(|l| (l.name.clone(), l.describe()));
         let others = volumes.iter().chain(&moves.settled);
         // Keeps a volume's row in place while its text changes.
         let key = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
@@ -72,9 +72,9 @@ async fn follow(
             progress.footer(&format!("{name} is drained: no tasks are left on it"));
             return Ok(());
         }
-        let mut counts = counted(left.len(), "task");
+        let mut counts = format_count(left.len(), "task");
         if !volumes.is_empty() {
-            counts = format!("{counts} and {}", counted(volumes.len(), "volume"));
+            counts = format!("{counts} and {}", format_count(volumes.len(), "volume"));
         }
         progress.footer(&format!("{counts} left on {name}"));
         match moves.trouble.filter(|_| !moves.is_active) {
@@ -85,17 +85,17 @@ async fn follow(
             None => untroubled_at = Instant::now(),
         }
         if !patience.is_zero() && since.elapsed() >= patience {
-            return Err(given_up(name, &left, volumes, patience));
+            return Err(timeout_error(name, &left, volumes, patience));
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 
-fn counted(count: usize, noun: &str) -> String {
+fn format_count(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn given_up(
+fn timeout_error(
     name: &str,
     left: &[RemainingTask],
     volumes: Vec<String>,
@@ -104,7 +104,7 @@ fn given_up(
     let stuck = left.iter().any(|l| l.is_stuck);
     let which: Vec<String> = left
         .iter()
-        .map(RemainingTask::line)
+        .map(RemainingTask::describe)
         .chain(volumes)
         .collect();
     let error = Error::precondition(format!(
@@ -112,13 +112,15 @@ fn given_up(
         patience.as_secs(),
         which.join("; ")
     ))
-    .hint("the drain continues in the background; skep explain SERVICE shows what a task is waiting \
-         for");
+    .hint(
+        "the drain continues in the background; skep explain SERVICE shows what a task is waiting \
+         for",
+    );
     let exit = if stuck {
-Exit::NotPlaced
-} else {
-Exit::NotConverged
-};
+        Exit::NotPlaced
+    } else {
+        Exit::NotConverged
+    };
     CommandError::new(exit, error)
 }
 
@@ -134,32 +136,32 @@ pub struct RemainingTask {
 }
 
 impl RemainingTask {
-    fn line(&self) -> String {
+    fn describe(&self) -> String {
         format!("{} {}", self.name, self.why)
     }
 }
 
 /// Returns the tasks left on `node` if it is drained, else none.
-pub async fn left_if_drained(
+pub async fn remaining_if_drained(
     client: &Client,
     node: &Node,
-    names: &Names,
+    names: &NameResolver,
 ) -> Result<Vec<RemainingTask>> {
     if is_drained(node) {
-left(client, node, names, &client.volume_records().await?).await
-} else {
-Ok(Vec::new())
-}
+        remaining_tasks(client, node, names, &client.volume_records().await?).await
+    } else {
+        Ok(Vec::new())
+    }
 }
 
 pub fn is_drained(node: &Node) -> bool {
     node.availability() == Availability::Drain
 }
 
-async fn left(
+async fn remaining_tasks(
     client: &Client,
     node: &Node,
-    names: &Names,
+    names: &NameResolver,
     records: &[SwarmVolume],
 ) -> Result<Vec<RemainingTask>> {
     let on_node = client.tasks(vec![term("node", node.id())]).await?;
@@ -176,32 +178,30 @@ async fn left(
             slots.insert(task.service_id.clone(), of_service.unwrap_or_default());
         }
         let others = slots.get(&task.service_id).map_or(&[][..], Vec::as_slice);
-        left.push(why(node, task, others, names, records));
+        left.push(explain_remaining_task(node, task, others, names, records));
     }
     left.sort_by(|a, b| crate::ui::table::natural(&a.name, &b.name));
     Ok(left)
 }
 
 /// Explains why `task` is still on the node.
-fn why(
+fn explain_remaining_task(
     node: &Node,
     task: &Task,
     others: &[Task],
-    names: &Names,
+    names: &NameResolver,
     records: &[SwarmVolume],
 ) -> RemainingTask {
     let next = others
         .iter()
         .find(|t| t.id() != task.id() && t.slot == task.slot && t.slot != 0 && t.is_live());
     let moving = records.iter().find(|record| {
-        let leaves = leaving(record, node.id()).is_some_and(|m| m.stage() != Stage::Stranded);
+        let leaves = outgoing_move(record, node.id()).is_some_and(|m| m.stage() != Stage::Stranded);
         leaves && task.volumes.contains(&record.name)
     });
     let mut is_stuck = false;
     let why = match next {
-        _ if node.state() == NodeState::Down => {
-            "may still be running: its node is down".to_owned()
-        }
+        _ if node.state() == NodeState::Down => "may still be running: its node is down".to_owned(),
         _ if !task.is_live() => format!("is stopping ({})", task.state().word()),
         Some(next) if next.state() < TaskState::Assigned => {
             is_stuck = next.verdict.is_some();
@@ -213,12 +213,14 @@ fn why(
         }
         Some(next) => format!(
             "is waiting for its replacement on {}, which is {}",
-            names.node(&next.node_id),
+            names.node_name(&next.node_id),
             next.state().word()
         ),
         None => match moving {
             Some(record) => format!("keeps running until its volume {} is copied", record.name),
-            None => "is waiting its turn: its service allows no more unavailable replicas".to_owned(),
+            None => {
+                "is waiting its turn: its service allows no more unavailable replicas".to_owned()
+            }
         },
     };
     RemainingTask {
@@ -255,8 +257,8 @@ mod tests {
 
     fn said(task: &Task, others: &[Task]) -> (String, bool) {
         let two = crate::cli::rows::tests::node("n2", "two", None);
-        let names = Names::of(Vec::new(), vec![two]);
-        let left = why(&Node::default(), task, others, &names, &[]);
+        let names = NameResolver::from_objects(Vec::new(), vec![two]);
+        let left = explain_remaining_task(&Node::default(), task, others, &names, &[]);
         (left.why, left.is_stuck)
     }
 

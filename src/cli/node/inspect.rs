@@ -5,8 +5,8 @@ use skep_docker::json;
 
 use super::{drain, pretty};
 use crate::cli::completion;
-use crate::cli::inspect::{Format, each, print_found};
-use crate::cli::rows::Names;
+use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
+use crate::cli::rows::NameResolver;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -14,7 +14,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    format: Format,
+    format: FormatFlag,
     /// Print in a human-readable format
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
@@ -25,7 +25,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = each(ui, &args.nodes, |node| {
+    let found = inspect_each(ui, &args.nodes, |node| {
         let client = &client;
         async move { client.node(&node).await }
     })
@@ -36,14 +36,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             Err((nodes, error)) => (nodes, Err(error)),
         };
         let names = if nodes.iter().any(drain::is_drained) {
-Names::fetch(&client).await?
-} else {
-Names::default()
-};
+            NameResolver::fetch(&client).await?
+        } else {
+            NameResolver::default()
+        };
         let mut texts = Vec::new();
         for node in &nodes {
-            let left = drain::left_if_drained(&client, node, &names).await?;
-            texts.push(pretty::node(node, &left));
+            let left = drain::remaining_if_drained(&client, node, &names).await?;
+            texts.push(pretty::format_node(node, &left));
         }
         ui.data(&texts.join("\n"))?;
         return result;

@@ -4,7 +4,7 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Node, NodeState};
 
-use crate::cli::rows::capitalized;
+use crate::cli::rows::capitalize;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -70,8 +70,8 @@ fn render(nodes: &[Node], own: &str, format: Option<&str>) -> skep_proto::Result
             (node.id() == own).to_string(),
             node.id().to_owned(),
             node.hostname().to_owned(),
-            capitalized(node.state().word()),
-            capitalized(node.availability().word()),
+            capitalize(node.state().word()),
+            capitalize(node.availability().word()),
             manager_status(node),
             engine.map(|e| e.version.clone()).unwrap_or_default(),
             node.status
@@ -82,11 +82,11 @@ fn render(nodes: &[Node], own: &str, format: Option<&str>) -> skep_proto::Result
                 .as_ref()
                 .map(|d| d.skep_version.clone())
                 .unwrap_or_default(),
-            problem(node).to_owned(),
+            node_problem(node).to_owned(),
         ]);
     }
     match format.map(str::trim) {
-        None | Some("" | "table") if nodes.iter().any(|node| !problem(node).is_empty()) => {
+        None | Some("" | "table") if nodes.iter().any(|node| !node_problem(node).is_empty()) => {
             listing.render(Some(&format!("{TABLE}\t{{{{.Problem}}}}")))
         }
         None | Some("" | "table") => listing.render(Some(TABLE)),
@@ -95,7 +95,7 @@ fn render(nodes: &[Node], own: &str, format: Option<&str>) -> skep_proto::Result
 }
 
 /// Returns the problem of a manager, or of a node whose status is `Ready`; empty if it has none.
-fn problem(node: &Node) -> &str {
+fn node_problem(node: &Node) -> &str {
     if let Some(manager) = node.manager.as_ref().filter(|m| !m.problem.is_empty()) {
         return &manager.problem;
     }
@@ -110,7 +110,7 @@ fn problem(node: &Node) -> &str {
 fn manager_status(node: &Node) -> String {
     match &node.manager {
         Some(manager) if manager.leader => "Leader".into(),
-        Some(manager) => capitalized(manager.reachability().word()),
+        Some(manager) => capitalize(manager.reachability().word()),
         None => String::new(),
     }
 }

@@ -1,9 +1,9 @@
 //! `skep node …`
 
+mod address;
 mod drain;
 mod inspect;
 mod ls;
-mod moved;
 mod pretty;
 mod ps;
 mod rm;
@@ -12,7 +12,7 @@ mod update;
 mod volumes;
 
 use skep_proto::v1::Role;
-pub use update::change;
+pub use update::update_spec;
 
 use super::{CommandResult, Session};
 use crate::ui::Ui;

@@ -2,23 +2,23 @@
 
 use std::fmt::Write;
 
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Node;
-use skep_proto::human;
 
 use super::drain::RemainingTask;
-use crate::cli::rows::capitalized;
+use crate::cli::rows::capitalize;
 
 /// Returns the details of one node; `left` are the tasks still on it although it is drained.
-pub fn node(node: &Node, left: &[RemainingTask]) -> String {
+pub fn format_node(node: &Node, left: &[RemainingTask]) -> String {
     let mut text = String::new();
     // Writing to a String cannot fail.
-    let _ = write(&mut text, node, left);
+    let _ = write_node(&mut text, node, left);
     text
 }
 
-fn write(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fmt::Result {
+fn write_node(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fmt::Result {
     let spec = node.spec.clone().unwrap_or_default();
     let status = node.status.clone().unwrap_or_default();
     let description = node.description.clone().unwrap_or_default();
@@ -39,14 +39,14 @@ fn write(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fmt::Re
         human::utc(node.meta().created_at_ns)
     )?;
     writeln!(text, "Status:")?;
-    writeln!(text, " State:\t\t\t{}", capitalized(node.state().word()))?;
+    writeln!(text, " State:\t\t\t{}", capitalize(node.state().word()))?;
     if !status.message.is_empty() {
         writeln!(text, " Message:              \t{}", status.message)?;
     }
     writeln!(
         text,
         " Availability:         \t{}",
-        capitalized(node.availability().word())
+        capitalize(node.availability().word())
     )?;
     if !left.is_empty() {
         writeln!(text, " Not drained yet:")?;
@@ -61,7 +61,7 @@ fn write(text: &mut String, node: &Node, left: &[RemainingTask]) -> std::fmt::Re
         writeln!(
             text,
             " Raft Status:\t\t{}",
-            capitalized(manager.reachability().word())
+            capitalize(manager.reachability().word())
         )?;
         if !manager.problem.is_empty() {
             writeln!(text, " Problem:\t\t{}", manager.problem)?;
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_blocks_are_dockers() {
-        insta::assert_snapshot!(node(&example("n1", "alpha", Some(true)), &[]), @r#"
+        insta::assert_snapshot!(format_node(&example("n1", "alpha", Some(true)), &[]), @r#"
         ID:			n1
         Labels:
          - zone=eu

@@ -1,12 +1,12 @@
 //! `skep node ps`
 
 use clap_complete::ArgValueCandidates;
+use skep_client::term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
-use skep_client::term;
 
 use super::drain;
-use crate::cli::rows::{Names, Tasks};
+use crate::cli::rows::{NameResolver, TaskListFormat};
 use crate::cli::{CommandResult, Session, completion, parse};
 use crate::ui::Ui;
 
@@ -17,7 +17,7 @@ pub struct Args {
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
     filter: Vec<FilterTerm>,
     #[command(flatten)]
-    tasks: Tasks,
+    tasks: TaskListFormat,
     /// Id, hostname, unique prefix, or self
     #[arg(value_name = "NODE", default_value = "self",
           add = ArgValueCandidates::new(completion::nodes))]
@@ -35,10 +35,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         nodes.push(node);
     }
     let tasks = client.tasks(filters).await?;
-    let mut names = Names::fetch(&client).await?;
+    let mut names = NameResolver::fetch(&client).await?;
     for node in &nodes {
-        let left = drain::left_if_drained(&client, node, &names).await?;
-        names.wait(left.into_iter().map(|l| (l.task_id, l.why)));
+        let left = drain::remaining_if_drained(&client, node, &names).await?;
+        names.add_wait_reasons(left.into_iter().map(|l| (l.task_id, l.why)));
     }
     args.tasks.print(ui, tasks, &names)
 }

@@ -4,7 +4,7 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::RemoveNode;
 use skep_proto::v1::write_request::Verb;
 
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -22,20 +22,20 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for node in &args.nodes {
         // Waits for a demotion under way to finish. If it does not, the refusal below says why.
-        let _ = client.demoted(node).await;
+        let _ = client.wait_for_demotion(node).await;
         let verb = Verb::RemoveNode(RemoveNode {
             node: node.clone(),
             force: args.force,
         });
-        if let Some(response) = each.went(ui, client.write(verb).await) {
+        if let Some(response) = each.record(ui, client.write(verb).await) {
             for warning in &response.warnings {
                 ui.warning(warning);
             }
             ui.line(node)?;
         }
     }
-    each.end()
+    each.finish()
 }

@@ -4,8 +4,8 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Role;
 
-use super::update::change;
-use crate::cli::each::Each;
+use super::update::update_spec;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -19,7 +19,7 @@ pub struct Args {
 /// Changes the role of every node that does not have it yet.
 pub async fn run(args: Args, role: Role, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for reference in &args.nodes {
         let node = client.node(reference).await?;
         let (same, done) = match role {
@@ -36,15 +36,15 @@ pub async fn run(args: Args, role: Role, ui: &mut Ui, session: &Session) -> Comm
             ui.line(&same)?;
             continue;
         }
-        let changed = change(&client, reference, |spec| {
+        let changed = update_spec(&client, reference, |spec| {
             spec.set_role(role);
             Ok(())
         });
-        if let Some(warnings) = each.went(ui, changed.await) {
+        if let Some(warnings) = each.record(ui, changed.await) {
             for warning in &warnings {
                 ui.warning(warning);
             }
-            if role == Role::Worker && !client.demoted(node.id()).await.unwrap_or(false) {
+            if role == Role::Worker && !client.wait_for_demotion(node.id()).await.unwrap_or(false) {
                 ui.warning(&format!(
                     "{reference} is still a member of the Raft group: its removal is retried \
                      automatically, and skep node ls shows when it is done"
@@ -53,5 +53,5 @@ pub async fn run(args: Args, role: Role, ui: &mut Ui, session: &Session) -> Comm
             ui.line(&done)?;
         }
     }
-    each.end()
+    each.finish()
 }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
+use skep_client::Client;
+use skep_compose::parse::{self, Pair};
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Node, NodePermissions, NodeSpec, Role, UpdateNode};
 use skep_proto::{Error, Result};
-use skep_client::Client;
-use skep_compose::parse::{self, Pair};
 
-use super::moved::move_manager;
+use super::address::change_manager_addr;
 use super::{drain, volumes};
 use crate::cli::service::plan::DryRun;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
@@ -24,7 +24,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", value_parser = availability)]
+    #[arg(long, value_name = "WORD", value_parser = parse_availability)]
     availability: Option<Availability>,
     /// With --availability drain: wait until the node's tasks and volumes have left
     #[arg(long, requires = "availability")]
@@ -36,7 +36,7 @@ pub struct Args {
     #[command(flatten)]
     dry_run: DryRun,
     /// Role of the node: worker or manager
-    #[arg(long, value_name = "ROLE", value_parser = role)]
+    #[arg(long, value_name = "ROLE", value_parser = parse_role)]
     role: Option<Role>,
     /// Add or change a label (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
@@ -45,10 +45,10 @@ pub struct Args {
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
     /// Grant tasks on the node host access: privileged, devices, gpus
-    #[arg(long, value_name = "WORD", value_delimiter = ',', value_parser = permission)]
+    #[arg(long, value_name = "WORD", value_delimiter = ',', value_parser = parse_permission)]
     allow: Vec<Permission>,
     /// Revoke this host access: privileged, devices, gpus
-    #[arg(long, value_name = "WORD", value_delimiter = ',', value_parser = permission)]
+    #[arg(long, value_name = "WORD", value_delimiter = ',', value_parser = parse_permission)]
     disallow: Vec<Permission>,
     /// Address of a manager that has moved; a name is resolved anew for each connection
     #[arg(long, value_name = "HOST[:PORT]")]
@@ -58,7 +58,7 @@ pub struct Args {
     node: String,
 }
 
-fn availability(word: &str) -> std::result::Result<Availability, String> {
+fn parse_availability(word: &str) -> std::result::Result<Availability, String> {
     Availability::from_word(word)
         .ok_or_else(|| format!("expected one of {}", Availability::all_words()))
 }
@@ -81,7 +81,7 @@ impl Permission {
     }
 }
 
-fn permission(word: &str) -> std::result::Result<Permission, String> {
+fn parse_permission(word: &str) -> std::result::Result<Permission, String> {
     match word.to_ascii_lowercase().as_str() {
         "privileged" => Ok(Permission::Privileged),
         "devices" => Ok(Permission::Devices),
@@ -91,7 +91,7 @@ fn permission(word: &str) -> std::result::Result<Permission, String> {
 }
 
 /// Applies --allow and --disallow to the node's permissions.
-fn permit(args: &Args, spec: &mut NodeSpec) -> Result<()> {
+fn apply_permissions(args: &Args, spec: &mut NodeSpec) -> Result<()> {
     if let Some(both) = args.allow.iter().find(|p| args.disallow.contains(p)) {
         let word = format!("{both:?}").to_lowercase();
         return Err(Error::invalid(
@@ -109,7 +109,7 @@ fn permit(args: &Args, spec: &mut NodeSpec) -> Result<()> {
     Ok(())
 }
 
-fn role(word: &str) -> std::result::Result<Role, String> {
+fn parse_role(word: &str) -> std::result::Result<Role, String> {
     Role::from_word(word).ok_or_else(|| format!("expected one of {}", Role::all_words()))
 }
 
@@ -147,7 +147,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let client = session.client().await?;
     if let Some(addr) = &args.addr {
-        move_manager(ui, &client, &args.node, addr).await?;
+        change_manager_addr(ui, &client, &args.node, addr).await?;
         if same_spec {
             ui.line(&args.node)?;
             return Ok(());
@@ -169,22 +169,24 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             }
         }
         spec.labels.extend(args.label_add.iter().cloned());
-        permit(&args, spec)
+        apply_permissions(&args, spec)
     };
     if args.dry_run.dry_run {
-        let asked = request(&client, &args.node, edit).await;
+        let asked = build_update_request(&client, &args.node, edit).await;
         let (node, drain) = asked.map_err(|error| CommandError::new(Exit::NotPlanned, error))?;
         return volumes::dry_run(ui, &client, &args.dry_run, &node, drain).await;
     }
     let mut planned = Vec::new();
     if drains {
-        let (_, drain) = request(&client, &args.node, edit).await?;
-        match volumes::planned(&client, &drain).await {
+        let (_, drain) = build_update_request(&client, &args.node, edit).await?;
+        match volumes::plan_volume_moves(&client, &drain).await {
             Ok(volumes) => planned = volumes,
-            Err(error) => ui.warning(&format!("cannot determine which volumes will move: {error}")),
+            Err(error) => ui.warning(&format!(
+                "cannot determine which volumes will move: {error}"
+            )),
         }
     }
-    for warning in &change(&client, &args.node, edit).await? {
+    for warning in &update_spec(&client, &args.node, edit).await? {
         ui.warning(warning);
     }
     ui.line(&args.node)?;
@@ -193,23 +195,23 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     if args.wait {
         let patience = Duration::from_nanos(u64::try_from(args.timeout).unwrap_or(0));
-        return drain::wait(ui, &client, &args.node, &planned, patience).await;
+        return drain::wait_until_drained(ui, &client, &args.node, &planned, patience).await;
     }
     Ok(())
 }
 
 /// Updates a node's spec and returns the manager's warnings.
-pub async fn change(
+pub async fn update_spec(
     client: &Client,
     reference: &str,
     edit: impl FnOnce(&mut NodeSpec) -> Result<()>,
 ) -> Result<Vec<String>> {
-    let (_, update) = request(client, reference, edit).await?;
+    let (_, update) = build_update_request(client, reference, edit).await?;
     Ok(client.write(Verb::UpdateNode(update)).await?.warnings)
 }
 
 /// Returns a node, and the request that edits its spec.
-async fn request(
+async fn build_update_request(
     client: &Client,
     reference: &str,
     edit: impl FnOnce(&mut NodeSpec) -> Result<()>,
@@ -240,7 +242,7 @@ mod tests {
     fn permitted(spec: &NodeSpec, line: &[&str]) -> Result<NodeSpec> {
         let line = Line::try_parse_from([&["update", "n1"], line].concat()).unwrap();
         let mut spec = spec.clone();
-        permit(&line.args, &mut spec).map(|()| spec)
+        apply_permissions(&line.args, &mut spec).map(|()| spec)
     }
 
     #[test]

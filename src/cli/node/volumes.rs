@@ -3,32 +3,32 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use skep_client::Client;
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Node, PlannedVolume, SwarmVolume, UpdateNode, VolumeMove};
 use skep_proto::{Error, Result};
-use skep_client::Client;
-use skep_proto::human;
 
 use super::drain::is_drained;
-use crate::cli::rows::Names;
+use crate::cli::rows::NameResolver;
 use crate::cli::service::plan::{self, DryRun, Outcome};
 use crate::cli::{CommandResult, inspect};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Data for `--plan-format`: JSON output and template fields.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shape<'a> {
+struct DrainPlanOutput<'a> {
     node: &'a str,
-    volumes: Vec<VolumeShape<'a>>,
+    volumes: Vec<VolumeOutput<'a>>,
     warnings: &'a [String],
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct VolumeShape<'a> {
+struct VolumeOutput<'a> {
     name: &'a str,
     task: &'a str,
     /// Bytes; null if it was not measured in time.
@@ -46,7 +46,7 @@ pub async fn dry_run(
     node: &Node,
     drain: UpdateNode,
 ) -> CommandResult {
-    let plan = plan::ask(client, Verb::UpdateNode(drain)).await?;
+    let plan = plan::request_plan(client, Verb::UpdateNode(drain)).await?;
     for warning in &plan.warnings {
         ui.warning(warning);
     }
@@ -57,21 +57,21 @@ pub async fn dry_run(
         0 => Outcome::Something,
         _ => Outcome::Unplaced,
     };
-    if how.is_for_machines() {
-        let volumes = plan.volumes.iter().map(|volume| VolumeShape {
+    if how.is_machine_readable() {
+        let volumes = plan.volumes.iter().map(|volume| VolumeOutput {
             name: &volume.name,
             task: &volume.task,
             size: volume.size_bytes,
             to: &volume.to_node,
             reason: &volume.reason,
         });
-        let shape = Shape {
+        let shape = DrainPlanOutput {
             node: name,
             volumes: volumes.collect(),
             warnings: &plan.warnings,
         };
         inspect::print(ui, how.plan_format.as_deref(), &[shape])?;
-        return outcome.result();
+        return outcome.into_result();
     }
     ui.line(&match outcome {
         Outcome::Nothing => format!("{name}: nothing would change"),
@@ -81,14 +81,14 @@ pub async fn dry_run(
     for volume in &plan.volumes {
         ui.line(&format!("  {}", describe(volume)))?;
     }
-    outcome.result()
+    outcome.into_result()
 }
 
 /// Returns what a drain will do with the node's volumes. Asks only if it has any, because a plan
 /// waits for their sizes.
-pub async fn planned(client: &Client, drain: &UpdateNode) -> Result<Vec<PlannedVolume>> {
+pub async fn plan_volume_moves(client: &Client, drain: &UpdateNode) -> Result<Vec<PlannedVolume>> {
     let records = client.volume_records().await?;
-    if !records.iter().any(|record| is_on(record, &drain.node)) {
+    if !records.iter().any(|record| is_on_node(record, &drain.node)) {
         return Ok(Vec::new());
     }
     Ok(client.plan(Verb::UpdateNode(drain.clone())).await?.volumes)
@@ -110,13 +110,13 @@ pub fn describe(volume: &PlannedVolume) -> String {
     format!("volume {} ({facts}) {fate}", volume.name)
 }
 
-fn is_on(record: &SwarmVolume, node_id: &str) -> bool {
+fn is_on_node(record: &SwarmVolume, node_id: &str) -> bool {
     record.current().is_some_and(|copy| copy.node_id == node_id)
 }
 
 /// Returns the unfinished move that takes a volume off the node. An operator's move that failed
 /// earlier is no part of the drain.
-pub fn leaving<'a>(record: &'a SwarmVolume, node_id: &str) -> Option<&'a VolumeMove> {
+pub fn outgoing_move<'a>(record: &'a SwarmVolume, node_id: &str) -> Option<&'a VolumeMove> {
     record.r#move.as_ref().filter(|moving| {
         let is_open = moving.automatic && moving.stage() != Stage::Done;
         moving.from_node_id == node_id && (moving.is_active() || is_open)
@@ -125,7 +125,7 @@ pub fn leaving<'a>(record: &'a SwarmVolume, node_id: &str) -> Option<&'a VolumeM
 
 /// State of the moves off a drained node.
 #[derive(Debug, Default)]
-pub struct Moves {
+pub struct DrainMoves {
     /// Progress of each volume that has yet to leave, by name.
     pub pending: BTreeMap<String, String>,
     /// Whether a move is under way.
@@ -136,13 +136,13 @@ pub struct Moves {
     pub settled: Vec<String>,
 }
 
-impl Moves {
+impl DrainMoves {
     /// Compares the records with the plan. `with_bytes` adds the bytes that were sent so far.
-    pub fn of(
+    pub fn from_records(
         node: &Node,
         records: &[SwarmVolume],
         planned: &[PlannedVolume],
-        names: &Names,
+        names: &NameResolver,
         with_bytes: bool,
     ) -> Self {
         let mut moves = Self::default();
@@ -153,18 +153,19 @@ impl Moves {
         for record in records {
             let (name, plan) = (&record.name, planned.get(record.name.as_str()));
             let stays = |why: &str| format!("volume {name} stays on {}: {why}", node.hostname());
-            match (leaving(record, node.id()), plan, record.current()) {
+            match (outgoing_move(record, node.id()), plan, record.current()) {
                 (Some(moving), ..) if moving.stage() == Stage::Stranded => {
                     moves.settled.push(stays(&moving.error));
                 }
                 // The failure of an earlier drain, after which the volume stayed on its target.
-                (Some(moving), None, _) if !moving.is_active() && !is_on(record, node.id()) => {}
+                (Some(moving), None, _)
+                    if !moving.is_active() && !is_on_node(record, node.id()) => {}
                 (Some(moving), ..) => {
-                    let text = progress(moving, names, with_bytes);
-                    let is_stuck = !moving.is_active() || fails_on_target(moving);
+                    let text = describe_move(moving, names, with_bytes);
+                    let is_stuck = !moving.is_active() || is_failing_on_target(moving);
                     moves.is_active |= !is_stuck;
                     if is_stuck && moves.trouble.is_none() {
-                        moves.trouble = Some(trouble(node, record, &text, moving));
+                        moves.trouble = Some(stuck_move_error(node, record, &text, moving));
                     }
                     moves.pending.insert(name.clone(), text);
                 }
@@ -187,21 +188,27 @@ impl Moves {
     }
 }
 
-fn fails_on_target(moving: &VolumeMove) -> bool {
+fn is_failing_on_target(moving: &VolumeMove) -> bool {
     moving.stage() == Stage::Starting && !moving.error.is_empty()
 }
 
-fn progress(moving: &VolumeMove, names: &Names, with_bytes: bool) -> String {
-    let (to, task, error) = (names.node(&moving.to_node_id), &moving.task, &moving.error);
+fn describe_move(moving: &VolumeMove, names: &NameResolver, with_bytes: bool) -> String {
+    let (to, task, error) = (
+        names.node_name(&moving.to_node_id),
+        &moving.task,
+        &moving.error,
+    );
     match moving.stage() {
-        _ if fails_on_target(moving) => format!("is on {to}: {error}"),
+        _ if is_failing_on_target(moving) => format!("is on {to}: {error}"),
         Stage::Copying if with_bytes => {
             let bytes = human::bytes(i64::try_from(moving.bytes).unwrap_or(i64::MAX));
             format!("is being copied to {to}: {bytes}")
         }
         Stage::Copying => format!("is being copied to {to}"),
         Stage::Stopping if !task.is_empty() => format!("is waiting for {task} to stop"),
-        Stage::Starting if !task.is_empty() => format!("is waiting for {task} to become healthy on {to}"),
+        Stage::Starting if !task.is_empty() => {
+            format!("is waiting for {task} to become healthy on {to}")
+        }
         Stage::Stopping | Stage::Finishing | Stage::Starting | Stage::Done => {
             format!("is syncing its final changes to {to}")
         }
@@ -211,8 +218,8 @@ fn progress(moving: &VolumeMove, names: &Names, with_bytes: bool) -> String {
     }
 }
 
-fn trouble(node: &Node, record: &SwarmVolume, text: &str, moving: &VolumeMove) -> Error {
-    let (name, has_left) = (&record.name, !is_on(record, node.id()));
+fn stuck_move_error(node: &Node, record: &SwarmVolume, text: &str, moving: &VolumeMove) -> Error {
+    let (name, has_left) = (&record.name, !is_on_node(record, node.id()));
     let node = node.hostname();
     let retry = format!("tasks that mount it keep running on {node}, and the swarm keeps trying");
     let hint = match moving.hint.as_str() {
@@ -231,7 +238,7 @@ mod tests {
     use crate::cli::rows::tests::node;
 
     /// Returns the moves off n1 for a volume that is on `on`, and was planned to move to `to`.
-    fn moves(on: &str, to: &str, stage: Option<(Stage, bool)>) -> Moves {
+    fn moves(on: &str, to: &str, stage: Option<(Stage, bool)>) -> DrainMoves {
         let record = SwarmVolume {
             name: "data".into(),
             copies: vec![VolumeCopy {
@@ -257,8 +264,8 @@ mod tests {
             reason: "its service was removed".into(),
             ..PlannedVolume::default()
         };
-        let names = Names::of(Vec::new(), vec![node("n2", "two", None)]);
-        Moves::of(&node("n1", "one", None), &[record], &[plan], &names, true)
+        let names = NameResolver::from_objects(Vec::new(), vec![node("n2", "two", None)]);
+        DrainMoves::from_records(&node("n1", "one", None), &[record], &[plan], &names, true)
     }
 
     #[test]

@@ -4,6 +4,8 @@ use std::process::Stdio;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use skep_client::Client;
+use skep_compose::Build;
 use skep_proto::objects::Identified;
 use skep_proto::v1::ReachEngine;
 use skep_proto::v1::reach::What;
@@ -11,10 +13,8 @@ use skep_proto::{Code, Error, Result};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
 use tokio::process::Command;
-use skep_client::Client;
-use skep_compose::Build;
 
-use super::reach::port_forward::join;
+use super::reach::port_forward::relay_stream;
 use crate::ui::Ui;
 
 /// Maximum concurrent connections of Docker's CLI to a remote engine; further ones wait.
@@ -22,7 +22,7 @@ const CONNECTIONS_MAX: usize = 32;
 
 /// Builds `image`; Docker's output goes to stderr. A remote manager's engine is reached through a
 /// private socket that is forwarded to it, so this host needs no engine.
-pub async fn build(ui: &mut Ui, client: &Client, image: &str, build: &Build) -> Result<()> {
+pub async fn build_image(ui: &mut Ui, client: &Client, image: &str, build: &Build) -> Result<()> {
     if client.is_local() {
         let engine = client.info().await?.engine;
         ui.status(&format!("Building image {image}"));
@@ -39,7 +39,7 @@ pub async fn build(ui: &mut Ui, client: &Client, image: &str, build: &Build) -> 
     let engine = format!("unix://{}", socket.display());
     tokio::select! {
         built = run_docker(&engine, image, build) => built,
-        error = forward(client, manager.id(), listener) => {
+        error = forward_to_engine(client, manager.id(), listener) => {
             let error = match error.code() {
                 Code::Permission => error.hint(
                     "building on a manager requires an administrator context; otherwise, push the \
@@ -55,14 +55,14 @@ pub async fn build(ui: &mut Ui, client: &Client, image: &str, build: &Build) -> 
 
 /// Forwards the listener's connections to the engine of a node, until one cannot be opened. Docker's
 /// CLI reports those that break later.
-async fn forward(client: &Client, node_id: &str, listener: UnixListener) -> Error {
+async fn forward_to_engine(client: &Client, node_id: &str, listener: UnixListener) -> Error {
     let mut open = FuturesUnordered::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => open.push(async move {
                     let line = client.reach_volumes(node_id, What::Engine(ReachEngine {})).await?;
-                    let _ = join(stream, line).await;
+                    let _ = relay_stream(stream, line).await;
                     Ok::<(), Error>(())
                 }),
                 Err(error) => return Error::internal(format!("cannot accept a connection: {error}")),
@@ -87,12 +87,12 @@ async fn run_docker(engine: &str, image: &str, build: &Build) -> Result<()> {
         // Settings for another engine do not apply to this one.
         .env_remove("DOCKER_TLS_VERIFY")
         .env_remove("DOCKER_TLS")
-        .args(build.words(image))
+        .args(build.docker_args(image))
         .stdin(if build.inline.is_empty() {
-Stdio::null()
-} else {
-Stdio::piped()
-})
+            Stdio::null()
+        } else {
+            Stdio::piped()
+        })
         .stdout(std::io::stderr())
         .kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| {
@@ -101,12 +101,13 @@ Stdio::piped()
     })?;
     if let Some(mut stdin) = child.stdin.take() {
         let written = stdin.write_all(build.inline.as_bytes()).await;
-        written.map_err(|error| failed(format!("cannot send the Dockerfile to docker: {error}")))?;
+        written
+            .map_err(|error| failed(format!("cannot send the Dockerfile to docker: {error}")))?;
     }
     let status = child.wait().await.map_err(|e| failed(e.to_string()))?;
     if status.success() {
-Ok(())
-} else {
-Err(failed(format!("docker build failed with {status}")))
-}
+        Ok(())
+    } else {
+        Err(failed(format!("docker build failed with {status}")))
+    }
 }

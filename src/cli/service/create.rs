@@ -2,22 +2,22 @@
 
 use std::path::PathBuf;
 
-use skep_proto::image::name_tag;
+use skep_compose::parse::{self, HostEntry, Pair, PortSpec, Ulimit};
+use skep_compose::text;
+use skep_compose::variables::{Rules, Source};
+use skep_compose::{Disk, Files as _};
+use skep_proto::image::make_tag_explicit;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateService, Device, Mount, ServiceSpec};
 use skep_proto::{Error, Result};
-use skep_compose::parse::{self, HostEntry, Pair, PortSpec, Ulimit};
-use skep_compose::variables::{Rules, Source};
-use skep_compose::{Disk, Files as _};
-use skep_compose::text;
 
 use super::flags::{
-    Common, Files, PlacementLists, container, networks, order, task,
+    CommonFlags, FileFlags, PlacementLists, container_mut, networks, order, task_mut,
 };
-use super::image::Pinning;
+use super::image::PinningFlags;
 use super::plan::DryRun;
 use super::{plan, registry};
-use crate::cli::converge::{Waiting, converge};
+use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -35,7 +35,7 @@ pub struct Args {
     )]
     args: Vec<String>,
     #[command(flatten)]
-    lists: Lists,
+    lists: ListFlags,
     /// Service name [default: generated]
     #[arg(
         long,
@@ -56,23 +56,23 @@ pub struct Args {
     #[arg(long)]
     with_registry_auth: bool,
     #[command(flatten)]
-    pinning: Pinning,
+    pinning: PinningFlags,
     #[command(flatten)]
     dry_run: DryRun,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     #[command(flatten)]
-    order: order::Create,
+    order: order::CreateFlags,
     #[command(flatten)]
-    networks: networks::Create,
+    networks: networks::CreateFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// List flags; `update` has them with the suffixes `-add` and `-rm`.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
-pub struct Lists {
+pub struct ListFlags {
     /// Set an environment variable; NAME alone takes its local value (can be repeated)
     #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse::env)]
     env: Vec<String>,
@@ -126,23 +126,23 @@ pub struct Lists {
     #[arg(long, value_name = "NAME=SOFT[:HARD]", value_parser = parse::ulimit)]
     ulimit: Vec<Ulimit>,
     #[command(flatten)]
-    files: Files,
+    files: FileFlags,
     #[command(flatten)]
     placement: PlacementLists,
 }
 
-impl Lists {
+impl ListFlags {
     fn apply(self, spec: &mut ServiceSpec) -> Result<()> {
         spec.labels = self.label.into_iter().collect();
         let ports = self.publish.into_iter().flatten();
         spec.endpoint.get_or_insert_default().ports = ports.collect();
         if !self.constraint.is_empty() {
-            task(spec).placement.get_or_insert_default().constraints = self.constraint;
+            task_mut(spec).placement.get_or_insert_default().constraints = self.constraint;
         }
-        self.placement.apply(task(spec));
-        let container = container(spec);
+        self.placement.apply(task_mut(spec));
+        let container = container_mut(spec);
         for path in &self.env_file {
-            container.env.extend(env_file(path)?);
+            container.env.extend(read_env_file(path)?);
         }
         container.env.extend(self.env);
         container.labels = self.container_label.into_iter().collect();
@@ -151,7 +151,7 @@ impl Lists {
         container.groups = self.group;
         container.devices = self.device;
         (container.cap_add, container.cap_drop) =
-            parse::capabilities::given(&self.cap_add, &self.cap_drop);
+            parse::capabilities::normalize_lists(&self.cap_add, &self.cap_drop);
         container.sysctls = self.sysctl.into_iter().collect();
         container.ulimits = self.ulimit;
         self.files.apply(container);
@@ -166,7 +166,7 @@ impl Lists {
 }
 
 /// Reads one variable per line; skips empty lines and `#` comments.
-fn env_file(path: &std::path::Path) -> Result<Vec<String>> {
+fn read_env_file(path: &std::path::Path) -> Result<Vec<String>> {
     let file = path.display().to_string();
     let wrong = |why: String| Error::invalid("--env-file", why);
     let text = Disk
@@ -189,20 +189,20 @@ fn env_file(path: &std::path::Path) -> Result<Vec<String>> {
 }
 
 /// Builds the service spec from the flags.
-fn spec(args: Args) -> Result<ServiceSpec, CommandError> {
+fn build_spec(args: Args) -> Result<ServiceSpec, CommandError> {
     let mut spec = ServiceSpec {
         name: args.name,
-        mode: Some(parse::mode(&args.mode, args.replicas).map_err(CommandError::usage)?),
+        mode: Some(parse::parse_mode(&args.mode, args.replicas).map_err(CommandError::usage)?),
         ..ServiceSpec::default()
     };
     args.lists.apply(&mut spec)?;
     args.order.apply(&mut spec)?;
-    args.networks.apply(task(&mut spec));
+    args.networks.apply(task_mut(&mut spec));
     args.common.apply(&mut spec)?;
-    let container = container(&mut spec);
+    let container = container_mut(&mut spec);
     container.image = args.image;
     container.args = args.args;
-    name_tag(&mut spec);
+    make_tag_explicit(&mut spec);
     Ok(spec)
 }
 
@@ -211,15 +211,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let with_auth = args.with_registry_auth;
     let dry_run = args.dry_run.clone();
     let pinning = args.pinning.clone();
-    let mut spec = spec(args)?;
+    let mut spec = build_spec(args)?;
     if with_auth {
-        registry::authorize(ui, task(&mut spec)).await?;
+        registry::add_credentials(ui, task_mut(&mut spec)).await?;
     }
     let client = session.client().await?;
-    pinning.pin(ui, &client, task(&mut spec), None).await?;
+    pinning.pin(ui, &client, task_mut(&mut spec), None).await?;
     let verb = Verb::CreateService(CreateService { spec: Some(spec) });
     if dry_run.dry_run {
-        return plan::show(ui, &client, &dry_run, verb).await;
+        return plan::run_and_print(ui, &client, &dry_run, verb).await;
     }
     let response = client.write(verb).await?;
     ui.line(&response.id)?;
@@ -242,7 +242,7 @@ mod tests {
 
     fn parsed(line: &[&str]) -> ServiceSpec {
         let line = Line::try_parse_from([&["create"], line].concat()).unwrap();
-        spec(line.args).unwrap()
+        build_spec(line.args).unwrap()
     }
 
     #[test]
@@ -467,7 +467,7 @@ mod tests {
     fn a_global_service_has_no_number_of_replicas() {
         let line =
             Line::try_parse_from(["create", "--mode", "global", "--replicas", "2", "x"]).unwrap();
-        let error = spec(line.args).unwrap_err();
+        let error = build_spec(line.args).unwrap_err();
         assert_eq!(error.exit, crate::cli::Exit::Usage);
         let spec = parsed(&["--mode", "global", "x"]);
         assert!(spec.is_global());
@@ -492,8 +492,8 @@ mod tests {
             "\u{feff}A=1\n\n# comment\nB=\"two words\"\nNOWHERE\n",
         )
         .unwrap();
-        assert_eq!(env_file(&path).unwrap(), ["A=1", "B=\"two words\""]);
+        assert_eq!(read_env_file(&path).unwrap(), ["A=1", "B=\"two words\""]);
         std::fs::write(&path, "A=1\n=2\n").unwrap();
-        assert!(env_file(&path).unwrap_err().message.contains("env:2:"));
+        assert!(read_env_file(&path).unwrap_err().message.contains("env:2:"));
     }
 }

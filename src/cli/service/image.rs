@@ -1,19 +1,19 @@
 //! Resolves image names when a service is created or updated, so that all nodes run the same image.
 //! The registry resolves them, or this manager's engine where no registry knows the name.
 
-use skep_proto::v1::{ContainerSpec, ResolveImageRequest, ResolvedImage, TaskSpec};
-use skep_proto::{Code, Error, Result};
 use skep_client::Client;
 use skep_compose::Build;
+use skep_proto::v1::{ContainerSpec, ResolveImageRequest, ResolvedImage, TaskSpec};
+use skep_proto::{Code, Error, Result};
 
-use super::build::build;
+use super::build::build_image;
 use crate::cli::rows::without_digest;
 use crate::ui::Ui;
 
 /// Flags for image resolution.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[group(skip)]
-pub struct Pinning {
+pub struct PinningFlags {
     /// Use the image on this manager's Docker Engine; nodes get it from each other
     #[arg(long, conflicts_with = "no_resolve_image")]
     image_from_here: bool,
@@ -25,7 +25,7 @@ pub struct Pinning {
     no_resolve_image: bool,
 }
 
-impl Pinning {
+impl PinningFlags {
     /// Creates the settings from the flags of a stack, which have no `--build`.
     pub fn new(image_from_here: bool, no_resolve_image: bool) -> Self {
         Self {
@@ -36,12 +36,12 @@ impl Pinning {
     }
 
     /// Returns whether the image has to be resolved even if its name is unchanged.
-    pub fn is_asked_for(&self) -> bool {
-        self.image_from_here || self.builds()
+    pub fn is_forced(&self) -> bool {
+        self.image_from_here || self.should_build()
     }
 
     /// Returns whether `--build` is set.
-    pub fn builds(&self) -> bool {
+    pub fn should_build(&self) -> bool {
         self.build.is_some()
     }
 
@@ -64,29 +64,29 @@ impl Pinning {
                 context: context.clone(),
                 ..Build::default()
             };
-            build(ui, client, &container.image, &what).await?;
+            build_image(ui, client, &container.image, &what).await?;
         }
-        match self.meaning(client, container).await? {
-            Some(found) => self.settle(ui, "", task, before, found),
+        match self.resolve_image(client, container).await? {
+            Some(found) => self.pin_container(ui, "", task, before, found),
             None => Ok(()),
         }
     }
 
     /// Resolves the container's image; `None` if the manager does not support that.
-    pub async fn meaning(
+    pub async fn resolve_image(
         &self,
         client: &Client,
         container: &ContainerSpec,
     ) -> Result<Option<ResolvedImage>> {
         let request = ResolveImageRequest {
             reference: container.image.clone(),
-            local: self.is_asked_for(),
+            local: self.is_forced(),
             registry_auth: container.registry_auth.clone(),
         };
         let mut images = client.images()?;
-        match client.bounded(images.resolve(request)).await {
+        match client.call_with_timeout(images.resolve(request)).await {
             Ok(found) => Ok(Some(found)),
-            Err(error) if self.is_asked_for() => Err(error),
+            Err(error) if self.is_forced() => Err(error),
             // A manager of an earlier version does not support the request.
             Err(error) if error.code() == Code::Unsupported => Ok(None),
             Err(error) => Ok(Some(ResolvedImage {
@@ -98,7 +98,7 @@ impl Pinning {
 
     /// Pins a container of the task to the resolved image, and warns if nodes may run another one.
     /// An empty name is the main container's.
-    pub fn settle(
+    pub fn pin_container(
         &self,
         ui: &mut Ui,
         name: &str,
@@ -107,7 +107,7 @@ impl Pinning {
         found: ResolvedImage,
     ) -> Result<()> {
         let container = task.container_named(name).cloned().unwrap_or_default();
-        if self.is_asked_for() && found.image_id.is_empty() {
+        if self.is_forced() && found.image_id.is_empty() {
             return Err(Error::new(
                 Code::NotFound,
                 format!(
@@ -132,7 +132,7 @@ impl Pinning {
                 container.image, found.hostname
             ));
         }
-        found.settle_container(name, task, before);
+        found.pin_container(name, task, before);
         Ok(())
     }
 }

@@ -1,11 +1,11 @@
 //! `skep service inspect`
 
 use clap_complete::ArgValueCandidates;
-use skep_proto::v1::Service;
 use skep_docker::json;
+use skep_proto::v1::Service;
 
 use super::pretty;
-use crate::cli::inspect::{Format, each, print_found};
+use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -13,7 +13,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    format: Format,
+    format: FormatFlag,
     /// Print in a human-readable format
     #[arg(long, conflicts_with = "format")]
     pretty: bool,
@@ -25,7 +25,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = each(ui, &args.services, |service| {
+    let found = inspect_each(ui, &args.services, |service| {
         let client = &client;
         async move { client.service(&service).await }
     })
@@ -39,10 +39,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         is_attached || !service.virtual_addresses.is_empty()
     };
     let networks = if services.iter().any(is_on_any) {
-json::NetworkIndex::new(client.networks(Vec::new()).await?)
-} else {
-json::NetworkIndex::default()
-};
+        json::NetworkIndex::new(client.networks(Vec::new()).await?)
+    } else {
+        json::NetworkIndex::default()
+    };
     let format = args.format.format.as_deref().map(str::trim);
     if args.pretty || format == Some("pretty") {
         let (services, result) = match found {
@@ -52,7 +52,7 @@ json::NetworkIndex::default()
         let now_ns = ui.now_ns();
         let texts: Vec<String> = services
             .iter()
-            .map(|s| pretty::service(s, &networks, now_ns))
+            .map(|s| pretty::format_service(s, &networks, now_ns))
             .collect();
         ui.data(&texts.join("\n"))?;
         return result;

@@ -1,23 +1,23 @@
 //! `skep service stop`, `skep service start`, `skep service restart`
 
 use clap_complete::ArgValueCandidates;
+use skep_client::Client;
+use skep_docker::import::volumes as import;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ReplaceTask, RestartService, SetStopped, WriteResponse};
 use skep_proto::{Code, Error, Result};
-use skep_client::Client;
-use skep_docker::import::volumes as import;
 
-use crate::cli::converge::{Waiting, converge_all};
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
+use crate::cli::converge::{WaitFlags, converge_all};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
 /// Services to act on, and the flags for waiting.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-struct Services {
+struct TargetServices {
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE", required = true,
           add = ArgValueCandidates::new(completion::services))]
@@ -28,32 +28,32 @@ struct Services {
 ///
 /// Returns when the containers have ended. Tasks on nodes that are down are named in a warning.
 #[derive(Debug, clap::Args)]
-pub struct Stop {
+pub struct StopArgs {
     #[command(flatten)]
-    services: Services,
+    services: TargetServices,
 }
 
 /// Start stopped services
 #[derive(Debug, clap::Args)]
-pub struct Start {
+pub struct StartArgs {
     #[command(flatten)]
-    services: Services,
+    services: TargetServices,
 }
 
 /// Restart services: replace all tasks as their --update-* settings define
 ///
 /// A task, such as web.2, is replaced alone and at once.
 #[derive(Debug, clap::Args)]
-pub struct Restart {
+pub struct RestartArgs {
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE|TASK", required = true,
           add = ArgValueCandidates::new(completion::services))]
     services: Vec<String>,
 }
 
-pub async fn stop(mut args: Stop, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn stop(mut args: StopArgs, ui: &mut Ui, session: &Session) -> CommandResult {
     args.services.waiting = args.services.waiting.for_stop();
     let verb = |service| {
         Verb::SetStopped(SetStopped {
@@ -61,10 +61,10 @@ pub async fn stop(mut args: Stop, ui: &mut Ui, session: &Session) -> CommandResu
             stopped: true,
         })
     };
-    each(args.services, &[&verb], ui, session).await
+    apply_to_each(args.services, &[&verb], ui, session).await
 }
 
-pub async fn start(args: Start, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn start(args: StartArgs, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     for reference in &args.services.services {
         match client.service(reference).await {
@@ -80,27 +80,27 @@ pub async fn start(args: Start, ui: &mut Ui, session: &Session) -> CommandResult
             stopped: false,
         })
     };
-    each(args.services, &[&verb], ui, session).await
+    apply_to_each(args.services, &[&verb], ui, session).await
 }
 
-pub async fn restart(args: Restart, ui: &mut Ui, session: &Session) -> CommandResult {
-    let services = Services {
+pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> CommandResult {
+    let services = TargetServices {
         waiting: args.waiting,
         services: args.services,
     };
     let service = |service| Verb::RestartService(RestartService { service });
     let task = |task| Verb::ReplaceTask(ReplaceTask { task });
-    each(services, &[&service, &task], ui, session).await
+    apply_to_each(services, &[&service, &task], ui, session).await
 }
 
 /// Request that a reference is turned into.
-type Request<'a> = &'a (dyn Fn(String) -> Verb + Sync);
+type RequestBuilder<'a> = &'a (dyn Fn(String) -> Verb + Sync);
 
 /// Sends the first of the requests for which there is such an object.
-async fn write(
+async fn write_first_match(
     client: &Client,
     reference: &str,
-    requests: &[Request<'_>],
+    requests: &[RequestBuilder<'_>],
 ) -> Result<WriteResponse> {
     let mut unknown = None;
     for request in requests {
@@ -113,17 +113,18 @@ async fn write(
 }
 
 /// Sends all requests first, then waits for each service in turn.
-async fn each(
-    args: Services,
-    requests: &[Request<'_>],
+async fn apply_to_each(
+    args: TargetServices,
+    requests: &[RequestBuilder<'_>],
     ui: &mut Ui,
     session: &Session,
 ) -> CommandResult {
     let client = session.client().await?;
     let mut asked = Vec::new();
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for service in &args.services {
-        if let Some(response) = each.went(ui, write(&client, service, requests).await) {
+        if let Some(response) = each.record(ui, write_first_match(&client, service, requests).await)
+        {
             ui.line(service)?;
             for warning in &response.warnings {
                 ui.warning(warning);
@@ -132,5 +133,5 @@ async fn each(
         }
     }
     let converged = converge_all(ui, &client, &asked, &args.waiting).await;
-    each.end().and(converged)
+    each.finish().and(converged)
 }

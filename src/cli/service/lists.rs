@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use skep_compose::parse::{self, HostEntry, HostRemoval, Pair, PortSpec, Ulimit};
 use skep_proto::names::Words;
 use skep_proto::v1::{Device, Mount, PortConfig, ServiceSpec};
-use skep_compose::parse::{self, HostEntry, HostRemoval, Pair, PortSpec, Ulimit};
 
-use super::flags::{FileChanges, PlacementChanges, alone, container, task};
+use super::flags::{FileChanges, PlacementChanges, alone, container_mut, task_mut};
 
 /// Flags that add to lists and remove from them.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
-pub struct Lists {
+pub struct ListFlags {
     /// Add or update an environment variable (can be repeated)
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse::env)]
     env_add: Vec<String>,
@@ -110,30 +110,30 @@ pub struct Lists {
     files: FileChanges,
 }
 
-impl Lists {
+impl ListFlags {
     /// Applies the additions and removals to the service's lists.
     pub fn apply(&self, spec: &mut ServiceSpec) {
-        map(&mut spec.labels, &self.label_add, &self.label_rm);
+        update_map(&mut spec.labels, &self.label_add, &self.label_rm);
         self.apply_ports(spec);
-        let mut placement = task(spec).placement.clone().unwrap_or_default();
-        list(
+        let mut placement = task_mut(spec).placement.clone().unwrap_or_default();
+        update_list(
             &mut placement.constraints,
             &self.constraint_add,
             &self.constraint_rm,
         );
-        if task(spec).placement.is_some() || !placement.constraints.is_empty() {
-            task(spec).placement = Some(placement);
+        if task_mut(spec).placement.is_some() || !placement.constraints.is_empty() {
+            task_mut(spec).placement = Some(placement);
         }
-        self.placement.apply(task(spec));
-        let c = container(spec);
+        self.placement.apply(task_mut(spec));
+        let c = container_mut(spec);
         self.files.apply(c);
-        map(
+        update_map(
             &mut c.labels,
             &self.container_label_add,
             &self.container_label_rm,
         );
-        map(&mut c.sysctls, &self.sysctl_add, &self.sysctl_rm);
-        keyed(&mut c.env, &self.env_add, &self.env_rm, |e| {
+        update_map(&mut c.sysctls, &self.sysctl_add, &self.sysctl_rm);
+        update_by_key(&mut c.env, &self.env_add, &self.env_rm, |e| {
             e.split('=').next().unwrap_or(e)
         });
         let remove: Vec<String> = self
@@ -141,13 +141,13 @@ impl Lists {
             .iter()
             .map(|t| t.trim_end_matches('/').to_owned())
             .collect();
-        keyed(&mut c.mounts, &self.mount_add, &remove, |m| {
+        update_by_key(&mut c.mounts, &self.mount_add, &remove, |m| {
             m.target.trim_end_matches('/')
         });
-        keyed(&mut c.ulimits, &self.ulimit_add, &self.ulimit_rm, |u| {
+        update_by_key(&mut c.ulimits, &self.ulimit_add, &self.ulimit_rm, |u| {
             &u.name
         });
-        keyed(&mut c.devices, &self.device_add, &self.device_rm, |d| {
+        update_by_key(&mut c.devices, &self.device_add, &self.device_rm, |d| {
             if d.target.is_empty() {
                 &d.source
             } else {
@@ -155,8 +155,8 @@ impl Lists {
             }
         });
         self.apply_hosts(&mut c.hosts);
-        list(&mut c.groups, &self.group_add, &self.group_rm);
-        parse::capabilities::update(
+        update_list(&mut c.groups, &self.group_add, &self.group_rm);
+        parse::capabilities::update_lists(
             (&mut c.cap_add, &mut c.cap_drop),
             &self.cap_add,
             &self.cap_drop,
@@ -164,13 +164,13 @@ impl Lists {
         let mut dns = c.dns.clone().unwrap_or_default();
         let texts =
             |ips: &[std::net::IpAddr]| ips.iter().map(ToString::to_string).collect::<Vec<_>>();
-        list(
+        update_list(
             &mut dns.nameservers,
             &texts(&self.dns_add),
             &texts(&self.dns_rm),
         );
-        list(&mut dns.search, &self.dns_search_add, &self.dns_search_rm);
-        list(&mut dns.options, &self.dns_option_add, &self.dns_option_rm);
+        update_list(&mut dns.search, &self.dns_search_add, &self.dns_search_rm);
+        update_list(&mut dns.options, &self.dns_option_add, &self.dns_option_rm);
         if c.dns.is_some() || dns != Default::default() {
             c.dns = Some(dns);
         }
@@ -179,7 +179,7 @@ impl Lists {
     /// Returns each removal flag on its own, with its text on the command line.
     pub fn removals(&self) -> Vec<(String, Self)> {
         let mut all = alone!(self: env_rm, label_rm, container_label_rm, mount_rm, constraint_rm,
-            publish_rm(ports), host_rm, dns_rm, dns_search_rm, dns_option_rm, device_rm, group_rm,
+            publish_rm(format_ports), host_rm, dns_rm, dns_search_rm, dns_option_rm, device_rm, group_rm,
             sysctl_rm, ulimit_rm);
         let of_placement = self.placement.removals().into_iter();
         all.extend(of_placement.map(|(text, placement)| {
@@ -202,10 +202,13 @@ impl Lists {
 
     fn apply_hosts(&self, hosts: &mut Vec<String>) {
         for removal in &self.host_rm {
-            *hosts = hosts.iter().filter_map(|h| removal.rest_of(h)).collect();
+            *hosts = hosts
+                .iter()
+                .filter_map(|h| removal.remove_from(h))
+                .collect();
         }
         let add: Vec<String> = self.host_add.iter().map(|h| h.0.clone()).collect();
-        list(hosts, &add, &[]);
+        update_list(hosts, &add, &[]);
     }
 
     fn apply_ports(&self, spec: &mut ServiceSpec) {
@@ -235,7 +238,7 @@ impl Lists {
 }
 
 /// Formats ports as flags take them: `8080:80/tcp`.
-pub fn ports(ports: &[PortConfig]) -> String {
+pub fn format_ports(ports: &[PortConfig]) -> String {
     let text = |port: &PortConfig| {
         let published = match port.published_port {
             0 => String::new(),
@@ -246,12 +249,12 @@ pub fn ports(ports: &[PortConfig]) -> String {
     ports.iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
-fn map(map: &mut BTreeMap<String, String>, add: &[Pair], rm: &[String]) {
+fn update_map(map: &mut BTreeMap<String, String>, add: &[Pair], rm: &[String]) {
     map.retain(|key, _| !rm.contains(key));
     map.extend(add.iter().cloned());
 }
 
-fn list(items: &mut Vec<String>, add: &[String], rm: &[String]) {
+fn update_list(items: &mut Vec<String>, add: &[String], rm: &[String]) {
     items.retain(|item| !rm.contains(item));
     for item in add {
         if !items.contains(item) {
@@ -261,7 +264,7 @@ fn list(items: &mut Vec<String>, add: &[String], rm: &[String]) {
 }
 
 /// Removes items by key, then adds new ones; each replaces an old one with the same key.
-fn keyed<T: Clone>(items: &mut Vec<T>, add: &[T], rm: &[String], key: impl Fn(&T) -> &str) {
+fn update_by_key<T: Clone>(items: &mut Vec<T>, add: &[T], rm: &[String], key: impl Fn(&T) -> &str) {
     items.retain(|item| !rm.iter().any(|r| r == key(item)));
     for new in add {
         match items.iter_mut().find(|item| key(item) == key(new)) {

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
 use skep_proto::companions;
+use skep_proto::human;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogLine, LogSource, LogStream, LogsRequest};
 use skep_proto::{Code, Error};
-use skep_proto::human;
 
-use super::reach::of_container;
+use super::reach::container_reference;
 use crate::cli::rows::short_id;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion, parse};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Delay before a broken log stream is requested again.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    lines: Lines,
+    lines: LogFlags,
     /// Container of the task, if it has several; without it, the main one
     #[arg(long, value_name = "NAME")]
     container: Option<String>,
@@ -33,12 +33,12 @@ pub struct Args {
 
 /// Flags that select log lines and their format.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Lines {
+pub(in crate::cli) struct LogFlags {
     /// Follow log output
     #[arg(long, short)]
     follow: bool,
     /// Number of lines to show from the end of each task's logs, or all
-    #[arg(long, short = 'n', value_name = "N", default_value = "all", value_parser = tail)]
+    #[arg(long, short = 'n', value_name = "N", default_value = "all", value_parser = parse_tail)]
     tail: Tail,
     /// Show logs since a time such as 2026-01-02T15:04:05Z, or a duration ago such as 10m
     #[arg(long, value_name = "TIME")]
@@ -68,7 +68,7 @@ pub(in crate::cli) struct Lines {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Tail(Option<u64>);
 
-fn tail(text: &str) -> Result<Tail, String> {
+fn parse_tail(text: &str) -> Result<Tail, String> {
     match text {
         "all" => Ok(Tail(None)),
         _ => text
@@ -80,21 +80,21 @@ fn tail(text: &str) -> Result<Tail, String> {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let meant = LogsRequest {
-        reference: of_container(&args.reference, args.container.as_deref()),
+        reference: container_reference(&args.reference, args.container.as_deref()),
         ..LogsRequest::default()
     };
-    print(&args.lines, meant, ui, session).await
+    print_logs(&args.lines, meant, ui, session).await
 }
 
 /// Prints the logs of the service, task or stack that `meant` names.
-pub(in crate::cli) async fn print(
-    args: &Lines,
+pub(in crate::cli) async fn print_logs(
+    args: &LogFlags,
     meant: LogsRequest,
     ui: &mut Ui,
     session: &Session,
 ) -> CommandResult {
     let since_ns = match &args.since {
-        Some(text) => parse::moment(text, ui.now_ns())
+        Some(text) => parse::point_in_time(text, ui.now_ns())
             .map_err(|why| CommandError::usage(Error::invalid("--since", why)))?,
         None => 0,
     };
@@ -109,7 +109,7 @@ pub(in crate::cli) async fn print(
         ..meant
     };
     let mut lines = client.logs(request.clone()).await?;
-    let mut screen = Screen::new(args);
+    let mut screen = LogPrinter::new(args);
     let mut newest_ns = 0;
     let mut gaps = false;
     loop {
@@ -127,15 +127,18 @@ pub(in crate::cli) async fn print(
                         screen.print(ui, line)?;
                     }
                 }
-                Some(Item::Source(source)) => screen.know(source),
+                Some(Item::Source(source)) => screen.add_source(source),
                 Some(Item::Gap(gap)) => {
                     gaps = true;
                     let node = if gap.hostname.is_empty() {
-&gap.node_id
-} else {
-&gap.hostname
-};
-                    ui.warning(&format!("logs from node {node} are missing: {}", gap.reason));
+                        &gap.node_id
+                    } else {
+                        &gap.hostname
+                    };
+                    ui.warning(&format!(
+                        "logs from node {node} are missing: {}",
+                        gap.reason
+                    ));
                 }
                 None => {}
             },
@@ -147,18 +150,18 @@ pub(in crate::cli) async fn print(
                 }
                 ui.warning(&format!("{error}; some lines may be missing"));
                 tokio::time::sleep(PAUSE).await;
-                lines = client.logs(again(&request, newest_ns)).await?;
+                lines = client.logs(resume_request(&request, newest_ns)).await?;
             }
         }
     }
     if gaps {
-        return Err(CommandError::said(Exit::Failed));
+        return Err(CommandError::already_reported(Exit::Failed));
     }
     Ok(())
 }
 
 /// Returns the request that resumes the logs after the newest line shown.
-fn again(request: &LogsRequest, newest_ns: i64) -> LogsRequest {
+fn resume_request(request: &LogsRequest, newest_ns: i64) -> LogsRequest {
     if newest_ns == 0 {
         return request.clone();
     }
@@ -170,7 +173,7 @@ fn again(request: &LogsRequest, newest_ns: i64) -> LogsRequest {
 }
 
 /// Formats log lines, each with a prefix that names its source.
-struct Screen {
+struct LogPrinter {
     raw: bool,
     timestamps: bool,
     details: bool,
@@ -181,8 +184,8 @@ struct Screen {
     width: usize,
 }
 
-impl Screen {
-    fn new(args: &Lines) -> Self {
+impl LogPrinter {
+    fn new(args: &LogFlags) -> Self {
         Self {
             raw: args.raw,
             timestamps: args.timestamps,
@@ -196,12 +199,12 @@ impl Screen {
     }
 
     /// Remembers a source's prefix, such as `web.1.qs3ux2qz9lzy@alpha`.
-    fn know(&mut self, source: LogSource) {
+    fn add_source(&mut self, source: LogSource) {
         let service = if self.resolve {
-&source.service_name
-} else {
-&source.service_id
-};
+            &source.service_name
+        } else {
+            &source.service_id
+        };
         let slot = match source.slot {
             0 => source.node_id.clone(),
             slot => slot.to_string(),
@@ -210,18 +213,18 @@ impl Screen {
         let mut name = format!("{service}.{slot}");
         if self.task_ids {
             let id = if self.trunc {
-short_id(task_id)
-} else {
-task_id.to_owned()
-};
+                short_id(task_id)
+            } else {
+                task_id.to_owned()
+            };
             name = format!("{name}.{id}");
         }
         name = companions::reference(&name, container);
         let node = if self.resolve && !source.hostname.is_empty() {
-&source.hostname
-} else {
-&source.node_id
-};
+            &source.hostname
+        } else {
+            &source.node_id
+        };
         name = format!("{name}@{node}");
         self.width = self.width.max(name.chars().count());
         self.sources.insert(source.task_id, name);
@@ -241,7 +244,7 @@ task_id.to_owned()
             text.extend_from_slice(b"    | ");
         }
         if self.details {
-            text.extend_from_slice(details(&line.details).as_bytes());
+            text.extend_from_slice(format_details(&line.details).as_bytes());
             // The separator follows even empty details, so that lines can be parsed.
             text.push(b' ');
         }
@@ -257,7 +260,7 @@ task_id.to_owned()
 }
 
 /// Formats a line's details as `app=web,zone=eu`.
-fn details(details: &BTreeMap<String, String>) -> String {
+fn format_details(details: &BTreeMap<String, String>) -> String {
     let pairs: Vec<String> = details.iter().map(|(k, v)| format!("{k}={v}")).collect();
     pairs.join(",")
 }
@@ -276,13 +279,13 @@ mod tests {
 
     fn printed(flags: &[&str]) -> (String, String) {
         let line = Line::try_parse_from([&["logs"], flags, &["web"]].concat()).unwrap();
-        let mut screen = Screen::new(&line.args.lines);
+        let mut screen = LogPrinter::new(&line.args.lines);
         let (mut ui, seen) = Ui::captured(None, 0);
         for (task, node, slot) in [
             ("aaaaaaaaaaaaaaaa", "alpha", 1),
             ("bbbbbbbbbbbbbbbb", "be", 10),
         ] {
-            screen.know(LogSource {
+            screen.add_source(LogSource {
                 task_id: task.into(),
                 service_name: "web".into(),
                 service_id: "s1".into(),
@@ -339,10 +342,10 @@ mod tests {
     #[test]
     fn lines_of_a_further_container_have_its_name() {
         let line = Line::try_parse_from(["logs", "--container", "proxy", "web"]).unwrap();
-        let reference = of_container(&line.args.reference, line.args.container.as_deref());
+        let reference = container_reference(&line.args.reference, line.args.container.as_deref());
         assert_eq!(reference, "web/proxy");
-        let mut screen = Screen::new(&line.args.lines);
-        screen.know(LogSource {
+        let mut screen = LogPrinter::new(&line.args.lines);
+        screen.add_source(LogSource {
             task_id: "aaaaaaaaaaaaaaaa/proxy".into(),
             service_name: "web".into(),
             slot: 1,
@@ -379,8 +382,8 @@ mod tests {
             follow: true,
             ..LogsRequest::default()
         };
-        assert_eq!(again(&request, 0), request);
-        let on = again(&request, 9);
+        assert_eq!(resume_request(&request, 0), request);
+        let on = resume_request(&request, 9);
         assert_eq!((on.since_ns, on.tail, on.follow), (10, None, true));
     }
 }

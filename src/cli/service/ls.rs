@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use skep_client::Client;
 use skep_proto::Result;
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, PortMode, Service, Task, TaskState};
-use skep_client::Client;
-use skep_proto::human;
 
-use crate::cli::rows::{ports, short_id, without_digest};
+use crate::cli::rows::{format_ports, short_id, without_digest};
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
+use crate::ui::Ui;
 use crate::ui::table::natural;
-use crate::ui::{Ui};
 
 /// List services
 #[derive(Debug, clap::Args)]
@@ -72,18 +72,18 @@ pub async fn print(
 
 /// Task counts of one service; for a job, of its newest run.
 #[derive(Debug, Clone, Copy, Default)]
-struct Count {
+struct TaskCounts {
     running: u64,
     wanted: u64,
     completed: u64,
 }
 
-fn counts<'a>(services: &[Service], tasks: &'a [Task]) -> BTreeMap<&'a str, Count> {
+fn count_tasks<'a>(services: &[Service], tasks: &'a [Task]) -> BTreeMap<&'a str, TaskCounts> {
     let iterations: BTreeMap<&str, u64> = services
         .iter()
         .filter_map(|s| Some((s.id(), s.job_status.as_ref()?.iteration)))
         .collect();
-    let mut counts: BTreeMap<&str, Count> = BTreeMap::new();
+    let mut counts: BTreeMap<&str, TaskCounts> = BTreeMap::new();
     for task in tasks {
         let newest = iterations.get(task.service_id.as_str());
         if newest.is_some_and(|newest| *newest != task.job_iteration) {
@@ -95,7 +95,7 @@ fn counts<'a>(services: &[Service], tasks: &'a [Task]) -> BTreeMap<&'a str, Coun
         count.running += u64::from(task.state() == TaskState::Running);
         let done = task.state() == TaskState::Complete;
         count.wanted +=
-            u64::from(task.desired() == task.goal() && !(done && task.job_iteration > 0));
+            u64::from(task.desired() == task.target_state() && !(done && task.job_iteration > 0));
         count.completed += u64::from(done);
     }
     counts
@@ -109,15 +109,15 @@ fn render(
 ) -> Result<String> {
     // The default table omits a job's next run, because that column would make it too wide.
     let next_from_ns = format.map(|_| now_ns);
-    let counts = counts(services, tasks);
+    let counts = count_tasks(services, tasks);
     let mut listing = Listing::new(COLUMNS);
     for service in services {
         let count = counts.get(service.id()).copied().unwrap_or_default();
         listing.push(vec![
             short_id(service.id()),
             service.name().to_owned(),
-            mode(service).to_owned(),
-            replicas(service, count, next_from_ns),
+            mode_name(service).to_owned(),
+            format_replicas(service, count, next_from_ns),
             without_digest(
                 service
                     .spec
@@ -125,8 +125,8 @@ fn render(
                     .and_then(|s| s.container())
                     .map_or("", |c| c.image.as_str()),
             ),
-            ports(service.published(), PortMode::Ingress),
-            schedule(service),
+            format_ports(service.published(), PortMode::Ingress),
+            format_schedule(service),
             match next_run(service) {
                 0 => String::new(),
                 at => human::rfc3339(at),
@@ -136,7 +136,7 @@ fn render(
     listing.render(format)
 }
 
-fn mode(service: &Service) -> &'static str {
+fn mode_name(service: &Service) -> &'static str {
     match service.spec.as_ref().map_or("", |s| s.mode_word()) {
         "replicated-job" => "replicated job",
         "global-job" => "global job",
@@ -145,7 +145,7 @@ fn mode(service: &Service) -> &'static str {
 }
 
 /// Formats the schedule as `0 3 * * * Europe/Berlin`; empty if there is none.
-fn schedule(service: &Service) -> String {
+fn format_schedule(service: &Service) -> String {
     let schedule = service.spec.as_ref().and_then(|s| s.schedule.as_ref());
     schedule.map_or_else(String::new, |s| {
         format!("{} {}", s.cron, s.timezone).trim_end().to_owned()
@@ -156,7 +156,7 @@ fn next_run(service: &Service) -> i64 {
     service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns)
 }
 
-fn job_replicas(service: &Service, count: Count, next_from_ns: Option<i64>) -> String {
+fn format_job_replicas(service: &Service, count: TaskCounts, next_from_ns: Option<i64>) -> String {
     let spec = service.spec.clone().unwrap_or_default();
     let (wanted, total) = if spec.is_global() {
         (count.wanted, count.wanted + count.completed)
@@ -180,9 +180,9 @@ fn job_replicas(service: &Service, count: Count, next_from_ns: Option<i64>) -> S
     )
 }
 
-fn replicas(service: &Service, count: Count, next_from_ns: Option<i64>) -> String {
+fn format_replicas(service: &Service, count: TaskCounts, next_from_ns: Option<i64>) -> String {
     if service.is_job() {
-        return job_replicas(service, count, next_from_ns);
+        return format_job_replicas(service, count, next_from_ns);
     }
     let wanted = if service.is_global() {
         count.wanted
@@ -197,13 +197,13 @@ fn replicas(service: &Service, count: Count, next_from_ns: Option<i64>) -> Strin
     let mut text = format!("{}/{wanted}", count.running);
     if service.is_stopped() {
         text.push_str(" (stopped)");
-    } else if wanted == 0 && may_be_idle(service) {
+    } else if wanted == 0 && scales_to_zero(service) {
         let has_failed = service.sleep.iter().any(|sleep| !sleep.failure.is_empty());
         text.push_str(if has_failed {
-" (idle, last start failed)"
-} else {
-" (idle)"
-});
+            " (idle, last start failed)"
+        } else {
+            " (idle)"
+        });
     } else if max > 0 && !service.is_global() {
         text.push_str(&format!(" (max {max} per node)"));
     }
@@ -211,7 +211,7 @@ fn replicas(service: &Service, count: Count, next_from_ns: Option<i64>) -> Strin
 }
 
 /// Whether the service scales to zero when idle, so that the next connection starts a task.
-fn may_be_idle(service: &Service) -> bool {
+fn scales_to_zero(service: &Service) -> bool {
     let rule = service.spec.as_ref().and_then(|s| s.scaling.as_ref());
     rule.is_some_and(|rule| rule.min == 0)
 }

@@ -19,11 +19,10 @@ mod rm;
 mod rollback;
 mod run;
 mod scale;
-mod steer;
 mod update;
+mod update_control;
 
-
-use super::{CommandResult, Session, boxed};
+use super::{CommandResult, Session, box_future};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Subcommand)]
@@ -36,9 +35,9 @@ pub enum Command {
     Plan(Box<update::PlanArgs>),
     Scale(scale::Args),
     Run(run::Args),
-    Stop(lifecycle::Stop),
-    Start(lifecycle::Start),
-    Restart(lifecycle::Restart),
+    Stop(lifecycle::StopArgs),
+    Start(lifecycle::StartArgs),
+    Restart(lifecycle::RestartArgs),
     Rebalance(rebalance::Args),
     Logs(logs::Args),
     Exec(reach::exec::Args),
@@ -49,42 +48,45 @@ pub enum Command {
     Stats(reach::stats::Args),
     Rm(rm::Args),
     Rollback(rollback::Args),
-    Pause(steer::Pause),
-    Resume(steer::Resume),
-    Promote(steer::Promote),
-    Abort(steer::Abort),
+    Pause(update_control::PauseArgs),
+    Resume(update_control::ResumeArgs),
+    Promote(update_control::PromoteArgs),
+    Abort(update_control::AbortArgs),
 }
 
 /// Runs a subcommand. Large futures are boxed, because together they would overflow a small stack.
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
     match command {
-        Command::Create(args) => boxed(move || create::run(*args, ui, session)).await,
-        Command::Ls(args) => boxed(move || ls::run(args, ui, session)).await,
-        Command::Ps(args) => boxed(move || ps::run(args, ui, session)).await,
-        Command::Inspect(args) => boxed(move || inspect::run(args, ui, session)).await,
-        Command::Update(args) => boxed(move || update::run(*args, ui, session)).await,
-        Command::Plan(args) => boxed(move || update::plan(*args, ui, session)).await,
-        Command::Rebalance(args) => boxed(move || rebalance::run(args, ui, session)).await,
-        Command::Scale(args) => boxed(move || scale::run(args, ui, session)).await,
-        Command::Run(args) => boxed(move || run::run(args, ui, session)).await,
-        Command::Stop(args) => boxed(move || lifecycle::stop(args, ui, session)).await,
-        Command::Start(args) => boxed(move || lifecycle::start(args, ui, session)).await,
-        Command::Restart(args) => boxed(move || lifecycle::restart(args, ui, session)).await,
-        Command::Logs(args) => boxed(move || logs::run(args, ui, session)).await,
-        Command::Exec(args) => boxed(move || reach::exec::run(args, ui, session)).await,
-        Command::Attach(args) => boxed(move || reach::attach::run(args, ui, session)).await,
-        Command::Cp(args) => boxed(move || reach::cp::run(args, ui, session)).await,
+        Command::Create(args) => box_future(move || create::run(*args, ui, session)).await,
+        Command::Ls(args) => box_future(move || ls::run(args, ui, session)).await,
+        Command::Ps(args) => box_future(move || ps::run(args, ui, session)).await,
+        Command::Inspect(args) => box_future(move || inspect::run(args, ui, session)).await,
+        Command::Update(args) => box_future(move || update::run(*args, ui, session)).await,
+        Command::Plan(args) => box_future(move || update::plan(*args, ui, session)).await,
+        Command::Rebalance(args) => box_future(move || rebalance::run(args, ui, session)).await,
+        Command::Scale(args) => box_future(move || scale::run(args, ui, session)).await,
+        Command::Run(args) => box_future(move || run::run(args, ui, session)).await,
+        Command::Stop(args) => box_future(move || lifecycle::stop(args, ui, session)).await,
+        Command::Start(args) => box_future(move || lifecycle::start(args, ui, session)).await,
+        Command::Restart(args) => box_future(move || lifecycle::restart(args, ui, session)).await,
+        Command::Logs(args) => box_future(move || logs::run(args, ui, session)).await,
+        Command::Exec(args) => box_future(move || reach::exec::run(args, ui, session)).await,
+        Command::Attach(args) => box_future(move || reach::attach::run(args, ui, session)).await,
+        Command::Cp(args) => box_future(move || reach::cp::run(args, ui, session)).await,
         Command::PortForward(args) => {
-            boxed(move || reach::port_forward::run(args, ui, session)).await
+            box_future(move || reach::port_forward::run(args, ui, session)).await
         }
-        Command::Top(args) => boxed(move || reach::top::run(args, ui, session)).await,
-        Command::Stats(args) => boxed(move || reach::stats::run(args, ui, session)).await,
-        Command::Rm(args) => boxed(move || rm::run(args, ui, session)).await,
-        Command::Rollback(args) => boxed(move || rollback::run(args, ui, session)).await,
-        Command::Pause(args) => boxed(move || steer::pause(args, ui, session)).await,
-        Command::Resume(args) => boxed(move || steer::resume(args, ui, session)).await,
-        Command::Promote(args) => boxed(move || steer::promote(args, ui, session)).await,
-        Command::Abort(args) => boxed(move || steer::abort(args, ui, session)).await,
+        Command::Top(args) => box_future(move || reach::top::run(args, ui, session)).await,
+        Command::Stats(args) => box_future(move || reach::stats::run(args, ui, session)).await,
+        Command::Rm(args) => box_future(move || rm::run(args, ui, session)).await,
+        Command::Rollback(args) => box_future(move || rollback::run(args, ui, session)).await,
+        Command::Pause(args) => box_future(move || update_control::pause(args, ui, session)).await,
+        Command::Resume(args) => {
+            box_future(move || update_control::resume(args, ui, session)).await
+        }
+        Command::Promote(args) => {
+            box_future(move || update_control::promote(args, ui, session)).await
+        }
+        Command::Abort(args) => box_future(move || update_control::abort(args, ui, session)).await,
     }
 }
-

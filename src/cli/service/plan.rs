@@ -1,12 +1,12 @@
 //! `--dry-run` and `skep service plan`: previews of a change.
 
 use serde::Serialize;
+use skep_client::Client;
+use skep_docker::json;
 use skep_proto::names::Words;
 use skep_proto::v1::planned_task::Action;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{PlanResponse, PlannedTask, Verdict};
-use skep_client::Client;
-use skep_docker::json;
 
 use crate::cli::{CommandError, CommandResult, Exit, inspect};
 use crate::ui::Ui;
@@ -30,13 +30,13 @@ pub struct DryRun {
 
 impl DryRun {
     /// Returns whether the output is JSON or a template.
-    pub fn is_for_machines(&self) -> bool {
+    pub fn is_machine_readable(&self) -> bool {
         let format = self.plan_format.as_deref();
         format.is_some_and(|f| !f.trim().is_empty())
     }
 
     /// Creates the flags for `skep service plan`.
-    pub fn of_plan(format: Option<String>) -> Self {
+    pub fn for_plan(format: Option<String>) -> Self {
         Self {
             dry_run: true,
             plan_format: format,
@@ -56,8 +56,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    fn of(plan: &PlanResponse) -> Self {
-        match (plan.unplaced > 0, changes(plan)) {
+    fn from_plan(plan: &PlanResponse) -> Self {
+        match (plan.unplaced > 0, has_changes(plan)) {
             (true, _) => Self::Unplaced,
             (false, true) => Self::Something,
             (false, false) => Self::Nothing,
@@ -65,70 +65,75 @@ impl Outcome {
     }
 
     /// Returns the result of the command, with its exit status.
-    pub fn result(self) -> CommandResult {
+    pub fn into_result(self) -> CommandResult {
         match self {
-            Self::Unplaced => Err(CommandError::said(Exit::Usage)),
-            Self::Something => Err(CommandError::said(Exit::Failed)),
+            Self::Unplaced => Err(CommandError::already_reported(Exit::Usage)),
+            Self::Something => Err(CommandError::already_reported(Exit::Failed)),
             Self::Nothing => Ok(()),
         }
     }
 }
 
 /// Requests a dry run of `verb` and prints the result.
-pub async fn show(ui: &mut Ui, client: &Client, how: &DryRun, verb: Verb) -> CommandResult {
+pub async fn run_and_print(
+    ui: &mut Ui,
+    client: &Client,
+    how: &DryRun,
+    verb: Verb,
+) -> CommandResult {
     let checked = matches!(verb, Verb::UpdateService(_));
-    let plan = ask(client, verb).await?;
-    let outcome = say(ui, how, &plan)?;
-    if checked && changes(&plan) && !how.is_for_machines() {
+    let plan = request_plan(client, verb).await?;
+    let outcome = print_plan(ui, how, &plan)?;
+    if checked && has_changes(&plan) && !how.is_machine_readable() {
         ui.hint(&format!(
             "to apply exactly this plan, add --check-version {}",
             plan.service_version
         ));
     }
-    outcome.result()
+    outcome.into_result()
 }
 
 /// Requests a dry run of `verb`.
-pub async fn ask(client: &Client, verb: Verb) -> Result<PlanResponse, CommandError> {
+pub async fn request_plan(client: &Client, verb: Verb) -> Result<PlanResponse, CommandError> {
     let plan = client.plan(verb).await;
     plan.map_err(|error| CommandError::new(Exit::NotPlanned, error))
 }
 
 /// Prints the result of a dry run as text, as JSON or by a template.
-pub fn say(ui: &mut Ui, how: &DryRun, plan: &PlanResponse) -> Result<Outcome, CommandError> {
-    ui.service_warnings(name(plan), &plan.warnings);
-    if how.is_for_machines() {
-inspect::print(ui, how.plan_format.as_deref(), &[Shape::from(plan)])?
-} else {
-ui.data(&text(plan))?
-}
-    Ok(Outcome::of(plan))
+pub fn print_plan(ui: &mut Ui, how: &DryRun, plan: &PlanResponse) -> Result<Outcome, CommandError> {
+    ui.service_warnings(service_name(plan), &plan.warnings);
+    if how.is_machine_readable() {
+        inspect::print(ui, how.plan_format.as_deref(), &[PlanOutput::from(plan)])?
+    } else {
+        ui.data(&format_plan(plan))?
+    }
+    Ok(Outcome::from_plan(plan))
 }
 
 /// Returns whether the dry run changes any field or task.
-fn changes(plan: &PlanResponse) -> bool {
+fn has_changes(plan: &PlanResponse) -> bool {
     !plan.fields.is_empty() || plan.tasks.iter().any(|t| t.action() != Action::Keep)
 }
 
 /// Data for `--plan-format`: JSON output and template fields.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shape {
+struct PlanOutput {
     service: String,
     action: &'static str,
     world_version: u64,
     service_version: u64,
-    fields: Vec<Field>,
-    tasks: Vec<Task>,
+    fields: Vec<FieldOutput>,
+    tasks: Vec<TaskOutput>,
     rolling: bool,
     unplaced: u64,
-    verdicts: Vec<Reasons>,
+    verdicts: Vec<VerdictOutput>,
     warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Field {
+struct FieldOutput {
     path: String,
     before: String,
     after: String,
@@ -136,7 +141,7 @@ struct Field {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Task {
+struct TaskOutput {
     name: String,
     action: &'static str,
     from: String,
@@ -146,14 +151,14 @@ struct Task {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Reasons {
+struct VerdictOutput {
     summary: String,
-    refusals: Vec<Refusal>,
+    refusals: Vec<RefusalOutput>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Refusal {
+struct RefusalOutput {
     filter: &'static str,
     nodes: u32,
     reason: String,
@@ -162,17 +167,17 @@ struct Refusal {
     remedy: String,
 }
 
-impl From<&PlanResponse> for Shape {
+impl From<&PlanResponse> for PlanOutput {
     fn from(plan: &PlanResponse) -> Self {
         Self {
-            service: name(plan).to_owned(),
-            action: what(plan),
+            service: service_name(plan).to_owned(),
+            action: action_name(plan),
             world_version: plan.world_version,
             service_version: plan.service_version,
             fields: plan
                 .fields
                 .iter()
-                .map(|f| Field {
+                .map(|f| FieldOutput {
                     path: f.path.clone(),
                     before: f.before.clone(),
                     after: f.after.clone(),
@@ -181,7 +186,7 @@ impl From<&PlanResponse> for Shape {
             tasks: plan
                 .tasks
                 .iter()
-                .map(|t| Task {
+                .map(|t| TaskOutput {
                     name: t.name.clone(),
                     action: t.action().word(),
                     from: t.from_node.clone(),
@@ -191,20 +196,20 @@ impl From<&PlanResponse> for Shape {
                 .collect(),
             rolling: plan.rolling,
             unplaced: plan.unplaced,
-            verdicts: plan.verdicts.iter().map(Reasons::from).collect(),
+            verdicts: plan.verdicts.iter().map(VerdictOutput::from).collect(),
             warnings: plan.warnings.clone(),
         }
     }
 }
 
-impl From<&Verdict> for Reasons {
+impl From<&Verdict> for VerdictOutput {
     fn from(verdict: &Verdict) -> Self {
         Self {
             summary: verdict.summary.clone(),
             refusals: verdict
                 .refusals
                 .iter()
-                .map(|r| Refusal {
+                .map(|r| RefusalOutput {
                     filter: json::filter_word(r.filter()),
                     nodes: r.nodes,
                     reason: r.reason.clone(),
@@ -217,31 +222,31 @@ impl From<&Verdict> for Reasons {
     }
 }
 
-fn name(plan: &PlanResponse) -> &str {
+fn service_name(plan: &PlanResponse) -> &str {
     let service = plan.after.as_ref().or(plan.before.as_ref());
     service.map_or("", |s| s.name())
 }
 
-fn what(plan: &PlanResponse) -> &'static str {
+fn action_name(plan: &PlanResponse) -> &'static str {
     match (&plan.before, &plan.after) {
         (None, _) => "create",
         (_, None) => "remove",
-        _ if changes(plan) => "update",
+        _ if has_changes(plan) => "update",
         _ => "nothing",
     }
 }
 
-fn text(plan: &PlanResponse) -> String {
-    if !changes(plan) {
-        return format!("{}: nothing would change\n", name(plan));
+fn format_plan(plan: &PlanResponse) -> String {
+    if !has_changes(plan) {
+        return format!("{}: nothing would change\n", service_name(plan));
     }
-    let mut text = format!("{}: {}\n", name(plan), what(plan));
-    fields(&mut text, plan);
-    tasks(&mut text, plan);
+    let mut text = format!("{}: {}\n", service_name(plan), action_name(plan));
+    write_fields(&mut text, plan);
+    write_tasks(&mut text, plan);
     for verdict in &plan.verdicts {
         text.push_str(&format!(
             "\n{} would wait for a node: {}\n",
-            counted(plan.unplaced, "task"),
+            format_count(plan.unplaced, "task"),
             verdict.summary
         ));
         for refusal in verdict.refusals.iter().filter(|r| !r.remedy.is_empty()) {
@@ -252,7 +257,7 @@ fn text(plan: &PlanResponse) -> String {
 }
 
 /// Writes a line per field: `+` set, `-` unset, `~` changed.
-fn fields(text: &mut String, plan: &PlanResponse) {
+fn write_fields(text: &mut String, plan: &PlanResponse) {
     let rows: Vec<Vec<String>> = plan
         .fields
         .iter()
@@ -271,7 +276,7 @@ fn fields(text: &mut String, plan: &PlanResponse) {
     }
 }
 
-fn tasks(text: &mut String, plan: &PlanResponse) {
+fn write_tasks(text: &mut String, plan: &PlanResponse) {
     let mut counts = Vec::new();
     let mut rows = Vec::new();
     for (action, sign, done) in [
@@ -317,7 +322,7 @@ fn tasks(text: &mut String, plan: &PlanResponse) {
     }
 }
 
-fn counted(n: u64, what: &str) -> String {
+fn format_count(n: u64, what: &str) -> String {
     match n {
         1 => format!("1 {what}"),
         n => format!("{n} {what}s"),
@@ -371,7 +376,7 @@ mod tests {
             rolling: true,
             ..PlanResponse::default()
         };
-        insta::assert_snapshot!(text(&plan), @r"
+        insta::assert_snapshot!(format_plan(&plan), @r"
         web: update
 
         Spec
@@ -397,6 +402,6 @@ mod tests {
             tasks: vec![task(Action::Keep, "web.1", "one", "one", "")],
             ..PlanResponse::default()
         };
-        assert_eq!(text(&plan), "web: nothing would change\n");
+        assert_eq!(format_plan(&plan), "web: nothing would change\n");
     }
 }

@@ -6,27 +6,32 @@ mod job;
 
 use std::fmt::{Result, Write};
 
+use skep_docker::json::NetworkIndex;
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     ContainerSpec, PlacementStrategy, ResourceLimits, Resources, Service, ServiceSpec, TaskSpec,
     UpdateConfig,
 };
-use skep_docker::json::NetworkIndex;
-use skep_proto::human;
 
 use super::flags::affinity_text;
-use crate::cli::rows::capitalized;
+use crate::cli::rows::capitalize;
 
 /// Formats one service; `networks` holds the names of the networks it may be on.
-pub fn service(service: &Service, networks: &NetworkIndex, now_ns: i64) -> String {
+pub fn format_service(service: &Service, networks: &NetworkIndex, now_ns: i64) -> String {
     let mut text = String::new();
     // Writing to a String cannot fail.
-    let _ = write(&mut text, service, networks, now_ns);
+    let _ = write_service(&mut text, service, networks, now_ns);
     text
 }
 
-fn write(text: &mut String, service: &Service, known: &NetworkIndex, now_ns: i64) -> Result {
+fn write_service(
+    text: &mut String,
+    service: &Service,
+    known: &NetworkIndex,
+    now_ns: i64,
+) -> Result {
     let spec = service.spec.clone().unwrap_or_default();
     writeln!(text, "\nID:\t\t{}", service.id())?;
     writeln!(text, "Name:\t\t{}", spec.name)?;
@@ -37,7 +42,7 @@ fn write(text: &mut String, service: &Service, known: &NetworkIndex, now_ns: i64
         }
     }
     if spec.is_job() {
-        job::mode(text, service, &spec, now_ns)?;
+        job::write_mode(text, service, &spec, now_ns)?;
     } else if spec.is_global() {
         writeln!(text, "Service Mode:\tGlobal")?;
     } else {
@@ -47,31 +52,31 @@ fn write(text: &mut String, service: &Service, known: &NetworkIndex, now_ns: i64
     if spec.stopped {
         writeln!(text, "Stopped:\ttrue")?;
     }
-    job::start_order(text, &spec)?;
-    update_status(text, service, now_ns)?;
+    job::write_dependencies(text, &spec)?;
+    write_update_status(text, service, now_ns)?;
     let task = spec.task.clone().unwrap_or_default();
-    placement(text, &task)?;
-    rollout(text, "UpdateConfig", "Update order", spec.update.as_ref())?;
-    rollout(
+    write_placement(text, &task)?;
+    write_rollout(text, "UpdateConfig", "Update order", spec.update.as_ref())?;
+    write_rollout(
         text,
         "RollbackConfig",
         "Rollback order",
         spec.rollback.as_ref(),
     )?;
-    follow_image(text, service, &spec, now_ns)?;
-    restart_policy(text, &task)?;
-    moves(text, service, &spec)?;
+    write_follow_image(text, service, &spec, now_ns)?;
+    write_restart_policy(text, &task)?;
+    write_relocation_settings(text, service, &spec)?;
     backups::write(text, service, &spec)?;
     let container = task.container.clone().unwrap_or_default();
     container::write(text, &container)?;
-    log_driver(text, &task)?;
-    resources(text, &task)?;
-    networks(text, &task, known)?;
-    endpoint(text, service, &spec)?;
-    healthcheck(text, &container)
+    write_log_driver(text, &task)?;
+    write_resources(text, &task)?;
+    write_networks(text, &task, known)?;
+    write_endpoint(text, service, &spec)?;
+    write_healthcheck(text, &container)
 }
 
-fn update_status(text: &mut String, service: &Service, now_ns: i64) -> Result {
+fn write_update_status(text: &mut String, service: &Service, now_ns: i64) -> Result {
     let Some(status) = &service.update_status else {
         return Ok(());
     };
@@ -97,7 +102,7 @@ fn update_status(text: &mut String, service: &Service, now_ns: i64) -> Result {
     Ok(())
 }
 
-fn placement(text: &mut String, task: &TaskSpec) -> Result {
+fn write_placement(text: &mut String, task: &TaskSpec) -> Result {
     let placement = task.placement.clone().unwrap_or_default();
     writeln!(text, "Placement:")?;
     if !placement.constraints.is_empty() {
@@ -127,7 +132,12 @@ fn placement(text: &mut String, task: &TaskSpec) -> Result {
     Ok(())
 }
 
-fn rollout(text: &mut String, title: &str, order: &str, config: Option<&UpdateConfig>) -> Result {
+fn write_rollout(
+    text: &mut String,
+    title: &str,
+    order: &str,
+    config: Option<&UpdateConfig>,
+) -> Result {
     let Some(config) = config else {
         return Ok(());
     };
@@ -149,17 +159,22 @@ fn rollout(text: &mut String, title: &str, order: &str, config: Option<&UpdateCo
     }
     if config.canary > 0 {
         let how = if config.auto_promote {
-", promoted by themselves"
-} else {
-""
-};
+            ", promoted by themselves"
+        } else {
+            ""
+        };
         writeln!(text, " Canaries:      {}{how}", config.canary)?;
     }
     Ok(())
 }
 
 /// Writes which tag the service follows, and what became of it.
-fn follow_image(text: &mut String, service: &Service, spec: &ServiceSpec, now_ns: i64) -> Result {
+fn write_follow_image(
+    text: &mut String,
+    service: &Service,
+    spec: &ServiceSpec,
+    now_ns: i64,
+) -> Result {
     if spec.follow_image_ns == 0 {
         return Ok(());
     }
@@ -187,7 +202,7 @@ fn follow_image(text: &mut String, service: &Service, spec: &ServiceSpec, now_ns
     Ok(())
 }
 
-fn restart_policy(text: &mut String, task: &TaskSpec) -> Result {
+fn write_restart_policy(text: &mut String, task: &TaskSpec) -> Result {
     let Some(policy) = &task.restart else {
         return Ok(());
     };
@@ -209,7 +224,7 @@ fn restart_policy(text: &mut String, task: &TaskSpec) -> Result {
 }
 
 /// Writes the drain limit, the disconnect policy and the slots' home nodes, where they are set.
-fn moves(text: &mut String, service: &Service, spec: &ServiceSpec) -> Result {
+fn write_relocation_settings(text: &mut String, service: &Service, spec: &ServiceSpec) -> Result {
     if let Some(most) = spec.max_unavailable {
         writeln!(text, "Max Unavailable:\t{most}")?;
     }
@@ -271,7 +286,7 @@ fn moves(text: &mut String, service: &Service, spec: &ServiceSpec) -> Result {
     Ok(())
 }
 
-fn log_driver(text: &mut String, task: &TaskSpec) -> Result {
+fn write_log_driver(text: &mut String, task: &TaskSpec) -> Result {
     let Some(driver) = &task.log_driver else {
         return Ok(());
     };
@@ -283,7 +298,7 @@ fn log_driver(text: &mut String, task: &TaskSpec) -> Result {
     Ok(())
 }
 
-fn resources(text: &mut String, task: &TaskSpec) -> Result {
+fn write_resources(text: &mut String, task: &TaskSpec) -> Result {
     let requirements = task.resources.unwrap_or_default();
     let reserved = requirements.reservations.unwrap_or_default();
     let limits = requirements.limits.unwrap_or_default();
@@ -294,7 +309,7 @@ fn resources(text: &mut String, task: &TaskSpec) -> Result {
     writeln!(text, "Resources:")?;
     if reserved != Resources::default() || own {
         writeln!(text, " Reservations:")?;
-        amounts(text, reserved.nano_cpus, reserved.memory_bytes)?;
+        write_cpu_and_memory(text, reserved.nano_cpus, reserved.memory_bytes)?;
         if !task.generic_resources.is_empty() {
             writeln!(
                 text,
@@ -313,7 +328,7 @@ fn resources(text: &mut String, task: &TaskSpec) -> Result {
     }
     if limits != ResourceLimits::default() {
         writeln!(text, " Limits:")?;
-        amounts(text, limits.nano_cpus, limits.memory_bytes)?;
+        write_cpu_and_memory(text, limits.nano_cpus, limits.memory_bytes)?;
         if limits.pids != 0 {
             writeln!(text, "  PIDs:\t\t{}", limits.pids)?;
         }
@@ -329,7 +344,7 @@ fn resources(text: &mut String, task: &TaskSpec) -> Result {
     Ok(())
 }
 
-fn amounts(text: &mut String, nano_cpus: i64, memory_bytes: i64) -> Result {
+fn write_cpu_and_memory(text: &mut String, nano_cpus: i64, memory_bytes: i64) -> Result {
     if nano_cpus != 0 {
         writeln!(text, "  CPU:\t\t{}", human::cpus(nano_cpus))?;
     }
@@ -339,7 +354,7 @@ fn amounts(text: &mut String, nano_cpus: i64, memory_bytes: i64) -> Result {
     Ok(())
 }
 
-fn networks(text: &mut String, task: &TaskSpec, known: &NetworkIndex) -> Result {
+fn write_networks(text: &mut String, task: &TaskSpec, known: &NetworkIndex) -> Result {
     if task.networks.is_empty() {
         return Ok(());
     }
@@ -364,7 +379,7 @@ fn networks(text: &mut String, task: &TaskSpec, known: &NetworkIndex) -> Result 
     Ok(())
 }
 
-fn endpoint(text: &mut String, service: &Service, spec: &ServiceSpec) -> Result {
+fn write_endpoint(text: &mut String, service: &Service, spec: &ServiceSpec) -> Result {
     let endpoint = spec.endpoint.clone().unwrap_or_default();
     writeln!(text, "Endpoint Mode:\t{}", endpoint.mode().word())?;
     if endpoint.sticky {
@@ -398,7 +413,7 @@ fn endpoint(text: &mut String, service: &Service, spec: &ServiceSpec) -> Result 
     Ok(())
 }
 
-fn healthcheck(text: &mut String, container: &ContainerSpec) -> Result {
+fn write_healthcheck(text: &mut String, container: &ContainerSpec) -> Result {
     let Some(health) = &container.health else {
         return Ok(());
     };
@@ -410,7 +425,7 @@ fn healthcheck(text: &mut String, container: &ContainerSpec) -> Result {
         ("start interval", health.start_interval_ns),
     ];
     for (name, ns) in durations.into_iter().filter(|(_, ns)| *ns != 0) {
-        writeln!(text, "  {} = {}", capitalized(name), human::exact(ns))?;
+        writeln!(text, "  {} = {}", capitalize(name), human::exact(ns))?;
     }
     if health.retries != 0 {
         writeln!(text, "  Retries = {}", health.retries)?;
@@ -456,7 +471,7 @@ mod tests {
             interval_ns: 5_000_000_000,
             ..HealthCheck::default()
         });
-        insta::assert_snapshot!(service(&web, &NetworkIndex::default(), NOW), @r#"
+        insta::assert_snapshot!(format_service(&web, &NetworkIndex::default(), NOW), @r#"
         ID:		s1
         Name:		web
         Service Mode:	Replicated

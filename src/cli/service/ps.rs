@@ -1,12 +1,12 @@
 //! `skep service ps`
 
 use clap_complete::ArgValueCandidates;
+use skep_client::term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
-use skep_client::term;
 
-use crate::cli::inspect::each;
-use crate::cli::rows::{Names, Tasks};
+use crate::cli::inspect::inspect_each;
+use crate::cli::rows::{NameResolver, TaskListFormat};
 use crate::cli::{CommandResult, Session, completion, parse};
 use crate::ui::Ui;
 
@@ -17,7 +17,7 @@ pub struct Args {
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
     filter: Vec<FilterTerm>,
     #[command(flatten)]
-    tasks: Tasks,
+    tasks: TaskListFormat,
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE", required = true,
           add = ArgValueCandidates::new(completion::services))]
@@ -26,7 +26,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = each(ui, &args.services, |reference| {
+    let found = inspect_each(ui, &args.services, |reference| {
         let client = &client;
         async move { client.service(&reference).await }
     })
@@ -42,6 +42,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     filters.extend(services.iter().map(|s| term("service", s.id())));
     let tasks = client.tasks(filters).await?;
     let nodes = client.nodes(Vec::new()).await?;
-    args.tasks.print(ui, tasks, &Names::of(services, nodes))?;
+    args.tasks
+        .print(ui, tasks, &NameResolver::from_objects(services, nodes))?;
     result
 }

@@ -5,7 +5,7 @@ use skep_proto::v1::planned_task::Action;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{PlanResponse, RebalanceService};
 
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -34,26 +34,29 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         services = all.iter().map(|s| s.name().to_owned()).collect();
         services.sort();
     }
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for service in services {
         let verb = Verb::RebalanceService(RebalanceService {
             service: service.clone(),
             max_moves: args.max_moves,
         });
         let said = if args.dry_run {
-client.plan(verb).await.map(|plan| lines(&service, &plan))
-} else {
-client.write(verb).await.map(|done| done.warnings)
-};
-        for line in each.went(ui, said).into_iter().flatten() {
+            client
+                .plan(verb)
+                .await
+                .map(|plan| describe_moves(&service, &plan))
+        } else {
+            client.write(verb).await.map(|done| done.warnings)
+        };
+        for line in each.record(ui, said).into_iter().flatten() {
             ui.line(&line)?;
         }
     }
-    each.end()
+    each.finish()
 }
 
 /// Returns a line per planned move, or the reasons why there is none.
-fn lines(service: &str, plan: &PlanResponse) -> Vec<String> {
+fn describe_moves(service: &str, plan: &PlanResponse) -> Vec<String> {
     let moves = plan
         .tasks
         .iter()
@@ -91,11 +94,14 @@ mod tests {
             warnings: vec!["web: web.1 moves from n1 to n2".into()],
             ..PlanResponse::default()
         };
-        assert_eq!(lines("web", &plan), ["web: web.1 would move from n1 to n2"]);
+        assert_eq!(
+            describe_moves("web", &plan),
+            ["web: web.1 would move from n1 to n2"]
+        );
         let nothing = PlanResponse {
             warnings: vec!["web: nothing to move".into()],
             ..PlanResponse::default()
         };
-        assert_eq!(lines("web", &nothing), ["web: nothing to move"]);
+        assert_eq!(describe_moves("web", &nothing), ["web: nothing to move"]);
     }
 }

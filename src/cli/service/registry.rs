@@ -6,7 +6,7 @@ use skep_proto::{Result, registry};
 use crate::ui::Ui;
 
 /// Adds the registry credentials for its image to each container of the task.
-pub async fn authorize(ui: &mut Ui, task: &mut TaskSpec) -> Result<()> {
+pub async fn add_credentials(ui: &mut Ui, task: &mut TaskSpec) -> Result<()> {
     let Some(path) = registry::config_path() else {
         ui.warning("neither DOCKER_CONFIG nor HOME is set: no registry credentials were sent");
         return Ok(());

@@ -4,7 +4,7 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::RemoveService;
 use skep_proto::v1::write_request::Verb;
 
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -20,14 +20,14 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for service in &args.services {
         let verb = Verb::RemoveService(RemoveService {
             service: service.clone(),
         });
-        if each.went(ui, client.write(verb).await).is_some() {
+        if each.record(ui, client.write(verb).await).is_some() {
             ui.line(service)?;
         }
     }
-    each.end()
+    each.finish()
 }

@@ -6,7 +6,7 @@ use skep_proto::v1::UpdateService;
 use skep_proto::v1::write_request::Verb;
 
 use super::plan::{self, DryRun};
-use crate::cli::converge::{Waiting, converge};
+use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -16,7 +16,7 @@ pub struct Args {
     #[command(flatten)]
     dry_run: DryRun,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
     service: String,
@@ -33,7 +33,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ..UpdateService::default()
     });
     if args.dry_run.dry_run {
-        return plan::show(ui, &client, &args.dry_run, verb).await;
+        return plan::run_and_print(ui, &client, &args.dry_run, verb).await;
     }
     let response = client.write(verb).await?;
     ui.line(&args.service)?;

@@ -4,7 +4,7 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::RunService;
 use skep_proto::v1::write_request::Verb;
 
-use crate::cli::converge::{Waiting, converge};
+use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -12,7 +12,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
     service: String,

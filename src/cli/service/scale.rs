@@ -1,13 +1,13 @@
 //! `skep service scale`
 
 use clap_complete::ArgValueCandidates;
+use skep_client::Client;
 use skep_proto::v1::ScaleService;
 use skep_proto::v1::write_request::Verb;
-use skep_client::Client;
 
 use super::plan::{self, DryRun};
-use crate::cli::converge::{Waiting, converge_all};
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
+use crate::cli::converge::{WaitFlags, converge_all};
 use crate::cli::{CommandError, CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -17,14 +17,14 @@ pub struct Args {
     #[command(flatten)]
     dry_run: DryRun,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     /// A service and its new number of replicas
-    #[arg(value_name = "SERVICE=REPLICAS", required = true, value_parser = scale,
+    #[arg(value_name = "SERVICE=REPLICAS", required = true, value_parser = parse_scale,
           add = ArgValueCandidates::new(completion::services))]
     scales: Vec<(String, u64)>,
 }
 
-fn scale(text: &str) -> Result<(String, u64), String> {
+fn parse_scale(text: &str) -> Result<(String, u64), String> {
     text.split_once('=')
         .and_then(|(service, count)| Some((service.to_owned(), count.parse().ok()?)))
         .filter(|(service, _)| !service.is_empty())
@@ -32,14 +32,14 @@ fn scale(text: &str) -> Result<(String, u64), String> {
 }
 
 /// Makes a dry run for each service; the highest exit status is the command's.
-async fn planned(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
+async fn dry_run_each(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
     let mut worst: Option<CommandError> = None;
     for (service, replicas) in &args.scales {
         let verb = Verb::ScaleService(ScaleService {
             service: service.clone(),
             replicas: *replicas,
         });
-        if let Err(ending) = plan::show(ui, client, &args.dry_run, verb).await {
+        if let Err(ending) = plan::run_and_print(ui, client, &args.dry_run, verb).await {
             if let Some(error) = &ending.error {
                 ui.error(error);
             }
@@ -47,7 +47,7 @@ async fn planned(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
                 .as_ref()
                 .is_none_or(|w| w.exit.status() < ending.exit.status())
             {
-                worst = Some(CommandError::said(ending.exit));
+                worst = Some(CommandError::already_reported(ending.exit));
             }
         }
     }
@@ -57,16 +57,16 @@ async fn planned(args: &Args, ui: &mut Ui, client: &Client) -> CommandResult {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if args.dry_run.dry_run {
-        return planned(&args, ui, &client).await;
+        return dry_run_each(&args, ui, &client).await;
     }
     let mut scaled = Vec::new();
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for (service, replicas) in &args.scales {
         let verb = Verb::ScaleService(ScaleService {
             service: service.clone(),
             replicas: *replicas,
         });
-        if let Some(response) = each.went(ui, client.write(verb).await) {
+        if let Some(response) = each.record(ui, client.write(verb).await) {
             ui.line(&format!("{service} scaled to {replicas}"))?;
             ui.service_warnings(skep_client::service_name_in(&response), &response.warnings);
             scaled.push(response.id);
@@ -74,5 +74,5 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let waiting = args.waiting.for_scale();
     let converged = converge_all(ui, &client, &scaled, &waiting).await;
-    each.end().and(converged)
+    each.finish().and(converged)
 }

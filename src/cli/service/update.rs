@@ -1,18 +1,20 @@
 //! `skep service update`
 
 use clap_complete::ArgValueCandidates;
-use skep_proto::image::name_tag;
+use skep_proto::image::make_tag_explicit;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ServiceSpec, UpdateService};
 use skep_proto::{Error, Result};
 
-use super::flags::{Command, Common, command, container, job, networks, order, task};
-use super::image::Pinning;
-use super::lists::{Lists, ports};
+use super::flags::{
+    CommandWords, CommonFlags, container_mut, job, networks, order, parse_command, task_mut,
+};
+use super::image::PinningFlags;
+use super::lists::{ListFlags, format_ports};
 use super::plan::DryRun;
 use super::{plan, registry};
-use crate::cli::converge::{Waiting, converge};
+use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::{CommandError, CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -25,13 +27,13 @@ pub struct Args {
     #[arg(value_name = "SERVICE", add = ArgValueCandidates::new(completion::services))]
     service: String,
     #[command(flatten)]
-    lists: Lists,
+    lists: ListFlags,
     /// Image to run
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
     /// Arguments of the command, split into words as a shell does
-    #[arg(long, value_name = "COMMAND", value_parser = command, allow_hyphen_values = true)]
-    args: Option<Command>,
+    #[arg(long, value_name = "COMMAND", value_parser = parse_command, allow_hyphen_values = true)]
+    args: Option<CommandWords>,
     /// Number of tasks, or of completions for a job
     #[arg(long, value_name = "N")]
     replicas: Option<u64>,
@@ -49,20 +51,20 @@ pub struct Args {
     #[arg(long)]
     with_registry_auth: bool,
     #[command(flatten)]
-    pinning: Pinning,
+    pinning: PinningFlags,
     #[command(flatten)]
     dry_run: DryRun,
     /// Only update if the service is still at this version, which a plan shows
     #[arg(long, value_name = "VERSION")]
     check_version: Option<u64>,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     #[command(flatten)]
-    order: order::Update,
+    order: order::UpdateFlags,
     #[command(flatten)]
-    networks: networks::Update,
+    networks: networks::UpdateFlags,
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Show what an update would do, without applying it
@@ -81,30 +83,30 @@ pub struct PlanArgs {
 /// Shows the dry run of an update.
 pub async fn plan(args: PlanArgs, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut update = args.update;
-    if update.pinning.builds() {
+    if update.pinning.should_build() {
         return Err(CommandError::usage(Error::invalid(
             "--build",
             "cannot be used with a plan",
         )));
     }
-    update.dry_run = DryRun::of_plan(args.format.or(update.dry_run.plan_format));
+    update.dry_run = DryRun::for_plan(args.format.or(update.dry_run.plan_format));
     run(update, ui, session).await
 }
 
 /// Applies the flags to the spec.
-fn edit(args: &Args, spec: &mut ServiceSpec) -> Result<()> {
+fn apply_flags(args: &Args, spec: &mut ServiceSpec) -> Result<()> {
     args.lists.apply(spec);
     args.order.apply(spec)?;
-    args.networks.apply(task(spec));
+    args.networks.apply(task_mut(spec));
     args.common.apply(spec)?;
     if let Some(replicas) = args.replicas {
-        job::with_replicas(spec, replicas)?;
+        job::set_replicas(spec, replicas)?;
     }
     if args.force {
-        let task = task(spec);
+        let task = task_mut(spec);
         task.force_update = task.force_update.wrapping_add(1);
     }
-    let container = container(spec);
+    let container = container_mut(spec);
     if let Some(image) = &args.image {
         container.image.clone_from(image);
     }
@@ -115,10 +117,10 @@ fn edit(args: &Args, spec: &mut ServiceSpec) -> Result<()> {
 }
 
 /// Returns a warning per removal flag that matches nothing in the service.
-fn missed(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
+fn unmatched_removals(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
     let mut spec = spec.clone();
     // Applies an empty change first, because even that adds missing messages.
-    Lists::default().apply(&mut spec);
+    ListFlags::default().apply(&mut spec);
     let mut missed = Vec::new();
     let mut compare = |text: String, changed: &ServiceSpec| {
         if *changed != spec {
@@ -128,7 +130,7 @@ fn missed(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
         let open = spec.endpoint.iter().flat_map(|e| &e.ports).cloned();
         let open: Vec<_> = open.collect();
         if text.starts_with("--publish-rm") && !open.is_empty() {
-            said.push_str(&format!("; published ports: {}", ports(&open)));
+            said.push_str(&format!("; published ports: {}", format_ports(&open)));
         }
         missed.push(said);
     };
@@ -139,7 +141,7 @@ fn missed(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
     }
     for (text, alone) in args.networks.removals() {
         let mut changed = spec.clone();
-        alone.apply(task(&mut changed));
+        alone.apply(task_mut(&mut changed));
         compare(text, &changed);
     }
     for (text, alone) in args.order.removals() {
@@ -152,12 +154,12 @@ fn missed(args: &Args, spec: &ServiceSpec) -> Result<Vec<String>> {
 
 pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    args.networks.resolve(&client).await?;
+    args.networks.resolve_names(&client).await?;
     let service = client.service(&args.service).await?;
     let mut spec = service.spec.clone().unwrap_or_default();
     if args.rollback {
         let mut edited = spec.clone();
-        edit(&args, &mut edited)?;
+        apply_flags(&args, &mut edited)?;
         if edited != spec {
             return Err(CommandError::usage(Error::invalid(
                 "--rollback",
@@ -165,17 +167,17 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
             )));
         }
     } else {
-        for warning in missed(&args, &spec)? {
+        for warning in unmatched_removals(&args, &spec)? {
             ui.warning(&warning);
         }
-        edit(&args, &mut spec)?;
+        apply_flags(&args, &mut spec)?;
         if args.with_registry_auth {
-            registry::authorize(ui, task(&mut spec)).await?;
+            registry::add_credentials(ui, task_mut(&mut spec)).await?;
         }
-        if args.image.is_some() || args.pinning.is_asked_for() {
-            name_tag(&mut spec);
+        if args.image.is_some() || args.pinning.is_forced() {
+            make_tag_explicit(&mut spec);
             let before = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-            let task = task(&mut spec);
+            let task = task_mut(&mut spec);
             args.pinning.pin(ui, &client, task, before).await?;
         }
     }
@@ -187,16 +189,16 @@ pub async fn run(mut args: Args, ui: &mut Ui, session: &Session) -> CommandResul
         reset_homes: args.reset_home.clone(),
     });
     if args.dry_run.dry_run {
-        return plan::show(ui, &client, &args.dry_run, verb).await;
+        return plan::run_and_print(ui, &client, &args.dry_run, verb).await;
     }
     let response = client.write(verb).await?;
     ui.line(&args.service)?;
     ui.service_warnings(service.name(), &response.warnings);
     let waiting = if args.rollback {
-args.waiting.for_rollback()
-} else {
-args.waiting
-};
+        args.waiting.for_rollback()
+    } else {
+        args.waiting
+    };
     converge(ui, &client, service.id(), &waiting).await
 }
 
@@ -215,7 +217,7 @@ mod tests {
     fn edited(spec: &ServiceSpec, line: &[&str]) -> ServiceSpec {
         let line = Line::try_parse_from([&["update"], line, &["web"]].concat()).unwrap();
         let mut spec = spec.clone();
-        edit(&line.args, &mut spec).unwrap();
+        apply_flags(&line.args, &mut spec).unwrap();
         spec
     }
 
@@ -316,7 +318,7 @@ mod tests {
             assert_eq!(edited(&with, &[add, what]), with, "{add} twice");
             let mut without = edited(&with, &[rm, which]);
             // An empty DNS config means the same as none.
-            let container = container(&mut without);
+            let container = container_mut(&mut without);
             if container.dns == Some(Default::default()) {
                 container.dns = None;
             }
@@ -338,7 +340,8 @@ mod tests {
     #[test]
     fn a_removal_that_finds_nothing_is_told() {
         let line = |line: &[&str]| Line::try_parse_from([&["update"], line, &["web"]].concat());
-        let said = |flags: &[&str]| missed(&line(flags).unwrap().args, &example()).unwrap();
+        let said =
+            |flags: &[&str]| unmatched_removals(&line(flags).unwrap().args, &example()).unwrap();
         for (flag, value) in [
             ("--env-rm", "NO"),
             ("--label-rm", "no"),

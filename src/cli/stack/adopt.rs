@@ -4,7 +4,7 @@ use clap_complete::ArgValueCandidates;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Kind, SetOwner};
 
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -43,16 +43,16 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         OwnedKind::Config => Kind::Config,
         OwnedKind::Volume => Kind::Volume,
     };
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for name in args.names {
         let verb = Verb::SetOwner(SetOwner {
             kind: kind.into(),
             reference: name.clone(),
             stack: args.stack.clone(),
         });
-        if each.went(ui, client.write(verb).await).is_some() {
+        if each.record(ui, client.write(verb).await).is_some() {
             ui.line(&name)?;
         }
     }
-    each.end()
+    each.finish()
 }

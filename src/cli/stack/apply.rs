@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use skep_client::Client;
+use skep_compose::{DesiredFile, DesiredService, Stack};
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
@@ -11,13 +13,11 @@ use skep_proto::v1::{
     RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, TaskSpec, UpdateFile,
     UpdateService,
 };
-use skep_client::Client;
-use skep_compose::{DesiredService, FileOf, Stack};
 
-use super::present::{FILES, Present, word};
+use super::deployed::{DeployedStack, FILES, kind_name};
 use crate::cli::CommandError;
 use crate::cli::file::StoredFile;
-use crate::cli::rows::is_named;
+use crate::cli::rows::image_has_name;
 use crate::cli::service::plan::{self, DryRun};
 use crate::ui::Ui;
 
@@ -25,7 +25,7 @@ use crate::ui::Ui;
 const STAND_IN: &str = "bridge";
 
 /// Returns the spec to deploy: the file's, with the settings kept from the existing service.
-pub fn wanted(wanted: &DesiredService, now: Option<&Service>) -> ServiceSpec {
+pub fn desired_spec(wanted: &DesiredService, now: Option<&Service>) -> ServiceSpec {
     let mut spec = wanted.spec.clone();
     let Some(old) = now.and_then(|s| s.spec.as_ref()) else {
         return spec;
@@ -37,7 +37,7 @@ pub fn wanted(wanted: &DesiredService, now: Option<&Service>) -> ServiceSpec {
     if let (Some(task), Some(before)) = (&mut spec.task, &old.task)
         && let (Some(container), Some(image)) = (&mut task.container, &before.container)
         && container.image_id.is_empty()
-        && is_named(&image.image, &container.image)
+        && image_has_name(&image.image, &container.image)
     {
         container.image.clone_from(&image.image);
         container.image_id.clone_from(&image.image_id);
@@ -67,7 +67,7 @@ fn keep_companions(task: &mut TaskSpec, before: &TaskSpec) {
             &mut companion.container,
             before.container_named(&companion.name),
         ) && container.image_id.is_empty()
-            && is_named(&image.image, &container.image)
+            && image_has_name(&image.image, &container.image)
         {
             container.image.clone_from(&image.image);
             container.image_id.clone_from(&image.image_id);
@@ -76,7 +76,7 @@ fn keep_companions(task: &mut TaskSpec, before: &TaskSpec) {
 }
 
 /// Creates the service, or updates the existing one.
-pub fn verb(spec: ServiceSpec, now: Option<&Service>) -> Verb {
+pub fn service_verb(spec: ServiceSpec, now: Option<&Service>) -> Verb {
     match now {
         None => Verb::CreateService(CreateService { spec: Some(spec) }),
         Some(now) => Verb::UpdateService(UpdateService {
@@ -99,7 +99,7 @@ pub fn drop_own_dependencies(stack: &Stack, warnings: &mut Vec<String>) {
 
 /// Creates or updates a secret or config. With `keep_services`, services keep the old content until
 /// their own update, so that they roll only once.
-pub fn file_verb(file: &FileOf, now: Option<&StoredFile>, keep_services: bool) -> Verb {
+pub fn file_verb(file: &DesiredFile, now: Option<&StoredFile>, keep_services: bool) -> Verb {
     match now {
         None => Verb::CreateFile(CreateFile {
             kind: file.kind.into(),
@@ -123,7 +123,7 @@ pub fn network_verb(spec: &NetworkSpec) -> Verb {
 }
 
 /// Returns the options in which an existing network, which is immutable, differs from the file's.
-pub fn differing(wanted: &NetworkSpec, now: &Network) -> Vec<&'static str> {
+pub fn differing_options(wanted: &NetworkSpec, now: &Network) -> Vec<&'static str> {
     let is = now.spec.clone().unwrap_or_default();
     let subnets = |spec: &NetworkSpec| -> Vec<String> {
         spec.subnets.iter().map(|s| s.subnet.clone()).collect()
@@ -154,7 +154,7 @@ pub fn remove_network(network: &Network) -> Verb {
 /// Returns the stack's networks that no service of the file uses.
 pub fn surplus_networks<'a>(
     stack: &'a Stack,
-    present: &'a Present,
+    present: &'a DeployedStack,
 ) -> impl Iterator<Item = &'a Network> {
     let kept: BTreeSet<&str> = stack.networks.iter().map(|n| n.name.as_str()).collect();
     let networks = present.networks.values();
@@ -162,7 +162,7 @@ pub fn surplus_networks<'a>(
 }
 
 /// Removes a service.
-pub fn remove(service: &Service) -> Verb {
+pub fn remove_service(service: &Service) -> Verb {
     Verb::RemoveService(RemoveService {
         service: service.id().to_owned(),
     })
@@ -177,7 +177,10 @@ pub fn remove_file(kind: Kind, file: &StoredFile) -> Verb {
 }
 
 /// Returns the stack's services that are not in the file.
-pub fn surplus<'a>(stack: &'a Stack, present: &'a Present) -> impl Iterator<Item = &'a Service> {
+pub fn surplus_services<'a>(
+    stack: &'a Stack,
+    present: &'a DeployedStack,
+) -> impl Iterator<Item = &'a Service> {
     let kept: BTreeSet<&str> = stack
         .services
         .iter()
@@ -188,7 +191,7 @@ pub fn surplus<'a>(stack: &'a Stack, present: &'a Present) -> impl Iterator<Item
 }
 
 /// Returns the stack's secrets and configs that are not in the file.
-pub fn surplus_files<'a>(stack: &Stack, present: &'a Present) -> Vec<(Kind, &'a StoredFile)> {
+pub fn surplus_files<'a>(stack: &Stack, present: &'a DeployedStack) -> Vec<(Kind, &'a StoredFile)> {
     let mut surplus = Vec::new();
     for kind in FILES {
         let of_kind = stack.files.iter().filter(|f| f.kind == kind);
@@ -201,7 +204,7 @@ pub fn surplus_files<'a>(stack: &Stack, present: &'a Present) -> Vec<(Kind, &'a 
 }
 
 /// Describes the change to a secret or config; `None` if there is none.
-fn told(file: &FileOf, now: Option<&StoredFile>) -> Option<&'static str> {
+fn describe_file_change(file: &DesiredFile, now: Option<&StoredFile>) -> Option<&'static str> {
     let Some(now) = now else {
         return Some("create");
     };
@@ -218,14 +221,14 @@ fn told(file: &FileOf, now: Option<&StoredFile>) -> Option<&'static str> {
 
 /// Dry run: shows what a deploy would do. The exit status is the highest of the plans of
 /// its services.
-pub async fn show(
+pub async fn show_plan(
     ui: &mut Ui,
     client: &Client,
     stack: &Stack,
     prune: bool,
     how: &DryRun,
 ) -> Result<(), CommandError> {
-    let present = Present::of(client, &stack.name).await?;
+    let present = DeployedStack::fetch(client, &stack.name).await?;
     let mut outcome = plan::Outcome::Nothing;
     let mut changes = Vec::new();
     let mut new: BTreeSet<(Kind, &str)> = BTreeSet::new();
@@ -244,7 +247,7 @@ pub async fn show(
             // Lists omit the content of configs.
             (Kind::Config, Some(now)) => {
                 let object = client.get(Kind::Config, &now.meta.id).await?;
-                StoredFile::of(&object)
+                StoredFile::from_object(&object)
             }
             (_, now) => now.cloned(),
         };
@@ -253,29 +256,29 @@ pub async fn show(
         } else if file.kind == Kind::Secret {
             hidden.push(name);
         }
-        if let Some(what) = told(file, now.as_ref()) {
+        if let Some(what) = describe_file_change(file, now.as_ref()) {
             outcome = outcome.max(plan::Outcome::Something);
-            changes.push(format!("{} {name}: {what}", word(file.kind)));
+            changes.push(format!("{} {name}: {what}", kind_name(file.kind)));
         }
     }
     if prune {
         for (kind, file) in surplus_files(stack, &present) {
             outcome = outcome.max(plan::Outcome::Something);
-            changes.push(format!("{} {}: remove", word(kind), file.spec.name));
+            changes.push(format!("{} {}: remove", kind_name(kind), file.spec.name));
         }
         for network in surplus_networks(stack, &present) {
             outcome = outcome.max(plan::Outcome::Something);
             changes.push(format!("network {}: remove", network.name()));
         }
     }
-    if !how.is_for_machines() {
+    if !how.is_machine_readable() {
         for line in &changes {
             ui.line(line)?;
         }
     }
     for service in &stack.services {
         let now = present.services.get(&service.spec.name);
-        let mut spec = wanted(service, now);
+        let mut spec = desired_spec(service, now);
         // Omits references to missing objects, because a dry run with them would be refused.
         let is_new = |kind, name: &str| new.contains(&(kind, name));
         let mut has_stand_in = false;
@@ -298,7 +301,7 @@ pub async fn show(
             container.secrets.retain(|f| !is_new(Kind::Secret, &f.name));
             container.configs.retain(|f| !is_new(Kind::Config, &f.name));
         }
-        let mut plan = plan::ask(client, verb(spec, now)).await?;
+        let mut plan = plan::request_plan(client, service_verb(spec, now)).await?;
         drop_own_dependencies(stack, &mut plan.warnings);
         if has_stand_in {
             let fields = &mut plan.fields;
@@ -310,12 +313,12 @@ pub async fn show(
             plan.verdicts.clear();
             plan.unplaced = 0;
         }
-        outcome = outcome.max(plan::say(ui, how, &plan)?);
+        outcome = outcome.max(plan::print_plan(ui, how, &plan)?);
     }
     if prune {
-        for service in surplus(stack, &present) {
-            let plan = plan::ask(client, remove(service)).await?;
-            outcome = outcome.max(plan::say(ui, how, &plan)?);
+        for service in surplus_services(stack, &present) {
+            let plan = plan::request_plan(client, remove_service(service)).await?;
+            outcome = outcome.max(plan::print_plan(ui, how, &plan)?);
         }
     }
     if !hidden.is_empty() {
@@ -324,5 +327,5 @@ pub async fn show(
             hidden.join(", ")
         ));
     }
-    outcome.result()
+    outcome.into_result()
 }

@@ -1,13 +1,13 @@
 //! Validates a whole deploy before any part of it is applied.
 
+use skep_client::Client;
+use skep_compose::Stack;
 use skep_proto::v1::Kind;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::{Code, Error};
-use skep_client::Client;
-use skep_compose::Stack;
 
 use super::apply;
-use super::present::{Present, word};
+use super::deployed::{DeployedStack, kind_name};
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::Ui;
 
@@ -16,15 +16,16 @@ const DATA_BYTES_MAX: usize = 4 << 20;
 
 /// Has the managers validate all writes of the deploy, in order. If any would be refused, reports
 /// the service and the compose key, and nothing is created.
-pub async fn check(
+pub async fn validate_deploy(
     ui: &mut Ui,
     client: &Client,
     stack: &Stack,
-    present: &Present,
+    present: &DeployedStack,
 ) -> CommandResult {
-    let (about, verbs): (Vec<String>, Vec<Verb>) = writes(stack, present).into_iter().unzip();
+    let (about, verbs): (Vec<String>, Vec<Verb>) =
+        planned_writes(stack, present).into_iter().unzip();
     let refused = client.check(verbs).await?;
-    let errors = told(&about, refused);
+    let errors = label_refusals(&about, refused);
     let Some((last, before)) = errors.split_last() else {
         return Ok(());
     };
@@ -33,20 +34,20 @@ pub async fn check(
     }
     ui.error(last);
     ui.status("Nothing in the stack was created or changed.");
-    Err(CommandError::said(Exit::Failed))
+    Err(CommandError::already_reported(Exit::Failed))
 }
 
 /// Returns all writes of the deploy, each with the object that it is about.
-fn writes(stack: &Stack, present: &Present) -> Vec<(String, Verb)> {
+fn planned_writes(stack: &Stack, present: &DeployedStack) -> Vec<(String, Verb)> {
     let mut writes = Vec::new();
     let new = |name: &String| !present.networks.contains_key(name);
     for network in stack.networks.iter().filter(|n| new(&n.name)) {
-        let about = format!("{} {}", word(Kind::Network), network.name);
+        let about = format!("{} {}", kind_name(Kind::Network), network.name);
         writes.push((about, apply::network_verb(network)));
     }
     let mut room = DATA_BYTES_MAX;
     for file in &stack.files {
-        let about = format!("{} {}", word(file.kind), file.spec.name);
+        let about = format!("{} {}", kind_name(file.kind), file.spec.name);
         let now = present.files(file.kind).get(&file.spec.name);
         let mut file = file.clone();
         match room.checked_sub(file.spec.data.len()) {
@@ -59,14 +60,14 @@ fn writes(stack: &Stack, present: &Present) -> Vec<(String, Verb)> {
     for service in &stack.services {
         let name = &service.spec.name;
         let now = present.services.get(name);
-        let verb = apply::verb(apply::wanted(service, now), now);
+        let verb = apply::service_verb(apply::desired_spec(service, now), now);
         writes.push((format!("service {name}"), verb));
     }
     writes
 }
 
 /// Returns the refusals to report, each with its object.
-fn told(about: &[String], refused: Vec<(usize, Error)>) -> Vec<Error> {
+fn label_refusals(about: &[String], refused: Vec<(usize, Error)>) -> Vec<Error> {
     // Ignores version conflicts, because the actual write detects them.
     let refused = refused.into_iter();
     let refused = refused.filter(|(_, error)| error.code() != Code::OutOfSequence);
@@ -87,7 +88,7 @@ mod tests {
     fn a_refusal_names_the_service_and_the_key() {
         let about = ["service shop_db".to_owned(), "service shop_web".to_owned()];
         let taken = Error::invalid("endpoint.ports[0].published_port", "port '80' is in use");
-        let errors = told(&about, vec![(1, taken)]);
+        let errors = label_refusals(&about, vec![(1, taken)]);
         let (mut ui, seen) = Ui::captured(None, 0);
         ui.set_terms(skep_client::terms::Terms::Compose(Default::default()));
         ui.error(&errors[0]);
@@ -102,10 +103,10 @@ mod tests {
         let about = ["secret shop_key".to_owned(), "service shop_web".to_owned()];
         let large = Error::invalid("data", "is too large");
         let missing = Error::invalid("task.container.secrets[0]", "secret not found");
-        let errors = told(&about, vec![(0, large), (1, missing)]);
+        let errors = label_refusals(&about, vec![(0, large), (1, missing)]);
         assert_eq!(errors.len(), 1);
         assert_eq!(errors[0].object, "secret shop_key");
         let moved = Error::new(Code::OutOfSequence, "changed meanwhile");
-        assert!(told(&about, vec![(1, moved)]).is_empty());
+        assert!(label_refusals(&about, vec![(1, moved)]).is_empty());
     }
 }

@@ -1,6 +1,6 @@
 //! `skep stack config`
 
-use super::source::Source;
+use super::source::ComposeSource;
 use crate::cli::CommandResult;
 use crate::ui::Ui;
 
@@ -11,7 +11,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    source: Source,
+    source: ComposeSource,
     /// Do not interpolate variables
     #[arg(long)]
     skip_interpolation: bool,

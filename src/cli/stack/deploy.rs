@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 
 use clap_complete::ArgValueCandidates;
+use skep_client::Client;
+use skep_compose::{DesiredFile, DesiredService, Stack};
 use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{MountType, TaskSpec};
-use skep_client::Client;
-use skep_compose::{DesiredService, FileOf, Stack};
 
 use super::apply;
-use super::check::check;
-use super::present::{Present, check_external, word};
-use super::source::Source;
-use crate::cli::converge::{Waiting, converge};
+use super::check::validate_deploy;
+use super::deployed::{DeployedStack, check_external, kind_name};
+use super::source::ComposeSource;
+use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::file::StoredFile;
-use crate::cli::rows::is_named;
-use crate::cli::service::build::build;
-use crate::cli::service::flags::task;
-use crate::cli::service::image::Pinning;
+use crate::cli::rows::image_has_name;
+use crate::cli::service::build::build_image;
+use crate::cli::service::flags::task_mut;
+use crate::cli::service::image::PinningFlags;
 use crate::cli::service::plan::DryRun;
 use crate::cli::service::registry;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
@@ -32,7 +32,7 @@ use crate::ui::Ui;
 #[command(visible_alias = "up")]
 pub struct Args {
     #[command(flatten)]
-    source: Source,
+    source: ComposeSource,
     /// Remove services, networks, secrets and configs of the stack that the file no longer has
     #[arg(long)]
     prune: bool,
@@ -52,71 +52,76 @@ pub struct Args {
     #[command(flatten)]
     dry_run: DryRun,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     /// Name of the stack [default: the file's own name]
     #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::stacks))]
     stack: Option<String>,
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let refused = |error: Error| if args.dry_run.dry_run {
-CommandError::new(Exit::NotPlanned, error)
-} else {
-error.into()
-};
-    let mut stack = args.source.stack(ui, args.stack.clone()).map_err(refused)?;
+    let refused = |error: Error| {
+        if args.dry_run.dry_run {
+            CommandError::new(Exit::NotPlanned, error)
+        } else {
+            error.into()
+        }
+    };
+    let mut stack = args
+        .source
+        .load_stack(ui, args.stack.clone())
+        .map_err(refused)?;
     if args.with_registry_auth {
         for service in &mut stack.services {
-            registry::authorize(ui, task(&mut service.spec)).await?;
+            registry::add_credentials(ui, task_mut(&mut service.spec)).await?;
         }
     }
     let client = session.client().await?;
     check_external(&client, &stack).await.map_err(refused)?;
-    let present = Present::of(&client, &stack.name).await?;
+    let present = DeployedStack::fetch(&client, &stack.name).await?;
     if !args.dry_run.dry_run {
-        check(ui, &client, &stack, &present).await?;
+        validate_deploy(ui, &client, &stack, &present).await?;
     }
-    settle_images(&args, ui, &client, &mut stack, &present)
+    resolve_images(&args, ui, &client, &mut stack, &present)
         .await
         .map_err(refused)?;
     if args.dry_run.dry_run {
-        return apply::show(ui, &client, &stack, args.prune, &args.dry_run).await;
+        return apply::show_plan(ui, &client, &stack, args.prune, &args.dry_run).await;
     }
-    networks(ui, &client, &stack, &present).await?;
-    let renewed = files(ui, &client, &stack, &present).await?;
-    let changed = services(ui, &client, &stack, &present).await?;
+    deploy_networks(ui, &client, &stack, &present).await?;
+    let renewed = deploy_files(ui, &client, &stack, &present).await?;
+    let changed = deploy_services(ui, &client, &stack, &present).await?;
     if args.prune {
         prune(ui, &client, &stack, &present).await?;
     }
-    others(ui, &client, renewed).await?;
-    wait(ui, &client, &changed, &args.waiting).await
+    update_dependent_services(ui, &client, renewed).await?;
+    wait_for_services(ui, &client, &changed, &args.waiting).await
 }
 
 /// Image name of a container that has to be resolved.
-struct Unsettled {
+struct UnresolvedImage {
     /// Position of the service in the stack.
     service: usize,
     /// Name of the container; empty for the main one.
     container: String,
-    pinning: Pinning,
+    pinning: PinningFlags,
 }
 
 /// Builds images and resolves image names.
-async fn settle_images(
+async fn resolve_images(
     args: &Args,
     ui: &mut Ui,
     client: &Client,
     stack: &mut Stack,
-    present: &Present,
+    present: &DeployedStack,
 ) -> Result<(), Error> {
     let mut unsettled = Vec::new();
     for (index, service) in stack.services.iter_mut().enumerate() {
-        let before = task_before(present, service);
+        let before = existing_task_spec(present, service);
         let own = (String::new(), service.build.as_ref(), service.must_build);
         let others = service.companions.iter();
         let others = others.map(|c| (c.name.clone(), c.build.as_ref(), c.must_build));
         for (name, what, must_build) in std::iter::once(own).chain(others) {
-            let Some(container) = task(&mut service.spec).container_named_mut(&name) else {
+            let Some(container) = task_mut(&mut service.spec).container_named_mut(&name) else {
                 continue;
             };
             let is_built = must_build || (args.build && what.is_some());
@@ -125,11 +130,11 @@ async fn settle_images(
                 continue;
             }
             if let Some(what) = what.filter(|_| is_built) {
-                build(ui, client, &container.image, what).await?;
+                build_image(ui, client, &container.image, what).await?;
             }
             let from_here = args.image_from_here || is_built;
             let now = before.and_then(|before| before.container_named(&name));
-            let is_known = now.is_some_and(|now| is_named(&now.image, &container.image));
+            let is_known = now.is_some_and(|now| image_has_name(&now.image, &container.image));
             let stays = match args.resolve_image.as_str() {
                 "never" => true,
                 "changed" => is_known,
@@ -137,10 +142,10 @@ async fn settle_images(
             };
             if (from_here || !stays) && !container.image.is_empty() {
                 container.image_id.clear();
-                unsettled.push(Unsettled {
+                unsettled.push(UnresolvedImage {
                     service: index,
                     container: name,
-                    pinning: Pinning::new(from_here, false),
+                    pinning: PinningFlags::new(from_here, false),
                 });
             }
         }
@@ -150,7 +155,7 @@ async fn settle_images(
     let meanings = unsettled.iter().map(|one| async move {
         let task = services.get(one.service).and_then(|s| s.spec.task.as_ref());
         match task.and_then(|task| task.container_named(&one.container)) {
-            Some(container) => one.pinning.meaning(client, container).await,
+            Some(container) => one.pinning.resolve_image(client, container).await,
             None => Ok(None),
         }
     });
@@ -159,28 +164,36 @@ async fn settle_images(
         let Some(service) = stack.services.get_mut(one.service) else {
             continue;
         };
-        let before = task_before(present, service);
+        let before = existing_task_spec(present, service);
         if let Some(found) = found? {
-            let task = task(&mut service.spec);
+            let task = task_mut(&mut service.spec);
             one.pinning
-                .settle(ui, &one.container, task, before, found)?;
+                .pin_container(ui, &one.container, task, before, found)?;
         }
     }
     Ok(())
 }
 
 /// Returns the present task of a service.
-fn task_before<'a>(present: &'a Present, service: &DesiredService) -> Option<&'a TaskSpec> {
+fn existing_task_spec<'a>(
+    present: &'a DeployedStack,
+    service: &DesiredService,
+) -> Option<&'a TaskSpec> {
     let now = present.services.get(&service.spec.name)?;
     now.spec.as_ref()?.task.as_ref()
 }
 
 /// Creates missing networks.
-async fn networks(ui: &mut Ui, client: &Client, stack: &Stack, present: &Present) -> CommandResult {
+async fn deploy_networks(
+    ui: &mut Ui,
+    client: &Client,
+    stack: &Stack,
+    present: &DeployedStack,
+) -> CommandResult {
     for network in &stack.networks {
         let name = &network.name;
         if let Some(now) = present.networks.get(name) {
-            let differing = apply::differing(network, now);
+            let differing = apply::differing_options(network, now);
             if !differing.is_empty() {
                 ui.warning(&format!(
                     "network {name} was left unchanged: {} cannot be changed on an existing \
@@ -200,22 +213,22 @@ async fn networks(ui: &mut Ui, client: &Client, stack: &Stack, present: &Present
 }
 
 /// Creates and updates secrets and configs; returns those with new content.
-async fn files<'a>(
+async fn deploy_files<'a>(
     ui: &mut Ui,
     client: &Client,
     stack: &'a Stack,
-    present: &Present,
-) -> Result<Vec<(&'a FileOf, StoredFile)>, CommandError> {
+    present: &DeployedStack,
+) -> Result<Vec<(&'a DesiredFile, StoredFile)>, CommandError> {
     let mut renewed = Vec::new();
     for file in &stack.files {
-        let word = word(file.kind);
+        let word = kind_name(file.kind);
         let name = &file.spec.name;
         let now = present.files(file.kind).get(name);
         let response = client.write(apply::file_verb(file, now, true)).await?;
         for warning in &response.warnings {
             ui.warning(warning);
         }
-        let after = response.object.as_ref().and_then(StoredFile::of);
+        let after = response.object.as_ref().and_then(StoredFile::from_object);
         match (now, after) {
             (None, _) => ui.line(&format!("Creating {word} {name}"))?,
             (Some(now), Some(after)) if after.meta.id != now.meta.id => {
@@ -233,8 +246,8 @@ async fn files<'a>(
 
 /// Returns the services in their order, except that those with one task come first if they share a
 /// volume with one that has several. The first to mount a volume decides whether it has a single copy.
-fn in_order_of_deployment(services: &[DesiredService]) -> Vec<&DesiredService> {
-    fn volumes(service: &DesiredService) -> impl Iterator<Item = &str> {
+fn deployment_order(services: &[DesiredService]) -> Vec<&DesiredService> {
+    fn volume_names(service: &DesiredService) -> impl Iterator<Item = &str> {
         let mounts = service
             .spec
             .containers()
@@ -249,31 +262,31 @@ fn in_order_of_deployment(services: &[DesiredService]) -> Vec<&DesiredService> {
     let contested: BTreeSet<&str> = services
         .iter()
         .filter(has_several)
-        .flat_map(volumes)
+        .flat_map(volume_names)
         .collect();
     let mut ordered: Vec<&DesiredService> = services.iter().collect();
     ordered.sort_by_key(|service| {
-        has_several(service) || !volumes(service).any(|v| contested.contains(v))
+        has_several(service) || !volume_names(service).any(|v| contested.contains(v))
     });
     ordered
 }
 
 /// Creates and updates services; returns the ids of those that changed.
-async fn services(
+async fn deploy_services(
     ui: &mut Ui,
     client: &Client,
     stack: &Stack,
-    present: &Present,
+    present: &DeployedStack,
 ) -> Result<Vec<String>, CommandError> {
     let mut changed = Vec::new();
-    for service in in_order_of_deployment(&stack.services) {
+    for service in deployment_order(&stack.services) {
         let name = &service.spec.name;
         let now = present.services.get(name);
-        let spec = apply::wanted(service, now);
+        let spec = apply::desired_spec(service, now);
         // Dry runs hide credentials. Jobs are not updated for these, or they would run again.
         let with_credentials =
             !spec.is_job() && spec.containers().any(|c| !c.registry_auth.is_empty());
-        let verb = apply::verb(spec, now);
+        let verb = apply::service_verb(spec, now);
         match now {
             None => ui.line(&format!("Creating service {name}"))?,
             Some(now) => {
@@ -294,14 +307,19 @@ async fn services(
     Ok(changed)
 }
 
-async fn prune(ui: &mut Ui, client: &Client, stack: &Stack, present: &Present) -> CommandResult {
+async fn prune(
+    ui: &mut Ui,
+    client: &Client,
+    stack: &Stack,
+    present: &DeployedStack,
+) -> CommandResult {
     let mut failed = false;
-    for service in apply::surplus(stack, present) {
+    for service in apply::surplus_services(stack, present) {
         ui.line(&format!("Removing service {}", service.name()))?;
-        client.write(apply::remove(service)).await?;
+        client.write(apply::remove_service(service)).await?;
     }
     for (kind, file) in apply::surplus_files(stack, present) {
-        ui.line(&format!("Removing {} {}", word(kind), file.spec.name))?;
+        ui.line(&format!("Removing {} {}", kind_name(kind), file.spec.name))?;
         // Fails if a service outside the stack uses the secret or config.
         if let Err(error) = client.write(apply::remove_file(kind, file)).await {
             ui.error(&error);
@@ -316,17 +334,17 @@ async fn prune(ui: &mut Ui, client: &Client, stack: &Stack, present: &Present) -
         }
     }
     if failed {
-Err(CommandError::said(Exit::Failed))
-} else {
-Ok(())
-}
+        Err(CommandError::already_reported(Exit::Failed))
+    } else {
+        Ok(())
+    }
 }
 
 /// Updates other services that use changed secrets or configs, as `secret update` does.
-async fn others(
+async fn update_dependent_services(
     ui: &mut Ui,
     client: &Client,
-    renewed: Vec<(&FileOf, StoredFile)>,
+    renewed: Vec<(&DesiredFile, StoredFile)>,
 ) -> CommandResult {
     for (file, now) in renewed {
         let response = client
@@ -340,7 +358,12 @@ async fn others(
 }
 
 /// Waits for every service; returns the first failure.
-async fn wait(ui: &mut Ui, client: &Client, ids: &[String], waiting: &Waiting) -> CommandResult {
+async fn wait_for_services(
+    ui: &mut Ui,
+    client: &Client,
+    ids: &[String],
+    waiting: &WaitFlags,
+) -> CommandResult {
     let mut end = Ok(());
     for id in ids {
         match converge(ui, client, id, waiting).await {
@@ -352,7 +375,7 @@ async fn wait(ui: &mut Ui, client: &Client, ids: &[String], waiting: &Waiting) -
                 error: Some(error),
             }) => {
                 ui.error(&error);
-                end = end.and(Err(CommandError::said(exit)));
+                end = end.and(Err(CommandError::already_reported(exit)));
             }
         }
     }

@@ -3,7 +3,7 @@
 use skep_proto::Error;
 
 use super::apply;
-use super::source::Source;
+use super::source::ComposeSource;
 use crate::cli::service::plan::DryRun;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
@@ -16,7 +16,7 @@ use clap_complete::ArgValueCandidates;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    source: Source,
+    source: ComposeSource,
     /// Include the removal of what the file no longer has
     #[arg(long)]
     prune: bool,
@@ -30,11 +30,11 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let refused = |error: Error| CommandError::new(Exit::NotPlanned, error);
-    let stack = args.source.stack(ui, args.stack).map_err(refused)?;
+    let stack = args.source.load_stack(ui, args.stack).map_err(refused)?;
     let client = session.client().await?;
-    super::present::check_external(&client, &stack)
+    super::deployed::check_external(&client, &stack)
         .await
         .map_err(refused)?;
-    let how = DryRun::of_plan(args.format);
-    apply::show(ui, &client, &stack, args.prune, &how).await
+    let how = DryRun::for_plan(args.format);
+    apply::show_plan(ui, &client, &stack, args.prune, &how).await
 }

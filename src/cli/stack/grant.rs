@@ -108,12 +108,18 @@ impl Args {
             old.clone()
         };
         let ports = grant.ports.take().map(|list| list.ranges);
-        if let Some(ranges) = edit("--port", ports, &self.port_add, &self.port_rm, port_range)? {
+        if let Some(ranges) = edit_list(
+            "--port",
+            ports,
+            &self.port_add,
+            &self.port_rm,
+            parse_port_range,
+        )? {
             grant.ports.get_or_insert_default().ranges = ranges;
         }
         let name = |text: &str| Some(text.to_owned());
         let networks = grant.networks.take().map(|list| list.names);
-        if let Some(names) = edit(
+        if let Some(names) = edit_list(
             "--network",
             networks,
             &self.network_add,
@@ -123,7 +129,7 @@ impl Args {
             grant.networks.get_or_insert_default().names = names;
         }
         let servers = Some(std::mem::take(&mut grant.prometheus));
-        let servers = edit(
+        let servers = edit_list(
             "--prometheus",
             servers,
             &self.prometheus_add,
@@ -142,7 +148,7 @@ impl Args {
         ];
         for (quota, text) in Quota::ALL.into_iter().zip(given) {
             if let Some(text) = text {
-                quota.set(&mut grant, amount(quota, text)?);
+                quota.set(&mut grant, parse_quota(quota, text)?);
             }
         }
         Ok(grant)
@@ -150,7 +156,7 @@ impl Args {
 }
 
 /// Applies the `-add` and `-rm` forms of a flag to a list. `None` stands for everything.
-fn edit<T: PartialEq>(
+fn edit_list<T: PartialEq>(
     flag: &str,
     mut list: Option<Vec<T>>,
     added: &[String],
@@ -191,7 +197,7 @@ fn edit<T: PartialEq>(
     Ok(list)
 }
 
-fn port_range(text: &str) -> Option<PortRange> {
+fn parse_port_range(text: &str) -> Option<PortRange> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     Some(PortRange {
         first: first.parse().ok()?,
@@ -200,7 +206,7 @@ fn port_range(text: &str) -> Option<PortRange> {
 }
 
 /// Parses the limit of a quota; `None` lifts it.
-fn amount(quota: Quota, text: &str) -> Result<Option<i64>> {
+fn parse_quota(quota: Quota, text: &str) -> Result<Option<i64>> {
     let parsed = match quota {
         _ if text == ANY => return Ok(None),
         Quota::Replicas => text
@@ -215,7 +221,7 @@ fn amount(quota: Quota, text: &str) -> Result<Option<i64>> {
 }
 
 fn render(grant: &StackGrant, used: &[i64], format: Option<&str>) -> Result<String> {
-    fn joined<T: ToString>(items: Option<&[T]>) -> String {
+    fn format_list<T: ToString>(items: Option<&[T]>) -> String {
         match items {
             None => ANY.to_owned(),
             Some([]) => "none".to_owned(),
@@ -226,13 +232,13 @@ fn render(grant: &StackGrant, used: &[i64], format: Option<&str>) -> Result<Stri
     for (name, allowed) in [
         (
             "port",
-            joined(grant.ports.as_ref().map(|list| &*list.ranges)),
+            format_list(grant.ports.as_ref().map(|list| &*list.ranges)),
         ),
         (
             "network",
-            joined(grant.networks.as_ref().map(|list| &*list.names)),
+            format_list(grant.networks.as_ref().map(|list| &*list.names)),
         ),
-        ("prometheus", joined(Some(&grant.prometheus))),
+        ("prometheus", format_list(Some(&grant.prometheus))),
         ("priority", grant.priority.to_string()),
     ] {
         listing.push(vec![name.to_owned(), allowed, String::new()]);

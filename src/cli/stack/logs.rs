@@ -1,11 +1,11 @@
 //! `skep stack logs`
 
 use clap_complete::ArgValueCandidates;
-use skep_proto::v1::LogsRequest;
 use skep_compose::NAMESPACE;
+use skep_proto::v1::LogsRequest;
 
-use super::{present, ps};
-use crate::cli::service::logs::{self, Lines};
+use super::{deployed, ps};
+use crate::cli::service::logs::{self, LogFlags};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -13,7 +13,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    lines: Lines,
+    lines: LogFlags,
     /// Name of the stack
     #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::stacks))]
     stack: String,
@@ -22,15 +22,15 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if client
-        .services(vec![present::of(&args.stack)])
+        .services(vec![deployed::stack_filter(&args.stack)])
         .await?
         .is_empty()
     {
-        return Err(ps::nothing(&client, &args.stack).await.into());
+        return Err(ps::empty_stack_error(&client, &args.stack).await.into());
     }
     let meant = LogsRequest {
         labels: [(NAMESPACE.to_owned(), args.stack)].into(),
         ..LogsRequest::default()
     };
-    logs::print(&args.lines, meant, ui, session).await
+    logs::print_logs(&args.lines, meant, ui, session).await
 }

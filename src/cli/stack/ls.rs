@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use skep_proto::Result;
-use skep_proto::v1::Service;
 use skep_client::term;
 use skep_compose::NAMESPACE;
+use skep_proto::Result;
+use skep_proto::v1::Service;
 
 use crate::cli::{CommandResult, Session};
 use crate::format::{Column, Listing};
@@ -35,7 +35,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Returns the names of stacks with their number of services.
-pub fn stacks(services: &[Service]) -> Vec<(String, usize)> {
+pub fn count_services_by_stack(services: &[Service]) -> Vec<(String, usize)> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for service in services {
         let labels = service.spec.as_ref().map(|s| &s.labels);
@@ -53,7 +53,7 @@ pub fn stacks(services: &[Service]) -> Vec<(String, usize)> {
 
 fn render(services: &[Service], format: Option<&str>) -> Result<String> {
     let mut listing = Listing::new(COLUMNS);
-    for (name, count) in stacks(services) {
+    for (name, count) in count_services_by_stack(services) {
         listing.push(vec![name, count.to_string()]);
     }
     listing.render(format)

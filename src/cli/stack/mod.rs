@@ -5,17 +5,17 @@ mod apply;
 mod check;
 mod config;
 mod deploy;
+mod deployed;
 mod diff;
 mod grant;
 mod logs;
 mod ls;
-mod present;
 mod ps;
 mod rm;
 mod services;
 mod source;
 
-pub use ls::stacks;
+pub use ls::count_services_by_stack;
 
 use super::{CommandResult, Session};
 use crate::ui::Ui;

@@ -1,12 +1,12 @@
 //! `skep stack ps`
 
 use clap_complete::ArgValueCandidates;
+use skep_client::Client;
 use skep_proto::Error;
 use skep_proto::v1::FilterTerm;
-use skep_client::Client;
 
-use super::present;
-use crate::cli::rows::{Names, Tasks};
+use super::deployed;
+use crate::cli::rows::{NameResolver, TaskListFormat};
 use crate::cli::{CommandResult, Session, completion, parse};
 use crate::ui::Ui;
 
@@ -17,7 +17,7 @@ pub struct Args {
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
     filter: Vec<FilterTerm>,
     #[command(flatten)]
-    tasks: Tasks,
+    tasks: TaskListFormat,
     /// Name of the stack
     #[arg(value_name = "STACK", add = ArgValueCandidates::new(completion::stacks))]
     stack: String,
@@ -25,32 +25,35 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let services = client.services(vec![present::of(&args.stack)]).await?;
+    let services = client
+        .services(vec![deployed::stack_filter(&args.stack)])
+        .await?;
     if services.is_empty() {
-        return Err(nothing(&client, &args.stack).await.into());
+        return Err(empty_stack_error(&client, &args.stack).await.into());
     }
     let mut filters = args.filter;
-    filters.push(present::of(&args.stack));
+    filters.push(deployed::stack_filter(&args.stack));
     let tasks = client.tasks(filters).await?;
     let nodes = client.nodes(Vec::new()).await?;
-    args.tasks.print(ui, tasks, &Names::of(services, nodes))
+    args.tasks
+        .print(ui, tasks, &NameResolver::from_objects(services, nodes))
 }
 
 /// Returns the error for a stack without services.
-pub(super) async fn nothing(client: &Client, stack: &str) -> Error {
+pub(super) async fn empty_stack_error(client: &Client, stack: &str) -> Error {
     let lists = || "skep stack ls lists the existing stacks".to_owned();
     Error::new(
         skep_proto::Code::NotFound,
         format!("nothing found in stack: {stack}"),
     )
-    .hint(similar(client, stack).await.unwrap_or_else(lists))
+    .hint(suggest_stack(client, stack).await.unwrap_or_else(lists))
 }
 
 /// Returns a hint with the stacks that an unknown name resembles, or whose service it names.
-pub(super) async fn similar(client: &Client, stack: &str) -> Option<String> {
-    let stacks = super::stacks(&client.services_in_brief(Vec::new()).await.ok()?);
+pub(super) async fn suggest_stack(client: &Client, stack: &str) -> Option<String> {
+    let stacks = super::count_services_by_stack(&client.services_in_brief(Vec::new()).await.ok()?);
     let names = || stacks.iter().map(|(name, _)| name.as_str());
     let owner = names().rfind(|name| stack.starts_with(&format!("{name}_")));
-    let meant = skep_proto::suggest::similar(stack, names()).or(owner.map(str::to_owned))?;
+    let meant = skep_proto::suggest::similar_names(stack, names()).or(owner.map(str::to_owned))?;
     Some(format!("did you mean {meant}?"))
 }

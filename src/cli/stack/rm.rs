@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
+use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::WriteResponse;
 use skep_proto::{Code, Error};
 use tokio::time::Instant;
-use skep_client::Client;
 
 use super::apply;
-use super::present::{FILES, Present, word};
+use super::deployed::{DeployedStack, FILES, kind_name};
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion, parse};
 use crate::ui::Ui;
 
@@ -41,54 +41,58 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut failed = false;
     let mut gone = BTreeSet::new();
     for name in &args.stacks {
-        let present = Present::of(&client, name).await?;
+        let present = DeployedStack::fetch(&client, name).await?;
         if present.is_empty() {
             ui.status(&format!("Nothing found in stack: {name}"));
-            if let Some(hint) = super::ps::similar(&client, name).await {
+            if let Some(hint) = super::ps::suggest_stack(&client, name).await {
                 ui.hint(&hint);
             }
             continue;
         }
         for service in present.services.values() {
             ui.line(&format!("Removing service {}", service.name()))?;
-            if removed(ui, client.write(apply::remove(service)).await, &mut failed) {
+            if check_removal(
+                ui,
+                client.write(apply::remove_service(service)).await,
+                &mut failed,
+            ) {
                 gone.insert(service.id().to_owned());
             }
         }
         for kind in FILES {
             for file in present.files(kind).values() {
-                ui.line(&format!("Removing {} {}", word(kind), file.spec.name))?;
+                ui.line(&format!("Removing {} {}", kind_name(kind), file.spec.name))?;
                 let verb = apply::remove_file(kind, file);
-                removed(ui, client.write(verb).await, &mut failed);
+                check_removal(ui, client.write(verb).await, &mut failed);
             }
         }
         // Networks can be removed while tasks on them are still stopping.
         for network in present.networks.values() {
             ui.line(&format!("Removing network {}", network.name()))?;
             let verb = apply::remove_network(network);
-            removed(ui, client.write(verb).await, &mut failed);
+            check_removal(ui, client.write(verb).await, &mut failed);
         }
     }
     if !(args.detach || gone.is_empty()) {
         let wait = u64::try_from(args.wait_timeout).unwrap_or(0);
         let patience = (wait > 0).then(|| Duration::from_nanos(wait));
         tokio::select! {
-            result = until_gone(&client, &gone, patience) => result?,
+            result = wait_until_removed(&client, &gone, patience) => result?,
             _ = tokio::signal::ctrl_c() => {
                 ui.status("Operation continuing in background.");
-                return Err(CommandError::said(Exit::NotConverged));
+                return Err(CommandError::already_reported(Exit::NotConverged));
             }
         }
     }
     if failed {
-Err(CommandError::said(Exit::Failed))
-} else {
-Ok(())
-}
+        Err(CommandError::already_reported(Exit::Failed))
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether the object existed and was removed. Reports other failures.
-fn removed(ui: &mut Ui, removed: Result<WriteResponse, Error>, failed: &mut bool) -> bool {
+fn check_removal(ui: &mut Ui, removed: Result<WriteResponse, Error>, failed: &mut bool) -> bool {
     match removed {
         Ok(_) => return true,
         Err(error) if error.code() == Code::NotFound => {}
@@ -101,7 +105,7 @@ fn removed(ui: &mut Ui, removed: Result<WriteResponse, Error>, failed: &mut bool
 }
 
 /// Waits until no task of these services is left on a node.
-async fn until_gone(
+async fn wait_until_removed(
     client: &Client,
     services: &BTreeSet<String>,
     patience: Option<Duration>,

@@ -3,7 +3,7 @@
 use clap_complete::ArgValueCandidates;
 use skep_proto::v1::FilterTerm;
 
-use super::present;
+use super::deployed;
 use crate::cli::service::ls;
 use crate::cli::{CommandResult, Session, completion, parse};
 use crate::ui::Ui;
@@ -28,11 +28,11 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut filters = args.filter;
-    filters.push(present::of(&args.stack));
+    filters.push(deployed::stack_filter(&args.stack));
     let services = client.services_in_brief(filters).await?;
     if services.is_empty() {
         ui.status(&format!("Nothing found in stack: {}", args.stack));
-        if let Some(hint) = super::ps::similar(&client, &args.stack).await {
+        if let Some(hint) = super::ps::suggest_stack(&client, &args.stack).await {
             ui.hint(&hint);
         }
         return Ok(());

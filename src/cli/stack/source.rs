@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
+use skep_client::terms::{ComposeService, Terms};
+use skep_compose::{self as stack, ComposeProject, Disk, Options, Stack};
 use skep_proto::{Error, Result};
-use skep_compose::{self as stack, Disk, Loaded, Options, Stack};
-use skep_client::terms::{Terms, Written};
 
 use crate::ui::Ui;
 
@@ -18,7 +18,7 @@ const DEFAULTS: [&str; 4] = [
 
 #[derive(Debug, Clone, Default, clap::Args)]
 #[group(skip)]
-pub struct Source {
+pub struct ComposeSource {
     /// Compose file, merged over those before it; - for standard input (can be repeated)
     /// [default: compose.yaml]
     #[arg(long, short, value_name = "FILE")]
@@ -31,9 +31,9 @@ pub struct Source {
     profile: Vec<String>,
 }
 
-impl Source {
+impl ComposeSource {
     /// Loads and merges all compose files; `unfilled` leaves variables as they are.
-    pub fn load(&self, unfilled: bool) -> Result<Loaded> {
+    pub fn load(&self, unfilled: bool) -> Result<ComposeProject> {
         let mut files = self.compose_file.clone();
         if files.is_empty() {
             let found = DEFAULTS.iter().map(PathBuf::from).find(|p| p.exists());
@@ -59,7 +59,7 @@ impl Source {
     }
 
     /// Returns the stack that the files describe, and prints warnings.
-    pub fn stack(&self, ui: &mut Ui, name: Option<String>) -> Result<Stack> {
+    pub fn load_stack(&self, ui: &mut Ui, name: Option<String>) -> Result<Stack> {
         let loaded = self.load(false)?;
         let name = name.or_else(|| loaded.name()).ok_or_else(|| {
             Error::invalid("STACK", "is required")
@@ -72,18 +72,18 @@ impl Source {
         for warning in &stack.warnings {
             ui.warning(warning);
         }
-        ui.set_terms(terms(&loaded, &stack));
+        ui.set_terms(compose_terms(&loaded, &stack));
         Ok(stack)
     }
 }
 
 /// Returns the terms in which the managers' messages about the stack are shown: the keys of its files.
-fn terms(loaded: &Loaded, stack: &Stack) -> Terms {
+fn compose_terms(loaded: &ComposeProject, stack: &Stack) -> Terms {
     let services = stack.services.iter().map(|service| {
         let spec = &service.spec;
         let key = spec.name.strip_prefix(&format!("{}_", stack.name));
         let node = key.and_then(|key| loaded.tree.get("services")?.get(key));
-        let mut written = Written::default();
+        let mut written = ComposeService::default();
         let mut open = Vec::from_iter(node.map(|node| (String::new(), node)));
         while let Some((prefix, node)) = open.pop() {
             for (key, inner) in node.as_map().into_iter().flatten() {

@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, RootCa, RotateRootCa, UpdateCluster};
 use skep_proto::{Code, Error, Result};
 use tokio::time::Instant;
-use skep_client::Client;
 
-use super::refused;
+use super::unsupported;
 use crate::cli::file::data;
 use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
 use crate::ui::{Progress, Ui};
@@ -44,7 +44,7 @@ pub struct Args {
     #[arg(long, value_name = "DURATION", requires = "rotate", value_parser = parse::duration)]
     cert_expiry: Option<i64>,
     #[command(flatten)]
-    _refused: refused::Root,
+    _refused: unsupported::CaFlags,
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -52,8 +52,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.rotate {
         // Reads the files before anything is changed.
         let asked = RotateRootCa {
-            ca_cert: read("--ca-cert", args.ca_cert.as_deref())?,
-            ca_key: read("--ca-key", args.ca_key.as_deref())?,
+            ca_cert: read_pem_file("--ca-cert", args.ca_cert.as_deref())?,
+            ca_key: read_pem_file("--ca-key", args.ca_key.as_deref())?,
             ..RotateRootCa::default()
         };
         if let Some(expiry_ns) = args.cert_expiry {
@@ -65,12 +65,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             return Ok(());
         }
         let mut progress = ui.progress(args.quiet);
-        let exchanged = exchanged(&mut progress, &client, args.converge_timeout).await;
+        let exchanged = wait_for_rotation(&mut progress, &client, args.converge_timeout).await;
         progress.end();
         exchanged?;
     }
     let cluster = client.cluster().await?;
-    let pem = root(&cluster)?;
+    let pem = root_certificate(&cluster)?;
     ui.bytes(pem)?;
     if !pem.ends_with(b"\n") {
         ui.bytes(b"\n")?;
@@ -78,15 +78,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Ok(())
 }
 
-fn read(flag: &str, file: Option<&Path>) -> Result<Vec<u8>> {
+fn read_pem_file(flag: &str, file: Option<&Path>) -> Result<Vec<u8>> {
     let Some(file) = file else {
         return Ok(Vec::new());
     };
     let failed = |e: std::io::Error| {
-        Error::invalid(flag, format!("{}: {e}", file.display()))
-            .hint("specify a readable PEM file")
+        Error::invalid(flag, format!("{}: {e}", file.display())).hint("specify a readable PEM file")
     };
-    let data = data::bounded(std::fs::File::open(file).map_err(failed)?).map_err(failed)?;
+    let data = data::read_bounded(std::fs::File::open(file).map_err(failed)?).map_err(failed)?;
     match data {
         Some(data) if !data.is_empty() => Ok(data),
         Some(_) => Err(failed(std::io::Error::other("the file is empty"))),
@@ -110,7 +109,7 @@ async fn set_expiry(client: &Client, expiry_ns: i64) -> Result<()> {
         .map(|_| ())
 }
 
-fn root(cluster: &Cluster) -> Result<&[u8]> {
+fn root_certificate(cluster: &Cluster) -> Result<&[u8]> {
     cluster
         .root_ca
         .as_ref()
@@ -120,13 +119,17 @@ fn root(cluster: &Cluster) -> Result<&[u8]> {
 }
 
 /// Waits until no node needs the old root certificate.
-async fn exchanged(progress: &mut Progress<'_>, client: &Client, timeout_ns: i64) -> CommandResult {
+async fn wait_for_rotation(
+    progress: &mut Progress<'_>,
+    client: &Client,
+    timeout_ns: i64,
+) -> CommandResult {
     let started = Instant::now();
     let patience = Duration::from_nanos(u64::try_from(timeout_ns).unwrap_or(0));
     loop {
         let (cluster, nodes) = tokio::try_join!(client.cluster(), client.nodes(Vec::new()))?;
         let root = cluster.root_ca.unwrap_or_default();
-        let waiting = waiting(&root, &nodes);
+        let waiting = pending_nodes(&root, &nodes);
         progress.overall(&format!(
             "rotated TLS certificates: {} out of {} nodes",
             nodes.len() - waiting.len(),
@@ -138,26 +141,26 @@ async fn exchanged(progress: &mut Progress<'_>, client: &Client, timeout_ns: i64
         if !patience.is_zero() && started.elapsed() >= patience {
             return Err(CommandError::new(
                 Exit::NotConverged,
-                still_waiting(&waiting),
+                rotation_timeout_error(&waiting),
             ));
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
             _ = tokio::signal::ctrl_c() => {
                 progress.footer("Operation continuing in background.");
-                return Err(CommandError::said(Exit::NotConverged));
+                return Err(CommandError::already_reported(Exit::NotConverged));
             }
         }
     }
 }
 
 /// Returns the nodes that have no certificate of the new root yet.
-fn waiting<'a>(root: &RootCa, nodes: &'a [Node]) -> Vec<&'a Node> {
+fn pending_nodes<'a>(root: &RootCa, nodes: &'a [Node]) -> Vec<&'a Node> {
     let trust = root.trust_digest();
     nodes.iter().filter(|n| n.cert_trust != trust).collect()
 }
 
-fn still_waiting(nodes: &[&Node]) -> Error {
+fn rotation_timeout_error(nodes: &[&Node]) -> Error {
     let names: Vec<&str> = nodes
         .iter()
         .map(|n| {
@@ -171,7 +174,10 @@ fn still_waiting(nodes: &[&Node]) -> Error {
     let down = nodes.iter().any(|n| n.state() != NodeState::Ready);
     Error::new(
         Code::Timeout,
-        format!("certificates have not been rotated yet on {}", names.join(", ")),
+        format!(
+            "certificates have not been rotated yet on {}",
+            names.join(", ")
+        ),
     )
     .hint(if down {
         "a node that is down renews its certificate when it reconnects; if it is gone for good, \

@@ -28,7 +28,7 @@ pub struct Args {
     )]
     listen_addr: String,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = availability)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_availability)]
     availability: Availability,
     /// Create a new swarm from this manager's state alone, when the others are lost
     #[arg(long)]
@@ -36,14 +36,14 @@ pub struct Args {
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
-    networks: Networks,
+    networks: NetworkFlags,
 }
 
 /// Network settings; fixed once the swarm exists.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Networks")]
-struct Networks {
+struct NetworkFlags {
     /// Address pool for subnets of networks [default: 10.0.0.0/8] (can be repeated)
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     default_addr_pool: Vec<String>,
@@ -63,7 +63,7 @@ struct Networks {
     data_path_addr: String,
 }
 
-impl Networks {
+impl NetworkFlags {
     /// Whether no network setting was given that is part of the swarm's settings.
     fn is_empty(&self) -> bool {
         self.default_addr_pool.is_empty()
@@ -79,7 +79,7 @@ impl Networks {
 }
 
 /// Parses `active`, `pause` or `drain`.
-pub fn availability(word: &str) -> Result<Availability, String> {
+pub fn parse_availability(word: &str) -> Result<Availability, String> {
     Availability::from_word(word)
         .ok_or_else(|| format!("expected one of {}", Availability::all_words()))
 }
@@ -93,7 +93,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let locks = spec.autolock;
     let mut local = client.local("swarm init")?;
     let made = client
-        .bounded(local.init(InitRequest {
+        .call_with_timeout(local.init(InitRequest {
             listen_addr: args.listen_addr,
             advertise_addr: args.advertise_addr,
             force_new_cluster: args.force_new_cluster,
@@ -110,10 +110,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
          and follow the instructions.\n",
         made.node_id, made.worker_token, made.addr
     ))?;
-    args.settings.backups.try_destination(ui, &client).await;
+    args.settings.backups.test_destination(ui, &client).await;
     if locks && !args.force_new_cluster {
         let key = client.unlock_key().await?;
-        unlock_key::explain(ui, &key)?;
+        unlock_key::print_unlock_key(ui, &key)?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use skep_docker::json;
 
-use crate::cli::inspect::{Format, print};
+use crate::cli::inspect::{FormatFlag, print};
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -10,7 +10,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    format: Format,
+    format: FormatFlag,
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use skep_compose::text;
 use skep_proto::Error;
 use skep_proto::transport::with_port;
 use skep_proto::v1::{Availability, JoinRequest, Role};
-use skep_compose::text;
 
-use super::init::availability;
+use super::init::parse_availability;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -37,7 +37,7 @@ pub struct Args {
     )]
     listen_addr: String,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = availability)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_availability)]
     availability: Availability,
     /// Address of a manager; several are tried in turn
     #[arg(value_name = "HOST[:PORT]", required = true)]
@@ -71,7 +71,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut local = client.local("swarm join")?;
     let joined = client
-        .bounded(local.join(JoinRequest {
+        .call_with_timeout(local.join(JoinRequest {
             listen_addr: args.listen_addr,
             advertise_addr: args.advertise_addr,
             remote_addrs: args.managers.iter().map(|m| with_port(m)).collect(),

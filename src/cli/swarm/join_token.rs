@@ -5,6 +5,8 @@ mod rm;
 
 use std::collections::BTreeMap;
 
+use skep_client::Client;
+use skep_compose::parse::{self, Pair};
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
@@ -12,8 +14,6 @@ use skep_proto::v1::{
     Cluster, CreateJoinToken, LabelledToken, Node, Reachability, Role, UpdateCluster, object,
 };
 use skep_proto::{Error, Result};
-use skep_client::Client;
-use skep_compose::parse::{self, Pair};
 
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
@@ -28,7 +28,7 @@ pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
     /// Role that nodes join with: worker or manager
-    #[arg(value_name = "ROLE", value_parser = role, required = true)]
+    #[arg(value_name = "ROLE", value_parser = parse_role, required = true)]
     role: Option<Role>,
     /// Label of the nodes that join with this token (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
@@ -47,7 +47,7 @@ enum Command {
     Rm(rm::Args),
 }
 
-fn role(word: &str) -> std::result::Result<Role, String> {
+fn parse_role(word: &str) -> std::result::Result<Role, String> {
     Role::from_word(word).ok_or_else(|| format!("expected one of {}", Role::all_words()))
 }
 
@@ -63,10 +63,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let labels: BTreeMap<String, String> = args.label.into_iter().collect();
     let token = if labels.is_empty() {
-plain(&client, role, args.rotate).await?
-} else {
-labelled(&client, role, labels, args.rotate).await?
-};
+        role_token(&client, role, args.rotate).await?
+    } else {
+        labelled_token(&client, role, labels, args.rotate).await?
+    };
     if args.quiet {
         ui.line(&token)?;
         return Ok(());
@@ -87,7 +87,7 @@ labelled(&client, role, labels, args.rotate).await?
 }
 
 /// Returns the token of a role, which may be rotated first.
-async fn plain(client: &Client, role: Role, rotate: bool) -> Result<String> {
+async fn role_token(client: &Client, role: Role, rotate: bool) -> Result<String> {
     let mut cluster = client.cluster().await?;
     if rotate {
         client
@@ -107,13 +107,13 @@ async fn plain(client: &Client, role: Role, rotate: bool) -> Result<String> {
         Role::Manager => tokens.manager,
     };
     if token.is_empty() {
-        return Err(hidden());
+        return Err(tokens_hidden_error());
     }
     Ok(token)
 }
 
 /// Returns the token of a role whose nodes get these labels; creates it if there is none.
-async fn labelled(
+async fn labelled_token(
     client: &Client,
     role: Role,
     labels: BTreeMap<String, String>,
@@ -135,12 +135,12 @@ async fn labelled(
     });
     let done = client.write(verb).await?;
     match done.object.and_then(|object| object.object) {
-        Some(object::Object::Cluster(cluster)) => find(cluster).ok_or_else(hidden),
-        _ => Err(hidden()),
+        Some(object::Object::Cluster(cluster)) => find(cluster).ok_or_else(tokens_hidden_error),
+        _ => Err(tokens_hidden_error()),
     }
 }
 
-fn hidden() -> Error {
+fn tokens_hidden_error() -> Error {
     Error::permission("you are not permitted to view join tokens")
 }
 

@@ -37,14 +37,15 @@ pub struct Args {
 
 pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     let docker_host = std::env::var("DOCKER_HOST").unwrap_or_default();
-    let server = server(args.server.as_deref(), &docker_host)?;
+    let server = server_url(args.server.as_deref(), &docker_host)?;
     let certs = args.certs.clone().unwrap_or_else(|| {
         let home = std::env::var_os("HOME").unwrap_or_default();
         std::env::var_os("DOCKER_CERT_PATH")
             .filter(|path| !path.is_empty())
             .map_or_else(|| Path::new(&home).join(".docker"), PathBuf::from)
     });
-    let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| pem(&certs.join(name)));
+    let [ca, cert, key] =
+        ["ca.pem", "cert.pem", "key.pem"].map(|name| read_pem_base64(&certs.join(name)));
     let config = json!({
         "apiVersion": "v1",
         "kind": "Config",
@@ -75,7 +76,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         ui.data(&text)?;
         return Ok(());
     }
-    write(&args.file, &text)?;
+    write_private_file(&args.file, &text)?;
     let file = args.file.display();
     ui.status(&format!("Wrote file \"{file}\"."));
     ui.hint(&format!("kubectl --kubeconfig {file} get nodes"));
@@ -83,7 +84,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
 }
 
 /// Returns the URL of the server.
-fn server(given: Option<&str>, docker_host: &str) -> Result<String> {
+fn server_url(given: Option<&str>, docker_host: &str) -> Result<String> {
     let addr = given.or(docker_host.strip_prefix("tcp://"));
     let addr = addr.filter(|addr| !addr.is_empty()).ok_or_else(|| {
         Error::invalid("--server", "no manager specified")
@@ -103,7 +104,7 @@ fn server(given: Option<&str>, docker_host: &str) -> Result<String> {
 }
 
 /// Reads a file in PEM, and encodes it as kubectl expects.
-fn pem(path: &Path) -> Result<String> {
+fn read_pem_base64(path: &Path) -> Result<String> {
     let wrong = |why: &dyn std::fmt::Display| {
         Error::invalid("--certs", format!("{}: {why}", path.display())).hint(
             "the directory must contain ca.pem, cert.pem and key.pem, as used by Docker clients \
@@ -118,14 +119,15 @@ fn pem(path: &Path) -> Result<String> {
 }
 
 /// Writes a new file that only its owner may read.
-fn write(path: &Path, text: &str) -> Result<()> {
+fn write_private_file(path: &Path, text: &str) -> Result<()> {
     let mut options = std::fs::OpenOptions::new();
     let made = options.write(true).create_new(true).mode(0o600).open(path);
     let written = made.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|e| {
-        Error::invalid("FILE", format!("{}: {e}", path.display()))
-            .hint("existing files are never overwritten: specify a new file, and list both in \
-                 KUBECONFIG")
+        Error::invalid("FILE", format!("{}: {e}", path.display())).hint(
+            "existing files are never overwritten: specify a new file, and list both in \
+                 KUBECONFIG",
+        )
     })
 }
 
@@ -143,10 +145,10 @@ mod tests {
             ("[fd00::5]", "https://[fd00::5]:2376"),
             ("[fd00::5]:99", "https://[fd00::5]:99"),
         ] {
-            assert_eq!(server(Some(given), "").unwrap(), url);
+            assert_eq!(server_url(Some(given), "").unwrap(), url);
         }
-        assert_eq!(server(None, "tcp://a:1").unwrap(), "https://a:1");
-        let error = server(None, "unix:///run/docker.sock").unwrap_err();
+        assert_eq!(server_url(None, "tcp://a:1").unwrap(), "https://a:1");
+        let error = server_url(None, "unix:///run/docker.sock").unwrap_err();
         assert_eq!(error.field, "--server");
     }
 
@@ -154,8 +156,18 @@ mod tests {
     fn a_file_that_is_no_certificate_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ca.pem");
-        assert!(pem(&path).unwrap_err().message.contains("ca.pem"));
+        assert!(
+            read_pem_base64(&path)
+                .unwrap_err()
+                .message
+                .contains("ca.pem")
+        );
         std::fs::write(&path, "hello").unwrap();
-        assert!(pem(&path).unwrap_err().message.contains("not a PEM file"));
+        assert!(
+            read_pem_base64(&path)
+                .unwrap_err()
+                .message
+                .contains("not a PEM file")
+        );
     }
 }

@@ -17,7 +17,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut local = client.local("swarm leave")?;
     client
-        .to_the_end(local.leave(LeaveRequest { force: args.force }))
+        .call_without_timeout(local.leave(LeaveRequest { force: args.force }))
         .await?;
     ui.line("Node left the swarm.")?;
     Ok(())

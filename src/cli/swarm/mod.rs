@@ -8,12 +8,12 @@ mod join;
 mod join_token;
 mod kubeconfig;
 mod leave;
-mod refused;
 mod rejoin;
 mod restore;
 pub(super) mod schedule;
 mod unlock;
 mod unlock_key;
+mod unsupported;
 mod update;
 mod upgrade;
 

@@ -24,7 +24,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         remote_addrs: args.managers.iter().map(|m| with_port(m)).collect(),
     };
     // The call has no deadline, because the daemon has a timeout for each step.
-    client.to_the_end(local.rejoin(request)).await?;
+    client.call_without_timeout(local.rejoin(request)).await?;
     ui.line("This node rejoined its swarm.")?;
     Ok(())
 }

@@ -2,19 +2,19 @@
 
 use std::fmt::Write;
 
-use skep_proto::backup::DESTINATION_PROBLEM;
-use skep_proto::v1::{BackupSchedule, BackupStatus, ClusterSpec};
 use skep_client::Client;
+use skep_proto::backup::DESTINATION_PROBLEM;
 use skep_proto::human;
+use skep_proto::v1::{BackupSchedule, BackupStatus, ClusterSpec};
 
 use crate::backup::Recipient;
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Settings of scheduled backups, for `init` and `update`.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Scheduled backups")]
-pub struct Backups {
+pub struct BackupFlags {
     /// Cron schedule such as "0 3 * * *" or @daily; empty to write no more backups
     #[arg(long, value_name = "CRON")]
     backup_schedule: Option<String>,
@@ -35,7 +35,7 @@ pub struct Backups {
     backup_command: Option<String>,
 }
 
-impl Backups {
+impl BackupFlags {
     /// Whether no setting was given.
     pub fn is_empty(&self) -> bool {
         self.backup_schedule.is_none() && !self.has_details()
@@ -50,16 +50,14 @@ impl Backups {
     }
 
     /// Warns of managers that cannot write to the destination, if one was given.
-    pub async fn try_destination(&self, ui: &mut Ui, client: &Client) {
+    pub async fn test_destination(&self, ui: &mut Ui, client: &Client) {
         if self.backup_to.is_none() && self.backup_command.is_none() {
             return;
         }
         let problems = match client.explain("").await {
             Ok(explanation) => explanation.problems,
             Err(error) => {
-                return ui.warning(&format!(
-                    "could not test the backup destination: {error}"
-                ));
+                return ui.warning(&format!("could not test the backup destination: {error}"));
             }
         };
         for problem in problems.iter().filter(|p| p.about == DESTINATION_PROBLEM) {
@@ -107,22 +105,26 @@ impl Backups {
 }
 
 /// Returns the lines of `skep info` on scheduled backups; empty without a schedule.
-pub fn lines(schedule: Option<&BackupSchedule>, status: Option<&BackupStatus>) -> String {
+pub fn format_schedule(schedule: Option<&BackupSchedule>, status: Option<&BackupStatus>) -> String {
     let Some(schedule) = schedule else {
         return String::new();
     };
     let mut text = String::new();
     // Writing to a String cannot fail.
-    let _ = write(&mut text, schedule, &status.cloned().unwrap_or_default());
+    let _ = write_schedule(&mut text, schedule, &status.cloned().unwrap_or_default());
     text
 }
 
 /// Formats a time in whole seconds.
-fn time(ns: i64) -> String {
+fn format_time(ns: i64) -> String {
     human::rfc3339(ns - ns.rem_euclid(1_000_000_000))
 }
 
-fn write(text: &mut String, schedule: &BackupSchedule, status: &BackupStatus) -> std::fmt::Result {
+fn write_schedule(
+    text: &mut String,
+    schedule: &BackupSchedule,
+    status: &BackupStatus,
+) -> std::fmt::Result {
     let zone = match schedule.timezone.as_str() {
         "" => "UTC",
         zone => zone,
@@ -132,15 +134,15 @@ fn write(text: &mut String, schedule: &BackupSchedule, status: &BackupStatus) ->
         directory => format!("to {directory}"),
     };
     writeln!(text, " Backups: {} {zone}, {to}", schedule.cron)?;
-    outcomes(text, "  ", status)
+    write_outcomes(text, "  ", status)
 }
 
 /// Writes lines on the newest backup, the last failure and the next one, each after `indent`.
-pub fn outcomes(text: &mut String, indent: &str, status: &BackupStatus) -> std::fmt::Result {
+pub fn write_outcomes(text: &mut String, indent: &str, status: &BackupStatus) -> std::fmt::Result {
     match &status.last {
         Some(last) => {
             let size = human::bytes(i64::try_from(last.bytes).unwrap_or(i64::MAX));
-            let at = time(last.at_ns);
+            let at = format_time(last.at_ns);
             writeln!(text, "{indent}Last: {at} on {}, {size}", last.host)?;
             if !last.hint.is_empty() {
                 writeln!(text, "{indent}Warning: {}", last.hint)?;
@@ -149,7 +151,7 @@ pub fn outcomes(text: &mut String, indent: &str, status: &BackupStatus) -> std::
         None => writeln!(text, "{indent}Last: none yet")?,
     }
     if let Some(failed) = &status.failed {
-        let at = time(failed.at_ns);
+        let at = format_time(failed.at_ns);
         let times = match status.failures {
             0 | 1 => String::new(),
             times => format!(" ({times} times)"),
@@ -162,7 +164,7 @@ pub fn outcomes(text: &mut String, indent: &str, status: &BackupStatus) -> std::
     }
     match status.due_at_ns.max(status.retry_at_ns) {
         0 => Ok(()),
-        next => writeln!(text, "{indent}Next: {}", time(next)),
+        next => writeln!(text, "{indent}Next: {}", format_time(next)),
     }
 }
 
@@ -178,7 +180,7 @@ mod tests {
     #[derive(Debug, Parser)]
     struct Line {
         #[command(flatten)]
-        backups: Backups,
+        backups: BackupFlags,
     }
 
     fn apply(spec: &mut ClusterSpec, line: &[&str]) -> BackupSchedule {
@@ -250,12 +252,12 @@ mod tests {
                 ..BackupOutcome::default()
             }),
         };
-        assert_eq!(lines(None, Some(&status)), "");
+        assert_eq!(format_schedule(None, Some(&status)), "");
         let told = " Backups: 0 3 * * * UTC, to /srv/backup
   Last: 1970-01-01T03:00:00Z on alpha, 11.72KiB
   Failed: 1970-01-02T03:00:00Z on beta (4 times): the disk is full
   Next: 1970-01-02T04:00:00Z
 ";
-        assert_eq!(lines(Some(&schedule), Some(&status)), told);
+        assert_eq!(format_schedule(Some(&schedule), Some(&status)), told);
     }
 }

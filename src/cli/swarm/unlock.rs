@@ -20,14 +20,14 @@ pub async fn run(_: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut local = client.local("swarm unlock")?;
     // Checks the host's state first, so that nobody enters a secret without need.
-    refuse_unlocked(client.info().await?.state())?;
+    require_locked(client.info().await?.state())?;
     let line = tokio::task::spawn_blocking(|| secret::read("Enter unlock key: ", LINE_BYTES_MAX))
         .await
         .map_err(|e| Error::internal(format!("failed to read the key: {e}")))?
         .map_err(|e| Error::internal(format!("failed to read the key: {e}")))?;
     let key = UnlockKey::parse(&line)?;
     client
-        .bounded(local.unlock(UnlockRequest {
+        .call_with_timeout(local.unlock(UnlockRequest {
             key: key.to_string(),
         }))
         .await?;
@@ -35,7 +35,7 @@ pub async fn run(_: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Ok(())
 }
 
-fn refuse_unlocked(state: SwarmState) -> Result<()> {
+fn require_locked(state: SwarmState) -> Result<()> {
     match state {
         SwarmState::Locked => Ok(()),
         SwarmState::Inactive => Err(Error::precondition("This node is not part of a swarm")),
@@ -51,13 +51,13 @@ mod tests {
 
     #[test]
     fn only_what_is_locked_is_unlocked() {
-        assert!(refuse_unlocked(SwarmState::Locked).is_ok());
+        assert!(require_locked(SwarmState::Locked).is_ok());
         for (state, said) in [
             (SwarmState::Inactive, "not part of a swarm"),
             (SwarmState::Active, "not locked"),
             (SwarmState::Error, "not locked"),
         ] {
-            let error = refuse_unlocked(state).unwrap_err();
+            let error = require_locked(state).unwrap_err();
             assert!(error.message.contains(said), "{error}");
         }
     }

@@ -44,11 +44,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.rotate {
         ui.data("Successfully rotated manager unlock key.\n\n")?;
     }
-    explain(ui, &key)
+    print_unlock_key(ui, &key)
 }
 
 /// Prints the unlock key and how to use it.
-pub fn explain(ui: &mut Ui, key: &str) -> CommandResult {
+pub fn print_unlock_key(ui: &mut Ui, key: &str) -> CommandResult {
     ui.data(&format!(
         "To unlock a swarm manager after it restarts, run the `skep swarm unlock`\ncommand and \
          provide the following key:\n\n    {key}\n\nKeep it in a password manager: without it no \

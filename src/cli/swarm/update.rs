@@ -1,13 +1,13 @@
 //! `skep swarm update`
 
+use skep_compose::parse::{self, Pair};
 use skep_proto::Error;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ClusterSpec, PlacementStrategy, UpdateCluster};
-use skep_compose::parse::{self, Pair};
 
-use super::schedule::Backups;
-use super::{refused, unlock_key};
+use super::schedule::BackupFlags;
+use super::{unlock_key, unsupported};
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -35,7 +35,7 @@ pub struct Settings {
           default_missing_value = "true")]
     autolock: Option<bool>,
     #[command(flatten)]
-    _refused: refused::Cluster,
+    _refused: unsupported::ClusterFlags,
     /// Whether tasks may preempt those of a lower priority
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
           default_missing_value = "true")]
@@ -60,7 +60,7 @@ pub struct Settings {
     #[arg(long, value_name = "N")]
     rebalance_max_moves: Option<u64>,
     #[command(flatten)]
-    pub(super) backups: Backups,
+    pub(super) backups: BackupFlags,
 }
 
 impl Settings {
@@ -89,7 +89,7 @@ impl Settings {
         spec.node_cert_expiry_ns = self.cert_expiry.or(spec.node_cert_expiry_ns);
         if self.log_driver.is_some() || !self.log_opt.is_empty() {
             let driver = spec.log_driver.get_or_insert_default();
-            parse::log_driver(driver, self.log_driver.as_ref(), &self.log_opt);
+            parse::update_log_driver(driver, self.log_driver.as_ref(), &self.log_opt);
         }
         spec.autolock = self.autolock.unwrap_or(spec.autolock);
         spec.preemption = self.preemption.unwrap_or(spec.preemption);
@@ -144,10 +144,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ui.warning(warning);
     }
     ui.line("Swarm updated.")?;
-    args.settings.backups.try_destination(ui, &client).await;
+    args.settings.backups.test_destination(ui, &client).await;
     if locks {
         let key = client.unlock_key().await?;
-        unlock_key::explain(ui, &key)?;
+        unlock_key::print_unlock_key(ui, &key)?;
     }
     Ok(())
 }

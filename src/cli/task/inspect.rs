@@ -3,7 +3,7 @@
 use clap_complete::ArgValueCandidates;
 use skep_docker::json;
 
-use crate::cli::inspect::{Format, each, print_found};
+use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -11,7 +11,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    format: Format,
+    format: FormatFlag,
     /// Id or unique prefix
     #[arg(value_name = "TASK", required = true, add = ArgValueCandidates::new(completion::tasks))]
     tasks: Vec<String>,
@@ -19,17 +19,17 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = each(ui, &args.tasks, |reference| {
+    let found = inspect_each(ui, &args.tasks, |reference| {
         let client = &client;
         async move {
             let task = client.task(&reference).await?;
             // The task's template is stored in its service, and removed with it.
             let service = client.service(&task.service_id).await.ok();
             let networks = if task.addresses.is_empty() {
-json::NetworkIndex::default()
-} else {
-json::NetworkIndex::new(client.networks(Vec::new()).await?)
-};
+                json::NetworkIndex::default()
+            } else {
+                json::NetworkIndex::new(client.networks(Vec::new()).await?)
+            };
             Ok(json::Task::new(&task, service.as_ref(), &networks))
         }
     })

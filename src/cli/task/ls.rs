@@ -2,7 +2,7 @@
 
 use skep_proto::v1::FilterTerm;
 
-use crate::cli::rows::{Names, Tasks};
+use crate::cli::rows::{NameResolver, TaskListFormat};
 use crate::cli::{CommandResult, Session, parse};
 use crate::ui::Ui;
 
@@ -14,12 +14,12 @@ pub struct Args {
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::filter)]
     filter: Vec<FilterTerm>,
     #[command(flatten)]
-    tasks: Tasks,
+    tasks: TaskListFormat,
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let tasks = client.tasks(args.filter).await?;
-    let names = Names::fetch(&client).await?;
+    let names = NameResolver::fetch(&client).await?;
     args.tasks.print(ui, tasks, &names)
 }

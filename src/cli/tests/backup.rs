@@ -33,10 +33,10 @@ fn content() -> Vec<Vec<u8>> {
     };
     vec![
         backup::first_line().into_bytes(),
-        backup::head(head),
-        backup::object(secret("db", "hunter2")),
-        backup::object(secret("api", "swordfish")),
-        backup::end(2),
+        backup::encode_head(head),
+        backup::encode_object(secret("db", "hunter2")),
+        backup::encode_object(secret("api", "swordfish")),
+        backup::encode_end(2),
     ]
 }
 

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use skep_client::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use skep_client::Client;
 
 use super::fake::Host;
 use crate::dashboard::{Dashboard, Mode};

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex;
 use skep_proto::objects::Identified;
 use skep_proto::v1::control_server::Control;
 use skep_proto::v1::local_server::Local;

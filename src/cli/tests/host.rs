@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 
 use clap::Parser;
+use skep_client::Target;
 use skep_proto::v1::local_server::LocalServer;
 use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::server::Router;
-use skep_client::Target;
 
 use super::fake::{Fake, State};
 use crate::cli::rows::tests::NOW;
-use crate::cli::{Cli, Exit, conclude, run};
+use crate::cli::{Cli, Exit, report_result, run};
 use crate::daemon::control_server;
 use crate::ui::Ui;
 
@@ -62,7 +62,7 @@ impl Host {
         let exit = match Cli::try_parse_from(words) {
             Ok(cli) => {
                 let result = Box::pin(run(cli, &mut ui)).await;
-                conclude(&mut ui, result)
+                report_result(&mut ui, result)
             }
             Err(error) => {
                 ui.status(&error.to_string());

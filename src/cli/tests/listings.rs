@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use skep_client::Client;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Role};
 use tonic::service::Routes;
-use skep_client::Client;
 
 use super::fake::Host;
 use crate::cli::Exit;
@@ -56,7 +56,7 @@ async fn thousands_of_services_fit_into_one_answer() {
     assert_eq!(lines(&host, "stack services -q shop").await.len(), 2_000);
     // Docker's and Kubernetes' API ask within the daemon's process.
     let daemon = Routes::new(control_server(host.fake.clone())).prepare();
-    let inside = Client::inside(daemon, Duration::from_secs(30));
+    let inside = Client::in_process(daemon, Duration::from_secs(30));
     assert_eq!(inside.services(Vec::new()).await.unwrap().len(), 2_000);
 }
 

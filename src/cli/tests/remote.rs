@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use skep_client::{Bundle, Client, Target};
 use skep_manager::identity::{FoundOptions, found, issue_operator};
 use skep_proto::transport::{Credentials, accept};
 use skep_proto::v1::control_server::ControlServer;
 use skep_proto::v1::write_request::Verb;
 use tokio::net::TcpListener;
-use skep_client::{Bundle, Client, Target};
 
 use super::fake::Fake;
 

@@ -1,16 +1,16 @@
 //! `skep volume abandon`
 
 use clap_complete::ArgValueCandidates;
+use skep_client::split_volume;
+use skep_proto::human;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::{AbandonVolume, SwarmVolume, VolumeCopy};
 use skep_proto::{Code, Error};
-use skep_client::split_volume;
-use skep_proto::human;
 
 use super::ls::owner_name;
-use super::prune::answers_yes;
+use super::prune::read_confirmation;
 use crate::cli::{CommandResult, Session, completion};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Give up the data of a lost volume, so that its tasks start with an empty one
 ///
@@ -29,7 +29,10 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let (node, name) = split_volume(&args.volume);
     if node.is_some() {
-        let error = Error::invalid("VOLUME", "a volume can only be abandoned as a whole, not on a single node");
+        let error = Error::invalid(
+            "VOLUME",
+            "a volume can only be abandoned as a whole, not on a single node",
+        );
         let hint = format!(
             "skep volume abandon {name}, or skep volume rm {}",
             args.volume
@@ -38,17 +41,20 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let client = session.client().await?;
     let record = client.volume_record(name).await?.ok_or_else(|| {
-        Error::new(Code::NotFound, format!("no service has a volume named {name}"))
-            .hint("skep volume ls lists the volumes and their owners")
+        Error::new(
+            Code::NotFound,
+            format!("no service has a volume named {name}"),
+        )
+        .hint("skep volume ls lists the volumes and their owners")
     })?;
     // Without a current copy nothing is given up, and the managers say why.
     if let Some(current) = record.current() {
-        for line in at_stake(&record, current, ui.now_ns()) {
+        for line in describe_data_loss(&record, current, ui.now_ns()) {
             ui.status(&line);
         }
         if !args.force {
             ui.status("Are you sure you want to continue? [y/N]");
-            if !answers_yes().await? {
+            if !read_confirmation().await? {
                 let error = Error::precondition(format!("volume {name} was not abandoned"));
                 return Err(error.hint("answer y, or add --force").into());
             }
@@ -63,7 +69,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 /// Describes what is given up, and the backup that could be restored instead.
-fn at_stake(record: &SwarmVolume, current: &VolumeCopy, now_ns: i64) -> Vec<String> {
+fn describe_data_loss(record: &SwarmVolume, current: &VolumeCopy, now_ns: i64) -> Vec<String> {
     let (name, node) = (&record.name, &current.hostname);
     let owner = match owner_name(record) {
         owner if owner.is_empty() => "the next task".to_owned(),

@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap_complete::ArgValueCandidates;
+use skep_client::{Client, ContainerMessage, HeldVolume, VolumeCopyGuard, split_volume};
+use skep_proto::human;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ReadVolume, VolumeBackupFile};
 use skep_proto::{Error, Result};
-use skep_client::{Care, Client, ContainerMessage, HeldVolume, split_volume};
-use skep_proto::human;
 
-use super::care::{Flags, to_stderr};
+use super::task_flags::{Flags, to_stderr};
 use crate::backup::{Output, Sealing};
 use crate::cli::swarm::backup::now;
-use crate::cli::swarm::backup::secret::Close;
+use crate::cli::swarm::backup::secret::EncryptionFlags;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::{Progress, Ui};
 
@@ -36,7 +36,7 @@ pub struct Args {
     #[command(flatten)]
     care: Flags,
     #[command(flatten)]
-    close: Close,
+    close: EncryptionFlags,
     /// Do not encrypt the backup: tar --zstd -xf FILE opens it
     #[arg(long, conflicts_with_all = ["passphrase_file", "recipient"])]
     no_encryption: bool,
@@ -57,8 +57,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let (node, name) = split_volume(&args.volume);
     if args.scheduled.now {
         if node.is_some() || name.is_empty() {
-            let error =
-                Error::invalid("VOLUME", "--now requires a volume name without a node");
+            let error = Error::invalid("VOLUME", "--now requires a volume name without a node");
             return Err(error.hint("skep volume ls lists the volumes").into());
         }
         let client = session.client().await?;
@@ -78,21 +77,24 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         Ok(()) => {}
         Err(error) if node.is_some() => ui.warning(&error.message),
         Err(error) => {
-            let hint = format!("to back it up anyway, specify the node: {}/{name}", held.node);
+            let hint = format!(
+                "to back it up anyway, specify the node: {}/{name}",
+                held.node
+            );
             return Err(error.hint(hint).into());
         }
     }
     // Opens the file first, so that nobody enters a passphrase in vain.
     let output = Output::create(&args.file)?;
     let output = if args.no_encryption {
-Writer::Plain(output)
-} else {
-Writer::Sealed(Box::new(args.close.lock().await?.seal(output)?))
-};
+        ArchiveWriter::Plain(output)
+    } else {
+        ArchiveWriter::Sealed(Box::new(args.close.into_lock().await?.seal(output)?))
+    };
     let at_ns = ui.now_ns();
-    let mut care = Care::new(&client, args.care.into(), Some(held.clone()));
+    let mut care = VolumeCopyGuard::new(&client, args.care.into(), Some(held.clone()));
     let written = tokio::select! {
-        written = write(&client, &held, &mut care, output, &args.file, ui, args.quiet) => written,
+        written = write_archive(&client, &held, &mut care, output, &args.file, ui, args.quiet) => written,
         _ = tokio::signal::ctrl_c() => {
             Err(Error::precondition("interrupted: no backup was written"))
         }
@@ -101,7 +103,7 @@ Writer::Sealed(Box::new(args.close.lock().await?.seal(output)?))
     let (output, bytes) = written?;
     output.finish(&args.file)?;
     if !is_stdout && held.volume.record.is_some() {
-        note(&client, &held, &args.file, at_ns).await;
+        record_backup(&client, &held, &args.file, at_ns).await;
     }
     ended?;
     if !args.quiet {
@@ -122,7 +124,7 @@ Writer::Sealed(Box::new(args.close.lock().await?.seal(output)?))
 
 /// Records a file as the volume's newest backup, if the copy is still the current one. The backup is
 /// complete without this, so failures are ignored.
-async fn note(client: &Client, held: &HeldVolume, file: &Path, at_ns: i64) -> Option<()> {
+async fn record_backup(client: &Client, held: &HeldVolume, file: &Path, at_ns: i64) -> Option<()> {
     let name = &held.volume.name;
     let now = client
         .volume(&format!("{}/{name}", held.node_id), false)
@@ -142,12 +144,12 @@ async fn note(client: &Client, held: &HeldVolume, file: &Path, at_ns: i64) -> Op
 }
 
 /// Destination of the archive.
-enum Writer {
+enum ArchiveWriter {
     Plain(Output),
     Sealed(Box<Sealing<Output>>),
 }
 
-impl Writer {
+impl ArchiveWriter {
     fn write(&mut self, data: &[u8]) -> io::Result<()> {
         match self {
             Self::Plain(output) => output.write_all(data),
@@ -168,15 +170,15 @@ impl Writer {
 }
 
 /// Writes the archive. Returns its compressed size.
-async fn write(
+async fn write_archive(
     client: &Client,
     held: &HeldVolume,
-    care: &mut Care<'_>,
-    mut output: Writer,
+    care: &mut VolumeCopyGuard<'_>,
+    mut output: ArchiveWriter,
     path: &Path,
     ui: &mut Ui,
     quiet: bool,
-) -> Result<(Writer, i64)> {
+) -> Result<(ArchiveWriter, i64)> {
     care.begin(to_stderr(ui)).await?;
     let read = ReadVolume {
         name: held.volume.name.clone(),
@@ -186,7 +188,7 @@ async fn write(
         .reach_volumes(&held.node_id, What::ReadVolume(read))
         .await?;
     let (mut bytes, mut notes) = (0_i64, Vec::new());
-    let mut shown = Shown::new(ui.progress(quiet), &held.volume.name);
+    let mut shown = CopyProgress::new(ui.progress(quiet), &held.volume.name);
     let copied = async {
         loop {
             match line.from.next().await? {
@@ -196,7 +198,7 @@ async fn write(
                         .write(&data.data)
                         .map_err(|error| Output::failed(path, &error))?;
                     bytes += i64::try_from(data.data.len()).unwrap_or(0);
-                    shown.bytes(bytes);
+                    shown.set_bytes(bytes);
                 }
                 ContainerMessage::End(_) => return Ok::<_, Error>(()),
             }
@@ -218,13 +220,13 @@ async fn write(
 }
 
 /// Number of copied bytes, live on a terminal.
-pub(super) struct Shown<'a> {
+pub(super) struct CopyProgress<'a> {
     progress: Progress<'a>,
     name: String,
     last: Instant,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> CopyProgress<'a> {
     pub fn new(progress: Progress<'a>, name: &str) -> Self {
         Self {
             progress,
@@ -233,7 +235,7 @@ impl<'a> Shown<'a> {
         }
     }
 
-    pub fn bytes(&mut self, bytes: i64) {
+    pub fn set_bytes(&mut self, bytes: i64) {
         if self.progress.is_live() && self.last.elapsed() > TELL_INTERVAL {
             self.last = Instant::now();
             let text = format!("{}: {}", self.name, human::bytes(bytes));

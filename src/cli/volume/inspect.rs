@@ -3,7 +3,7 @@
 use clap_complete::ArgValueCandidates;
 use skep_docker::json::volume::Volume;
 
-use crate::cli::inspect::{Format, each, print_found};
+use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -11,7 +11,7 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    format: Format,
+    format: FormatFlag,
     /// Measure the disk space of each volume
     #[arg(long, short)]
     size: bool,
@@ -23,13 +23,13 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = each(ui, &args.volumes, |name| {
+    let found = inspect_each(ui, &args.volumes, |name| {
         let client = &client;
         async move {
             let copies = client.volume_copies(&name, args.size).await?;
-            let held = copies.choose(&name)?;
-            let unreachable = copies.unreachable(&held).is_some();
-            Ok(Volume::of(
+            let held = copies.select_copy(&name)?;
+            let unreachable = copies.unreachable_reason(&held).is_some();
+            Ok(Volume::for_node(
                 &held.volume,
                 &held.node_id,
                 &held.node,

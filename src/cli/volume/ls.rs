@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use skep_client::{HeldVolume, Inventory, Volumes};
+use skep_docker::json::volume::{copy_state_name, owner_state_name, stage_name};
 use skep_proto::Result;
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{FilterTerm, SwarmVolume, Volume, VolumeOwner, VolumeUse, VolumesRequest};
-use skep_client::{HeldVolume, Inventory, Volumes};
-use skep_docker::json::volume::{copy_word, owner_word, stage_word};
-use skep_proto::human;
 
-use super::warn_of_silent;
+use super::warn_of_unreachable_nodes;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// List the volumes of all nodes, and which service and slot uses each
 ///
@@ -41,10 +41,10 @@ pub struct Args {
 
 const fn column(shown: bool, field: &'static str, header: &'static str) -> Column {
     if shown {
-Column::shown(field, header)
-} else {
-Column::extra(field, header)
-}
+        Column::shown(field, header)
+    } else {
+        Column::extra(field, header)
+    }
 }
 
 /// Returns the columns. The default table has sizes, and the swarm's records, only if there are any.
@@ -93,7 +93,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         };
         ui.data(&render(&inventory, columns, args.format.as_deref())?)?;
     }
-    warn_of_silent(ui, volumes);
+    warn_of_unreachable_nodes(ui, volumes);
     if args.size {
         warn_of_unmeasured(ui, volumes);
     }
@@ -127,7 +127,7 @@ pub(super) fn used_by(uses: &[VolumeUse]) -> String {
 }
 
 /// Formats the size of a volume; `N/A` if it was not measured.
-pub(super) fn size(bytes: Option<i64>) -> String {
+pub(super) fn format_size(bytes: Option<i64>) -> String {
     bytes.map_or_else(|| "N/A".to_owned(), human::bytes)
 }
 
@@ -140,19 +140,19 @@ pub(super) fn owner_name(record: &SwarmVolume) -> String {
 }
 
 /// Names a volume's owner, with its state unless it is active: `db.1 (stopped)`.
-fn owner(volume: &Volume) -> String {
+fn format_owner(volume: &Volume) -> String {
     let name = volume.record.as_ref().map(owner_name).unwrap_or_default();
     match volume.owner() {
         VolumeOwner::None | VolumeOwner::Active => name,
-        state => format!("{name} ({})", owner_word(state)),
+        state => format!("{name} ({})", owner_state_name(state)),
     }
 }
 
 /// Describes a copy: `current`, `outdated, unreachable`, `current, moving (copying)`.
-fn state(held: &HeldVolume, unreachable: bool) -> String {
+fn format_copy_state(held: &HeldVolume, unreachable: bool) -> String {
     let mut words: Vec<String> = held
         .copy()
-        .map(copy_word)
+        .map(copy_state_name)
         .map(Into::into)
         .into_iter()
         .collect();
@@ -161,7 +161,7 @@ fn state(held: &HeldVolume, unreachable: bool) -> String {
     }
     let moving = held.volume.record.as_ref().and_then(|r| r.r#move.as_ref());
     if let Some(moving) = moving.filter(|moving| moving.from_node_id == held.node_id) {
-        let stage = stage_word(moving.stage());
+        let stage = stage_name(moving.stage());
         match moving.stage() {
             Stage::Done => {}
             Stage::Stranded => words.push(stage.into()),
@@ -186,16 +186,16 @@ fn render(all: &Inventory, columns: &'static [Column], format: Option<&str>) -> 
             volume.name.clone(),
             held.node.clone(),
             used_by(&volume.uses),
-            size(volume.size_bytes),
+            format_size(volume.size_bytes),
             volume.scope.clone(),
             volume.mountpoint.clone(),
             labels.join(","),
             volume.uses.len().to_string(),
             volume.created_at.clone(),
             record.map_or("", |record| record.kind().word()).to_owned(),
-            state(held, all.unreachable(held).is_some()),
+            format_copy_state(held, all.unreachable_reason(held).is_some()),
             record.map_or("", |record| &record.stack).to_owned(),
-            owner(volume),
+            format_owner(volume),
         ]);
     }
     listing.render(format)

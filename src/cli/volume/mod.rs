@@ -2,7 +2,6 @@
 
 mod abandon;
 mod backup;
-mod care;
 mod inspect;
 mod ls;
 mod prune;
@@ -10,12 +9,13 @@ mod recover;
 mod relocate;
 mod restore;
 mod rm;
+mod task_flags;
 
-pub(super) use prune::answers_yes;
+pub(super) use prune::read_confirmation;
 
 use skep_client::Volumes;
 
-use super::{CommandResult, Session, boxed};
+use super::{CommandResult, Session, box_future};
 use crate::ui::Ui;
 
 #[derive(Debug, clap::Subcommand)]
@@ -34,20 +34,20 @@ pub enum Command {
 /// Runs a subcommand.
 pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandResult {
     match command {
-        Command::Ls(args) => boxed(move || ls::run(args, ui, session)).await,
-        Command::Inspect(args) => boxed(move || inspect::run(args, ui, session)).await,
-        Command::Rm(args) => boxed(move || rm::run(args, ui, session)).await,
-        Command::Prune(args) => boxed(move || prune::run(args, ui, session)).await,
-        Command::Backup(args) => boxed(move || backup::run(*args, ui, session)).await,
-        Command::Restore(args) => boxed(move || restore::run(*args, ui, session)).await,
-        Command::Recover(args) => boxed(move || recover::run(*args, ui, session)).await,
-        Command::Move(args) => boxed(move || relocate::run(args, ui, session)).await,
-        Command::Abandon(args) => boxed(move || abandon::run(args, ui, session)).await,
+        Command::Ls(args) => box_future(move || ls::run(args, ui, session)).await,
+        Command::Inspect(args) => box_future(move || inspect::run(args, ui, session)).await,
+        Command::Rm(args) => box_future(move || rm::run(args, ui, session)).await,
+        Command::Prune(args) => box_future(move || prune::run(args, ui, session)).await,
+        Command::Backup(args) => box_future(move || backup::run(*args, ui, session)).await,
+        Command::Restore(args) => box_future(move || restore::run(*args, ui, session)).await,
+        Command::Recover(args) => box_future(move || recover::run(*args, ui, session)).await,
+        Command::Move(args) => box_future(move || relocate::run(args, ui, session)).await,
+        Command::Abandon(args) => box_future(move || abandon::run(args, ui, session)).await,
     }
 }
 
 /// Names the nodes whose volumes are missing.
-fn warn_of_silent(ui: &mut Ui, volumes: &Volumes) {
+fn warn_of_unreachable_nodes(ui: &mut Ui, volumes: &Volumes) {
     for (node, error) in &volumes.silent {
         ui.warning(&format!("cannot list the volumes on {node}: {error}"));
     }

@@ -2,18 +2,18 @@
 
 use std::io::{BufRead, Read};
 
+use skep_client::{HeldVolume, Volumes, term};
+use skep_docker::json::volume::owner_state_name;
+use skep_proto::human;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{FilterTerm, VolumeOwner, VolumesRequest};
 use skep_proto::{Error, Result};
-use skep_client::{HeldVolume, Volumes, term};
-use skep_docker::json::volume::owner_word;
-use skep_proto::human;
 
-use super::ls::{owner_name, size};
-use super::warn_of_silent;
-use crate::cli::each::Each;
+use super::ls::{format_size, owner_name};
+use super::warn_of_unreachable_nodes;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session, parse};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Maximum length of an answer, bytes.
 const ANSWER_BYTES_MAX: u64 = 64;
@@ -47,7 +47,13 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             filters: filters.clone(),
             ..VolumesRequest::default()
         };
-        for line in client.volumes(request).await?.held.iter().filter_map(kept) {
+        for line in client
+            .volumes(request)
+            .await?
+            .held
+            .iter()
+            .filter_map(describe_kept_copy)
+        {
             ui.status(&line);
         }
     }
@@ -62,27 +68,27 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     let mut volumes = client.volumes(request).await?;
     volumes.held.retain(|held| held.volume.record.is_none());
-    warn_of_silent(ui, &volumes);
-    if !volumes.held.is_empty() && !args.force && !confirmed(ui, &volumes).await? {
+    warn_of_unreachable_nodes(ui, &volumes);
+    if !volumes.held.is_empty() && !args.force && !confirm_removal(ui, &volumes).await? {
         return Ok(());
     }
-    let (mut each, mut freed) = (Each::default(), 0_i64);
+    let (mut each, mut freed) = (BatchOutcome::default(), 0_i64);
     if !volumes.held.is_empty() {
         ui.status("Deleted Volumes:");
     }
     for (held, reference) in volumes.held.iter().zip(volumes.references()) {
         let removed = client.remove_volume(held).await;
-        if each.went(ui, removed).is_some() {
+        if each.record(ui, removed).is_some() {
             freed = freed.saturating_add(held.volume.size_bytes.unwrap_or(0));
             ui.line(&reference)?;
         }
     }
     ui.status(&format!("Total reclaimed space: {}", human::bytes(freed)));
-    each.end()
+    each.finish()
 }
 
 /// Says why a copy that no task needs at present is kept, and how to remove it.
-fn kept(held: &HeldVolume) -> Option<String> {
+fn describe_kept_copy(held: &HeldVolume) -> Option<String> {
     let record = held.volume.record.as_ref()?;
     let why = match (held.copy().map(|copy| copy.state()), held.volume.owner()) {
         (Some(State::Outdated), _) => "an outdated copy".to_owned(),
@@ -90,7 +96,7 @@ fn kept(held: &HeldVolume) -> Option<String> {
         (_, VolumeOwner::None) => "which no service has mounted yet".to_owned(),
         (_, state) => format!(
             "which belongs to the {} service {}",
-            owner_word(state),
+            owner_state_name(state),
             owner_name(record)
         ),
     };
@@ -101,7 +107,7 @@ fn kept(held: &HeldVolume) -> Option<String> {
 }
 
 /// Lists what is to be removed, and asks.
-async fn confirmed(ui: &mut Ui, volumes: &Volumes) -> Result<bool> {
+async fn confirm_removal(ui: &mut Ui, volumes: &Volumes) -> Result<bool> {
     let total = volumes
         .held
         .iter()
@@ -109,18 +115,18 @@ async fn confirmed(ui: &mut Ui, volumes: &Volumes) -> Result<bool> {
     let total = total.fold(0_i64, i64::saturating_add);
     ui.status("This will remove:");
     for held in &volumes.held {
-        let (name, size) = (&held.volume.name, size(held.volume.size_bytes));
+        let (name, size) = (&held.volume.name, format_size(held.volume.size_bytes));
         ui.status(&format!("  {name} on {}, {size}", held.node));
     }
     ui.status(&format!(
         "{} in total. Are you sure you want to continue? [y/N]",
         human::bytes(total)
     ));
-    answers_yes().await
+    read_confirmation().await
 }
 
 /// Reads the answer to a question from standard input.
-pub(in crate::cli) async fn answers_yes() -> Result<bool> {
+pub(in crate::cli) async fn read_confirmation() -> Result<bool> {
     let answer = tokio::task::spawn_blocking(|| {
         let mut answer = String::new();
         let stdin = std::io::stdin().lock();

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use clap_complete::ArgValueCandidates;
 use hyper::body::Bytes;
+use skep_client::{Client, ContainerMessage, ContainerStream, CopyHooks, VolumeCopyGuard, term};
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach::What;
@@ -17,14 +19,12 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 use tokio::runtime::Handle;
-use skep_client::{Care, Client, ContainerMessage, ContainerStream, Measures, term};
-use skep_proto::human;
 
-use super::restore::{Target, write};
-use crate::backup::{Content, Input, Origin, VOLUME};
-use crate::cli::swarm::backup::secret::Open;
+use super::restore::{RestoreTarget, upload_backup};
+use crate::backup::{Content, Input, VOLUME, VolumeBackupOrigin};
+use crate::cli::swarm::backup::secret::DecryptionFlags;
 use crate::cli::{CommandResult, Session, completion};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Maximum time without data from the manager that has the backup.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
@@ -43,7 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    open: Open,
+    open: DecryptionFlags,
     /// Node to restore the volume on [default: one that may run its tasks]
     #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(completion::nodes))]
     to: Option<String>,
@@ -69,7 +69,7 @@ pub struct Args {
 }
 
 impl Args {
-    fn status(&self, ui: &mut Ui, text: &str) {
+    fn print_status(&self, ui: &mut Ui, text: &str) {
         if !self.quiet {
             ui.status(text);
         }
@@ -86,7 +86,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         )
     })?;
     let node = match &args.from {
-        Some(node) => holder(&client, &record, node).await?,
+        Some(node) => find_copy_node(&client, &record, node).await?,
         None => restore(&args, ui, &client, &record).await?,
     };
     let used = client.change_volume(name, Action::UseCopy(UseCopy { node }));
@@ -95,9 +95,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let record = client.volume_record(name).await?.unwrap_or(record);
     let host = record.current().map_or("", |copy| &copy.hostname);
-    args.status(ui, &format!("Recovered volume {name} on {host}."));
-    let tasks = mounting(&client, &record).await?;
-    let lost = lost(&client, &tasks).await?;
+    args.print_status(ui, &format!("Recovered volume {name} on {host}."));
+    let tasks = tasks_mounting(&client, &record).await?;
+    let lost = lost_volumes(&client, &tasks).await?;
     for other in &lost {
         ui.warning(&format!(
             "its task also needs volume {other}, which is lost"
@@ -107,17 +107,17 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         ));
     }
     if lost.is_empty() && !args.detach {
-        let text = match until_running(&client, &record, &tasks).await? {
+        let text = match wait_until_running(&client, &record, &tasks).await? {
             Some(task) => format!("{task} runs on {host}."),
             None => "No task currently mounts it.".to_owned(),
         };
-        args.status(ui, &text);
+        args.print_status(ui, &text);
     }
     Ok(())
 }
 
 /// Returns the id of a node whose copy is to be used. Fails if that copy was never completed.
-async fn holder(client: &Client, record: &SwarmVolume, reference: &str) -> Result<String> {
+async fn find_copy_node(client: &Client, record: &SwarmVolume, reference: &str) -> Result<String> {
     let (node, name) = (client.node(reference).await?, &record.name);
     if record
         .copy_on(node.id())
@@ -127,7 +127,9 @@ async fn holder(client: &Client, record: &SwarmVolume, reference: &str) -> Resul
             "the copy of volume {name} on {} is incomplete",
             node.hostname()
         );
-        let hint = format!("wait for the move to finish, or retry the recovery: skep volume recover {name}");
+        let hint = format!(
+            "wait for the move to finish, or retry the recovery: skep volume recover {name}"
+        );
         return Err(Error::precondition(text).hint(hint));
     }
     Ok(node.id().to_owned())
@@ -141,7 +143,7 @@ async fn restore(
     record: &SwarmVolume,
 ) -> Result<String> {
     let name = &record.name;
-    let content = open(args, ui, client, record).await?;
+    let content = open_backup(args, ui, client, record).await?;
     let node = args.to.clone().unwrap_or_default();
     let begin = Action::BeginRecovery(BeginRecovery { node });
     let begun = client.change_volume(name, begin).await?;
@@ -150,39 +152,48 @@ async fn restore(
     }
     let node_id = begun.related.into_iter().next();
     let node_id = node_id.ok_or_else(|| Error::internal("the managers did not select a node"))?;
-    let target = Target {
+    let target = RestoreTarget {
         node: client.node(&node_id).await?.hostname().to_owned(),
         node_id,
         name: name.clone(),
         held: None,
     };
-    args.status(ui, &format!("Restoring it on {}.", target.node));
-    let mut care = Care::new(client, Measures::default(), None);
+    args.print_status(ui, &format!("Restoring it on {}.", target.node));
+    let mut care = VolumeCopyGuard::new(client, CopyHooks::default(), None);
     let written = tokio::select! {
-        written = write(client, &target, &mut care, content, ui, args.quiet) => written,
+        written = upload_backup(client, &target, &mut care, content, ui, args.quiet) => written,
         _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
     };
-    written.map_err(|error| if error.hint.is_empty() {
-error.hint(format!(
-            "volume {name} was not recovered; you can run the command again"
-        ))
-} else {
-error
-})?;
+    written.map_err(|error| {
+        if error.hint.is_empty() {
+            error.hint(format!(
+                "volume {name} was not recovered; you can run the command again"
+            ))
+        } else {
+            error
+        }
+    })?;
     Ok(target.node_id)
 }
 
 /// Opens the backup, checks its kind, key and volume, and says how old it is.
-async fn open(args: &Args, ui: &mut Ui, client: &Client, record: &SwarmVolume) -> Result<Content> {
+async fn open_backup(
+    args: &Args,
+    ui: &mut Ui,
+    client: &Client,
+    record: &SwarmVolume,
+) -> Result<Content> {
     let name = &record.name;
     let (input, recorded_at) = match (&args.file, &record.backup) {
-        (Some(path), _) => (Input::open_of(path, VOLUME)?, None),
+        (Some(path), _) => (Input::open_as(path, VOLUME)?, None),
         (None, Some(file)) => (
-            newest(client, name, file, ui.now_ns()).await?,
+            open_latest_backup(client, name, file, ui.now_ns()).await?,
             Some(file.at_ns),
         ),
         (None, None) => {
-            let error = Error::precondition(format!("the swarm has no record of a backup of volume {name}"));
+            let error = Error::precondition(format!(
+                "the swarm has no record of a backup of volume {name}"
+            ));
             return Err(error.hint(format!(
                 "specify one: skep volume recover {name} FILE; or start empty: skep volume \
                  abandon {name}"
@@ -190,10 +201,10 @@ async fn open(args: &Args, ui: &mut Ui, client: &Client, record: &SwarmVolume) -
         }
     };
     let is_stdin = args.file.as_deref() == Some(Path::new("-"));
-    let opener = args.open.opener(&input, is_stdin).await?;
-    let (origin, content) = blocking(move || {
+    let opener = args.open.opener_for(&input, is_stdin).await?;
+    let (origin, content) = run_blocking(move || {
         let mut content = input.content(opener.as_ref())?;
-        Ok((Origin::of(&mut content)?, content))
+        Ok((VolumeBackupOrigin::from_content(&mut content)?, content))
     })
     .await?;
     let file = content.name();
@@ -202,19 +213,21 @@ async fn open(args: &Args, ui: &mut Ui, client: &Client, record: &SwarmVolume) -
             "{file} is a backup of volume {}, not of {name}",
             origin.name
         );
-        return Err(Error::precondition(text).hint("nothing was changed; add --force to use it anyway"));
+        return Err(
+            Error::precondition(text).hint("nothing was changed; add --force to use it anyway")
+        );
     }
     let created = (origin.created > 0).then(|| origin.created.saturating_mul(1_000_000_000));
     let age = created.or(recorded_at).map_or_else(
         || "of unknown age".to_owned(),
         |at_ns| format!("created {}", human::ago(ui.now_ns(), at_ns).to_lowercase()),
     );
-    args.status(ui, &format!("Using {file}, {age}."));
+    args.print_status(ui, &format!("Using {file}, {age}."));
     Ok(content)
 }
 
 /// Opens the newest recorded backup: from a manager that has it, or from this machine.
-async fn newest(
+async fn open_latest_backup(
     client: &Client,
     name: &str,
     file: &VolumeBackupFile,
@@ -233,19 +246,19 @@ async fn newest(
         match client.reach_volumes(&file.node_id, asked).await {
             Ok(line) => {
                 let shown = format!("{path} on {}", line.names.hostname);
-                let remote = Box::new(Remote {
+                let remote = Box::new(RemoteFileReader {
                     runtime: Handle::current(),
                     line,
                     piece: Bytes::new(),
                     has_ended: false,
                 });
-                return blocking(move || Input::of(remote, shown, VOLUME)).await;
+                return run_blocking(move || Input::from_reader(remote, shown, VOLUME)).await;
             }
             Err(error) => error.message,
         }
     };
     if path.starts_with('/') && Path::new(path).is_file() {
-        return Input::open_of(Path::new(path), VOLUME);
+        return Input::open_as(Path::new(path), VOLUME);
     }
     let age = human::ago(now_ns, file.at_ns).to_lowercase();
     Err(Error::precondition(format!(
@@ -257,7 +270,7 @@ async fn newest(
     )))
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
@@ -265,7 +278,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// File that a manager sends, for a thread that may wait.
-struct Remote {
+struct RemoteFileReader {
     runtime: Handle,
     line: ContainerStream,
     /// Rest of the last chunk.
@@ -273,7 +286,7 @@ struct Remote {
     has_ended: bool,
 }
 
-impl Read for Remote {
+impl Read for RemoteFileReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() && !self.has_ended {
             let next = async { tokio::time::timeout(SILENCE_MAX, self.line.from.next()).await };
@@ -290,7 +303,7 @@ impl Read for Remote {
 }
 
 /// Returns the tasks of the volume's owner that mount it, ended ones included.
-async fn mounting(client: &Client, record: &SwarmVolume) -> Result<Vec<Task>> {
+async fn tasks_mounting(client: &Client, record: &SwarmVolume) -> Result<Vec<Task>> {
     if record.service_id.is_empty() {
         return Ok(Vec::new());
     }
@@ -306,7 +319,7 @@ async fn mounting(client: &Client, record: &SwarmVolume) -> Result<Vec<Task>> {
 }
 
 /// Returns the volumes of waiting tasks whose current copy is missing, or on a node that is lost.
-async fn lost(client: &Client, tasks: &[Task]) -> Result<Vec<String>> {
+async fn lost_volumes(client: &Client, tasks: &[Task]) -> Result<Vec<String>> {
     let live = tasks.iter().filter(|task| task.is_live());
     let names: BTreeSet<&String> = live.flat_map(|task| &task.volumes).collect();
     let mut lost = Vec::new();
@@ -329,7 +342,7 @@ async fn lost(client: &Client, tasks: &[Task]) -> Result<Vec<String>> {
 
 /// Waits until a task runs with the current copy. Returns its name; `None` if no task is to run.
 /// `before`: the tasks when the wait begins.
-async fn until_running(
+async fn wait_until_running(
     client: &Client,
     record: &SwarmVolume,
     before: &[Task],
@@ -343,7 +356,7 @@ async fn until_running(
     };
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
-        let tasks = match mounting(client, record).await {
+        let tasks = match tasks_mounting(client, record).await {
             Err(error) if error.is_retryable() => None,
             tasks => Some(tasks?),
         };

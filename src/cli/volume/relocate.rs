@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap_complete::ArgValueCandidates;
+use skep_client::{Client, HeldVolume};
+use skep_proto::human;
 use skep_proto::v1::volume_moved::Stage;
 use skep_proto::v1::{MoveVolumeRequest, VolumeMoved};
 use skep_proto::{Code, Error, Result};
-use skep_client::{Client, HeldVolume};
-use skep_proto::human;
 
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::{Progress, Ui};
@@ -48,7 +48,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     let mut progress = ui.progress(args.quiet);
     let moved = tokio::select! {
-        moved = persist(&client, request, &mut progress) => moved,
+        moved = follow_with_failover(&client, request, &mut progress) => moved,
         _ = tokio::signal::ctrl_c() => Err(
             Error::precondition("interrupted; the move continues in the background")
                 .hint(watch_hint(&held.volume.name)),
@@ -57,7 +57,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     progress.end();
     let moved = moved?;
     if !args.quiet {
-        ui.status(&told(&held, &moved, &args.node));
+        ui.status(&describe_move(&held, &moved, &args.node));
     }
     Ok(())
 }
@@ -66,7 +66,7 @@ fn watch_hint(name: &str) -> String {
     format!("skep volume ls --filter name={name} shows the state of the move")
 }
 
-fn told(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
+fn describe_move(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
     let (name, from) = (&held.volume.name, &held.node);
     let bytes = human::bytes(i64::try_from(moved.bytes).unwrap_or(i64::MAX));
     let text = format!("Moved volume {name} from {from} to {to}: {bytes}");
@@ -85,14 +85,14 @@ fn told(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
 }
 
 /// Follows the move to its end, and continues it through another manager if one is lost.
-async fn persist(
+async fn follow_with_failover(
     client: &Client,
     request: MoveVolumeRequest,
     progress: &mut Progress<'_>,
 ) -> Result<VolumeMoved> {
     let mut heard = Instant::now();
     loop {
-        let error = match follow(client, &request, progress, &mut heard).await {
+        let error = match follow_move(client, &request, progress, &mut heard).await {
             Ok(moved) => return Ok(moved),
             Err(error) => error,
         };
@@ -106,7 +106,7 @@ async fn persist(
     }
 }
 
-async fn follow(
+async fn follow_move(
     client: &Client,
     request: &MoveVolumeRequest,
     progress: &mut Progress<'_>,

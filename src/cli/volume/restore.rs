@@ -4,21 +4,21 @@ use std::path::{Path, PathBuf};
 
 use clap_complete::ArgValueCandidates;
 use hyper::body::Bytes;
+use skep_client::{Client, ContainerMessage, HeldVolume, VolumeCopyGuard, split_volume};
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{AdoptVolume, NodeState, SwarmVolume, VolumeKind, WriteVolume};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
-use skep_client::{Care, Client, ContainerMessage, HeldVolume, split_volume};
-use skep_proto::human;
 
-use super::backup::Shown;
-use super::care::{Flags, to_stderr};
-use crate::backup::{Content, Input, Origin, VOLUME};
-use crate::cli::swarm::backup::secret::Open;
+use super::backup::CopyProgress;
+use super::task_flags::{Flags, to_stderr};
+use crate::backup::{Content, Input, VOLUME, VolumeBackupOrigin};
+use crate::cli::swarm::backup::secret::DecryptionFlags;
 use crate::cli::{CommandResult, Session, completion};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Chunks of the file that wait to be sent.
 const PIECES_MAX: usize = 2;
@@ -32,7 +32,7 @@ pub struct Args {
     #[command(flatten)]
     care: Flags,
     #[command(flatten)]
-    open: Open,
+    open: DecryptionFlags,
     /// Print nothing but errors and warnings
     #[arg(long, short)]
     quiet: bool,
@@ -45,7 +45,7 @@ pub struct Args {
 }
 
 /// Where the volume is, or is to be.
-pub(super) struct Target {
+pub(super) struct RestoreTarget {
     pub node_id: String,
     pub node: String,
     pub name: String,
@@ -54,36 +54,40 @@ pub(super) struct Target {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let target = target(&client, &current(&client, &args.volume).await?).await?;
-    let input = Input::open_of(&args.file, VOLUME)?;
+    let target = find_target(&client, &qualify_reference(&client, &args.volume).await?).await?;
+    let input = Input::open_as(&args.file, VOLUME)?;
     let is_stdin = args.file == Path::new("-");
-    let opener = args.open.opener(&input, is_stdin).await?;
+    let opener = args.open.opener_for(&input, is_stdin).await?;
     let mut content = input.content(opener.as_ref())?;
-    Origin::of(&mut content)?;
-    let mut care = Care::new(&client, args.care.into(), target.held.clone());
+    VolumeBackupOrigin::from_content(&mut content)?;
+    let mut care = VolumeCopyGuard::new(&client, args.care.into(), target.held.clone());
     if let Some(container) = care.leaves_running() {
         return Err(Error::precondition(format!(
             "volume {} is in use: {container} is running",
             target.name
         ))
-        .hint("use --stop to stop its tasks during the restore and restart them with the restored \
-             data")
+        .hint(
+            "use --stop to stop its tasks during the restore and restart them with the restored \
+             data",
+        )
         .into());
     }
     let written = tokio::select! {
-        written = write(&client, &target, &mut care, content, ui, args.quiet) => written,
+        written = upload_backup(&client, &target, &mut care, content, ui, args.quiet) => written,
         _ = tokio::signal::ctrl_c() => Err(Error::precondition("interrupted")),
     };
     // Before the tasks may start again.
     if written.is_ok() {
-        adopt(ui, &client, &target).await;
+        adopt_restored_copy(ui, &client, &target).await;
     }
     let ended = care.end(to_stderr(ui)).await;
-    let bytes = written.map_err(|error| if error.hint.is_empty() {
-error.hint(format!("volume {} is unchanged", target.name))
-} else {
-error
-})?;
+    let bytes = written.map_err(|error| {
+        if error.hint.is_empty() {
+            error.hint(format!("volume {} is unchanged", target.name))
+        } else {
+            error
+        }
+    })?;
     ended?;
     if !args.quiet {
         ui.status(&format!(
@@ -97,7 +101,7 @@ error
 }
 
 /// Adds the node of the current copy to a reference that names none, if the volume has a single one.
-async fn current(client: &Client, reference: &str) -> Result<String> {
+async fn qualify_reference(client: &Client, reference: &str) -> Result<String> {
     let record = match split_volume(reference) {
         (None, name) => client.volume_record(name).await?,
         (Some(_), _) => None,
@@ -120,8 +124,8 @@ async fn current(client: &Client, reference: &str) -> Result<String> {
 }
 
 /// Tells the swarm where the restored data is. Warns if its tasks will not use it.
-async fn adopt(ui: &mut Ui, client: &Client, target: &Target) {
-    let Target { name, node, .. } = target;
+async fn adopt_restored_copy(ui: &mut Ui, client: &Client, target: &RestoreTarget) {
+    let RestoreTarget { name, node, .. } = target;
     let adopt = Action::Adopt(AdoptVolume {
         node: target.node_id.clone(),
         ..AdoptVolume::default()
@@ -149,10 +153,10 @@ async fn adopt(ui: &mut Ui, client: &Client, target: &Target) {
 }
 
 /// Finds the volume, or the node on which it is to be created.
-async fn target(client: &Client, reference: &str) -> Result<Target> {
+async fn find_target(client: &Client, reference: &str) -> Result<RestoreTarget> {
     let missing = match client.volume(reference, false).await {
         Ok(held) => {
-            return Ok(Target {
+            return Ok(RestoreTarget {
                 node_id: held.node_id.clone(),
                 node: held.node.clone(),
                 name: held.volume.name.clone(),
@@ -169,7 +173,7 @@ async fn target(client: &Client, reference: &str) -> Result<Target> {
         nodes.retain(|n| is_it(n.id(), n.hostname()));
     }
     match nodes.as_slice() {
-        [node] => Ok(Target {
+        [node] => Ok(RestoreTarget {
             node_id: node.id().to_owned(),
             node: node.hostname().to_owned(),
             name: name.to_owned(),
@@ -182,10 +186,10 @@ async fn target(client: &Client, reference: &str) -> Result<Target> {
 }
 
 /// Sends the backup to the node. Returns its compressed size.
-pub(super) async fn write(
+pub(super) async fn upload_backup(
     client: &Client,
-    target: &Target,
-    care: &mut Care<'_>,
+    target: &RestoreTarget,
+    care: &mut VolumeCopyGuard<'_>,
     content: Content,
     ui: &mut Ui,
     quiet: bool,
@@ -200,17 +204,17 @@ pub(super) async fn write(
         .reach_volumes(&target.node_id, What::WriteVolume(write))
         .await?;
     let (out, mut pieces) = mpsc::channel(PIECES_MAX);
-    let read = tokio::task::spawn_blocking(move || read(content, &out));
-    let mut shown = Shown::new(ui.progress(quiet), &target.name);
+    let read = tokio::task::spawn_blocking(move || read_chunks(content, &out));
+    let mut shown = CopyProgress::new(ui.progress(quiet), &target.name);
     let (to, mut bytes) = (line.to, 0_i64);
     let sent = async {
         while let Some(piece) = pieces.recv().await {
             bytes += i64::try_from(piece.len()).unwrap_or(0);
-            if to.data(piece).await.is_err() {
+            if to.send_data(piece).await.is_err() {
                 // The node's answer says why.
                 return std::future::pending().await;
             }
-            shown.bytes(bytes);
+            shown.set_bytes(bytes);
         }
         read.await
             .map_err(|e| Error::internal(format!("failed to read the backup: {e}")))??;
@@ -239,7 +243,7 @@ pub(super) async fn write(
 }
 
 /// Passes the file on in chunks.
-fn read(mut content: Content, out: &mpsc::Sender<Bytes>) -> Result<()> {
+fn read_chunks(mut content: Content, out: &mpsc::Sender<Bytes>) -> Result<()> {
     while let Some(piece) = content.piece()? {
         // The node has refused it, and says why.
         if out.blocking_send(piece.into()).is_err() {

@@ -1,12 +1,12 @@
 //! `skep volume rm`
 
 use clap_complete::ArgValueCandidates;
+use skep_client::{Client, split_volume};
 use skep_proto::v1::DiscardVolume;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::{Code, Result};
-use skep_client::{Client, split_volume};
 
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -28,30 +28,30 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for name in &args.volumes {
         let removed = remove(ui, &client, name).await;
         let is_gone = |code| code == Code::NotFound;
         if args.force && removed.as_ref().is_err_and(|error| is_gone(error.code())) {
             continue;
         }
-        if each.went(ui, removed).is_some() {
+        if each.record(ui, removed).is_some() {
             ui.line(name)?;
         }
     }
-    each.end()
+    each.finish()
 }
 
 async fn remove(ui: &mut Ui, client: &Client, reference: &str) -> Result<()> {
     let found = client.volume_copies(reference, false).await;
     let found = found.and_then(|copies| {
-        let held = copies.volumes.clone().only(reference)?;
-        Ok((copies.unreachable(&held).is_none(), held))
+        let held = copies.volumes.clone().into_single(reference)?;
+        Ok((copies.unreachable_reason(&held).is_none(), held))
     });
     let (node, name) = split_volume(reference);
     let unknown = match found {
         Ok((true, held)) => return client.remove_volume(&held).await,
-        Ok((false, held)) => return discard(ui, client, name, &held.node_id).await,
+        Ok((false, held)) => return discard_copies(ui, client, name, &held.node_id).await,
         Err(error) if error.code() == Code::NotFound => error,
         Err(error) => return Err(error),
     };
@@ -60,18 +60,18 @@ async fn remove(ui: &mut Ui, client: &Client, reference: &str) -> Result<()> {
         return Err(client.with_similar_volumes(unknown, reference).await);
     };
     let Some(node) = node else {
-        return discard(ui, client, name, "").await;
+        return discard_copies(ui, client, name, "").await;
     };
     let mut copies = record.copies.iter();
     match copies.find(|copy| copy.node_id == node || copy.hostname.eq_ignore_ascii_case(node)) {
-        Some(copy) => discard(ui, client, name, &copy.node_id).await,
+        Some(copy) => discard_copies(ui, client, name, &copy.node_id).await,
         None => Err(unknown),
     }
 }
 
 /// Has the managers remove a node's copy, or without a node the whole volume, and says what happens
 /// to the files.
-async fn discard(ui: &mut Ui, client: &Client, name: &str, node_id: &str) -> Result<()> {
+async fn discard_copies(ui: &mut Ui, client: &Client, name: &str, node_id: &str) -> Result<()> {
     let record = client.volume_record(name).await?;
     let copy = record.as_ref().and_then(|record| record.copy_on(node_id));
     let discard = Action::Discard(DiscardVolume {
@@ -91,7 +91,9 @@ async fn discard(ui: &mut Ui, client: &Client, name: &str, node_id: &str) -> Res
              the files stay on that host until you run docker volume rm {name} there."
         ),
         _ => {
-            format!("The copy of {name} on {node} will be deleted as soon as that node is reachable.")
+            format!(
+                "The copy of {name} on {node} will be deleted as soon as that node is reachable."
+            )
         }
     });
     Ok(())

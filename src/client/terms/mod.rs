@@ -22,7 +22,7 @@ pub enum Terms {
     /// The command line, with the flags that were typed.
     Flags(BTreeSet<String>),
     /// A compose file, with its services by their names in the swarm.
-    Compose(BTreeMap<String, Written>),
+    Compose(BTreeMap<String, ComposeService>),
     /// Docker's API.
     Docker,
     /// Kubernetes' API.
@@ -31,7 +31,7 @@ pub enum Terms {
 
 /// A service as a compose file has it.
 #[derive(Debug, Clone, Default)]
-pub struct Written {
+pub struct ComposeService {
     /// Its keys, such as `deploy` and `deploy.replicas`.
     pub keys: BTreeSet<String>,
     /// Names of its sidecars and init containers, in the order of its spec.
@@ -40,28 +40,28 @@ pub struct Written {
 
 impl Terms {
     /// Returns the terms of a command line with these arguments.
-    pub fn flags(args: impl IntoIterator<Item = String>) -> Self {
+    pub fn from_args(args: impl IntoIterator<Item = String>) -> Self {
         let flags = args.into_iter().filter(|arg| arg.starts_with("--"));
         let names = flags.filter_map(|flag| flag.split('=').next().map(str::to_owned));
         Self::Flags(names.collect())
     }
 
     /// Translates an error about a field; `None` if it is about none that the table has.
-    pub fn error(&self, error: &Error) -> Option<Error> {
+    pub fn translate_error(&self, error: &Error) -> Option<Error> {
         let service = error.object.strip_prefix("service ").unwrap_or_default();
         let (field, "") = path::parse(&error.field) else {
             return None;
         };
-        let term = self.term(service, &field)?;
+        let term = self.term_for_path(service, &field)?;
         let translate = |text: &str| {
-            path::replace(text, |other| {
-                let found = self.term(service, other)?;
+            path::replace_paths(text, |other| {
+                let found = self.term_for_path(service, other)?;
                 // Another entry of the same list.
                 Some(if found == term && other != field.as_slice() {
-format!("another entry of {found}")
-} else {
-found
-})
+                    format!("another entry of {found}")
+                } else {
+                    found
+                })
             })
         };
         Some(Error {
@@ -73,18 +73,18 @@ found
     }
 
     /// Translates a warning about a service, and names the service unless the warning does.
-    pub fn warning(&self, service: &str, warning: &str) -> String {
-        let text = path::replace(warning, |path| self.term(service, path));
+    pub fn translate_warning(&self, service: &str, warning: &str) -> String {
+        let text = path::replace_paths(warning, |path| self.term_for_path(service, path));
         let mentions = ["service", "of"].map(|word| format!("{word} {service} "));
         if service.is_empty() || mentions.iter().any(|mention| text.contains(mention)) {
-text
-} else {
-format!("service {service}: {text}")
-}
+            text
+        } else {
+            format!("service {service}: {text}")
+        }
     }
 
-    fn term(&self, service: &str, path: &[Segment<'_>]) -> Option<String> {
-        let rows = rows(path)?;
+    fn term_for_path(&self, service: &str, path: &[Segment<'_>]) -> Option<String> {
+        let rows = rows_for_path(path)?;
         let (row, (_, subscript)) = (rows.last()?, path.last()?);
         let written = match self {
             Self::Compose(services) => services.get(service),
@@ -92,9 +92,11 @@ format!("service {service}: {text}")
         };
         let mut term = match self {
             Self::Docker => return Some(docker_path(&rows, path)),
-            Self::Kube => choose(&row.kube, |_| None),
-            Self::Flags(typed) => choose(&row.flags, |term| typed_flag(typed, term)),
-            Self::Compose(_) => choose(&row.keys, |key| written?.has(key).then(|| key.to_owned())),
+            Self::Kube => choose_alternative(&row.kube, |_| None),
+            Self::Flags(typed) => choose_alternative(&row.flags, |term| typed_flag(typed, term)),
+            Self::Compose(_) => choose_alternative(&row.keys, |key| {
+                written?.has_key(key).then(|| key.to_owned())
+            }),
         };
         // Indexes are dropped: a list of a spec is merged from several flags, keys and files.
         if let Some(key) = subscript.strip_prefix("[\"") {
@@ -111,9 +113,9 @@ format!("service {service}: {text}")
     }
 }
 
-impl Written {
+impl ComposeService {
     /// Whether the service has the key, or the list whose entries have it.
-    fn has(&self, key: &str) -> bool {
+    fn has_key(&self, key: &str) -> bool {
         let top = key.split('.').next().unwrap_or(key);
         let is_section = matches!(top, "deploy" | "x-skep");
         self.keys.contains(if is_section { key } else { top })
@@ -121,7 +123,7 @@ impl Written {
 }
 
 /// Returns the row of each segment of a path; `None` if the table lacks one.
-fn rows(path: &[Segment<'_>]) -> Option<Vec<&'static Row>> {
+fn rows_for_path(path: &[Segment<'_>]) -> Option<Vec<&'static Row>> {
     let mut key = String::new();
     let rows = path.iter().map(|(name, _)| {
         key = match key.as_str() {
@@ -136,13 +138,13 @@ fn rows(path: &[Segment<'_>]) -> Option<Vec<&'static Row>> {
 }
 
 /// Returns those of the alternatives that were `typed`, or else the first.
-fn choose(alternatives: &str, typed: impl Fn(&str) -> Option<String>) -> String {
+fn choose_alternative(alternatives: &str, typed: impl Fn(&str) -> Option<String>) -> String {
     let found: Vec<String> = alternatives.split(',').filter_map(typed).collect();
     if found.is_empty() {
-alternatives.split(',').take(1).collect()
-} else {
-found.join(" or ")
-}
+        alternatives.split(',').take(1).collect()
+    } else {
+        found.join(" or ")
+    }
 }
 
 /// Returns a term such as `--mount source` with its flag as it was typed.

@@ -23,10 +23,10 @@ fn subscript_len(text: &str) -> usize {
         return 0;
     };
     let len = if inner.starts_with('"') {
-quoted_len(inner)
-} else {
-inner.bytes().take_while(u8::is_ascii_digit).count()
-};
+        quoted_len(inner)
+    } else {
+        inner.bytes().take_while(u8::is_ascii_digit).count()
+    };
     match inner.as_bytes().get(len) {
         Some(b']') => len + 2,
         _ => 0,
@@ -47,7 +47,10 @@ fn quoted_len(text: &str) -> usize {
 
 /// Replaces the paths in a message for which `term` returns something. Values in quotes stay as they
 /// are, and so do plain words, except for the other field of a conflict.
-pub(super) fn replace(mut text: &str, term: impl Fn(&[Segment<'_>]) -> Option<String>) -> String {
+pub(super) fn replace_paths(
+    mut text: &str,
+    term: impl Fn(&[Segment<'_>]) -> Option<String>,
+) -> String {
     let mut out = String::with_capacity(text.len());
     while let Some(first) = text.chars().next() {
         let mut len = first.len_utf8();

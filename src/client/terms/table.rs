@@ -42,10 +42,10 @@ fn parse(text: &str) -> BTreeMap<String, Row> {
         let row = Row {
             flags: or(flags, &parent.flags),
             keys: if keys.starts_with('.') {
-format!("{}{keys}", parent.keys)
-} else {
-or(keys, &parent.keys)
-},
+                format!("{}{keys}", parent.keys)
+            } else {
+                or(keys, &parent.keys)
+            },
             docker: or(docker, &pascal_case(name.trim_end_matches("_ns"))),
             kube: or(kube, &parent.kube),
         };

@@ -3,11 +3,11 @@ use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 use super::*;
 
 fn flags(line: &str) -> Terms {
-    Terms::flags(line.split(' ').map(str::to_owned))
+    Terms::from_args(line.split(' ').map(str::to_owned))
 }
 
 fn compose(keys: &[&str]) -> Terms {
-    let written = Written {
+    let written = ComposeService {
         keys: keys.iter().map(|key| (*key).to_owned()).collect(),
         companions: vec!["proxy".to_owned()],
     };
@@ -16,7 +16,7 @@ fn compose(keys: &[&str]) -> Terms {
 
 fn term(terms: &Terms, field: &str) -> Option<String> {
     let error = Error::invalid(field, "is wrong").on("service shop_web");
-    terms.error(&error).map(|error| error.field)
+    terms.translate_error(&error).map(|error| error.field)
 }
 
 /// Returns the paths of all fields of a message, with `prefix` in front.
@@ -57,7 +57,8 @@ fn every_field_of_a_spec_has_terms() {
 
 #[test]
 fn every_flag_of_the_table_exists() {
-    let help = include_str!("../../cli/tests/snapshots/skep__cli__tests__help__the_whole_help.snap");
+    let help =
+        include_str!("../../cli/tests/snapshots/skep__cli__tests__help__the_whole_help.snap");
     let words = help.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
     let known: BTreeSet<&str> = words.filter(|word| word.starts_with("--")).collect();
     let terms = TABLE.values().flat_map(|row| row.flags.split([',', ' ']));
@@ -74,7 +75,7 @@ fn every_key_of_a_service_is_in_the_manual() {
     let manual = include_str!("../../../docs/stacks.md").replace("[]", "");
     let mut unknown = BTreeSet::new();
     for path in paths("ServiceSpec", "") {
-        let rows = rows(&path::parse(&path).0).unwrap();
+        let rows = rows_for_path(&path::parse(&path).0).unwrap();
         for term in rows.last().unwrap().keys.split(',') {
             let key = term.split(' ').next().unwrap().replace("NAME", "*");
             let is_listed = |start: &str| {
@@ -93,7 +94,8 @@ fn every_key_of_a_service_is_in_the_manual() {
 
 #[test]
 fn every_json_field_of_a_service_exists() {
-    let snapshot = include_str!("../../docker/json/snapshots/skep_docker__json__every_field__service.snap");
+    let snapshot =
+        include_str!("../../docker/json/snapshots/skep_docker__json__every_field__service.snap");
     let mut unknown = BTreeSet::new();
     for path in paths("ServiceSpec", "") {
         let term = term(&Terms::Docker, &path).unwrap();
@@ -168,7 +170,7 @@ fn fields_within_a_message_are_translated_and_values_are_not() {
     let text = "update.monitor_ns is \"update.order\" (task.placement.max_replicas), in a/update.order, \
                 update.order-1, update.ü or an update.";
     assert_eq!(
-        compose(&[]).warning("shop_web", text),
+        compose(&[]).translate_warning("shop_web", text),
         "service shop_web: deploy.update_config.monitor is \"update.order\" \
          (deploy.placement.max_replicas_per_node), in a/update.order, update.order-1, update.ü or an \
          update."
@@ -182,7 +184,7 @@ fn fields_within_a_message_are_translated_and_values_are_not() {
     ] {
         let message = format!("has it, as does {other}");
         let error = Error::invalid("endpoint.ports[1].published_port", message);
-        let error = flags("").error(&error).unwrap();
+        let error = flags("").translate_error(&error).unwrap();
         assert_eq!(
             error.to_string(),
             format!("--publish: has it, as does {expected}")

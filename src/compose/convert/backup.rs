@@ -8,9 +8,9 @@ use crate::skep;
 
 /// Adds the backups of each volume to the services that mount it. One that only reads what another
 /// one writes has nothing to add.
-pub fn add(project: &Project<'_>, services: &mut [DesiredService]) -> Result<()> {
+pub fn add_backups(project: &Project<'_>, services: &mut [DesiredService]) -> Result<()> {
     for (key, view) in project.volumes.entries() {
-        let Some(mut backup) = skep::backup(&view.get("x-skep").get("backup"))? else {
+        let Some(mut backup) = skep::read_backup(&view.get("x-skep").get("backup"))? else {
             continue;
         };
         backup.volume = project.full_name(key, &view);

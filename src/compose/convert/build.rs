@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::canonical::is_elsewhere;
+use crate::canonical::is_remote_context;
 use crate::view::View;
 
 /// Build section of a service.
@@ -30,8 +30,8 @@ pub struct Build {
 
 impl Build {
     /// Reads a service's build section, if there is one.
-    pub(super) fn of(view: &View<'_>) -> Option<Self> {
-        view.is_there().then(|| Self {
+    pub(super) fn from_view(view: &View<'_>) -> Option<Self> {
+        view.is_present().then(|| Self {
             context: match view.get("context").text() {
                 context if context.is_empty() => ".".to_owned(),
                 context => context,
@@ -42,20 +42,20 @@ impl Build {
             network: view.get("network").text(),
             args: view.get("args").pairs(),
             labels: view.get("labels").pairs(),
-            no_cache: view.get("no_cache").flag(),
-            pull: view.get("pull").flag(),
+            no_cache: view.get("no_cache").is_true(),
+            pull: view.get("pull").is_true(),
         })
     }
 
     /// Returns the arguments of `docker build` that build and tag `image`.
-    pub fn words(&self, image: &str) -> Vec<String> {
+    pub fn docker_args(&self, image: &str) -> Vec<String> {
         let mut words = vec!["build".to_owned(), "--tag".to_owned(), image.to_owned()];
         let mut flag = |name: &str, value: &str| {
             words.extend([format!("--{name}"), value.to_owned()]);
         };
         if !self.inline.is_empty() {
             flag("file", "-");
-        } else if is_elsewhere(&self.context) && !self.dockerfile.is_empty() {
+        } else if is_remote_context(&self.context) && !self.dockerfile.is_empty() {
             flag("file", &self.dockerfile);
         } else if !self.dockerfile.is_empty() {
             // Docker resolves the path against its working directory, not the context.
@@ -70,10 +70,10 @@ impl Build {
         for (name, pairs) in [("build-arg", &self.args), ("label", &self.labels)] {
             for (key, value) in pairs {
                 if value.is_empty() && name == "build-arg" {
-flag(name, key)
-} else {
-flag(name, &format!("{key}={value}"))
-}
+                    flag(name, key)
+                } else {
+                    flag(name, &format!("{key}={value}"))
+                }
             }
         }
         for (name, is_set) in [("no-cache", self.no_cache), ("pull", self.pull)] {
@@ -102,7 +102,7 @@ mod tests {
             ..Build::default()
         };
         assert_eq!(
-            build.words("web:1").join(" "),
+            build.docker_args("web:1").join(" "),
             "build --tag web:1 --file /srv/app/Dockerfile.prod --target run --build-arg V=1 \
              --build-arg HOME --label a=b --no-cache /srv/app"
         );
@@ -111,14 +111,17 @@ mod tests {
             inline: "FROM x".into(),
             ..Build::default()
         };
-        assert_eq!(inline.words("web").join(" "), "build --tag web --file - .");
+        assert_eq!(
+            inline.docker_args("web").join(" "),
+            "build --tag web --file - ."
+        );
         let elsewhere = Build {
             context: "https://host/app.git#main".into(),
             dockerfile: "ops/Dockerfile".into(),
             ..Build::default()
         };
         assert_eq!(
-            elsewhere.words("web").join(" "),
+            elsewhere.docker_args("web").join(" "),
             "build --tag web --file ops/Dockerfile https://host/app.git#main"
         );
     }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use skep_proto::suggest;
 use skep_proto::Result;
+use skep_proto::suggest;
 use skep_proto::v1::{Companion, CompanionKind, Condition, Dependency, TaskSpec};
 
 use super::{CompanionImage, DesiredService, Project, deploy};
@@ -26,11 +26,11 @@ const OF_THE_OWNER: &[&str] = &[
 const LEFT_OUT: &[&str] = &["restart", "scale", "logging", "platform"];
 
 /// Returns the service in whose tasks each further container runs, by the key of the container.
-pub fn owners(services: &View<'_>) -> Result<BTreeMap<String, String>> {
+pub fn find_owners(services: &View<'_>) -> Result<BTreeMap<String, String>> {
     let mut owners = BTreeMap::new();
     let count = services.entries().count();
     for (name, service) in services.entries() {
-        let Some(first) = joined(&service) else {
+        let Some(first) = joined_service(&service) else {
             continue;
         };
         // A container may join another one that has joined a third.
@@ -38,17 +38,17 @@ pub fn owners(services: &View<'_>) -> Result<BTreeMap<String, String>> {
         let mode = service.get("network_mode");
         loop {
             let found = services.get(owner);
-            if !found.is_there() {
+            if !found.is_present() {
                 let known: Vec<&str> = services.entries().map(|(name, _)| name).collect();
-                return Err(mode.wrong(suggest::unknown("service", owner, &known)));
+                return Err(mode.error(suggest::unknown("service", owner, &known)));
             }
-            match joined(&found) {
+            match joined_service(&found) {
                 None => break,
                 Some(next) => owner = next,
             }
             steps += 1;
             if steps > count {
-                return Err(mode.wrong("services join each other's networks in a cycle"));
+                return Err(mode.error("services join each other's networks in a cycle"));
             }
         }
         owners.insert(name.to_owned(), owner.to_owned());
@@ -57,12 +57,15 @@ pub fn owners(services: &View<'_>) -> Result<BTreeMap<String, String>> {
 }
 
 /// Returns the service whose network namespace this one joins.
-pub fn joined<'a>(service: &View<'a>) -> Option<&'a str> {
-    service.get("network_mode").word()?.strip_prefix(OF_SERVICE)
+pub fn joined_service<'a>(service: &View<'a>) -> Option<&'a str> {
+    service
+        .get("network_mode")
+        .as_str()?
+        .strip_prefix(OF_SERVICE)
 }
 
 /// Adds the container `name` to the tasks of its owner.
-pub fn add(
+pub fn add_to_owner(
     project: &Project<'_>,
     name: &str,
     view: &View<'_>,
@@ -70,24 +73,27 @@ pub fn add(
 ) -> Result<()> {
     for key in OF_THE_OWNER {
         let given = view.get(key);
-        if given.is_there() {
-            let of = joined(view).unwrap_or_default();
-            let message = format!("this container shares the network of {of}; set {key} there instead");
-            return Err(given.wrong(message));
+        if given.is_present() {
+            let of = joined_service(view).unwrap_or_default();
+            let message =
+                format!("this container shares the network of {of}; set {key} there instead");
+            return Err(given.error(message));
         }
     }
-    warn(project, name, view);
-    let container = project.container(name, view)?;
+    warn_ignored_keys(project, name, view);
+    let container = project.convert_container(name, view)?;
     let mut alone = TaskSpec::default();
-    let resources = deploy::resources(&mut alone, view)?;
+    let resources = deploy::convert_resources(&mut alone, view)?;
     if alone.gpus.is_some() || !alone.generic_resources.is_empty() {
         let place = view.get("deploy").get("resources").get("reservations");
-        return Err(place.wrong("GPUs and generic resources can only be reserved for the service's main container"));
+        return Err(place.error(
+            "GPUs and generic resources can only be reserved for the service's main container",
+        ));
     }
-    let role: Option<CompanionKind> = view.get("x-skep").get("role").choice()?;
+    let role: Option<CompanionKind> = view.get("x-skep").get("role").parse_enum()?;
     let own_name = view.get("x-skep").get("container");
     let companion = Companion {
-        name: own_name.word().unwrap_or(name).to_owned(),
+        name: own_name.as_str().unwrap_or(name).to_owned(),
         kind: role.unwrap_or_default().into(),
         container: Some(container.spec),
         resources,
@@ -102,11 +108,11 @@ pub fn add(
     Ok(())
 }
 
-fn warn(project: &Project<'_>, name: &str, view: &View<'_>) {
+fn warn_ignored_keys(project: &Project<'_>, name: &str, view: &View<'_>) {
     let deploy = view.get("deploy");
     let of_deploy = deploy.entries().map(|(key, _)| format!("deploy.{key}"));
     let of_deploy = of_deploy.filter(|key| key != "deploy.resources");
-    let others = LEFT_OUT.iter().filter(|key| view.get(key).is_there());
+    let others = LEFT_OUT.iter().filter(|key| view.get(key).is_present());
     let of_skep = view.get("x-skep");
     let of_skep = of_skep.entries().map(|(key, _)| key);
     let of_skep = of_skep.filter(|key| !["role", "container"].contains(key));
@@ -116,7 +122,7 @@ fn warn(project: &Project<'_>, name: &str, view: &View<'_>) {
         .chain(of_skep.map(|key| format!("x-skep.{key}")))
         .collect();
     if !keys.is_empty() {
-        let of = joined(view).unwrap_or_default();
+        let of = joined_service(view).unwrap_or_default();
         project.warnings.borrow_mut().push(format!(
             "{} is ignored ({name}): it runs in the tasks of {of}, whose settings apply",
             keys.join(", ")
@@ -126,7 +132,7 @@ fn warn(project: &Project<'_>, name: &str, view: &View<'_>) {
 
 /// Returns a service's dependencies with owners in place of their further containers, and with the
 /// dependencies of its own ones.
-pub fn dependencies(
+pub fn merge_dependencies(
     stack: &str,
     name: &str,
     all: &BTreeMap<String, Vec<Dependency>>,

@@ -7,48 +7,51 @@ use skep_proto::Result;
 use skep_proto::v1::{ContainerSpec, Device, DnsConfig, HealthCheck, Ulimit};
 
 use super::Project;
-use crate::parse::capabilities;
 use crate::parse;
+use crate::parse::capabilities;
+use crate::text;
 use crate::variables::{Rules, Source};
 use crate::view::View;
-use crate::text;
 
 /// Converts the container spec, without mounts, secrets and configs.
-pub fn container(project: &Project<'_>, view: &View<'_>) -> Result<ContainerSpec> {
+pub fn convert_container(project: &Project<'_>, view: &View<'_>) -> Result<ContainerSpec> {
     let (cap_add, cap_drop) =
-        capabilities::given(&view.get("cap_add").texts(), &view.get("cap_drop").texts());
+        capabilities::normalize_lists(&view.get("cap_add").texts(), &view.get("cap_drop").texts());
     let mut container = ContainerSpec {
         command: view.get("entrypoint").texts(),
         args: view.get("command").texts(),
-        env: environment(project, view)?,
+        env: convert_environment(project, view)?,
         dir: view.get("working_dir").text(),
         user: view.get("user").text(),
         groups: view.get("group_add").texts(),
         hostname: view.get("hostname").text(),
-        labels: labels(project, view)?,
-        tty: view.get("tty").flag(),
-        open_stdin: view.get("stdin_open").flag(),
-        read_only: view.get("read_only").flag(),
-        init: view.get("init").word().map(|word| word == "true"),
+        labels: convert_labels(project, view)?,
+        tty: view.get("tty").is_true(),
+        open_stdin: view.get("stdin_open").is_true(),
+        read_only: view.get("read_only").is_true(),
+        init: view.get("init").as_str().map(|word| word == "true"),
         stop_signal: view.get("stop_signal").text(),
-        stop_grace_period_ns: view.get("stop_grace_period").read(parse::duration)?,
-        health: health(&view.get("healthcheck"))?,
-        dns: dns(view),
+        stop_grace_period_ns: view.get("stop_grace_period").parse_with(parse::duration)?,
+        health: convert_health_check(&view.get("healthcheck"))?,
+        dns: convert_dns(view),
         cap_add,
         cap_drop,
         sysctls: view.get("sysctls").pairs().into_iter().collect(),
         isolation: view.get("isolation").text(),
-        oom_score_adj: view.get("oom_score_adj").number()?.unwrap_or_default(),
-        shm_size_bytes: view.get("shm_size").read(parse::size)?,
-        privileged: view.get("privileged").flag(),
+        oom_score_adj: view
+            .get("oom_score_adj")
+            .parse_number()?
+            .unwrap_or_default(),
+        shm_size_bytes: view.get("shm_size").parse_with(parse::size)?,
+        privileged: view.get("privileged").is_true(),
         ..ContainerSpec::default()
     };
     for item in view.get("extra_hosts").items() {
-        let entry = item.read(parse::host_entry)?;
+        let entry = item.parse_with(parse::host_entry)?;
         container.hosts.extend(entry.map(|e| e.0));
     }
     for item in view.get("security_opt").items() {
-        if let Some(option) = item.read(parse::security_option)? {
+        if let Some(option) = item.parse_with(parse::security_option)? {
             option.apply(container.privileges.get_or_insert_default());
         }
     }
@@ -60,29 +63,29 @@ pub fn container(project: &Project<'_>, view: &View<'_>) -> Result<ContainerSpec
         });
     }
     for (name, limit) in view.get("ulimits").entries() {
-        container.ulimits.push(ulimit(name, &limit)?);
+        container.ulimits.push(convert_ulimit(name, &limit)?);
     }
     Ok(container)
 }
 
 /// Merges environment files, then the service's own variables over them. A name without a value
 /// takes the caller's value; if there is none, the name is passed on alone.
-fn environment(project: &Project<'_>, view: &View<'_>) -> Result<Vec<String>> {
+fn convert_environment(project: &Project<'_>, view: &View<'_>) -> Result<Vec<String>> {
     let mut variables: BTreeMap<String, Option<String>> = BTreeMap::new();
     for file in view.get("env_file").items() {
-        let is_optional = file.get("required").word() == Some("false");
+        let is_optional = file.get("required").as_str() == Some("false");
         let own = view.get("environment");
         let outside = |name: &str| {
-            let here = || own.get(name).word().map(str::to_owned);
+            let here = || own.get(name).as_str().map(str::to_owned);
             let before = || variables.get(name).cloned().flatten();
             project.variable(name).or_else(here).or_else(before)
         };
         let path = file.get("path");
-        let found = pairs(project, &path, &file.get("format"), is_optional, &outside)?;
+        let found = read_env_file(project, &path, &file.get("format"), is_optional, &outside)?;
         variables.extend(found.into_iter().map(|(name, value)| (name, Some(value))));
     }
     for (name, value) in view.get("environment").entries() {
-        let value = match value.word() {
+        let value = match value.as_str() {
             Some(value) => Some(value.to_owned()),
             None => project.variable(name),
         };
@@ -95,19 +98,19 @@ fn environment(project: &Project<'_>, view: &View<'_>) -> Result<Vec<String>> {
     Ok(lines.collect())
 }
 
-fn labels(project: &Project<'_>, view: &View<'_>) -> Result<BTreeMap<String, String>> {
+fn convert_labels(project: &Project<'_>, view: &View<'_>) -> Result<BTreeMap<String, String>> {
     let mut labels = BTreeMap::new();
     for file in view.get("label_file").items() {
         let before = |name: &str| labels.get(name).cloned();
         let outside = |name: &str| project.variable(name).or_else(|| before(name));
-        let found = pairs(project, &file, &View::of(None, ""), false, &outside)?;
+        let found = read_env_file(project, &file, &View::new(None, ""), false, &outside)?;
         labels.extend(found);
     }
     labels.extend(view.get("labels").pairs());
     Ok(labels)
 }
 
-fn pairs(
+fn read_env_file(
     project: &Project<'_>,
     path: &View<'_>,
     format: &View<'_>,
@@ -120,10 +123,10 @@ fn pairs(
         Err(error) if is_optional && error.kind() == std::io::ErrorKind::NotFound => {
             return Ok(Vec::new());
         }
-        Err(error) => return Err(path.wrong(format!("{name}: {error}"))),
+        Err(error) => return Err(path.error(format!("{name}: {error}"))),
     };
-    let text = text::decode(data).map_err(|e| path.wrong(format!("{name}: {e}")))?;
-    let rules = format.read(|word| match word {
+    let text = text::decode(data).map_err(|e| path.error(format!("{name}: {e}")))?;
+    let rules = format.parse_with(|word| match word {
         "raw" => Ok(Rules::Plain),
         _ => Err(format!("unknown format {word:?}; only raw is supported")),
     })?;
@@ -136,19 +139,19 @@ fn pairs(
     source.read(&text)
 }
 
-fn health(view: &View<'_>) -> Result<Option<HealthCheck>> {
+fn convert_health_check(view: &View<'_>) -> Result<Option<HealthCheck>> {
     let none = || HealthCheck {
         test: vec!["NONE".into()],
         ..HealthCheck::default()
     };
-    if !view.is_there() {
+    if !view.is_present() {
         return Ok(None);
     }
-    if view.get("disable").flag() {
+    if view.get("disable").is_true() {
         return Ok(Some(none()));
     }
     let test = view.get("test");
-    let test = match test.word() {
+    let test = match test.as_str() {
         Some(line) => vec!["CMD-SHELL".to_owned(), line.to_owned()],
         None => test.texts(),
     };
@@ -162,21 +165,21 @@ fn health(view: &View<'_>) -> Result<Option<HealthCheck>> {
     {
         return Err(view
             .get("test")
-            .wrong("the list must start with NONE, CMD, CMD-SHELL, HTTP or TCP")
+            .error("the list must start with NONE, CMD, CMD-SHELL, HTTP or TCP")
             .hint("use a string to run the command in a shell"));
     }
-    let time = |key| view.get(key).read(parse::duration);
+    let time = |key| view.get(key).parse_with(parse::duration);
     Ok(Some(HealthCheck {
         test,
         interval_ns: time("interval")?.unwrap_or_default(),
         timeout_ns: time("timeout")?.unwrap_or_default(),
-        retries: view.get("retries").number()?.unwrap_or_default(),
+        retries: view.get("retries").parse_number()?.unwrap_or_default(),
         start_period_ns: time("start_period")?.unwrap_or_default(),
         start_interval_ns: time("start_interval")?.unwrap_or_default(),
     }))
 }
 
-fn dns(view: &View<'_>) -> Option<DnsConfig> {
+fn convert_dns(view: &View<'_>) -> Option<DnsConfig> {
     let dns = DnsConfig {
         nameservers: view.get("dns").texts(),
         search: view.get("dns_search").texts(),
@@ -185,13 +188,13 @@ fn dns(view: &View<'_>) -> Option<DnsConfig> {
     (dns != DnsConfig::default()).then_some(dns)
 }
 
-fn ulimit(name: &str, view: &View<'_>) -> Result<Ulimit> {
-    let text = match view.word() {
+fn convert_ulimit(name: &str, view: &View<'_>) -> Result<Ulimit> {
+    let text = match view.as_str() {
         Some(both) => format!("{name}={both}"),
-        None => match (view.get("soft").word(), view.get("hard").word()) {
+        None => match (view.get("soft").as_str(), view.get("hard").as_str()) {
             (Some(soft), Some(hard)) => format!("{name}={soft}:{hard}"),
-            _ => return Err(view.wrong("expected a number, or soft and hard")),
+            _ => return Err(view.error("expected a number, or soft and hard")),
         },
     };
-    parse::ulimit(&text).map_err(|e| view.wrong(e))
+    parse::ulimit(&text).map_err(|e| view.error(e))
 }

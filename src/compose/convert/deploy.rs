@@ -7,8 +7,8 @@ use skep_proto::v1::{
     UpdateConfig,
 };
 
-use crate::parse::{MODES, mode as parse_mode};
 use crate::parse;
+use crate::parse::{MODES, parse_mode};
 use crate::view::View;
 
 /// Fills in all parts of the spec except the container. Returns whether the file sets the number of
@@ -16,73 +16,76 @@ use crate::view::View;
 pub fn apply(spec: &mut ServiceSpec, view: &View<'_>) -> Result<bool> {
     let deploy = view.get("deploy");
     let mode = deploy.get("mode");
-    let word = mode.word().unwrap_or("replicated");
+    let word = mode.as_str().unwrap_or("replicated");
     if !MODES.contains(&word) {
-        return Err(mode.wrong(format!("{word:?} is not one of {}", MODES.join(", "))));
+        return Err(mode.error(format!("{word:?} is not one of {}", MODES.join(", "))));
     }
     let (replicas, scale) = (deploy.get("replicas"), view.get("scale"));
-    let count = match replicas.number::<u64>()? {
+    let count = match replicas.parse_number::<u64>()? {
         Some(count) => Some(count),
-        None => scale.number::<u64>()?,
+        None => scale.parse_number::<u64>()?,
     };
-    let place = if replicas.is_there() {
+    let place = if replicas.is_present() {
         &replicas
     } else {
         &scale
     };
-    spec.mode = Some(parse_mode(word, count).map_err(|e| place.wrong(e.message))?);
-    spec.update = rollout(&deploy.get("update_config"))?;
-    spec.rollback = rollout(&deploy.get("rollback_config"))?;
+    spec.mode = Some(parse_mode(word, count).map_err(|e| place.error(e.message))?);
+    spec.update = convert_update_config(&deploy.get("update_config"))?;
+    spec.rollback = convert_update_config(&deploy.get("rollback_config"))?;
     let mut ports = Vec::new();
     for item in view.get("ports").items() {
-        ports.push(port(&item)?);
+        ports.push(convert_port(&item)?);
     }
-    let endpoint_mode = deploy.get("endpoint_mode").choice()?;
+    let endpoint_mode = deploy.get("endpoint_mode").parse_enum()?;
     spec.endpoint = Some(EndpointSpec {
         ports,
         mode: endpoint_mode.unwrap_or(EndpointMode::Vip).into(),
         ..EndpointSpec::default()
     });
     let task = spec.task.get_or_insert_default();
-    task.resources = resources(task, view)?;
-    task.restart = restart(view)?;
-    task.placement = placement(view)?;
+    task.resources = convert_resources(task, view)?;
+    task.restart = convert_restart_policy(view)?;
+    task.placement = convert_placement(view)?;
     let logging = view.get("logging");
-    task.log_driver = logging.is_there().then(|| LogDriver {
+    task.log_driver = logging.is_present().then(|| LogDriver {
         name: logging.get("driver").text(),
         options: logging.get("options").pairs().into_iter().collect(),
     });
     Ok(count.is_some())
 }
 
-fn rollout(view: &View<'_>) -> Result<Option<UpdateConfig>> {
-    if !view.is_there() {
+fn convert_update_config(view: &View<'_>) -> Result<Option<UpdateConfig>> {
+    if !view.is_present() {
         return Ok(None);
     }
     let mut config = UpdateConfig {
         // Without a default of 1, the unset field would be 0, which means all at once.
-        parallelism: view.get("parallelism").number()?.unwrap_or(1),
-        delay_ns: view.get("delay").read(parse::duration)?.unwrap_or_default(),
-        monitor_ns: view.get("monitor").read(parse::duration)?,
+        parallelism: view.get("parallelism").parse_number()?.unwrap_or(1),
+        delay_ns: view
+            .get("delay")
+            .parse_with(parse::duration)?
+            .unwrap_or_default(),
+        monitor_ns: view.get("monitor").parse_with(parse::duration)?,
         max_failure_ratio: view
             .get("max_failure_ratio")
-            .read(parse::ratio)?
+            .parse_with(parse::ratio)?
             .unwrap_or_default(),
         ..UpdateConfig::default()
     };
-    if let Some(action) = view.get("failure_action").choice()? {
+    if let Some(action) = view.get("failure_action").parse_enum()? {
         config.set_failure_action(action);
     }
-    if let Some(order) = view.get("order").choice()? {
+    if let Some(order) = view.get("order").parse_enum()? {
         config.set_order(order);
     }
     Ok(Some(config))
 }
 
-fn port(view: &View<'_>) -> Result<PortConfig> {
+fn convert_port(view: &View<'_>) -> Result<PortConfig> {
     let bind = view.get("host_ip").text();
     let number = |key| {
-        view.get(key).read(|text| {
+        view.get(key).parse_with(|text| {
             text.parse::<u16>()
                 .map(u32::from)
                 .map_err(|_| format!("{text} is not a port from 1 to 65535"))
@@ -98,36 +101,44 @@ fn port(view: &View<'_>) -> Result<PortConfig> {
         },
         ..PortConfig::default()
     };
-    if let Some(protocol) = view.get("protocol").choice()? {
+    if let Some(protocol) = view.get("protocol").parse_enum()? {
         port.set_protocol(protocol);
     }
-    if let Some(mode) = view.get("mode").choice()? {
+    if let Some(mode) = view.get("mode").parse_enum()? {
         port.set_mode(mode);
     }
     let version = view.get("x-skep").get("proxy_protocol");
-    port.proxy_protocol = version.read(parse::proxy_protocol)?.unwrap_or_default();
+    port.proxy_protocol = version
+        .parse_with(parse::proxy_protocol)?
+        .unwrap_or_default();
     Ok(port)
 }
 
 /// Reads the resources from `deploy`, else from the older keys of the service itself.
-pub fn resources(task: &mut TaskSpec, view: &View<'_>) -> Result<Option<ResourceRequirements>> {
+pub fn convert_resources(
+    task: &mut TaskSpec,
+    view: &View<'_>,
+) -> Result<Option<ResourceRequirements>> {
     let resources = view.get("deploy").get("resources");
     let (limits, reservations) = (resources.get("limits"), resources.get("reservations"));
     let mut made = ResourceRequirements::default();
     let either =
-        |a: View<'_>, b: &str, parse: fn(&str) -> parse::Parsed<i64>| match a.read(parse)? {
+        |a: View<'_>, b: &str, parse: fn(&str) -> parse::Parsed<i64>| match a.parse_with(parse)? {
             Some(value) => Ok(Some(value)),
-            None => view.get(b).read(parse),
+            None => view.get(b).parse_with(parse),
         };
     let memory = either(limits.get("memory"), "mem_limit", parse::size)?;
     let cpus = either(limits.get("cpus"), "cpus", parse::cpus)?;
-    let pids = match limits.get("pids").number::<i64>()? {
+    let pids = match limits.get("pids").parse_number::<i64>()? {
         Some(pids) => Some(pids),
         // In compose files, -1 means no limit.
-        None => view.get("pids_limit").number::<i64>()?.filter(|n| *n >= 0),
+        None => view
+            .get("pids_limit")
+            .parse_number::<i64>()?
+            .filter(|n| *n >= 0),
     };
-    let swap = swap(&view.get("memswap_limit"), memory)?;
-    let swappiness = view.get("mem_swappiness").number()?;
+    let swap = swap_limit(&view.get("memswap_limit"), memory)?;
+    let swappiness = view.get("mem_swappiness").parse_number()?;
     if cpus.is_some()
         || memory.is_some()
         || pids.is_some()
@@ -141,7 +152,7 @@ pub fn resources(task: &mut TaskSpec, view: &View<'_>) -> Result<Option<Resource
         limits.swap_bytes = swap;
         limits.swappiness = swappiness;
     }
-    let cpus = reservations.get("cpus").read(parse::cpus)?;
+    let cpus = reservations.get("cpus").parse_with(parse::cpus)?;
     let memory = either(reservations.get("memory"), "mem_reservation", parse::size)?;
     if cpus.is_some() || memory.is_some() {
         let reservations = made.reservations.get_or_insert_default();
@@ -151,12 +162,12 @@ pub fn resources(task: &mut TaskSpec, view: &View<'_>) -> Result<Option<Resource
     for item in reservations.get("generic_resources").items() {
         let discrete = item.get("discrete_resource_spec");
         let (kind, value) = (discrete.get("kind"), discrete.get("value"));
-        if !(kind.is_there() && value.is_there()) {
-            return Err(item.wrong("expected discrete_resource_spec with kind and value"));
+        if !(kind.is_present() && value.is_present()) {
+            return Err(item.error("expected discrete_resource_spec with kind and value"));
         }
         task.generic_resources.push(GenericResource {
             kind: kind.text(),
-            count: value.number()?.unwrap_or_default(),
+            count: value.parse_number()?.unwrap_or_default(),
             names: Vec::new(),
         });
     }
@@ -165,21 +176,21 @@ pub fn resources(task: &mut TaskSpec, view: &View<'_>) -> Result<Option<Resource
         .items()
         .map(|device| (device, true))
         .chain(view.get("gpus").items().map(|gpu| (gpu, false)))
-        .map(|(device, has_to_say)| is_gpu(&device, has_to_say).map(|()| device))
+        .map(|(device, has_to_say)| check_is_gpu(&device, has_to_say).map(|()| device))
         .collect::<Result<_>>()?;
     task.gpus = match devices.as_slice() {
         [] => None,
-        [one] => Some(gpus(one)?),
+        [one] => Some(convert_gpus(one)?),
         [_, more, ..] => {
-            return Err(more.wrong("GPUs are requested twice; request them all in one entry"));
+            return Err(more.error("GPUs are requested twice; request them all in one entry"));
         }
     };
     Ok((made != ResourceRequirements::default()).then_some(made))
 }
 
 /// Returns the swap limit. Compose's value is the sum of memory and swap; Skep's is swap alone.
-fn swap(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
-    let Some(both) = view.read(parse::swap)?.flatten() else {
+fn swap_limit(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
+    let Some(both) = view.parse_with(parse::swap)?.flatten() else {
         return Ok(None);
     };
     match (both, memory) {
@@ -187,29 +198,31 @@ fn swap(view: &View<'_>, memory: Option<i64>) -> Result<Option<i64>> {
         // 0 counts as unset.
         (0, _) => Ok(None),
         (both, Some(memory)) if both >= memory => Ok(Some(both - memory)),
-        (_, Some(_)) => Err(view.wrong("must be at least the memory limit, because it is memory plus swap")),
-        (_, None) => Err(view.wrong("requires a memory limit, because it is memory plus swap")),
+        (_, Some(_)) => {
+            Err(view.error("must be at least the memory limit, because it is memory plus swap"))
+        }
+        (_, None) => Err(view.error("requires a memory limit, because it is memory plus swap")),
     }
 }
 
 /// Checks that a reserved device is a GPU, the only kind that can be reserved.
-fn is_gpu(view: &View<'_>, has_to_say: bool) -> Result<()> {
+fn check_is_gpu(view: &View<'_>, has_to_say: bool) -> Result<()> {
     let capabilities = view.get("capabilities").texts();
     let says_so = capabilities.iter().any(|c| c == "gpu" || c == "nvidia");
     if says_so || (capabilities.is_empty() && !has_to_say) {
         return Ok(());
     }
     Err(view
-        .wrong("only GPUs can be reserved: capabilities: [gpu]")
+        .error("only GPUs can be reserved: capabilities: [gpu]")
         .hint("for other devices, use generic_resources or the service's devices key"))
 }
 
-fn gpus(view: &View<'_>) -> Result<GpuRequest> {
+fn convert_gpus(view: &View<'_>) -> Result<GpuRequest> {
     let (count, ids) = (view.get("count"), view.get("device_ids").texts());
-    if count.is_there() && !ids.is_empty() {
-        return Err(view.wrong("count and device_ids are mutually exclusive"));
+    if count.is_present() && !ids.is_empty() {
+        return Err(view.error("count and device_ids are mutually exclusive"));
     }
-    let number = count.read(|word| match word {
+    let number = count.parse_with(|word| match word {
         "all" => Ok(-1),
         word => word
             .parse::<i64>()
@@ -227,24 +240,27 @@ fn gpus(view: &View<'_>) -> Result<GpuRequest> {
     })
 }
 
-fn restart(view: &View<'_>) -> Result<Option<RestartPolicy>> {
+fn convert_restart_policy(view: &View<'_>) -> Result<Option<RestartPolicy>> {
     let policy = view.get("deploy").get("restart_policy");
-    if policy.is_there() {
+    if policy.is_present() {
         let mut made = RestartPolicy {
-            delay_ns: policy.get("delay").read(parse::duration)?,
-            max_attempts: policy.get("max_attempts").number()?.unwrap_or_default(),
+            delay_ns: policy.get("delay").parse_with(parse::duration)?,
+            max_attempts: policy
+                .get("max_attempts")
+                .parse_number()?
+                .unwrap_or_default(),
             window_ns: policy
                 .get("window")
-                .read(parse::duration)?
+                .parse_with(parse::duration)?
                 .unwrap_or_default(),
             ..RestartPolicy::default()
         };
-        if let Some(condition) = policy.get("condition").choice()? {
+        if let Some(condition) = policy.get("condition").parse_enum()? {
             made.set_condition(condition);
         }
         return Ok(Some(made));
     }
-    let made = view.get("restart").read(|word| {
+    let made = view.get("restart").parse_with(|word| {
         let (word, most) = word.split_once(':').unwrap_or((word, "0"));
         let mut policy = RestartPolicy::default();
         policy.set_condition(match word {
@@ -265,30 +281,31 @@ fn restart(view: &View<'_>) -> Result<Option<RestartPolicy>> {
     Ok(made)
 }
 
-fn placement(view: &View<'_>) -> Result<Option<Placement>> {
+fn convert_placement(view: &View<'_>) -> Result<Option<Placement>> {
     let says = view.get("deploy").get("placement");
     let mut made = Placement {
         constraints: says.get("constraints").texts(),
         max_replicas: says
             .get("max_replicas_per_node")
-            .number()?
+            .parse_number()?
             .unwrap_or_default(),
         ..Placement::default()
     };
     for item in says.get("preferences").items() {
         let spread = item.get("spread");
         let label = spread
-            .word()
-            .ok_or_else(|| item.wrong("spread is missing"))?;
+            .as_str()
+            .ok_or_else(|| item.error("spread is missing"))?;
         made.spread_over.push(label.to_owned());
     }
-    made.platforms.extend(view.get("platform").read(platform)?);
+    made.platforms
+        .extend(view.get("platform").parse_with(parse_platform)?);
     Ok((made != Placement::default()).then_some(made))
 }
 
 /// Parses a platform such as `linux/amd64`; a variant after it is ignored, since the image
 /// determines it.
-fn platform(text: &str) -> Result<Platform, String> {
+fn parse_platform(text: &str) -> Result<Platform, String> {
     let mut parts = text.split('/');
     let (os, architecture) = match (parts.next(), parts.next()) {
         (Some(os), Some(architecture)) if !os.is_empty() => (os, architecture),

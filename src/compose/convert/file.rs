@@ -10,7 +10,7 @@ use crate::view::View;
 
 /// Secret or config that the stack creates.
 #[derive(Debug, Clone, PartialEq)]
-pub struct FileOf {
+pub struct DesiredFile {
     /// Whether it is a secret or a config.
     pub kind: Kind,
     /// Desired spec of the secret or config.
@@ -18,12 +18,12 @@ pub struct FileOf {
 }
 
 /// Converts an entry of the `secrets` or `configs` section; `None` if it is external.
-pub fn made(
+pub fn convert_file(
     project: &Project<'_>,
     kind: Kind,
     name: &str,
     view: &View<'_>,
-) -> Result<Option<FileOf>> {
+) -> Result<Option<DesiredFile>> {
     if is_external(view) {
         let more = [
             "file",
@@ -32,24 +32,26 @@ pub fn made(
             "labels",
             "template_driver",
         ];
-        if let Some(key) = more.into_iter().find(|key| view.get(key).is_there()) {
+        if let Some(key) = more.into_iter().find(|key| view.get(key).is_present()) {
             let message = "cannot be set on an external secret or config";
-            return Err(view.get(key).wrong(message));
+            return Err(view.get(key).error(message));
         }
         return Ok(None);
     }
     let sources = ["file", "content", "environment"];
     let given: Vec<&str> = sources
         .into_iter()
-        .filter(|key| view.get(key).is_there())
+        .filter(|key| view.get(key).is_present())
         .collect();
     let [source] = given.as_slice() else {
         let error = if given.is_empty() {
-view.wrong("has no content")
-} else {
-view.wrong(format!("cannot have {} together", given.join(" and ")))
-};
-        return Err(error.hint("set exactly one of file, content or environment, or external: true"));
+            view.error("has no content")
+        } else {
+            view.error(format!("cannot have {} together", given.join(" and ")))
+        };
+        return Err(
+            error.hint("set exactly one of file, content or environment, or external: true")
+        );
     };
     let from = view.get(source);
     let text = from.text();
@@ -57,20 +59,20 @@ view.wrong(format!("cannot have {} together", given.join(" and ")))
         "file" => project
             .files
             .read(Path::new(&text))
-            .map_err(|e| from.wrong(format!("{text}: {e}")))?,
+            .map_err(|e| from.error(format!("{text}: {e}")))?,
         "content" => text.into_bytes(),
         _ => project
             .variable(&text)
-            .ok_or_else(|| from.wrong(format!("the variable {text} is not set")))?
+            .ok_or_else(|| from.error(format!("the variable {text} is not set")))?
             .into_bytes(),
     };
     if data.is_empty() {
-        return Err(nothing_in(&from));
+        return Err(empty_content_error(&from));
     }
     let mut labels: std::collections::BTreeMap<_, _> =
         view.get("labels").pairs().into_iter().collect();
     labels.insert(NAMESPACE.to_owned(), project.name.to_owned());
-    Ok(Some(FileOf {
+    Ok(Some(DesiredFile {
         kind,
         spec: FileSpec {
             name: name.to_owned(),
@@ -81,6 +83,6 @@ view.wrong(format!("cannot have {} together", given.join(" and ")))
     }))
 }
 
-fn nothing_in(from: &View<'_>) -> Error {
-    from.wrong("the content is empty")
+fn empty_content_error(from: &View<'_>) -> Error {
+    from.error("the content is empty")
 }

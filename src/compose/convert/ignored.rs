@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::OF_THE_ENGINE;
-use super::companion::joined;
+use super::companion::joined_service;
 use crate::schema::{self, Shape};
 use crate::tree::{Node, Value};
 use crate::view::View;
@@ -20,7 +20,7 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
             continue;
         };
         match (key.ignored, key.shape) {
-            (Some(why), _) => note(&mut found, key.name, why, "the file"),
+            (Some(why), _) => record_key(&mut found, key.name, why, "the file"),
             (None, Shape::Names(shape)) => {
                 let entries = node.as_map().into_iter().flatten();
                 for (name, entry) in entries {
@@ -29,7 +29,7 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
                         "services" => "",
                         section => section,
                     };
-                    walk(&mut found, entry, shape, path, name);
+                    collect_ignored(&mut found, entry, shape, path, name);
                 }
             }
             _ => {}
@@ -46,7 +46,7 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
     let both: Vec<&str> = services
         .entries()
         .filter(|(_, s)| {
-            s.get("restart").is_there() && s.get("deploy").get("restart_policy").is_there()
+            s.get("restart").is_present() && s.get("deploy").get("restart_policy").is_present()
         })
         .map(|(name, _)| name)
         .collect();
@@ -57,8 +57,8 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
         ));
     }
     let elsewhere = services.entries().filter(|(_, service)| {
-        let mode = service.get("network_mode").word();
-        mode.is_some_and(|mode| !OF_THE_ENGINE.contains(&mode)) && joined(service).is_none()
+        let mode = service.get("network_mode").as_str();
+        mode.is_some_and(|mode| !OF_THE_ENGINE.contains(&mode)) && joined_service(service).is_none()
     });
     let elsewhere: Vec<&str> = elsewhere.map(|(name, _)| name).collect();
     if !elsewhere.is_empty() {
@@ -71,7 +71,7 @@ pub fn warnings(root: &View<'_>) -> Vec<String> {
     warnings
 }
 
-fn note<'a>(found: &mut IgnoredKeys<'a>, key: &str, why: &'static str, who: &'a str) {
+fn record_key<'a>(found: &mut IgnoredKeys<'a>, key: &str, why: &'static str, who: &'a str) {
     let entry = found.entry(key.to_owned());
     entry
         .or_insert_with(|| (why, BTreeSet::new()))
@@ -79,9 +79,17 @@ fn note<'a>(found: &mut IgnoredKeys<'a>, key: &str, why: &'static str, who: &'a 
         .insert(who);
 }
 
-fn walk<'a>(found: &mut IgnoredKeys<'a>, node: &Node, shape: &Shape, path: &str, who: &'a str) {
+fn collect_ignored<'a>(
+    found: &mut IgnoredKeys<'a>,
+    node: &Node,
+    shape: &Shape,
+    path: &str,
+    who: &'a str,
+) {
     match (&node.value, shape) {
-        (_, Shape::Short(_, inner) | Shape::Whole(inner)) => walk(found, node, inner, path, who),
+        (_, Shape::Short(_, inner) | Shape::Whole(inner)) => {
+            collect_ignored(found, node, inner, path, who)
+        }
         (Value::Map(entries), Shape::Keys(keys)) => {
             for (name, entry) in entries {
                 let Some(key) = keys.iter().find(|k| k.name == name) else {
@@ -92,20 +100,20 @@ fn walk<'a>(found: &mut IgnoredKeys<'a>, node: &Node, shape: &Shape, path: &str,
                     path => format!("{path}.{name}"),
                 };
                 match key.ignored {
-                    Some(why) if !entry.is_null() => note(found, &path, why, who),
+                    Some(why) if !entry.is_null() => record_key(found, &path, why, who),
                     Some(_) => {}
-                    None => walk(found, entry, key.shape, &path, who),
+                    None => collect_ignored(found, entry, key.shape, &path, who),
                 }
             }
         }
         (Value::Map(entries), Shape::Names(inner) | Shape::NamesOrList(inner)) => {
             for entry in entries.values() {
-                walk(found, entry, inner, path, who);
+                collect_ignored(found, entry, inner, path, who);
             }
         }
         (Value::Seq(items), Shape::List(inner, _) | Shape::OneOrList(inner, _)) => {
             for item in items {
-                walk(found, item, inner, path, who);
+                collect_ignored(found, item, inner, path, who);
             }
         }
         _ => {}

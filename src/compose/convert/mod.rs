@@ -19,14 +19,14 @@ use skep_proto::suggest;
 use skep_proto::v1::{ContainerSpec, FileReference, Kind, NetworkSpec, ServiceSpec};
 use skep_proto::{Error, Result};
 
+use self::network::Networks;
 use super::files::Files;
-use super::load::Loaded;
+use super::load::ComposeProject;
 use super::skep;
 use super::view::View;
-use self::network::Networks;
 
 pub use build::Build;
-pub use file::FileOf;
+pub use file::DesiredFile;
 pub use network::OF_THE_ENGINE;
 
 pub use skep_proto::names::STACK_LABEL as NAMESPACE;
@@ -41,7 +41,7 @@ pub struct Stack {
     /// Services in dependency order.
     pub services: Vec<DesiredService>,
     /// Secrets and configs to create.
-    pub files: Vec<FileOf>,
+    pub files: Vec<DesiredFile>,
     /// Networks to create for the stack's services.
     pub networks: Vec<NetworkSpec>,
     /// External secrets, configs and networks, which must exist already.
@@ -98,8 +98,8 @@ struct Project<'a> {
 }
 
 /// Converts a loaded file to the stack `name`.
-pub fn convert(name: &str, loaded: &Loaded, files: &dyn Files) -> Result<Stack> {
-    let root = View::of(Some(&loaded.tree), "");
+pub fn convert(name: &str, loaded: &ComposeProject, files: &dyn Files) -> Result<Stack> {
+    let root = View::new(Some(&loaded.tree), "");
     let mut stack = Stack {
         name: name.to_owned(),
         warnings: loaded.warnings.clone(),
@@ -122,7 +122,7 @@ pub fn convert(name: &str, loaded: &Loaded, files: &dyn Files) -> Result<Stack> 
     for (section, kind) in [("secrets", Kind::Secret), ("configs", Kind::Config)] {
         for (key, view) in root.get(section).entries() {
             let full = project.full_name(key, &view);
-            match file::made(&project, kind, &full, &view)? {
+            match file::convert_file(&project, kind, &full, &view)? {
                 Some(made) => stack.files.push(made),
                 None => stack.external.push((kind, full.clone())),
             }
@@ -139,31 +139,32 @@ pub fn convert(name: &str, loaded: &Loaded, files: &dyn Files) -> Result<Stack> 
         return Err(Error::invalid("services", "the file has no active service")
             .hint("use --profile to enable the services in a profile"));
     }
-    let containers = order::order(&services, &BTreeMap::new())?;
-    let owners = companion::owners(&services)?;
+    let containers = order::sort_by_dependencies(&services, &BTreeMap::new())?;
+    let owners = companion::find_owners(&services)?;
     let mut waits = BTreeMap::new();
     for name in &containers {
         let view = services.get(name);
-        let own = order::dependencies(project.name, &view.get("depends_on"))?;
+        let own = order::convert_dependencies(project.name, &view.get("depends_on"))?;
         waits.insert(name.clone(), own);
     }
-    for name in &order::order(&services, &owners)? {
-        let mut service = project.service(name, &services.get(name))?;
-        service.spec.depends_on = companion::dependencies(project.name, name, &waits, &owners);
+    for name in &order::sort_by_dependencies(&services, &owners)? {
+        let mut service = project.convert_service(name, &services.get(name))?;
+        service.spec.depends_on =
+            companion::merge_dependencies(project.name, name, &waits, &owners);
         for other in containers
             .iter()
             .filter(|other| owners.get(*other) == Some(name))
         {
-            companion::add(&project, other, &services.get(other), &mut service)?;
+            companion::add_to_owner(&project, other, &services.get(other), &mut service)?;
         }
         stack.services.push(service);
     }
-    backup::add(&project, &mut stack.services)?;
+    backup::add_backups(&project, &mut stack.services)?;
     stack.warnings.append(&mut project.warnings.take());
     let on_networks = services
         .entries()
         .filter(|(name, _)| !owners.contains_key(*name));
-    let (own, external) = project.networks.needed(on_networks.map(|(_, s)| s));
+    let (own, external) = project.networks.used_by(on_networks.map(|(_, s)| s));
     stack.networks = own;
     let external = external.into_iter().map(|name| (Kind::Network, name));
     stack.external.extend(external);
@@ -175,7 +176,7 @@ impl Project<'_> {
     /// Returns an entry's name in the swarm: `STACK_key`, unless it is external or sets a name.
     fn full_name(&self, key: &str, view: &View<'_>) -> String {
         let external = view.get("external");
-        let own = external.get("name").word().or(view.get("name").word());
+        let own = external.get("name").as_str().or(view.get("name").as_str());
         match own {
             Some(name) => name.to_owned(),
             None if is_external(view) => key.to_owned(),
@@ -188,7 +189,7 @@ impl Project<'_> {
         outside.or_else(|| self.variables.get(name).cloned())
     }
 
-    fn service(&self, name: &str, view: &View<'_>) -> Result<DesiredService> {
+    fn convert_service(&self, name: &str, view: &View<'_>) -> Result<DesiredService> {
         let mut spec = ServiceSpec {
             name: format!("{}_{name}", self.name),
             labels: view
@@ -203,7 +204,7 @@ impl Project<'_> {
             spec: container,
             build,
             must_build,
-        } = self.container(name, view)?;
+        } = self.convert_container(name, view)?;
         spec.labels
             .insert(NAMESPACE.to_owned(), self.name.to_owned());
         spec.labels
@@ -211,16 +212,14 @@ impl Project<'_> {
         let counted = deploy::apply(&mut spec, view)?;
         let task = spec.task.get_or_insert_default();
         task.container = Some(container);
-        task.networks = self.networks.of_service(name, view)?;
-        skep::apply(
-            &mut spec,
-            &view.get("x-skep"),
-            &|name| if self.services.get(name).is_there() {
-format!("{}_{name}", self.name)
-} else {
-name.to_owned()
-},
-        )?;
+        task.networks = self.networks.attachments_for(name, view)?;
+        skep::apply(&mut spec, &view.get("x-skep"), &|name| {
+            if self.services.get(name).is_present() {
+                format!("{}_{name}", self.name)
+            } else {
+                name.to_owned()
+            }
+        })?;
         Ok(DesiredService {
             spec,
             counted,
@@ -231,24 +230,24 @@ name.to_owned()
     }
 
     /// Converts the container of the service `name`.
-    fn container(&self, name: &str, view: &View<'_>) -> Result<Container> {
-        let build = Build::of(&view.get("build"));
+    fn convert_container(&self, name: &str, view: &View<'_>) -> Result<Container> {
+        let build = Build::from_view(&view.get("build"));
         let mut image = view.get("image").text();
         let must_build = image.trim().is_empty();
         if must_build {
             if build.is_none() {
                 return Err(view
-                    .wrong("image is missing")
+                    .error("image is missing")
                     .hint("set image, or set build to build one"));
             }
             image = format!("{}-{name}:latest", self.name);
         }
-        let mut spec = container::container(self, view)?;
+        let mut spec = container::convert_container(self, view)?;
         spec.labels
             .insert(NAMESPACE.to_owned(), self.name.to_owned());
-        spec.mounts = mount::mounts(self, view)?;
-        spec.secrets = self.references(&view.get("secrets"), &self.secrets)?;
-        spec.configs = self.references(&view.get("configs"), &self.configs)?;
+        spec.mounts = mount::convert_mounts(self, view)?;
+        spec.secrets = self.convert_references(&view.get("secrets"), &self.secrets)?;
+        spec.configs = self.convert_references(&view.get("configs"), &self.configs)?;
         spec.image = image;
         Ok(Container {
             spec,
@@ -258,7 +257,7 @@ name.to_owned()
     }
 
     /// Converts references to secrets or configs to their names in the swarm.
-    fn references(
+    fn convert_references(
         &self,
         view: &View<'_>,
         names: &BTreeMap<String, String>,
@@ -267,18 +266,18 @@ name.to_owned()
         for item in view.items() {
             let source = item.get("source");
             let key = source
-                .word()
-                .ok_or_else(|| item.wrong("source is missing"))?;
+                .as_str()
+                .ok_or_else(|| item.error("source is missing"))?;
             let Some(name) = names.get(key) else {
                 let known: Vec<&str> = names.keys().map(String::as_str).collect();
-                return Err(source.wrong(suggest::unknown("name", key, &known)));
+                return Err(source.error(suggest::unknown("name", key, &known)));
             };
             let mode = item
                 .get("mode")
-                .read(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))?;
+                .parse_with(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))?;
             references.push(FileReference {
                 name: name.clone(),
-                target: item.get("target").word().unwrap_or(key).to_owned(),
+                target: item.get("target").as_str().unwrap_or(key).to_owned(),
                 uid: item.get("uid").text(),
                 gid: item.get("gid").text(),
                 mode: mode.unwrap_or_default(),
@@ -292,5 +291,5 @@ name.to_owned()
 /// Whether the entry is external, so that the stack does not create it.
 fn is_external(view: &View<'_>) -> bool {
     let external = view.get("external");
-    external.flag() || external.get("name").is_there()
+    external.is_true() || external.get("name").is_present()
 }

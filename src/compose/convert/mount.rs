@@ -1,7 +1,7 @@
 //! Mounts: volumes, binds and tmpfs.
 
-use skep_proto::suggest;
 use skep_proto::Result;
+use skep_proto::suggest;
 use skep_proto::v1::{Mount, MountType};
 
 use super::{NAMESPACE, Project, is_external};
@@ -9,26 +9,28 @@ use crate::parse;
 use crate::view::View;
 
 /// Converts all mounts of a service.
-pub fn mounts(project: &Project<'_>, service: &View<'_>) -> Result<Vec<Mount>> {
+pub fn convert_mounts(project: &Project<'_>, service: &View<'_>) -> Result<Vec<Mount>> {
     let mut mounts = Vec::new();
     for view in service.get("volumes").items() {
-        mounts.push(mount(project, &view)?);
+        mounts.push(convert_mount(project, &view)?);
     }
     for view in service.get("tmpfs").items() {
-        let made = view.read(tmpfs)?;
+        let made = view.parse_with(parse_tmpfs)?;
         mounts.extend(made);
     }
     Ok(mounts)
 }
 
-fn mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
-    let kind = view.get("type").read(|word| match word {
+fn convert_mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
+    let kind = view.get("type").parse_with(|word| match word {
         "bind" => Ok(MountType::Bind),
         "volume" => Ok(MountType::Volume),
         "tmpfs" => Ok(MountType::Tmpfs),
         "npipe" => Err("npipe is only for Windows containers".to_owned()),
         "cluster" => Err("cluster volumes are not supported by this version".to_owned()),
-        "image" => Err("image mounts are not supported for services; use a volume or a config".into()),
+        "image" => {
+            Err("image mounts are not supported for services; use a volume or a config".into())
+        }
         _ => Err(format!("expected bind, volume or tmpfs, got {word:?}")),
     })?;
     let kind = kind.unwrap_or(MountType::Volume);
@@ -36,12 +38,12 @@ fn mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
         r#type: kind.into(),
         source: view.get("source").text(),
         target: view.get("target").text(),
-        read_only: view.get("read_only").flag(),
+        read_only: view.get("read_only").is_true(),
         consistency: view.get("consistency").text(),
         ..Mount::default()
     };
     if mount.target.is_empty() {
-        return Err(view.wrong("target is missing"));
+        return Err(view.error("target is missing"));
     }
     let part = match kind {
         MountType::Bind => "bind",
@@ -56,45 +58,45 @@ fn mount(project: &Project<'_>, view: &View<'_>) -> Result<Mount> {
         // Ignores `selinux`, which the short form sets for a named volume as well: `data:/data:z`.
         let meant = options.entries().any(|(key, _)| key != "selinux");
         if meant {
-            return Err(options.wrong(format!("requires type: {other}")));
+            return Err(options.error(format!("requires type: {other}")));
         }
     }
     let options = view.get(part);
     match kind {
-        MountType::Bind => bind(&mut mount, &options)?,
+        MountType::Bind => apply_bind_options(&mut mount, &options)?,
         MountType::Tmpfs => {
-            let size = options.get("size").read(parse::size)?;
+            let size = options.get("size").parse_with(parse::size)?;
             mount.tmpfs_size_bytes = size.unwrap_or_default();
-            mount.tmpfs_mode = octal(&options.get("mode"))?;
+            mount.tmpfs_mode = parse_octal_mode(&options.get("mode"))?;
             mount.tmpfs_options = options.get("options").texts().join(",");
         }
         MountType::Volume => {
-            mount.volume_no_copy = options.get("nocopy").flag();
+            mount.volume_no_copy = options.get("nocopy").is_true();
             mount.volume_subpath = options.get("subpath").text();
             mount.volume_labels = options.get("labels").pairs().into_iter().collect();
             if !mount.source.is_empty() {
-                named(project, &mut mount, view)?;
+                resolve_named_volume(project, &mut mount, view)?;
             }
         }
     }
     Ok(mount)
 }
 
-fn octal(view: &View<'_>) -> Result<u32> {
-    let mode = view.read(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))?;
+fn parse_octal_mode(view: &View<'_>) -> Result<u32> {
+    let mode = view.parse_with(|m| u32::from_str_radix(m, 8).map_err(|e| e.to_string()))?;
     Ok(mode.unwrap_or_default())
 }
 
-fn bind(mount: &mut Mount, options: &View<'_>) -> Result<()> {
+fn apply_bind_options(mount: &mut Mount, options: &View<'_>) -> Result<()> {
     mount.propagation = options.get("propagation").text();
-    mount.create_mountpoint = options.get("create_host_path").flag();
-    match options.get("recursive").word() {
+    mount.create_mountpoint = options.get("create_host_path").is_true();
+    match options.get("recursive").as_str() {
         None | Some("enabled") => {}
         Some("disabled") => mount.non_recursive = true,
         Some("writable") => mount.read_only_non_recursive = true,
         Some("readonly") => mount.read_only_force_recursive = true,
         Some(word) => {
-            return Err(options.get("recursive").wrong(format!(
+            return Err(options.get("recursive").error(format!(
                 "expected enabled, disabled, writable or readonly, got {word:?}"
             )));
         }
@@ -103,19 +105,22 @@ fn bind(mount: &mut Mount, options: &View<'_>) -> Result<()> {
 }
 
 /// Fills in a named volume from the file's `volumes` section.
-fn named(project: &Project<'_>, mount: &mut Mount, view: &View<'_>) -> Result<()> {
+fn resolve_named_volume(project: &Project<'_>, mount: &mut Mount, view: &View<'_>) -> Result<()> {
     let key = mount.source.clone();
     let volumes = project.volumes.node();
     if volumes.and_then(|volumes| volumes.get(&key)).is_none() {
         let known: Vec<&str> = project.volumes.entries().map(|(name, _)| name).collect();
         let message = suggest::unknown("volume", &key, &known);
         return Err(view
-            .wrong(message)
+            .error(message)
             .hint(format!("declare it under volumes: {key}:")));
     }
     let volume = project.volumes.get(&key);
     mount.source = project.full_name(&key, &volume);
-    let kind = volume.get("x-skep").get("kind").read(parse::volume_kind)?;
+    let kind = volume
+        .get("x-skep")
+        .get("kind")
+        .parse_with(parse::volume_kind)?;
     mount.set_volume_kind(kind.unwrap_or_default());
     if is_external(&volume) {
         return Ok(());
@@ -129,7 +134,7 @@ fn named(project: &Project<'_>, mount: &mut Mount, view: &View<'_>) -> Result<()
 }
 
 /// Parses a tmpfs mount such as `/run:size=64m,mode=1777,noexec`.
-fn tmpfs(text: &str) -> Result<Mount, String> {
+fn parse_tmpfs(text: &str) -> Result<Mount, String> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let mut mount = Mount {
         r#type: MountType::Tmpfs.into(),

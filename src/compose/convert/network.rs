@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_proto::suggest;
 use skep_proto::Result;
+use skep_proto::suggest;
 use skep_proto::v1::{NetworkAttachment, NetworkSpec, Subnet};
 
 use super::{NAMESPACE, is_external};
@@ -32,12 +32,12 @@ impl Networks {
         full_name: impl Fn(&str, &View<'_>) -> String,
     ) -> Result<Self> {
         let mut networks = Self::default();
-        let nothing = View::of(None, "networks.default");
+        let nothing = View::new(None, "networks.default");
         let is_said = section.entries().any(|(key, _)| key == DEFAULT);
         let implied = (!is_said).then_some((DEFAULT, nothing));
         for (key, view) in section.entries().chain(implied) {
             let name = full_name(key, &view);
-            if let Some(spec) = made(stack, &name, &view)? {
+            if let Some(spec) = convert_network(stack, &name, &view)? {
                 networks.own.insert(key.to_owned(), spec);
             }
             networks.names.insert(key.to_owned(), name);
@@ -46,30 +46,34 @@ impl Networks {
     }
 
     /// Returns the keys of a service's networks, each with its attachment options.
-    fn keys<'a>(service: &View<'a>) -> Vec<(&'a str, View<'a>)> {
+    fn service_networks<'a>(service: &View<'a>) -> Vec<(&'a str, View<'a>)> {
         let said: Vec<_> = service.get("networks").entries().collect();
         if said.is_empty() {
-vec![(DEFAULT, View::of(None, ""))]
-} else {
-said
-}
+            vec![(DEFAULT, View::new(None, ""))]
+        } else {
+            said
+        }
     }
 
     /// Returns the network attachments of a service's tasks. On each network they have the
     /// service's short name as an alias.
-    pub fn of_service(&self, name: &str, service: &View<'_>) -> Result<Vec<NetworkAttachment>> {
-        if let Some(mode) = own_mode(service) {
+    pub fn attachments_for(
+        &self,
+        name: &str,
+        service: &View<'_>,
+    ) -> Result<Vec<NetworkAttachment>> {
+        if let Some(mode) = engine_network_mode(service) {
             return Ok(vec![NetworkAttachment {
                 network: mode.to_owned(),
                 ..NetworkAttachment::default()
             }]);
         }
         let mut attachments = Vec::new();
-        for (key, view) in Self::keys(service) {
+        for (key, view) in Self::service_networks(service) {
             let Some(network) = self.names.get(key) else {
                 let known: Vec<&str> = self.names.keys().map(String::as_str).collect();
                 let networks = service.get("networks");
-                return Err(networks.wrong(suggest::unknown("network", key, &known)));
+                return Err(networks.error(suggest::unknown("network", key, &known)));
             };
             let is_the_engines = OF_THE_ENGINE.contains(&network.as_str());
             let mut aliases = view.get("aliases").texts();
@@ -80,7 +84,7 @@ said
             let of_tasks = chosen.get("ip").items();
             let mut addrs = Vec::new();
             for place in std::iter::once(view.get("ipv4_address")).chain(of_tasks) {
-                addrs.extend(place.read(parse::addresses)?.unwrap_or_default());
+                addrs.extend(place.parse_with(parse::addresses)?.unwrap_or_default());
             }
             attachments.push(NetworkAttachment {
                 network: network.clone(),
@@ -95,13 +99,17 @@ said
 
     /// Returns the networks that these services use: specs of those to create, and names of
     /// external ones.
-    pub fn needed<'a>(
+    pub fn used_by<'a>(
         self,
         services: impl Iterator<Item = View<'a>>,
     ) -> (Vec<NetworkSpec>, Vec<String>) {
         let mut used = BTreeSet::new();
-        for service in services.filter(|service| own_mode(service).is_none()) {
-            used.extend(Self::keys(&service).into_iter().map(|(key, _)| key));
+        for service in services.filter(|service| engine_network_mode(service).is_none()) {
+            used.extend(
+                Self::service_networks(&service)
+                    .into_iter()
+                    .map(|(key, _)| key),
+            );
         }
         let Self { names, mut own } = self;
         own.retain(|key, _| used.contains(key.as_str()));
@@ -116,13 +124,13 @@ said
 }
 
 /// Returns the engine's network that `network_mode` selects, if any.
-fn own_mode<'a>(service: &View<'a>) -> Option<&'a str> {
-    let mode = service.get("network_mode").word()?;
+fn engine_network_mode<'a>(service: &View<'a>) -> Option<&'a str> {
+    let mode = service.get("network_mode").as_str()?;
     OF_THE_ENGINE.contains(&mode).then_some(mode)
 }
 
 /// Converts an entry of the `networks` section; `None` if it is external.
-fn made(stack: &str, name: &str, view: &View<'_>) -> Result<Option<NetworkSpec>> {
+fn convert_network(stack: &str, name: &str, view: &View<'_>) -> Result<Option<NetworkSpec>> {
     if is_external(view) {
         let more = [
             "driver",
@@ -132,16 +140,18 @@ fn made(stack: &str, name: &str, view: &View<'_>) -> Result<Option<NetworkSpec>>
             "ipam",
             "labels",
         ];
-        if let Some(key) = more.into_iter().find(|key| view.get(key).is_there()) {
+        if let Some(key) = more.into_iter().find(|key| view.get(key).is_present()) {
             let message = "cannot be set on an external network";
-            return Err(view.get(key).wrong(message));
+            return Err(view.get(key).error(message));
         }
         return Ok(None);
     }
     let ipam = view.get("ipam");
     let driver = ipam.get("driver");
     if !["", "default"].contains(&driver.text().as_str()) {
-        return Err(driver.wrong("IPAM drivers are not supported, because managers assign addresses; remove this key"));
+        return Err(driver.error(
+            "IPAM drivers are not supported, because managers assign addresses; remove this key",
+        ));
     }
     let subnets = ipam.get("config").items().map(|config| Subnet {
         subnet: config.get("subnet").text(),
@@ -157,10 +167,10 @@ fn made(stack: &str, name: &str, view: &View<'_>) -> Result<Option<NetworkSpec>>
         labels,
         driver: view.get("driver").text(),
         options: view.get("driver_opts").pairs().into_iter().collect(),
-        internal: view.get("internal").flag(),
-        attachable: view.get("attachable").flag(),
+        internal: view.get("internal").is_true(),
+        attachable: view.get("attachable").is_true(),
         ingress: false,
-        ipv6: view.get("enable_ipv6").flag(),
+        ipv6: view.get("enable_ipv6").is_true(),
         subnets: subnets.collect(),
     }))
 }

@@ -15,10 +15,10 @@ const CONDITIONS: [(&str, Condition); 3] = [
 ];
 
 /// Converts the dependencies of a service.
-pub fn dependencies(stack: &str, view: &View<'_>) -> Result<Vec<Dependency>> {
+pub fn convert_dependencies(stack: &str, view: &View<'_>) -> Result<Vec<Dependency>> {
     let mut found = Vec::new();
     for (name, entry) in view.entries() {
-        let condition = entry.get("condition").read(|word| {
+        let condition = entry.get("condition").parse_with(|word| {
             let found = CONDITIONS.iter().find(|(w, _)| *w == word);
             found.map(|(_, c)| *c).ok_or_else(|| {
                 let words: Vec<&str> = CONDITIONS.iter().map(|(w, _)| *w).collect();
@@ -36,16 +36,19 @@ pub fn dependencies(stack: &str, view: &View<'_>) -> Result<Vec<Dependency>> {
 
 /// Returns the services' names in dependency order (topological sort). Those in `owners` run in the
 /// tasks of another service, which waits for what they wait for: only that one is returned.
-pub fn order(services: &View<'_>, owners: &BTreeMap<String, String>) -> Result<Vec<String>> {
-    fn task<'a>(owners: &'a BTreeMap<String, String>, name: &'a str) -> &'a str {
+pub fn sort_by_dependencies(
+    services: &View<'_>,
+    owners: &BTreeMap<String, String>,
+) -> Result<Vec<String>> {
+    fn owner_or_self<'a>(owners: &'a BTreeMap<String, String>, name: &'a str) -> &'a str {
         owners.get(name).map_or(name, String::as_str)
     }
     let mut waits: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (name, service) in services.entries() {
-        let own = task(owners, name);
+        let own = owner_or_self(owners, name);
         let others = service.get("depends_on").entries().map(|(other, _)| other);
-        let others = others.filter(|other| *other == name || task(owners, other) != own);
-        let others = others.map(|other| task(owners, other));
+        let others = others.filter(|other| *other == name || owner_or_self(owners, other) != own);
+        let others = others.map(|other| owner_or_self(owners, other));
         waits.entry(own).or_default().extend(others);
     }
     let mut order = Vec::new();
@@ -61,20 +64,22 @@ pub fn order(services: &View<'_>, owners: &BTreeMap<String, String>) -> Result<V
                 .iter()
                 .map(|name| services.get(name).get("depends_on"));
             let place = places
-                .find(View::is_there)
+                .find(View::is_present)
                 .unwrap_or_else(|| services.clone());
-            let error = place.wrong(format!(
+            let error = place.error(format!(
                 "dependency cycle among services {}",
                 names.join(", ")
             ));
-            return Err(if owners.values().any(|owner| waits.contains_key(&**owner)) {
-error.hint(
-                    "a service also inherits the dependencies of containers that join it with \
+            return Err(
+                if owners.values().any(|owner| waits.contains_key(&**owner)) {
+                    error.hint(
+                        "a service also inherits the dependencies of containers that join it with \
                      network_mode: service:NAME",
-                )
-} else {
-error
-});
+                    )
+                } else {
+                    error
+                },
+            );
         }
         for name in ready {
             waits.remove(name);

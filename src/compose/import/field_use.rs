@@ -12,7 +12,7 @@ use serde_json::{Error, Value};
 
 /// Step of a path to a value in a manifest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub enum PathStep {
     Key(String),
     Item(usize),
 }
@@ -29,30 +29,30 @@ pub struct FieldUse {
     was_asked: Cell<bool>,
     /// Whether the report omits everything inside this node.
     is_settled: Cell<bool>,
-    inner: RefCell<Vec<(Step, Rc<FieldUse>)>>,
+    inner: RefCell<Vec<(PathStep, Rc<FieldUse>)>>,
 }
 
 impl FieldUse {
     /// Returns the node that is being deserialized, marked as a field.
-    pub fn of_field() -> Rc<Self> {
+    pub fn current_field() -> Rc<Self> {
         let place = FIELD_USE.with_borrow(Rc::clone);
         place.is_field.set(true);
         place
     }
 
     /// Marks the field as read.
-    pub fn ask(&self) {
+    pub fn mark_read(&self) {
         self.was_asked.set(true);
     }
 
-    fn below(&self, step: Step) -> Rc<Self> {
+    fn child(&self, step: PathStep) -> Rc<Self> {
         let place = Rc::<Self>::default();
         self.inner.borrow_mut().push((step, place.clone()));
         place
     }
 
     /// Returns the path of the value at which deserializing failed, such as `parts[1].size`.
-    pub fn failure(self: Rc<Self>) -> String {
+    pub fn failure_path(self: Rc<Self>) -> String {
         let (mut path, mut place) = (String::new(), self);
         loop {
             let last = place.inner.borrow().last().cloned();
@@ -60,28 +60,28 @@ impl FieldUse {
                 return if path.is_empty() { ".".into() } else { path };
             };
             path = match step {
-                Step::Key(key) if path.is_empty() => key,
-                Step::Key(key) => format!("{path}.{key}"),
-                Step::Item(index) => format!("{path}[{index}]"),
+                PathStep::Key(key) if path.is_empty() => key,
+                PathStep::Key(key) => format!("{path}.{key}"),
+                PathStep::Item(index) => format!("{path}[{index}]"),
             };
             place = inner;
         }
     }
 
     /// Collects the paths of keys that the deserialized type has no field for.
-    pub fn ignored(&self, path: &mut Vec<Step>, found: &mut Vec<Vec<Step>>) {
+    pub fn collect_unknown(&self, path: &mut Vec<PathStep>, found: &mut Vec<Vec<PathStep>>) {
         if self.is_ignored.get() {
             found.push(path.clone());
         }
         for (step, place) in self.inner.borrow().iter() {
             path.push(step.clone());
-            place.ignored(path, found);
+            place.collect_unknown(path, found);
             path.pop();
         }
     }
 
     /// Collects the paths of unread fields, without descending into them.
-    pub fn unasked(&self, path: &mut Vec<Step>, found: &mut Vec<Vec<Step>>) {
+    pub fn collect_unread(&self, path: &mut Vec<PathStep>, found: &mut Vec<Vec<PathStep>>) {
         if self.is_field.get() && !self.was_asked.get() {
             found.push(path.clone());
             return;
@@ -91,7 +91,7 @@ impl FieldUse {
         }
         for (step, place) in self.inner.borrow().iter() {
             path.push(step.clone());
-            place.unasked(path, found);
+            place.collect_unread(path, found);
             path.pop();
         }
     }
@@ -112,8 +112,8 @@ pub struct Field<T> {
 impl<T> Field<T> {
     /// Omits the field and everything inside it from the report, because it has no effect here or
     /// has a remark of its own.
-    pub fn settle(&self) {
-        self.place.ask();
+    pub fn mark_handled(&self) {
+        self.place.mark_read();
         self.place.is_settled.set(true);
     }
 }
@@ -122,14 +122,14 @@ impl<T> Deref for Field<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        self.place.ask();
+        self.place.mark_read();
         &self.value
     }
 }
 
 impl<T> DerefMut for Field<T> {
     fn deref_mut(&mut self) -> &mut T {
-        self.place.ask();
+        self.place.mark_read();
         &mut self.value
     }
 }
@@ -163,7 +163,7 @@ where
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let place = FieldUse::of_field();
+        let place = FieldUse::current_field();
         Ok(Self {
             value: T::deserialize(deserializer)?,
             place,
@@ -176,12 +176,12 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
 /// Each deserializer that wraps it, or that it hands a visitor to, is compiled anew for every type of
 /// every manifest. It therefore records skipped keys and failures itself.
 #[derive(Debug, Clone)]
-pub struct Placed<'a> {
+pub struct TrackedValue<'a> {
     value: &'a Value,
     place: Rc<FieldUse>,
 }
 
-impl<'a> Placed<'a> {
+impl<'a> TrackedValue<'a> {
     /// Creates the root of a document. It must be deserialized before another root is created,
     /// since they share the thread-local node.
     pub fn root(value: &'a Value, place: &Rc<FieldUse>) -> Self {
@@ -192,7 +192,7 @@ impl<'a> Placed<'a> {
         }
     }
 
-    fn read<'de, S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
+    fn deserialize_seed<'de, S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
         FIELD_USE.with_borrow_mut(|place| place.clone_from(&self.place));
         let place = self.place.clone();
         let read = seed.deserialize(self);
@@ -201,16 +201,16 @@ impl<'a> Placed<'a> {
     }
 }
 
-impl<'de> Deserializer<'de> for Placed<'_> {
+impl<'de> Deserializer<'de> for TrackedValue<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
-            Value::Array(items) => visitor.visit_seq(Items {
+            Value::Array(items) => visitor.visit_seq(TrackedSeq {
                 place: self.place,
                 items: items.iter().enumerate(),
             }),
-            Value::Object(entries) => visitor.visit_map(Entries {
+            Value::Object(entries) => visitor.visit_map(TrackedMap {
                 place: self.place,
                 entries: entries.iter(),
                 next: None,
@@ -258,12 +258,12 @@ impl<'de> Deserializer<'de> for Placed<'_> {
     }
 }
 
-struct Items<'a> {
+struct TrackedSeq<'a> {
     place: Rc<FieldUse>,
     items: std::iter::Enumerate<std::slice::Iter<'a, Value>>,
 }
 
-impl<'de> SeqAccess<'de> for Items<'_> {
+impl<'de> SeqAccess<'de> for TrackedSeq<'_> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(
@@ -273,18 +273,20 @@ impl<'de> SeqAccess<'de> for Items<'_> {
         let Some((index, value)) = self.items.next() else {
             return Ok(None);
         };
-        let place = self.place.below(Step::Item(index));
-        Placed { value, place }.read(seed).map(Some)
+        let place = self.place.child(PathStep::Item(index));
+        TrackedValue { value, place }
+            .deserialize_seed(seed)
+            .map(Some)
     }
 }
 
-struct Entries<'a> {
+struct TrackedMap<'a> {
     place: Rc<FieldUse>,
     entries: serde_json::map::Iter<'a>,
     next: Option<(&'a String, &'a Value)>,
 }
 
-impl<'de> MapAccess<'de> for Entries<'_> {
+impl<'de> MapAccess<'de> for TrackedMap<'_> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(
@@ -300,10 +302,12 @@ impl<'de> MapAccess<'de> for Entries<'_> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
         let Some((key, value)) = self.next.take() else {
-            return Err(serde::de::Error::custom("a value was requested before its key"));
+            return Err(serde::de::Error::custom(
+                "a value was requested before its key",
+            ));
         };
-        let place = self.place.below(Step::Key(key.clone()));
-        Placed { value, place }.read(seed)
+        let place = self.place.child(PathStep::Key(key.clone()));
+        TrackedValue { value, place }.deserialize_seed(seed)
     }
 }
 
@@ -327,21 +331,21 @@ mod tests {
             "parts": [{"name": "b", "size": 4}, {"name": "c", "parts": [{"name": "d"}]}],
         });
         let root = Rc::default();
-        let thing = Thing::deserialize(Placed::root(&value, &root)).unwrap();
+        let thing = Thing::deserialize(TrackedValue::root(&value, &root)).unwrap();
         assert_eq!(*thing.size, Some(3));
         assert_eq!(thing.words.len(), 1);
         for part in &thing.parts {
             assert_eq!(part.name.len(), 1);
         }
         let mut found = Vec::new();
-        root.unasked(&mut Vec::new(), &mut found);
-        let key = |name: &str| Step::Key(name.to_owned());
+        root.collect_unread(&mut Vec::new(), &mut found);
+        let key = |name: &str| PathStep::Key(name.to_owned());
         assert_eq!(
             found,
             [
                 vec![key("name")],
-                vec![key("parts"), Step::Item(0), key("size")],
-                vec![key("parts"), Step::Item(1), key("parts")],
+                vec![key("parts"), PathStep::Item(0), key("size")],
+                vec![key("parts"), PathStep::Item(1), key("parts")],
             ]
         );
     }

@@ -21,7 +21,7 @@ impl Text {
     }
 
     /// Escapes a value of a container's environment, where `{{` would begin a template.
-    pub fn of_environment(text: &str) -> Self {
+    pub fn from_env_value(text: &str) -> Self {
         Self::from(text.replace("{{", "{{\"{{\"}}"))
     }
 
@@ -429,11 +429,11 @@ impl File {
                 ..Content::default()
             },
         };
-        let wanted = super::units::name(name);
+        let wanted = super::units::sanitize_name(name);
         if contents.get(&wanted) == Some(&content) {
             return wanted;
         }
-        let free = super::units::free_name(contents, name);
+        let free = super::units::unused_name(contents, name);
         contents.insert(free.clone(), content);
         free
     }

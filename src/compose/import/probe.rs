@@ -16,9 +16,9 @@ pub fn is_https(scheme: &str) -> bool {
 }
 
 /// Returns a health check that requests a URL and fails on an error status.
-pub fn http(scheme: &str, port: u16, path: &str) -> Vec<Text> {
+pub fn http_check(scheme: &str, port: u16, path: &str) -> Vec<Text> {
     if is_https(scheme) {
-        return tcp(port);
+        return tcp_check(port);
     }
     let slash = if path.starts_with('/') { "" } else { "/" };
     let path = format!("{slash}{}", utf8_percent_encode(path, NOT_IN_PATHS));
@@ -26,17 +26,17 @@ pub fn http(scheme: &str, port: u16, path: &str) -> Vec<Text> {
 }
 
 /// Returns a health check that opens a TCP connection.
-pub fn tcp(port: u16) -> Vec<Text> {
+pub fn tcp_check(port: u16) -> Vec<Text> {
     vec!["TCP".into(), port.to_string().into()]
 }
 
 /// Returns a health check that runs a line in the container's shell.
-pub fn shell(line: &str) -> Vec<Text> {
+pub fn shell_check(line: &str) -> Vec<Text> {
     vec!["CMD-SHELL".into(), line.into()]
 }
 
 /// Returns a health check that runs a program without a shell.
-pub fn program<T: AsRef<str>>(words: impl IntoIterator<Item = T>) -> Vec<Text> {
+pub fn exec_check<T: AsRef<str>>(words: impl IntoIterator<Item = T>) -> Vec<Text> {
     let words = words.into_iter().map(Text::from);
     std::iter::once("CMD".into()).chain(words).collect()
 }
@@ -50,11 +50,11 @@ mod tests {
         let words = |test: Vec<Text>| -> Vec<String> {
             test.iter().map(|word| word.as_str().to_owned()).collect()
         };
-        assert_eq!(words(http("http", 80, "")), ["HTTP", "80", "/"]);
+        assert_eq!(words(http_check("http", 80, "")), ["HTTP", "80", "/"]);
         assert_eq!(
-            words(http("HTTP", 80, "/a b\r\nX: ü")),
+            words(http_check("HTTP", 80, "/a b\r\nX: ü")),
             ["HTTP", "80", "/a%20b%0D%0AX:%20%C3%BC"]
         );
-        assert_eq!(words(http("HTTPS", 443, "/a")), ["TCP", "443"]);
+        assert_eq!(words(http_check("HTTPS", 443, "/a")), ["TCP", "443"]);
     }
 }

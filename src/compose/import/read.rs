@@ -10,13 +10,13 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAcces
 use serde_json::Value;
 use skep_proto::{Error, Result};
 
-use super::field_use::{FieldUse, Placed, Step};
+use super::field_use::{FieldUse, PathStep, TrackedValue};
 use super::remarks::Remarks;
 use crate::text;
 
 /// Rule for a key of a manifest that is not imported.
 #[derive(Debug, Clone, Copy)]
-pub struct LeftOut {
+pub struct UnsupportedKey {
     /// End of the key's path, without indexes.
     pub key: &'static str,
     /// Value that needs no remark: the other system's default, or `*` for any.
@@ -26,8 +26,8 @@ pub struct LeftOut {
 }
 
 /// Creates a rule for a key that needs no remark.
-pub const fn silent(key: &'static str, usual: &'static str) -> LeftOut {
-    LeftOut {
+pub const fn ignore_silently(key: &'static str, usual: &'static str) -> UnsupportedKey {
+    UnsupportedKey {
         key,
         usual,
         why: "",
@@ -35,8 +35,8 @@ pub const fn silent(key: &'static str, usual: &'static str) -> LeftOut {
 }
 
 /// Creates a rule for a key that always needs a remark.
-pub const fn told(key: &'static str, why: &'static str) -> LeftOut {
-    LeftOut {
+pub const fn with_remark(key: &'static str, why: &'static str) -> UnsupportedKey {
+    UnsupportedKey {
         key,
         usual: "",
         why,
@@ -44,7 +44,7 @@ pub const fn told(key: &'static str, why: &'static str) -> LeftOut {
 }
 
 /// Parses all documents of a YAML or JSON text.
-pub fn documents(text: &str) -> Result<Vec<Value>> {
+pub fn parse_documents(text: &str) -> Result<Vec<Value>> {
     // Kubernetes reads `defaultMode: 0644` as octal.
     let options = serde_saphyr::options! { legacy_octal_numbers: true };
     let found = serde_saphyr::from_multiple_with_options(text, options);
@@ -52,67 +52,71 @@ pub fn documents(text: &str) -> Result<Vec<Value>> {
         let error = error.without_snippet();
         let line = error.location().map_or(0, |l| l.line());
         let wrong = Error::invalid(format!("line {line}"), error.to_string());
-        match text::odd_blank(text, line) {
+        match text::describe_odd_whitespace(text, line) {
             Some(hint) => wrong.hint(hint),
             None => wrong,
         }
     })?;
-    Ok(found.into_iter().map(said).collect())
+    Ok(found.into_iter().map(strip_nulls).collect())
 }
 
 /// Removes null entries, which mean the same as absent ones.
-fn said(value: Value) -> Value {
+fn strip_nulls(value: Value) -> Value {
     match value {
         Value::Object(entries) => {
             let entries = entries.into_iter().filter(|(_, entry)| !entry.is_null());
-            Value::Object(entries.map(|(key, entry)| (key, said(entry))).collect())
+            Value::Object(
+                entries
+                    .map(|(key, entry)| (key, strip_nulls(entry)))
+                    .collect(),
+            )
         }
-        Value::Array(items) => Value::Array(items.into_iter().map(said).collect()),
+        Value::Array(items) => Value::Array(items.into_iter().map(strip_nulls).collect()),
         value => value,
     }
 }
 
 /// Deserializes one object whose fields are all imported; reports the other keys. `who` names the
 /// object in errors and remarks.
-pub fn object<T: DeserializeOwned>(
+pub fn read_object<T: DeserializeOwned>(
     value: &Value,
     who: &str,
-    known: &[LeftOut],
+    known: &[UnsupportedKey],
     remarks: &mut Remarks,
 ) -> Result<T> {
-    let mut objects = Objects::default();
+    let mut objects = ObjectReader::default();
     let object = objects.read(value, who)?;
     for reading in &mut objects.0 {
         reading.place = Rc::default();
     }
-    objects.tell(known, remarks);
+    objects.report_unused_keys(known, remarks);
     Ok(object)
 }
 
 /// Deserialized objects. At the end of an import, unknown keys and unread fields are reported.
 #[derive(Debug, Default)]
-pub struct Objects(Vec<Reading>);
+pub struct ObjectReader(Vec<TrackedObject>);
 
 #[derive(Debug)]
-struct Reading {
+struct TrackedObject {
     who: String,
     value: Value,
     place: Rc<FieldUse>,
-    ignored: Vec<Vec<Step>>,
+    ignored: Vec<Vec<PathStep>>,
 }
 
-impl Objects {
+impl ObjectReader {
     /// Deserializes one object. `who` names it in errors and remarks.
     pub fn read<T: DeserializeOwned>(&mut self, value: &Value, who: &str) -> Result<T> {
         // Docker writes null for an absent value.
-        let value = said(value.clone());
+        let value = strip_nulls(value.clone());
         let place: Rc<FieldUse> = Rc::default();
-        let object = T::deserialize(Placed::root(&value, &place)).map_err(|error| {
-            Error::invalid(who, format!("{}: {error}", place.clone().failure()))
+        let object = T::deserialize(TrackedValue::root(&value, &place)).map_err(|error| {
+            Error::invalid(who, format!("{}: {error}", place.clone().failure_path()))
         })?;
         let mut ignored = Vec::new();
-        place.ignored(&mut Vec::new(), &mut ignored);
-        self.0.push(Reading {
+        place.collect_unknown(&mut Vec::new(), &mut ignored);
+        self.0.push(TrackedObject {
             who: who.to_owned(),
             value,
             place,
@@ -122,26 +126,32 @@ impl Objects {
     }
 
     /// Reports all keys that were left out.
-    pub fn tell(self, known: &[LeftOut], remarks: &mut Remarks) {
+    pub fn report_unused_keys(self, known: &[UnsupportedKey], remarks: &mut Remarks) {
         for reading in self.0 {
             let mut left = reading.ignored;
-            reading.place.unasked(&mut Vec::new(), &mut left);
+            reading.place.collect_unread(&mut Vec::new(), &mut left);
             for steps in left {
-                left_out(&reading.value, &steps, &reading.who, known, remarks);
+                report_key(&reading.value, &steps, &reading.who, known, remarks);
             }
         }
     }
 }
 
-fn left_out(root: &Value, steps: &[Step], who: &str, known: &[LeftOut], remarks: &mut Remarks) {
+fn report_key(
+    root: &Value,
+    steps: &[PathStep],
+    who: &str,
+    known: &[UnsupportedKey],
+    remarks: &mut Remarks,
+) {
     let mut value = Some(root);
     let mut path = String::new();
     for step in steps {
         value = value.and_then(|v| match step {
-            Step::Key(key) => v.get(key),
-            Step::Item(index) => v.get(index),
+            PathStep::Key(key) => v.get(key),
+            PathStep::Item(index) => v.get(index),
         });
-        if let Step::Key(key) = step {
+        if let PathStep::Key(key) = step {
             if !path.is_empty() {
                 path.push('.');
             }
@@ -149,15 +159,15 @@ fn left_out(root: &Value, steps: &[Step], who: &str, known: &[LeftOut], remarks:
         }
     }
     let value = value.unwrap_or(&Value::Null);
-    if says_nothing(value) {
+    if is_empty_value(value) {
         return;
     }
-    match rule(known, &path) {
-        Some(rule) if rule.passes_over(value) => {}
+    match find_rule(known, &path) {
+        Some(rule) if rule.is_silent_for(value) => {}
         Some(rule) if !rule.why.is_empty() => {
-            remarks.say(who, format!("{path} is left out: {}", rule.why));
+            remarks.add(who, format!("{path} is left out: {}", rule.why));
         }
-        _ => remarks.say(
+        _ => remarks.add(
             who,
             format!("{path} is left out: a stack has nothing like it"),
         ),
@@ -165,16 +175,16 @@ fn left_out(root: &Value, steps: &[Step], who: &str, known: &[LeftOut], remarks:
 }
 
 /// Returns the rule for the key at the end of a path.
-pub fn rule<'a>(known: &'a [LeftOut], path: &str) -> Option<&'a LeftOut> {
+pub fn find_rule<'a>(known: &'a [UnsupportedKey], path: &str) -> Option<&'a UnsupportedKey> {
     known.iter().find(|rule| {
         path.strip_suffix(rule.key)
             .is_some_and(|before| before.is_empty() || before.ends_with('.'))
     })
 }
 
-impl LeftOut {
+impl UnsupportedKey {
     /// Whether the value needs no remark.
-    pub fn passes_over(&self, value: &Value) -> bool {
+    pub fn is_silent_for(&self, value: &Value) -> bool {
         let text = match value {
             Value::String(text) => text.clone(),
             other => other.to_string(),
@@ -184,12 +194,12 @@ impl LeftOut {
 }
 
 /// Whether the value is equivalent to an absent one.
-pub fn says_nothing(value: &Value) -> bool {
+pub fn is_empty_value(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.iter().all(says_nothing),
-        Value::Object(entries) => entries.values().all(says_nothing),
+        Value::Array(items) => items.iter().all(is_empty_value),
+        Value::Object(entries) => entries.values().all(is_empty_value),
         Value::Number(number) => number.as_f64() == Some(0.0),
         Value::Bool(true) => false,
     }
@@ -197,39 +207,39 @@ pub fn says_nothing(value: &Value) -> bool {
 
 /// String that may be written as a number or a boolean. Reading it marks the field as read.
 #[derive(Debug, Clone, Default)]
-pub struct Word {
+pub struct ScalarString {
     text: String,
     place: Rc<FieldUse>,
 }
 
-impl Deref for Word {
+impl Deref for ScalarString {
     type Target = str;
 
     fn deref(&self) -> &str {
-        self.place.ask();
+        self.place.mark_read();
         &self.text
     }
 }
 
-impl AsRef<str> for Word {
+impl AsRef<str> for ScalarString {
     fn as_ref(&self) -> &str {
         self
     }
 }
 
-impl fmt::Display for Word {
+impl fmt::Display for ScalarString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self)
     }
 }
 
-impl PartialEq for Word {
+impl PartialEq for ScalarString {
     fn eq(&self, other: &Self) -> bool {
         **self == **other
     }
 }
 
-impl From<String> for Word {
+impl From<String> for ScalarString {
     fn from(text: String) -> Self {
         Self {
             text,
@@ -238,17 +248,17 @@ impl From<String> for Word {
     }
 }
 
-impl<'de> Deserialize<'de> for Word {
+impl<'de> Deserialize<'de> for ScalarString {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
-        let place = FieldUse::of_field();
-        let text = deserializer.deserialize_any(Scalar)?;
+        let place = FieldUse::current_field();
+        let text = deserializer.deserialize_any(ScalarVisitor)?;
         Ok(Self { text, place })
     }
 }
 
-struct Scalar;
+struct ScalarVisitor;
 
-impl Visitor<'_> for Scalar {
+impl Visitor<'_> for ScalarVisitor {
     type Value = String;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -278,39 +288,42 @@ impl Visitor<'_> for Scalar {
 
 /// List that may be written as a single item.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Many<T>(pub Vec<T>);
+pub struct LenientList<T>(pub Vec<T>);
 
-impl<T> Default for Many<T> {
+impl<T> Default for LenientList<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Many<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for LenientList<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
-        deserializer.deserialize_any(OneOrMany(PhantomData))
+        deserializer.deserialize_any(LenientListVisitor(PhantomData))
     }
 }
 
-struct OneOrMany<T>(PhantomData<T>);
+struct LenientListVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for OneOrMany<T> {
-    type Value = Many<T>;
+impl<'de, T: Deserialize<'de>> Visitor<'de> for LenientListVisitor<T> {
+    type Value = LenientList<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object or a list of objects")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> std::result::Result<Many<T>, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(
+        self,
+        mut seq: A,
+    ) -> std::result::Result<LenientList<T>, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = seq.next_element()? {
             items.push(item);
         }
-        Ok(Many(items))
+        Ok(LenientList(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, map: A) -> std::result::Result<Many<T>, A::Error> {
-        T::deserialize(MapAccessDeserializer::new(map)).map(|one| Many(vec![one]))
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> std::result::Result<LenientList<T>, A::Error> {
+        T::deserialize(MapAccessDeserializer::new(map)).map(|one| LenientList(vec![one]))
     }
 }
 
@@ -321,7 +334,7 @@ mod tests {
     #[derive(Debug, Default, PartialEq, serde::Deserialize)]
     #[serde(default)]
     struct Thing {
-        name: Word,
+        name: ScalarString,
         parts: Vec<Part>,
     }
 
@@ -331,16 +344,16 @@ mod tests {
         size: Option<u64>,
     }
 
-    const UNSUPPORTED_KEYS: &[LeftOut] = &[
-        silent("parts.policy", "Always"),
-        silent("uid", "*"),
-        told("color", "paint it yourself"),
+    const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
+        ignore_silently("parts.policy", "Always"),
+        ignore_silently("uid", "*"),
+        with_remark("color", "paint it yourself"),
     ];
 
     fn read(text: &str) -> Result<(Thing, Vec<String>)> {
         let mut remarks = Remarks::default();
-        let document = documents(text)?.remove(0);
-        let thing = object(&document, "thing", UNSUPPORTED_KEYS, &mut remarks)?;
+        let document = parse_documents(text)?.remove(0);
+        let thing = read_object(&document, "thing", UNSUPPORTED_KEYS, &mut remarks)?;
         Ok((thing, remarks.lines()))
     }
 

@@ -11,7 +11,7 @@ pub struct Remarks {
 
 impl Remarks {
     /// Adds a remark on the object `who`.
-    pub fn say(&mut self, who: &str, text: impl Into<String>) {
+    pub fn add(&mut self, who: &str, text: impl Into<String>) {
         let number = self.found.len();
         let place = self.found.entry(text.into());
         let (_, names) = place.or_insert_with(|| (number, BTreeMap::new()));
@@ -21,24 +21,27 @@ impl Remarks {
     }
 
     /// Returns the remarks on `who`, each with its name.
-    pub fn on(&self, who: &str) -> Vec<String> {
+    pub fn for_object(&self, who: &str) -> Vec<String> {
         let found = self.found.iter();
         let own = found.filter(|(_, (_, names))| names.contains_key(who));
-        in_order(own.map(|(text, (number, _))| (*number, format!("{who}: {text}"))))
+        sort_by_number(own.map(|(text, (number, _))| (*number, format!("{who}: {text}"))))
     }
 
     /// Formats the remarks, one per line.
     pub fn lines(self) -> Vec<String> {
         let found = self.found.into_iter();
-        in_order(found.map(|(text, (number, names))| {
+        sort_by_number(found.map(|(text, (number, names))| {
             let names = names.into_iter().map(|(name, number)| (number, name));
-            (number, format!("{}: {text}", in_order(names).join(", ")))
+            (
+                number,
+                format!("{}: {text}", sort_by_number(names).join(", ")),
+            )
         }))
     }
 }
 
 /// Returns texts in the order of their numbers.
-fn in_order(numbered: impl Iterator<Item = (usize, String)>) -> Vec<String> {
+fn sort_by_number(numbered: impl Iterator<Item = (usize, String)>) -> Vec<String> {
     let texts: BTreeMap<usize, String> = numbered.collect();
     texts.into_values().collect()
 }
@@ -51,10 +54,10 @@ mod tests {
     fn sentences_and_names_are_in_the_order_of_their_first_appearance() {
         let mut remarks = Remarks::default();
         for (who, text) in [("b", "z"), ("b", "a"), ("a", "z"), ("b", "z"), ("c", "z")] {
-            remarks.say(who, text);
+            remarks.add(who, text);
         }
-        assert_eq!(remarks.on("b"), ["b: z", "b: a"]);
-        assert_eq!(remarks.on("c"), ["c: z"]);
+        assert_eq!(remarks.for_object("b"), ["b: z", "b: a"]);
+        assert_eq!(remarks.for_object("c"), ["c: z"]);
         assert_eq!(remarks.lines(), ["b, a, c: z", "b: a"]);
     }
 }

@@ -13,7 +13,7 @@ const GIVEN_MAX: usize = 1_024;
 const TRIED_MAX: u128 = 100;
 
 /// Parses a quantity with Kubernetes' suffixes: `250m`, `64Mi`, `1.5G`, `1e3`.
-pub fn quantity(text: &str) -> Option<f64> {
+pub fn parse_quantity(text: &str) -> Option<f64> {
     const UNITS: &[(&str, f64)] = &[
         ("Ki", 1024.0),
         ("Mi", 1_048_576.0),
@@ -42,13 +42,13 @@ pub fn quantity(text: &str) -> Option<f64> {
 }
 
 /// Formats CPUs, such as `0.25`.
-pub fn cpus(amount: f64) -> String {
+pub fn format_cpus(amount: f64) -> String {
     let text = format!("{:.3}", amount.clamp(0.001, 1e6));
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// Formats bytes, such as `64m` if that is exact.
-pub fn bytes(amount: f64) -> String {
+pub fn format_bytes(amount: f64) -> String {
     let amount = amount.clamp(0.0, 1e18).ceil();
     for (unit, factor) in [("g", 1_073_741_824.0), ("m", 1_048_576.0), ("k", 1024.0)] {
         if amount >= factor && amount % factor == 0.0 {
@@ -59,12 +59,12 @@ pub fn bytes(amount: f64) -> String {
 }
 
 /// Formats seconds, such as `90s`, limited to 0 to 100 years.
-pub fn seconds(amount: i64) -> String {
+pub fn format_seconds(amount: i64) -> String {
     format!("{}s", amount.clamp(0, 3_153_600_000))
 }
 
 /// Formats nanoseconds, such as `90s` or `1500ms`.
-pub fn nanoseconds(amount: i64) -> String {
+pub fn format_nanoseconds(amount: i64) -> String {
     let ms = amount.max(0) / 1_000_000;
     match ms % 1000 {
         0 => format!("{}s", ms / 1000),
@@ -73,7 +73,7 @@ pub fn nanoseconds(amount: i64) -> String {
 }
 
 /// Converts a text to a valid name of a service, volume, secret or config.
-pub fn name(text: &str) -> String {
+pub fn sanitize_name(text: &str) -> String {
     let mut name = String::new();
     for c in text.chars() {
         let c = if c.is_ascii_alphanumeric() || c == '_' {
@@ -92,9 +92,9 @@ pub fn name(text: &str) -> String {
     }
 }
 
-/// Converts a text to a valid name like [`name`], with a suffix if it is taken.
-pub fn free_name<T>(taken: &BTreeMap<String, T>, text: &str) -> String {
-    let wanted = name(text);
+/// Converts a text to a valid name like [`sanitize_name`], with a suffix if it is taken.
+pub fn unused_name<T>(taken: &BTreeMap<String, T>, text: &str) -> String {
+    let wanted = sanitize_name(text);
     if !taken.contains_key(&wanted) {
         return wanted;
     }
@@ -112,16 +112,16 @@ pub fn free_name<T>(taken: &BTreeMap<String, T>, text: &str) -> String {
     while free - last > 1 {
         let middle = last + (free - last) / 2;
         if is_taken(middle) {
-last = middle;
-} else {
-free = middle;
-}
+            last = middle;
+        } else {
+            free = middle;
+        }
     }
     numbered(free)
 }
 
 /// Refuses a name longer than [`GIVEN_MAX`], because other names are made from it.
-pub fn check_given(kind: &str, name: &str) -> Result<()> {
+pub fn check_name_length(kind: &str, name: &str) -> Result<()> {
     if name.len() <= GIVEN_MAX {
         return Ok(());
     }
@@ -145,7 +145,11 @@ mod tests {
             ("1.5", "1.5"),
             ("1n", "0.001"),
         ] {
-            assert_eq!(quantity(text).map(cpus).as_deref(), Some(cpu), "{text}");
+            assert_eq!(
+                parse_quantity(text).map(format_cpus).as_deref(),
+                Some(cpu),
+                "{text}"
+            );
         }
         for (text, size) in [
             ("64Mi", "64m"),
@@ -156,14 +160,21 @@ mod tests {
             ("128974848", "123m"),
             ("100k", "100000"),
         ] {
-            assert_eq!(quantity(text).map(bytes).as_deref(), Some(size), "{text}");
+            assert_eq!(
+                parse_quantity(text).map(format_bytes).as_deref(),
+                Some(size),
+                "{text}"
+            );
         }
         for text in ["", "m", "lots", "-1", "inf", "NaN", "1 Mi x"] {
-            assert_eq!(quantity(text), None, "{text}");
+            assert_eq!(parse_quantity(text), None, "{text}");
         }
-        assert_eq!((seconds(90), seconds(-1)), ("90s".into(), "0s".into()));
-        assert_eq!(nanoseconds(1_500_000_000), "1500ms");
-        assert_eq!(nanoseconds(30_000_000_000), "30s");
+        assert_eq!(
+            (format_seconds(90), format_seconds(-1)),
+            ("90s".into(), "0s".into())
+        );
+        assert_eq!(format_nanoseconds(1_500_000_000), "1500ms");
+        assert_eq!(format_nanoseconds(30_000_000_000), "30s");
     }
 
     #[test]
@@ -175,29 +186,29 @@ mod tests {
             ("ü", "unnamed"),
             ("a..b_", "a-b"),
         ] {
-            assert_eq!(name(text), made, "{text}");
+            assert_eq!(sanitize_name(text), made, "{text}");
         }
-        assert_eq!(name(&"x".repeat(99)).len(), 40);
+        assert_eq!(sanitize_name(&"x".repeat(99)).len(), 40);
         let taken = BTreeMap::from([("web".to_owned(), ()), ("web-2".to_owned(), ())]);
-        assert_eq!(free_name(&taken, "web"), "web-3");
+        assert_eq!(unused_name(&taken, "web"), "web-3");
     }
 
     #[test]
     fn equal_names_are_numbered_without_gaps() {
         let mut taken = BTreeMap::from([("web".to_owned(), ())]);
         for number in 2..=450 {
-            let name = free_name(&taken, "web");
+            let name = unused_name(&taken, "web");
             assert_eq!(name, format!("web-{number}"));
             taken.insert(name, ());
         }
         taken.remove("web-7");
-        assert_eq!(free_name(&taken, "web"), "web-7");
+        assert_eq!(unused_name(&taken, "web"), "web-7");
     }
 
     #[test]
     fn a_name_that_others_are_made_of_is_limited() {
-        assert_eq!(check_given("job", &"x".repeat(GIVEN_MAX)), Ok(()));
-        let error = check_given("job", &"x".repeat(GIVEN_MAX + 1)).unwrap_err();
+        assert_eq!(check_name_length("job", &"x".repeat(GIVEN_MAX)), Ok(()));
+        let error = check_name_length("job", &"x".repeat(GIVEN_MAX + 1)).unwrap_err();
         assert_eq!(error.field, format!("job {}…", "x".repeat(NAME_MAX)));
     }
 }

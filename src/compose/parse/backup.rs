@@ -1,10 +1,10 @@
 //! Parser for `--volume-backup "volume=data,schedule=0 4 * * *,keep=7"`.
 
-use skep_proto::v1::VolumeBackup;
 use skep_proto::suggest;
+use skep_proto::v1::VolumeBackup;
 
 use super::Parsed;
-use super::mount::{boolean, fields};
+use super::mount::{boolean, split_fields};
 
 const EXAMPLE: &str = "expected fields such as \"volume=data,schedule=0 4 * * *\"";
 const KEYS: &[&str] = &[
@@ -15,7 +15,7 @@ const KEYS: &[&str] = &[
 pub fn volume_backup(text: &str) -> Parsed<VolumeBackup> {
     let mut backup = VolumeBackup::default();
     let mut has_schedule = false;
-    for field in fields(text)? {
+    for field in split_fields(text)? {
         let (key, value) = field.split_once('=').unwrap_or((&field, ""));
         match key.trim() {
             "volume" => value.clone_into(&mut backup.volume),
@@ -40,10 +40,10 @@ pub fn volume_backup(text: &str) -> Parsed<VolumeBackup> {
         }
     }
     if backup.volume.is_empty() || !has_schedule {
-Err(EXAMPLE.to_owned())
-} else {
-Ok(backup)
-}
+        Err(EXAMPLE.to_owned())
+    } else {
+        Ok(backup)
+    }
 }
 
 #[cfg(test)]

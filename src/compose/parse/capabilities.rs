@@ -7,30 +7,33 @@ const RESET: &str = "RESET";
 const ALL: &str = "ALL";
 
 /// Normalizes and deduplicates the lists for a new service. A capability in both of them is added.
-pub fn given(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
-    let (add, mut drop) = (whole(set(add)), whole(set(drop)));
+pub fn normalize_lists(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
+    let (add, mut drop) = (
+        collapse_all(to_canonical_set(add)),
+        collapse_all(to_canonical_set(drop)),
+    );
     drop.retain(|name| !add.contains(name));
-    (list(add), list(drop))
+    (to_list(add), to_list(drop))
 }
 
 /// Updates the lists of a service. Dropping an added capability only undoes the addition, and
 /// adding a dropped one only undoes the drop; a second update does the rest.
-pub fn update(lists: (&mut Vec<String>, &mut Vec<String>), add: &[String], drop: &[String]) {
+pub fn update_lists(lists: (&mut Vec<String>, &mut Vec<String>), add: &[String], drop: &[String]) {
     if add.is_empty() && drop.is_empty() {
         return;
     }
-    let reset = |given: &[String]| given.iter().any(|name| full(name) == RESET);
+    let reset = |given: &[String]| given.iter().any(|name| canonical_name(name) == RESET);
     let mut added = if reset(add) {
         BTreeSet::new()
     } else {
-        set(lists.0)
+        to_canonical_set(lists.0)
     };
     let mut dropped = if reset(drop) {
         BTreeSet::new()
     } else {
-        set(lists.1)
+        to_canonical_set(lists.1)
     };
-    let (add, drop) = (set(add), set(drop));
+    let (add, drop) = (to_canonical_set(add), to_canonical_set(drop));
     for name in drop.difference(&add) {
         if !added.remove(name) {
             dropped.insert(name.clone());
@@ -41,12 +44,12 @@ pub fn update(lists: (&mut Vec<String>, &mut Vec<String>), add: &[String], drop:
             added.insert(name);
         }
     }
-    *lists.0 = list(added);
-    *lists.1 = list(dropped);
+    *lists.0 = to_list(added);
+    *lists.1 = to_list(dropped);
 }
 
 /// Normalizes a capability's name: `net_admin` becomes `CAP_NET_ADMIN`.
-fn full(name: &str) -> String {
+fn canonical_name(name: &str) -> String {
     let name = name.to_ascii_uppercase();
     if name == ALL || name == RESET || name.starts_with("CAP_") {
         name
@@ -55,21 +58,21 @@ fn full(name: &str) -> String {
     }
 }
 
-fn set(names: &[String]) -> BTreeSet<String> {
-    let names = names.iter().map(|name| full(name));
+fn to_canonical_set(names: &[String]) -> BTreeSet<String> {
+    let names = names.iter().map(|name| canonical_name(name));
     names.filter(|name| name != RESET).collect()
 }
 
 /// Reduces a set with `ALL` to `ALL` alone, which includes the others.
-fn whole(names: BTreeSet<String>) -> BTreeSet<String> {
+fn collapse_all(names: BTreeSet<String>) -> BTreeSet<String> {
     if names.contains(ALL) {
-BTreeSet::from([ALL.to_owned()])
-} else {
-names
-}
+        BTreeSet::from([ALL.to_owned()])
+    } else {
+        names
+    }
 }
 
-fn list(names: BTreeSet<String>) -> Vec<String> {
+fn to_list(names: BTreeSet<String>) -> Vec<String> {
     names.into_iter().collect()
 }
 
@@ -87,13 +90,13 @@ mod tests {
         drop: &[&str],
     ) -> (Vec<String>, Vec<String>) {
         let (mut added, mut dropped) = (names(before.0), names(before.1));
-        update((&mut added, &mut dropped), &names(add), &names(drop));
+        update_lists((&mut added, &mut dropped), &names(add), &names(drop));
         (added, dropped)
     }
 
     #[test]
     fn adding_wins_and_all_is_all() {
-        let (add, drop) = given(
+        let (add, drop) = normalize_lists(
             &names(&["net_admin", "NET_ADMIN"]),
             &names(&["cap_net_admin", "kill"]),
         );
@@ -101,7 +104,7 @@ mod tests {
             (add, drop),
             (names(&["CAP_NET_ADMIN"]), names(&["CAP_KILL"]))
         );
-        let (add, drop) = given(&names(&["kill"]), &names(&["all", "mknod"]));
+        let (add, drop) = normalize_lists(&names(&["kill"]), &names(&["all", "mknod"]));
         assert_eq!((add, drop), (names(&["CAP_KILL"]), names(&["ALL"])));
     }
 

@@ -3,14 +3,14 @@
 use skep_proto::v1::FileReference;
 
 use super::Parsed;
-use super::mount::fields;
+use super::mount::split_fields;
 
 const EXAMPLE: &str = "expected a name, or fields such as source=key,target=tls.key,mode=0400";
 
 /// Parses a reference to a secret or config; the manager resolves its name.
 pub fn file(text: &str) -> Parsed<FileReference> {
     let mut file = FileReference::default();
-    for field in fields(text)? {
+    for field in split_fields(text)? {
         let Some((key, value)) = field.split_once('=') else {
             if text == field {
                 file.name = field.trim().to_owned();
@@ -19,10 +19,9 @@ pub fn file(text: &str) -> Parsed<FileReference> {
             return Err(format!("field {field:?} has no value; {EXAMPLE}"));
         };
         let number = || {
-            value
-                .parse::<u32>()
-                .map(|n| n.to_string())
-                .map_err(|_| format!("{key}: expected a numeric id, as in the container's /etc/passwd"))
+            value.parse::<u32>().map(|n| n.to_string()).map_err(|_| {
+                format!("{key}: expected a numeric id, as in the container's /etc/passwd")
+            })
         };
         match key.trim().to_ascii_lowercase().as_str() {
             "source" | "src" => file.name = value.to_owned(),

@@ -1,7 +1,7 @@
 //! Parsers for a container's access to its host: `--device`, `--security-opt`, swap.
 
-use skep_proto::v1::{AppArmor, Device, Privileges, SeLinuxContext, Seccomp, app_armor, seccomp};
 use skep_proto::suggest;
+use skep_proto::v1::{AppArmor, Device, Privileges, SeLinuxContext, Seccomp, app_armor, seccomp};
 
 use super::{Parsed, size};
 use crate::text;
@@ -33,7 +33,9 @@ pub fn device(text: &str) -> Parsed<Device> {
         _ => return Err(format!("{text:?} has too many parts; {example}")),
     };
     if !target.is_empty() && !target.starts_with('/') {
-        return Err(format!("{target:?} is not an absolute container path; {example}"));
+        return Err(format!(
+            "{target:?} is not an absolute container path; {example}"
+        ));
     }
     if !permissions.is_empty() && !is_permissions(permissions) {
         return Err(format!(
@@ -49,10 +51,10 @@ pub fn device(text: &str) -> Parsed<Device> {
 
 /// Parsed `--security-opt`: a change to a container's privileges.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SecurityOption(Change);
+pub struct SecurityOption(PrivilegeChange);
 
 #[derive(Debug, Clone, PartialEq)]
-enum Change {
+enum PrivilegeChange {
     NoNewPrivileges(bool),
     Seccomp(Seccomp),
     AppArmor(AppArmor),
@@ -69,13 +71,13 @@ pub fn security_option(text: &str) -> Parsed<SecurityOption> {
         None => (text, None),
     };
     let change = match (key, value) {
-        ("no-new-privileges", None | Some("true")) => Change::NoNewPrivileges(true),
-        ("no-new-privileges", Some("false")) => Change::NoNewPrivileges(false),
+        ("no-new-privileges", None | Some("true")) => PrivilegeChange::NoNewPrivileges(true),
+        ("no-new-privileges", Some("false")) => PrivilegeChange::NoNewPrivileges(false),
         ("no-new-privileges", Some(other)) => {
             return Err(format!("{key}: expected true or false, got {other:?}"));
         }
-        ("seccomp", Some(value)) => Change::Seccomp(seccomp(value)?),
-        ("apparmor", Some(value)) => Change::AppArmor(AppArmor {
+        ("seccomp", Some(value)) => PrivilegeChange::Seccomp(seccomp(value)?),
+        ("apparmor", Some(value)) => PrivilegeChange::AppArmor(AppArmor {
             mode: match value {
                 "unconfined" => app_armor::Mode::Disabled.into(),
                 "" | "default" | "docker-default" => app_armor::Mode::Default.into(),
@@ -87,11 +89,11 @@ pub fn security_option(text: &str) -> Parsed<SecurityOption> {
                 }
             },
         }),
-        ("label", Some("")) => Change::NoLabel,
-        ("label", Some("disable")) => Change::DisableLabel,
+        ("label", Some("")) => PrivilegeChange::NoLabel,
+        ("label", Some("disable")) => PrivilegeChange::DisableLabel,
         ("label", Some(label)) => match label.split_once(':') {
             Some((part @ ("user" | "role" | "type" | "level"), value)) if !value.is_empty() => {
-                Change::Label(part.to_owned(), value.to_owned())
+                PrivilegeChange::Label(part.to_owned(), value.to_owned())
             }
             _ => {
                 return Err(format!(
@@ -133,17 +135,17 @@ impl SecurityOption {
     /// Changes only the setting that the option is about.
     pub fn apply(&self, privileges: &mut Privileges) {
         match &self.0 {
-            Change::NoNewPrivileges(set) => privileges.no_new_privileges = *set,
-            Change::Seccomp(seccomp) => privileges.seccomp = Some(seccomp.clone()),
-            Change::AppArmor(apparmor) => privileges.apparmor = Some(*apparmor),
-            Change::NoLabel => privileges.selinux = None,
-            Change::DisableLabel => {
+            PrivilegeChange::NoNewPrivileges(set) => privileges.no_new_privileges = *set,
+            PrivilegeChange::Seccomp(seccomp) => privileges.seccomp = Some(seccomp.clone()),
+            PrivilegeChange::AppArmor(apparmor) => privileges.apparmor = Some(*apparmor),
+            PrivilegeChange::NoLabel => privileges.selinux = None,
+            PrivilegeChange::DisableLabel => {
                 privileges.selinux = Some(SeLinuxContext {
                     disable: true,
                     ..SeLinuxContext::default()
                 });
             }
-            Change::Label(part, value) => {
+            PrivilegeChange::Label(part, value) => {
                 let label = privileges.selinux.get_or_insert_default();
                 label.disable = false;
                 let place = match part.as_str() {
@@ -159,10 +161,10 @@ impl SecurityOption {
 }
 
 /// A number; `None` restores the engine's default.
-pub type OrDefault = Option<i64>;
+pub type OptionalLimit = Option<i64>;
 
 /// Parses swap in bytes; -1 for no limit, `default` for the engine's default.
-pub fn swap(text: &str) -> Parsed<OrDefault> {
+pub fn swap(text: &str) -> Parsed<OptionalLimit> {
     match text {
         "default" => Ok(None),
         "-1" => Ok(Some(-1)),
@@ -173,7 +175,7 @@ pub fn swap(text: &str) -> Parsed<OrDefault> {
 }
 
 /// Parses swappiness, 0 to 100; -1 for the engine's default.
-pub fn swappiness(text: &str) -> Parsed<OrDefault> {
+pub fn swappiness(text: &str) -> Parsed<OptionalLimit> {
     match text.parse::<i64>() {
         Ok(-1) => Ok(None),
         Ok(share @ 0..=100) => Ok(Some(share)),

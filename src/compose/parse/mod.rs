@@ -17,20 +17,20 @@ mod words;
 
 pub use backup::volume_backup;
 pub use file::file;
-pub use host::{OrDefault, SecurityOption, device, security_option, swap, swappiness};
-pub use moment::{moment, until};
+pub use host::{OptionalLimit, SecurityOption, device, security_option, swap, swappiness};
+pub use moment::{point_in_time, until_filter};
 pub use mount::mount;
 pub use mount::volume_kind;
 pub use network::{addresses, attachment};
 pub use number::{cpus, duration, ratio, size};
 pub use pairs::{
-    HostEntry, HostRemoval, Pair, Ulimit, env, filter, host_entry, host_removal, key_value,
-    log_driver, ulimit,
+    HostEntry, HostRemoval, Pair, Ulimit, env, filter, host_entry, host_removal, key_value, ulimit,
+    update_log_driver,
 };
-pub use port::{PortSpec, address_of, port, proxy_protocol};
-pub use scaling::{peak, percent, prometheus, scaling_of_labels};
-pub use scheduling::{MODES, affinity, mode};
-pub use words::{strategy, words};
+pub use port::{PortSpec, host_address, port, proxy_protocol};
+pub use scaling::{peak, percent, prometheus, scaling_from_labels};
+pub use scheduling::{MODES, parse_affinity, parse_mode};
+pub use words::{shell_words, strategy};
 
 /// Parsed value, or the error that clap shows beside the flag's name.
 pub type Parsed<T> = Result<T, String>;

@@ -3,8 +3,8 @@
 use std::path::{Path, absolute};
 
 use skep_proto::names::Words;
-use skep_proto::v1::{Mount, MountType, VolumeKind};
 use skep_proto::suggest;
+use skep_proto::v1::{Mount, MountType, VolumeKind};
 
 use super::{Parsed, key_value, size};
 
@@ -40,34 +40,34 @@ pub fn mount(text: &str) -> Parsed<Mount> {
         r#type: MountType::Volume.into(),
         ..Mount::default()
     };
-    for field in fields(text)? {
+    for field in split_fields(text)? {
         let (key, value) = match field.split_once('=') {
             Some((key, value)) => (key.trim().to_ascii_lowercase(), Some(value)),
             None => (field.trim().to_ascii_lowercase(), None),
         };
-        set(&mut mount, &key, value)?;
+        set_field(&mut mount, &key, value)?;
     }
-    check(mount)
+    validate(mount)
 }
 
-fn set(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
+fn set_field(mount: &mut Mount, key: &str, value: Option<&str>) -> Parsed<()> {
     match (key, value) {
         ("readonly" | "ro", value) => mount.read_only = boolean(key, value)?,
         ("bind-create-src", value) => mount.create_mountpoint = boolean(key, value)?,
         ("volume-nocopy", value) => mount.volume_no_copy = boolean(key, value)?,
-        ("type", Some(word)) => mount.r#type = kind(word)?.into(),
-        ("source" | "src", Some(source)) => mount.source = from_here(source),
+        ("type", Some(word)) => mount.r#type = mount_type(word)?.into(),
+        ("source" | "src", Some(source)) => mount.source = resolve_relative(source),
         ("target" | "dst" | "destination", Some(target)) => mount.target = target.to_owned(),
         ("consistency", Some(word)) => mount.consistency = word.to_ascii_lowercase(),
         ("bind-propagation", Some(word)) => mount.propagation = word.to_ascii_lowercase(),
-        ("bind-recursive", Some(word)) => recursive(mount, word)?,
+        ("bind-recursive", Some(word)) => set_bind_recursive(mount, word)?,
         ("volume-driver", Some(driver)) => mount.volume_driver = driver.to_owned(),
         ("volume-subpath", Some(path)) => mount.volume_subpath = path.to_owned(),
         ("volume-kind", Some(word)) => {
             mount.set_volume_kind(volume_kind(word).map_err(|e| format!("{key}: {e}"))?);
         }
-        ("volume-opt", Some(pair)) => mount.volume_options.extend([named(key, pair)?]),
-        ("volume-label", Some(pair)) => mount.volume_labels.extend([named(key, pair)?]),
+        ("volume-opt", Some(pair)) => mount.volume_options.extend([parse_pair(key, pair)?]),
+        ("volume-label", Some(pair)) => mount.volume_labels.extend([parse_pair(key, pair)?]),
         ("tmpfs-size", Some(value)) => {
             mount.tmpfs_size_bytes = size(value).map_err(|e| format!("{key}: {e}"))?;
         }
@@ -101,7 +101,7 @@ pub fn volume_kind(word: &str) -> Parsed<VolumeKind> {
         .ok_or_else(|| format!("expected single, per-node or shared, got {word:?}"))
 }
 
-fn recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
+fn set_bind_recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
     match word {
         "enabled" => {}
         "disabled" => mount.non_recursive = true,
@@ -116,12 +116,12 @@ fn recursive(mount: &mut Mount, word: &str) -> Parsed<()> {
     Ok(())
 }
 
-fn named(key: &str, pair: &str) -> Parsed<(String, String)> {
+fn parse_pair(key: &str, pair: &str) -> Parsed<(String, String)> {
     key_value(pair).map_err(|e| format!("{key}: {e}"))
 }
 
 /// Resolves a path that starts with `.` against the current directory, as a shell does.
-fn from_here(source: &str) -> String {
+fn resolve_relative(source: &str) -> String {
     if !source.starts_with('.') {
         return source.to_owned();
     }
@@ -131,7 +131,7 @@ fn from_here(source: &str) -> String {
     )
 }
 
-fn check(mount: Mount) -> Parsed<Mount> {
+fn validate(mount: Mount) -> Parsed<Mount> {
     let kind = mount.r#type();
     if mount.target.is_empty() {
         return Err(format!("target is missing; {EXAMPLE}"));
@@ -184,17 +184,17 @@ fn check(mount: Mount) -> Parsed<Mount> {
     Ok(mount)
 }
 
-fn kind(word: &str) -> Parsed<MountType> {
+fn mount_type(word: &str) -> Parsed<MountType> {
     match word.to_ascii_lowercase().as_str() {
         "bind" => Ok(MountType::Bind),
         "volume" => Ok(MountType::Volume),
         "tmpfs" => Ok(MountType::Tmpfs),
         "npipe" => Err("type npipe is only for Windows containers".into()),
-        "cluster" => {
-            Err("type cluster (CSI volumes) is not supported by this version".into())
-        }
+        "cluster" => Err("type cluster (CSI volumes) is not supported by this version".into()),
         "image" => Err("type image is not supported for services; use a volume or a config".into()),
-        _ => Err(format!("unknown type {word:?}; expected bind, volume or tmpfs")),
+        _ => Err(format!(
+            "unknown type {word:?}; expected bind, volume or tmpfs"
+        )),
     }
 }
 
@@ -207,7 +207,7 @@ pub(super) fn boolean(key: &str, value: Option<&str>) -> Parsed<bool> {
 }
 
 /// Splits at commas; a field in double quotes may contain commas.
-pub(super) fn fields(text: &str) -> Parsed<Vec<String>> {
+pub(super) fn split_fields(text: &str) -> Parsed<Vec<String>> {
     let mut fields = vec![];
     let mut field = String::new();
     let mut quoted = false;

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use skep_proto::v1::NetworkAttachment;
 
 use super::Parsed;
-use super::mount::fields;
+use super::mount::split_fields;
 
 const EXAMPLE: &str = "expected backend, or name=backend,alias=db";
 /// Maximum addresses in one range.
@@ -17,7 +17,7 @@ pub fn attachment(text: &str) -> Parsed<NetworkAttachment> {
     if !text.contains('=') {
         text.trim().clone_into(&mut attachment.network);
     } else {
-        for field in fields(text)? {
+        for field in split_fields(text)? {
             let (key, value) = field.split_once('=').unwrap_or((&field, ""));
             match key.trim().to_ascii_lowercase().as_str() {
                 "name" => value.clone_into(&mut attachment.network),

@@ -38,7 +38,7 @@ pub fn duration(text: &str) -> Parsed<i64> {
         total_ns = number.mul_add(unit_ns, total_ns);
         rest = tail;
     }
-    whole(total_ns).ok_or_else(|| wrong("the duration is too long"))
+    to_i64(total_ns).ok_or_else(|| wrong("the duration is too long"))
 }
 
 /// Parses a size to bytes: `512m`, `1.5GiB`, `4096`. Units are powers of 1024.
@@ -59,12 +59,14 @@ pub fn size(text: &str) -> Parsed<i64> {
         "p" => 5,
         _ => return Err(wrong(&format!("unknown size unit {unit:?}"))),
     };
-    whole(number * 1024_f64.powi(power)).ok_or_else(|| wrong("the size is too large"))
+    to_i64(number * 1024_f64.powi(power)).ok_or_else(|| wrong("the size is too large"))
 }
 
 /// Parses CPUs to billionths of one: `0.5`, `2`.
 pub fn cpus(text: &str) -> Parsed<i64> {
-    let wrong = || "expected a number of CPUs such as 0.5 or 2, with at most nine decimal places".to_owned();
+    let wrong = || {
+        "expected a number of CPUs such as 0.5 or 2, with at most nine decimal places".to_owned()
+    };
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let digits = |s: &str| s.chars().all(|c| c.is_ascii_digit());
     if !digits(whole) || !digits(part) || part.len() > 9 || (whole.is_empty() && part.is_empty()) {
@@ -93,7 +95,7 @@ pub fn ratio(text: &str) -> Parsed<f64> {
 }
 
 #[allow(clippy::cast_possible_truncation)]
-fn whole(value: f64) -> Option<i64> {
+fn to_i64(value: f64) -> Option<i64> {
     // Excludes 2^63, which is too large for an i64; the next lower f64 fits.
     (0.0..9_223_372_036_854_775_808.0)
         .contains(&value)

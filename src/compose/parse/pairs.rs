@@ -23,7 +23,7 @@ pub fn key_value(text: &str) -> Parsed<Pair> {
 }
 
 /// Updates a logging driver. A new driver drops the old options; otherwise options are added.
-pub fn log_driver(driver: &mut LogDriver, name: Option<&String>, options: &[Pair]) {
+pub fn update_log_driver(driver: &mut LogDriver, name: Option<&String>, options: &[Pair]) {
     if let Some(name) = name {
         driver.name.clone_from(name);
         driver.options.clear();
@@ -41,7 +41,9 @@ pub fn env(text: &str) -> Parsed<String> {
         ),
     };
     if name.is_empty() || name.contains(char::is_whitespace) {
-        return Err("the name is missing or invalid; expected NAME=value, such as MODE=fast".into());
+        return Err(
+            "the name is missing or invalid; expected NAME=value, such as MODE=fast".into(),
+        );
     }
     // A variable that is not set stays a bare name, which the engine treats as unset.
     Ok(value.unwrap_or_else(|| text.to_owned()))
@@ -106,7 +108,7 @@ pub fn host_removal(text: &str) -> Parsed<HostRemoval> {
 
 impl HostRemoval {
     /// Removes the name from an `IP name…` line; `None` if no name is left.
-    pub fn rest_of(&self, line: &str) -> Option<String> {
+    pub fn remove_from(&self, line: &str) -> Option<String> {
         let mut words = line.split_whitespace();
         let address = words.next()?;
         if self.address.as_ref().is_some_and(|a| a != address) {
@@ -183,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_name_is_removed_from_one_address_or_all() {
-        let left = |rm: &str, line: &str| host_removal(rm).unwrap().rest_of(line);
+        let left = |rm: &str, line: &str| host_removal(rm).unwrap().remove_from(line);
         assert_eq!(left("db", "10.0.0.7 db"), None);
         assert_eq!(left("db", "10.0.0.7 db db2"), Some("10.0.0.7 db2".into()));
         assert_eq!(

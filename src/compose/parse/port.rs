@@ -4,7 +4,7 @@ use skep_proto::names::Words;
 use skep_proto::v1::{PortConfig, PortMode, PortProtocol};
 
 use super::Parsed;
-use super::mount::fields;
+use super::mount::split_fields;
 
 /// Maximum ports in one range.
 const RANGE_MAX: u32 = 1_000;
@@ -14,7 +14,7 @@ const EXAMPLE: &str = "expected 8080:80, 53:53/udp or published=8080,target=80,m
 pub type PortSpec = Vec<PortConfig>;
 
 /// Returns the host address that the short form starts with, as written; empty if none.
-pub fn address_of(text: &str) -> &str {
+pub fn host_address(text: &str) -> &str {
     if text.contains('=') {
         return "";
     }
@@ -26,21 +26,21 @@ pub fn address_of(text: &str) -> &str {
 /// Parses ports in the short or long form.
 pub fn port(text: &str) -> Parsed<PortSpec> {
     if text.contains('=') {
-        long(text)
+        parse_long_form(text)
     } else {
-        short(text)
+        parse_short_form(text)
     }
 }
 
-fn long(text: &str) -> Parsed<PortSpec> {
+fn parse_long_form(text: &str) -> Parsed<PortSpec> {
     let mut port = PortConfig::default();
-    for field in fields(text)? {
+    for field in split_fields(text)? {
         let Some((key, value)) = field.split_once('=') else {
             return Err(format!("field {field:?} has no value; {EXAMPLE}"));
         };
         match key.trim().to_ascii_lowercase().as_str() {
-            "published" => port.published_port = number(value)?,
-            "target" => port.target_port = number(value)?,
+            "published" => port.published_port = parse_port_number(value)?,
+            "target" => port.target_port = parse_port_number(value)?,
             "bind" => value.clone_into(&mut port.bind),
             "protocol" => port.protocol = protocol(value)?.into(),
             "proxy-protocol" => port.proxy_protocol = proxy_protocol(value)?,
@@ -63,20 +63,20 @@ fn long(text: &str) -> Parsed<PortSpec> {
     Ok(vec![port])
 }
 
-fn short(text: &str) -> Parsed<PortSpec> {
+fn parse_short_form(text: &str) -> Parsed<PortSpec> {
     let (ports, word) = text.rsplit_once('/').unwrap_or((text, "tcp"));
     let protocol = protocol(word)?;
     // A host address may precede the ports, in brackets if it is IPv6.
     let (bind, ports) = match ports.rsplitn(3, ':').collect::<Vec<_>>().as_slice() {
         // An unset shell variable leaves the host address empty.
         [target, published, ""] => (String::new(), format!("{published}:{target}")),
-        [target, published, bind] => (address(bind)?, format!("{published}:{target}")),
+        [target, published, bind] => (parse_address(bind)?, format!("{published}:{target}")),
         _ => (String::new(), ports.to_owned()),
     };
     let (published, target) = match ports.split_once(':') {
-        None => (None, range(&ports)?),
-        Some(("", target)) => (None, range(target)?),
-        Some((published, target)) => (Some(range(published)?), range(target)?),
+        None => (None, parse_range(&ports)?),
+        Some(("", target)) => (None, parse_range(target)?),
+        Some((published, target)) => (Some(parse_range(published)?), parse_range(target)?),
     };
     let count = target.1 - target.0;
     if let Some(published) = published
@@ -96,21 +96,21 @@ fn short(text: &str) -> Parsed<PortSpec> {
         .collect())
 }
 
-fn address(text: &str) -> Parsed<String> {
+fn parse_address(text: &str) -> Parsed<String> {
     let text = text.trim_start_matches('[').trim_end_matches(']');
     let ip: std::net::IpAddr = text
         .parse()
         .map_err(|_| format!("{text:?} is not an IP address; {EXAMPLE}"))?;
     Ok(if ip.is_unspecified() {
-String::new()
-} else {
-ip.to_string()
-})
+        String::new()
+    } else {
+        ip.to_string()
+    })
 }
 
-fn range(text: &str) -> Parsed<(u32, u32)> {
+fn parse_range(text: &str) -> Parsed<(u32, u32)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (number(first)?, number(last)?);
+    let (first, last) = (parse_port_number(first)?, parse_port_number(last)?);
     if first > last {
         return Err(format!("the range {text} ends before it starts"));
     }
@@ -120,7 +120,7 @@ fn range(text: &str) -> Parsed<(u32, u32)> {
     Ok((first, last))
 }
 
-fn number(text: &str) -> Parsed<u32> {
+fn parse_port_number(text: &str) -> Parsed<u32> {
     text.trim()
         .parse::<u16>()
         .ok()
@@ -139,8 +139,12 @@ pub fn proxy_protocol(word: &str) -> Parsed<u32> {
 }
 
 fn protocol(word: &str) -> Parsed<PortProtocol> {
-    PortProtocol::from_word(word)
-        .ok_or_else(|| format!("protocol {word:?} is not one of {}", PortProtocol::all_words()))
+    PortProtocol::from_word(word).ok_or_else(|| {
+        format!(
+            "protocol {word:?} is not one of {}",
+            PortProtocol::all_words()
+        )
+    })
 }
 
 #[cfg(test)]

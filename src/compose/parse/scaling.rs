@@ -67,7 +67,7 @@ pub fn prometheus(text: &str) -> Parsed<PrometheusMeasure> {
 }
 
 /// Returns the scaling that the labels of a service ask for; `None` if they name none.
-pub fn scaling_of_labels(labels: &BTreeMap<String, String>) -> Parsed<Option<Scaling>> {
+pub fn scaling_from_labels(labels: &BTreeMap<String, String>) -> Parsed<Option<Scaling>> {
     let mut scaling = None;
     for (label, value) in labels {
         let Some(name) = label.strip_prefix(LABEL) else {
@@ -77,12 +77,12 @@ pub fn scaling_of_labels(labels: &BTreeMap<String, String>) -> Parsed<Option<Sca
             min: 1,
             ..Scaling::default()
         });
-        set(rule, name, value.trim()).map_err(|why| format!("label {label}: {why}"))?;
+        set_field(rule, name, value.trim()).map_err(|why| format!("label {label}: {why}"))?;
     }
     Ok(scaling)
 }
 
-fn set(rule: &mut Scaling, name: &str, value: &str) -> Parsed<()> {
+fn set_field(rule: &mut Scaling, name: &str, value: &str) -> Parsed<()> {
     let number = || {
         let parsed = value.parse::<u64>();
         parsed.map_err(|_| format!("{value:?} is not a whole number"))
@@ -144,9 +144,9 @@ mod tests {
             let pairs = pairs
                 .iter()
                 .map(|(k, v)| (format!("{LABEL}{k}"), (*v).to_owned()));
-            scaling_of_labels(&pairs.collect())
+            scaling_from_labels(&pairs.collect())
         };
-        assert_eq!(scaling_of_labels(&BTreeMap::new()), Ok(None));
+        assert_eq!(scaling_from_labels(&BTreeMap::new()), Ok(None));
         let rule = labels(&[
             ("max", "9"),
             ("cpu", "70%"),

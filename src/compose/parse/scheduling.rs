@@ -11,7 +11,7 @@ pub const MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-
 
 /// Returns the mode of a new service. For a replicated job, `replicas` is the number of
 /// completions, and of concurrent tasks unless another flag sets that.
-pub fn mode(word: &str, replicas: Option<u64>) -> Result<Mode> {
+pub fn parse_mode(word: &str, replicas: Option<u64>) -> Result<Mode> {
     if word.starts_with("global") && replicas.is_some() {
         return Err(Error::invalid(
             "--replicas",
@@ -31,7 +31,7 @@ pub fn mode(word: &str, replicas: Option<u64>) -> Result<Mode> {
 }
 
 /// Parses an affinity: `db`, `db@node.labels.rack`, `db:preferred`.
-pub fn affinity(text: &str) -> Parsed<Affinity> {
+pub fn parse_affinity(text: &str) -> Parsed<Affinity> {
     let (rest, preferred) = match text.strip_suffix(":preferred") {
         Some(rest) => (rest, true),
         None => (text, false),

@@ -7,7 +7,7 @@ use super::Parsed;
 
 /// Splits at whitespace. Single and double quotes, backslashes and line continuations work as
 /// in a shell; nothing is expanded.
-pub fn words(text: &str) -> Parsed<Vec<String>> {
+pub fn shell_words(text: &str) -> Parsed<Vec<String>> {
     let text = text.replace("\r\n", "\n");
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -80,10 +80,10 @@ mod tests {
             ("\"a \\\nb\"", &["a b"]),
         ];
         for (text, split) in cases {
-            assert_eq!(words(text).unwrap(), split, "{text}");
+            assert_eq!(shell_words(text).unwrap(), split, "{text}");
         }
         for text in ["'a", "\"a", "a\\"] {
-            assert!(words(text).is_err(), "{text}");
+            assert!(shell_words(text).is_err(), "{text}");
         }
     }
 }

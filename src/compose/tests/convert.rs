@@ -326,7 +326,10 @@ fn a_service_comes_after_what_its_further_containers_wait_for() {
         "services:\n  app: {image: a}\n  proxy: {image: p, network_mode: \"service:app\", depends_on: [store]}\n  \
          store: {image: s, depends_on: [app]}\n",
     );
-    assert!(error.message.contains("among services app, store"), "{error}");
+    assert!(
+        error.message.contains("among services app, store"),
+        "{error}"
+    );
     assert!(error.hint.contains("network_mode"), "{}", error.hint);
 }
 

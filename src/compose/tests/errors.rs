@@ -19,7 +19,10 @@ fn a_mistake_has_its_line_and_its_key() {
         ("prots: [80]", "services.web.prots: unknown key"),
         ("ports: 80", "expected a list"),
         ("ports: [{published: 80}]", "target is missing"),
-        ("ports: [{target: 80, mode: both}]", "not one of ingress, host"),
+        (
+            "ports: [{target: 80, mode: both}]",
+            "not one of ingress, host",
+        ),
         ("deploy: {replicas: many}", "expected a whole number"),
         ("deploy: {replicas: -1}", "not a valid number for this key"),
         ("deploy: {mode: all}", "not one of replicated, global"),

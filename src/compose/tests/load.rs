@@ -251,7 +251,7 @@ secrets:
         crate::load(&paper(&[("c.yaml", text)], &[]), &options)
     };
     let none = load(&[]).unwrap();
-    let names = |loaded: &Loaded, section: &str| -> Vec<String> {
+    let names = |loaded: &ComposeProject, section: &str| -> Vec<String> {
         let map = loaded.tree.get(section).and_then(|s| s.as_map());
         map.map(|m| m.keys().cloned().collect()).unwrap_or_default()
     };

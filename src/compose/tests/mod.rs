@@ -13,13 +13,13 @@ use std::path::PathBuf;
 
 use skep_proto::{Error, Result};
 
-use super::files::Paper;
-use super::{Loaded, Options, Stack};
+use super::files::MemoryFiles;
+use super::{ComposeProject, Options, Stack};
 
 /// Returns in-memory files in the working directory, with environment variables.
-fn paper(files: &[(&str, &str)], variables: &[(&str, &str)]) -> Paper {
+fn paper(files: &[(&str, &str)], variables: &[(&str, &str)]) -> MemoryFiles {
     let here = PathBuf::from("/srv/app");
-    Paper {
+    MemoryFiles {
         files: files
             .iter()
             .map(|(name, text)| (here.join(name), (*text).to_owned()))
@@ -39,7 +39,7 @@ fn options(files: &[&str]) -> Options {
 }
 
 /// Loads the files that `compose` names, or the first one.
-fn loaded(files: &[(&str, &str)], compose: &[&str]) -> Result<Loaded> {
+fn loaded(files: &[(&str, &str)], compose: &[&str]) -> Result<ComposeProject> {
     super::load(&paper(files, &[]), &options(compose))
 }
 

@@ -6,15 +6,15 @@ use std::path::Path;
 use proptest::prelude::*;
 
 use super::*;
-use crate::canonical::{ValuePosition, canonical};
+use crate::canonical::{ValuePosition, canonicalize};
 use crate::schema::{FILE, Shape};
-use crate::tree::{At, Map, Node, Value};
+use crate::tree::{Map, Node, SourceLocation, Value};
 
 /// Keys that refer to other files or services, which a random model does not have.
 const LEFT_OUT: &[&str] = &["include", "extends", "depends_on", "profiles"];
 
 fn node(value: Value) -> Node {
-    Node::new(value, &At::default())
+    Node::new(value, &SourceLocation::default())
 }
 
 fn text(text: impl Into<String>) -> Node {
@@ -153,8 +153,8 @@ proptest! {
             unfilled: false,
         };
         // Normalizing first deduplicates items of the same identity.
-        let tree = canonical(&model, &FILE, &place).unwrap();
-        let printed = Loaded { tree: tree.clone(), variables: BTreeMap::new(), warnings: Vec::new(), unfilled: false }
+        let tree = canonicalize(&model, &FILE, &place).unwrap();
+        let printed = ComposeProject { tree: tree.clone(), variables: BTreeMap::new(), warnings: Vec::new(), unfilled: false }
             .print()
             .unwrap();
         let again = loaded(&[("c.yaml", &printed)], &["c.yaml"])

@@ -10,10 +10,10 @@ use skep_proto::v1::{ManagerPeer, Role};
 use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 
-use super::{Active, HAND_OVER_TIMEOUT, JOIN_TIMEOUT, ROLE_PAUSE};
-use crate::daemon::files::NodeFile;
+use super::{ActiveNode, HAND_OVER_TIMEOUT, JOIN_TIMEOUT, ROLE_PAUSE};
+use crate::daemon::data_dir::NodeFile;
 use crate::daemon::node::{Host, new_raft_id};
-use crate::daemon::{backups, cut};
+use crate::daemon::{backups, fault_injection};
 
 /// Interval between checks of this node's role.
 const ROLE_LOOK: Duration = Duration::from_secs(2);
@@ -22,20 +22,20 @@ const REOPEN_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// Time without a failure after which the pause is short again.
 const REOPEN_RESET: Duration = Duration::from_secs(60);
 
-impl Active {
+impl ActiveNode {
     /// Promotes or demotes this node to match the role in its certificate. A manager that the Raft
     /// group has removed rejoins.
-    async fn become_role(self: &Arc<Self>, role: Role) -> Result<()> {
+    async fn switch_role(self: &Arc<Self>, role: Role) -> Result<()> {
         let has_failed = self.failure().is_some();
         match (role, self.manager()) {
             // The node is stopping, and has taken its manager away.
             (_, None) if self.token.is_cancelled() => Ok(()),
-            (Role::Manager, None) if has_failed => self.reopen().await,
+            (Role::Manager, None) if has_failed => self.restart_manager().await,
             (Role::Worker, None) if has_failed => self.demote().await,
             (Role::Manager, None) => self.promote().await,
             (Role::Worker, Some(_)) => self.demote().await,
             (Role::Manager, Some(manager)) => {
-                if !self.is_let_go(&manager).await {
+                if !self.is_removed_from_raft(&manager).await {
                     return Ok(());
                 }
                 tracing::info!("this manager was removed from the Raft group; rejoining");
@@ -48,14 +48,14 @@ impl Active {
     }
 
     /// Whether the Raft group has removed this node's manager although its role is still manager.
-    async fn is_let_go(&self, manager: &Manager) -> bool {
+    async fn is_removed_from_raft(&self, manager: &Manager) -> bool {
         let managers = self.managers.borrow().clone();
-        let own = self.file().node_id;
+        let own = self.node_file().node_id;
         // Asks the managers only if the last leader's list lacks this node.
         if managers.is_empty() || managers.iter().any(|m| m.node_id == own) {
             return false;
         }
-        match manager.is_let_go(&peers(&managers)).await {
+        match manager.was_removed_from_raft(&peer_addrs(&managers)).await {
             Ok(let_go) => let_go,
             Err(error) => {
                 tracing::debug!(
@@ -69,22 +69,22 @@ impl Active {
 
     async fn promote(self: &Arc<Self>) -> Result<()> {
         let raft_id = new_raft_id();
-        self.remember(|node| {
+        self.update_node_file(|node| {
             node.raft_id = Some(raft_id);
             node.raft_member = false;
         })?;
-        let node = self.file();
-        remove_raft(&self.host)?;
-        self.host.keys().remove(self.host.data())?;
+        let node = self.node_file();
+        remove_raft_dir(&self.host)?;
+        self.host.keys().remove(self.host.data_dir())?;
         let manager = open_manager(&self.host, &node, raft_id, &self.credentials, false).await?;
-        let known: Vec<String> = peers(&self.managers.borrow());
+        let known: Vec<String> = peer_addrs(&self.managers.borrow());
         if let Err(error) = manager.join(&known, Instant::now() + JOIN_TIMEOUT).await {
             manager.stop().await;
             return Err(error);
         }
-        self.remember(|node| node.raft_member = true)?;
+        self.update_node_file(|node| node.raft_member = true)?;
         self.set_manager(Some(manager));
-        self.follow_node_key()?;
+        self.watch_node_key()?;
         tracing::info!("this node is now a manager");
         Ok(())
     }
@@ -98,27 +98,27 @@ impl Active {
         }
         // Decrypts the key again, because `wrap_node_key` may have encrypted it in the meantime.
         self.host.keeper().wrap_with(None)?;
-        self.remember(|node| {
+        self.update_node_file(|node| {
             node.raft_id = None;
             node.raft_member = false;
         })?;
-        remove_raft(&self.host)?;
-        self.host.keys().remove(self.host.data())?;
+        remove_raft_dir(&self.host)?;
+        self.host.keys().remove(self.host.data_dir())?;
         self.set_failure(None);
         tracing::info!("this node is now a worker");
         Ok(())
     }
 
     /// Waits until this node's manager fails.
-    async fn manager_failed(&self) -> Error {
+    async fn wait_for_manager_failure(&self) -> Error {
         match self.manager() {
-            Some(manager) => manager.failed().await,
+            Some(manager) => manager.wait_for_failure().await,
             None => std::future::pending().await,
         }
     }
 
     /// Stops a failed manager. The worker and its tasks go on.
-    async fn close(&self, error: Error) {
+    async fn stop_failed_manager(&self, error: Error) {
         let _restarting = self.restarting.lock().await;
         self.set_failure(Some(error));
         if let Some(manager) = self.take_manager() {
@@ -127,9 +127,9 @@ impl Active {
     }
 
     /// Starts a failed manager again, from its disk.
-    async fn reopen(&self) -> Result<()> {
+    async fn restart_manager(&self) -> Result<()> {
         let _restarting = self.restarting.lock().await;
-        let node = self.file();
+        let node = self.node_file();
         let Some(raft_id) = node.raft_id.filter(|_| !self.token.is_cancelled()) else {
             return Ok(());
         };
@@ -144,20 +144,20 @@ impl Active {
 
 /// Reconciles the node with its certificate's role on each change, and periodically, because a
 /// demotion that is reverted at once does not change the certificate.
-pub(super) async fn follow_roles(active: Arc<Active>) {
+pub(super) async fn reconcile_role(active: Arc<ActiveNode>) {
     let mut role = active.renewal.role();
     let (mut backoff, mut failed_at) = (ROLE_PAUSE, Instant::now());
     loop {
         let wanted = *role.borrow_and_update();
-        if let Err(error) = active.follow_addr() {
+        if let Err(error) = active.sync_advertise_addr() {
             tracing::warn!(%error, "cannot save this manager's new address yet");
         }
-        match active.become_role(wanted).await {
+        match active.switch_role(wanted).await {
             Ok(()) => tokio::select! {
                 () = active.token.cancelled() => return,
                 changed = role.changed() => if changed.is_err() { return } else { continue },
                 () = tokio::time::sleep(ROLE_LOOK) => continue,
-                error = active.manager_failed() => active.close(error).await,
+                error = active.wait_for_manager_failure() => active.stop_failed_manager(error).await,
             },
             Err(error) => {
                 tracing::warn!(%error, ?wanted, "cannot switch this node's role yet; retrying");
@@ -185,12 +185,15 @@ pub(super) async fn open_manager(
     force_new_cluster: bool,
 ) -> Result<Arc<Manager>> {
     let listen = node.listen_addr.parse().map_err(|_| {
-        Error::precondition(format!("{} is not a valid listen address", node.listen_addr))
+        Error::precondition(format!(
+            "{} is not a valid listen address",
+            node.listen_addr
+        ))
     })?;
     let (end, ends) = mpsc::channel(1);
     let manager = Manager::start(manager::Config {
-        dir: host.data().raft(),
-        keys: host.keys().open(host.data())?,
+        dir: host.data_dir().raft_path(),
+        keys: host.keys().open(host.data_dir())?,
         raft_id,
         node_id: node.node_id.clone(),
         listen,
@@ -201,14 +204,14 @@ pub(super) async fn open_manager(
         end,
     })
     .await?;
-    manager.back_up_to(Arc::new(backups::Scheduled::default()));
-    manager.back_up_volumes_to(Arc::new(backups::ScheduledVolumes::of(&manager)));
-    cut::serve(&manager, ends, host.end(), listen.port());
+    manager.back_up_to(Arc::new(backups::ScheduledBackupWriter::default()));
+    manager.back_up_volumes_to(Arc::new(backups::VolumeBackupWriter::for_manager(&manager)));
+    fault_injection::serve(&manager, ends, host.stop_sender(), listen.port());
     Ok(manager)
 }
 
-fn remove_raft(host: &Host) -> Result<()> {
-    let path = host.data().raft();
+fn remove_raft_dir(host: &Host) -> Result<()> {
+    let path = host.data_dir().raft_path();
     match std::fs::remove_dir_all(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::precondition(
             format!("cannot remove {}: {error}", path.display()),
@@ -217,6 +220,6 @@ fn remove_raft(host: &Host) -> Result<()> {
     }
 }
 
-fn peers(managers: &[ManagerPeer]) -> Vec<String> {
+fn peer_addrs(managers: &[ManagerPeer]) -> Vec<String> {
     managers.iter().map(|m| m.addr.clone()).collect()
 }

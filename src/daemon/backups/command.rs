@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Content;
+use super::BackupContent;
 
 /// Environment variable with the name of the backup.
 const NAME: &str = "SKEP_BACKUP_NAME";
@@ -24,9 +24,9 @@ const ERRORS_BYTES_MAX: usize = 300;
 const ERRORS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The command with its child processes, which are killed if nobody waits for them any more.
-struct Group(Child);
+struct ProcessGroup(Child);
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         // There is no id once the command has ended.
         let id = self.0.id().and_then(|id| i32::try_from(id).ok());
@@ -39,12 +39,12 @@ impl Drop for Group {
 }
 
 /// The command's input. Notes when the command does not read it.
-struct Input<'a> {
+struct CommandStdin<'a> {
     pipe: File,
     is_unread: &'a Cell<bool>,
 }
 
-impl Write for Input<'_> {
+impl Write for CommandStdin<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.pipe.write(bytes);
         self.is_unread.set(written.is_err());
@@ -60,7 +60,7 @@ impl Write for Input<'_> {
 pub(super) async fn run(
     command: &str,
     name: &str,
-    content: Content,
+    content: BackupContent,
     place: OwnedSemaphorePermit,
 ) -> Result<u64> {
     let cannot = |error: io::Error| {
@@ -84,17 +84,17 @@ pub(super) async fn run(
     // Keeps the input open until the command is killed, if it is: it must not take a part of a
     // backup for the whole. Variables are dropped in reverse order.
     let held = input.try_clone().map_err(cannot)?;
-    let mut group = Group(child);
-    let errors = AbortOnDropHandle::new(tokio::spawn(end_of(errors)));
+    let mut group = ProcessGroup(child);
+    let errors = AbortOnDropHandle::new(tokio::spawn(read_stderr_tail(errors)));
 
     let written = tokio::task::spawn_blocking(move || {
         let _place = place;
         let is_unread = Cell::new(false);
-        let input = Input {
+        let input = CommandStdin {
             pipe: input,
             is_unread: &is_unread,
         };
-        let written = content.write(input, |error| {
+        let written = content.write_encrypted(input, |error| {
             Error::precondition(format!("cannot write the backup to the command: {error}"))
         });
         (written.map(|(_, bytes)| bytes), is_unread.get())
@@ -115,10 +115,10 @@ pub(super) async fn run(
     }
     let said = tokio::time::timeout(ERRORS_TIMEOUT, errors).await;
     let said = said.ok().and_then(std::result::Result::ok);
-    Err(failed(status, &said.unwrap_or_default()))
+    Err(exit_error(status, &said.unwrap_or_default()))
 }
 
-fn failed(status: ExitStatus, said: &str) -> Error {
+fn exit_error(status: ExitStatus, said: &str) -> Error {
     let how = match status.code() {
         Some(code) => format!("the command failed with exit status {code}"),
         None => format!("the command was terminated: {status}"),
@@ -131,7 +131,7 @@ fn failed(status: ExitStatus, said: &str) -> Error {
 }
 
 /// Returns the end of the command's error output, in one line.
-async fn end_of(mut errors: impl AsyncRead + Unpin) -> String {
+async fn read_stderr_tail(mut errors: impl AsyncRead + Unpin) -> String {
     let (mut kept, mut piece) = (Vec::new(), [0; 1024]);
     while let Ok(read @ 1..) = errors.read(&mut piece).await {
         kept.extend(piece.iter().take(read));

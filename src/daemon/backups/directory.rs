@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use skep_manager::state::backup::{KEEP_DEFAULT, obsolete_with};
+use skep_manager::state::backup::{KEEP_DEFAULT, obsolete_with_aliases};
 use skep_proto::v1::BackupSchedule;
 use skep_proto::{Error, Result};
 
-use super::Content;
+use super::BackupContent;
 use crate::backup::Output;
 
 /// Writes a file, then removes those that it replaces, which may be named like `aliases`. Returns its
@@ -16,7 +16,7 @@ pub(super) fn write(
     schedule: &BackupSchedule,
     name: &str,
     aliases: &[String],
-    content: Content,
+    content: BackupContent,
 ) -> Result<u64> {
     let folder = Path::new(&schedule.directory);
     if !folder.is_dir() {
@@ -32,7 +32,7 @@ pub(super) fn write(
     }
     let path = folder.join(name);
     let output = Output::create(&path)?;
-    let (output, bytes) = content.write(output, |error| Output::failed(&path, error))?;
+    let (output, bytes) = content.write_encrypted(output, |error| Output::failed(&path, error))?;
     output.finish()?;
     let keep = schedule.keep.unwrap_or(KEEP_DEFAULT);
     if let Err(error) = prune(folder, name, aliases, keep) {
@@ -51,7 +51,7 @@ fn prune(folder: &Path, written: &str, aliases: &[String], keep: u64) -> std::io
             names.push(name);
         }
     }
-    for name in obsolete_with(&names, written, aliases, keep) {
+    for name in obsolete_with_aliases(&names, written, aliases, keep) {
         fs::remove_file(folder.join(name))?;
     }
     Ok(())

@@ -20,15 +20,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::backup::{Lock, Recipient};
 
-pub use volumes::ScheduledVolumes;
+pub use volumes::VolumeBackupWriter;
 
 /// Destination of the schedule: a directory or a command on this host.
-pub struct Scheduled {
+pub struct ScheduledBackupWriter {
     /// One backup at a time. A write to a dead disk cannot be interrupted, and keeps its place.
     place: Arc<Semaphore>,
 }
 
-impl Default for Scheduled {
+impl Default for ScheduledBackupWriter {
     fn default() -> Self {
         Self {
             place: Arc::new(Semaphore::new(1)),
@@ -36,10 +36,10 @@ impl Default for Scheduled {
     }
 }
 
-impl Destination for Scheduled {
+impl Destination for ScheduledBackupWriter {
     fn write(&self, backup: Backup) -> BoxFuture<'_, Result<u64>> {
         let decoder = Some(Decoder::default());
-        self.put(
+        self.write_backup(
             backup.schedule,
             backup.name,
             Vec::new(),
@@ -49,10 +49,10 @@ impl Destination for Scheduled {
     }
 }
 
-impl Scheduled {
+impl ScheduledBackupWriter {
     /// Writes a backup. Without a decoder, which checks that the swarm's state is complete, the end of
     /// `parts` is that of the content.
-    fn put(
+    fn write_backup(
         &self,
         schedule: BackupSchedule,
         name: String,
@@ -67,8 +67,8 @@ impl Scheduled {
             })?;
             let stop = CancellationToken::new();
             let _stops = stop.clone().drop_guard();
-            let content = Content {
-                lock: lock(&schedule)?,
+            let content = BackupContent {
+                lock: recipients_lock(&schedule)?,
                 parts,
                 decoder,
                 runtime: Handle::current(),
@@ -88,7 +88,7 @@ impl Scheduled {
     }
 }
 
-fn lock(schedule: &BackupSchedule) -> Result<Lock> {
+fn recipients_lock(schedule: &BackupSchedule) -> Result<Lock> {
     let keys = schedule.recipients.iter().map(|key| key.parse());
     let keys: Vec<Recipient> = keys.collect::<Result<_>>()?;
     if keys.is_empty() {
@@ -101,7 +101,7 @@ fn lock(schedule: &BackupSchedule) -> Result<Lock> {
 }
 
 /// Content of a backup, on its way from the manager.
-struct Content {
+struct BackupContent {
     lock: Lock,
     parts: BoxStream<'static, Result<BackupPart>>,
     decoder: Option<Decoder>,
@@ -110,16 +110,20 @@ struct Content {
     stop: CancellationToken,
 }
 
-impl Content {
+impl BackupContent {
     /// Writes the whole content to `to`, encrypted. Blocks. Returns the writer and the number of
     /// bytes written.
-    fn write<W: Write>(mut self, to: W, failed: impl Fn(&io::Error) -> Error) -> Result<(W, u64)> {
-        let mut sealing = self.lock.seal(Counted { to, bytes: 0 })?;
-        while let Some(part) = self.next()? {
+    fn write_encrypted<W: Write>(
+        mut self,
+        to: W,
+        failed: impl Fn(&io::Error) -> Error,
+    ) -> Result<(W, u64)> {
+        let mut sealing = self.lock.seal(CountingWriter { to, bytes: 0 })?;
+        while let Some(part) = self.next_part()? {
             sealing.write_all(&part.data).map_err(|e| failed(&e))?;
             if let Some(decoder) = &mut self.decoder {
                 decoder.push(&part.data);
-                while decoder.item()?.is_some() {}
+                while decoder.next_item()?.is_some() {}
             }
         }
         let complete = self.decoder.as_ref().map_or(Ok(()), Decoder::finish);
@@ -131,7 +135,7 @@ impl Content {
         Ok((counted.to, counted.bytes))
     }
 
-    fn next(&mut self) -> Result<Option<BackupPart>> {
+    fn next_part(&mut self) -> Result<Option<BackupPart>> {
         let (stop, parts) = (&self.stop, &mut self.parts);
         self.runtime.block_on(async {
             tokio::select! {
@@ -144,12 +148,12 @@ impl Content {
 }
 
 /// Counts the bytes that are written.
-struct Counted<W> {
+struct CountingWriter<W> {
     to: W,
     bytes: u64,
 }
 
-impl<W: Write> Write for Counted<W> {
+impl<W: Write> Write for CountingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.to.write(bytes)?;
         self.bytes += written as u64;

@@ -15,10 +15,10 @@ use crate::backup::{Identity, Input, Opener};
 fn parts(complete: bool) -> BoxStream<'static, Result<BackupPart>> {
     let mut parts = vec![
         backup::first_line().into_bytes(),
-        backup::head(BackupHead::default()),
+        backup::encode_head(BackupHead::default()),
     ];
     if complete {
-        parts.push(backup::end(0));
+        parts.push(backup::encode_end(0));
     }
     let part = |data: Vec<u8>| Ok(BackupPart { data: data.into() });
     stream::iter(parts.into_iter().map(part)).boxed()
@@ -58,13 +58,16 @@ fn opens(path: &Path, key: &Identity) {
     let opener = Opener::Identities(vec![key.clone()]);
     let input = Input::open(path).unwrap();
     let content = input.content(Some(&opener)).unwrap();
-    content.items(|_| {}).unwrap();
+    content.for_each_item(|_| {}).unwrap();
 }
 
 #[tokio::test]
 async fn files_are_complete_and_replace_only_their_own_kind() {
     let folder = tempfile::tempdir().unwrap();
-    let (key, scheduled) = (Identity::generate().unwrap(), Scheduled::default());
+    let (key, scheduled) = (
+        Identity::generate().unwrap(),
+        ScheduledBackupWriter::default(),
+    );
     fs::write(folder.path().join("mine"), "").unwrap();
     for hour in 1..=4 {
         let bytes = scheduled.write(due(&key, folder.path(), "", hour)).await;
@@ -91,7 +94,10 @@ async fn files_are_complete_and_replace_only_their_own_kind() {
 #[tokio::test]
 async fn a_command_reads_the_backup_and_its_failure_is_told() {
     let folder = tempfile::tempdir().unwrap();
-    let (key, scheduled) = (Identity::generate().unwrap(), Scheduled::default());
+    let (key, scheduled) = (
+        Identity::generate().unwrap(),
+        ScheduledBackupWriter::default(),
+    );
     let run = |command: &str| scheduled.write(due(&key, folder.path(), command, 1));
     let into = format!("cat > {}/$SKEP_BACKUP_NAME", folder.path().display());
     run(&into).await.unwrap();
@@ -112,7 +118,10 @@ async fn a_command_reads_the_backup_and_its_failure_is_told() {
 #[tokio::test]
 async fn a_command_is_killed_before_it_takes_a_part_for_the_whole() {
     let folder = tempfile::tempdir().unwrap();
-    let (key, scheduled) = (Identity::generate().unwrap(), Scheduled::default());
+    let (key, scheduled) = (
+        Identity::generate().unwrap(),
+        ScheduledBackupWriter::default(),
+    );
     let done = folder.path().join("done");
     let command = format!("cat > /dev/null; touch {}", done.display());
     let mut torn = due(&key, folder.path(), &command, 1);
@@ -136,7 +145,10 @@ async fn a_command_is_killed_before_it_takes_a_part_for_the_whole() {
 #[tokio::test]
 async fn a_volume_that_is_not_read_to_its_end_leaves_no_file() {
     let folder = tempfile::tempdir().unwrap();
-    let (key, scheduled) = (Identity::generate().unwrap(), Scheduled::default());
+    let (key, scheduled) = (
+        Identity::generate().unwrap(),
+        ScheduledBackupWriter::default(),
+    );
     let schedule = due(&key, folder.path(), "", 1).schedule;
     for is_whole in [false, true] {
         let (begin, begun) = oneshot::channel();
@@ -148,9 +160,9 @@ async fn a_volume_that_is_not_read_to_its_end_leaves_no_file() {
                 out.send(None).await.unwrap();
             }
         });
-        let parts = volumes::parts(begin, pieces);
+        let parts = volumes::part_stream(begin, pieces);
         let written = scheduled
-            .put(schedule.clone(), name(1), Vec::new(), parts, None)
+            .write_backup(schedule.clone(), name(1), Vec::new(), parts, None)
             .await;
         assert_eq!(written.is_ok(), is_whole, "{written:?}");
         assert_eq!(names(folder.path()).len(), usize::from(is_whole));
@@ -158,9 +170,9 @@ async fn a_volume_that_is_not_read_to_its_end_leaves_no_file() {
     // Nothing is read for a directory that is missing.
     let missing = due(&key, &folder.path().join("missing"), "", 1).schedule;
     let (begin, begun) = oneshot::channel();
-    let parts = volumes::parts(begin, mpsc::channel(1).1);
+    let parts = volumes::part_stream(begin, mpsc::channel(1).1);
     scheduled
-        .put(missing, name(2), Vec::new(), parts, None)
+        .write_backup(missing, name(2), Vec::new(), parts, None)
         .await
         .unwrap_err();
     assert!(begun.await.is_err());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use hyper::body::Bytes;
+use skep_client::{Client, ContainerMessage, CopyHooks, VolumeCopyGuard};
 use skep_manager::manager::Manager;
 use skep_manager::volume_backups::{VolumeCopy, VolumeDestination, Written};
 use skep_proto::v1::control_server::ControlServer;
@@ -15,9 +16,8 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use skep_client::{Care, Client, ContainerMessage, Measures};
 
-use super::Scheduled;
+use super::ScheduledBackupWriter;
 
 /// Timeout of calls to the managers, such as for a change of leader.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,23 +29,23 @@ const PIECES_MAX: usize = 4;
 const SAID_BYTES_MAX: usize = 200;
 
 /// Destination of volumes: the same as that of the swarm's own backups.
-pub struct ScheduledVolumes {
+pub struct VolumeBackupWriter {
     client: Arc<Client>,
-    place: Scheduled,
+    place: ScheduledBackupWriter,
 }
 
-impl ScheduledVolumes {
+impl VolumeBackupWriter {
     /// Creates the destination for a manager, through which the nodes are reached.
-    pub fn of(manager: &Manager) -> Self {
+    pub fn for_manager(manager: &Manager) -> Self {
         let control = Routes::new(ControlServer::new(manager.control())).prepare();
         Self {
-            client: Arc::new(Client::inside(control, CALL_TIMEOUT)),
-            place: Scheduled::default(),
+            client: Arc::new(Client::in_process(control, CALL_TIMEOUT)),
+            place: ScheduledBackupWriter::default(),
         }
     }
 }
 
-impl VolumeDestination for ScheduledVolumes {
+impl VolumeDestination for VolumeBackupWriter {
     fn write(&self, copy: VolumeCopy) -> BoxFuture<'_, Result<Written>> {
         self.write_after(copy, Vec::new())
     }
@@ -62,15 +62,15 @@ impl VolumeDestination for ScheduledVolumes {
             let _stops = stop.clone().drop_guard();
             let (schedule, name) = (copy.schedule.clone(), copy.name.clone());
             // A Tokio task of its own, which lets the tasks run again if nobody waits any more.
-            let mut read = tokio::spawn(read(self.client.clone(), copy, begun, out, stop));
-            let mut write = self
-                .place
-                .put(schedule, name, aliases, parts(begin, pieces), None);
+            let mut read = tokio::spawn(read_volume(self.client.clone(), copy, begun, out, stop));
+            let mut write =
+                self.place
+                    .write_backup(schedule, name, aliases, part_stream(begin, pieces), None);
             let (written, read) = tokio::select! {
                 written = &mut write => (written, read.await),
                 read = &mut read => {
                     let written = tokio::time::timeout(SILENCE_MAX, write).await;
-                    (written.unwrap_or_else(|_| Err(stuck())), read)
+                    (written.unwrap_or_else(|_| Err(stalled_error())), read)
                 }
             };
             let ended = |error| Error::internal(format!("failed to read the volume: {error}"));
@@ -81,7 +81,7 @@ impl VolumeDestination for ScheduledVolumes {
     }
 }
 
-fn stuck() -> Error {
+fn stalled_error() -> Error {
     let minutes = SILENCE_MAX.as_secs() / 60;
     Error::new(
         Code::Timeout,
@@ -92,7 +92,7 @@ fn stuck() -> Error {
 
 /// Returns the content as a stream, whose first chunk begins the copy: tasks do not stop for a
 /// destination that is missing. Fails unless the chunks end with a `None`.
-pub(super) fn parts(
+pub(super) fn part_stream(
     begin: oneshot::Sender<()>,
     pieces: mpsc::Receiver<Option<Bytes>>,
 ) -> BoxStream<'static, Result<BackupPart>> {
@@ -115,7 +115,7 @@ pub(super) fn parts(
 
 /// Reads a volume, with the commands and the standstill that its settings ask for. Returns a warning
 /// about the copy, or an empty text.
-async fn read(
+async fn read_volume(
     client: Arc<Client>,
     copy: VolumeCopy,
     begun: oneshot::Receiver<()>,
@@ -123,7 +123,7 @@ async fn read(
     stop: CancellationToken,
 ) -> Result<String> {
     match tokio::time::timeout(SILENCE_MAX, begun).await {
-        Err(_) => return Err(stuck()),
+        Err(_) => return Err(stalled_error()),
         Ok(Err(_)) => return Ok(String::new()),
         Ok(Ok(())) => {}
     }
@@ -131,7 +131,10 @@ async fn read(
     let held = client.volume(&reference, false).await;
     let held = held.map_err(|error| match error.code() {
         Code::NotFound => Error {
-            message: format!("volume {} is missing, or its node is unreachable", copy.volume),
+            message: format!(
+                "volume {} is missing, or its node is unreachable",
+                copy.volume
+            ),
             ..error
         },
         _ => error,
@@ -143,19 +146,19 @@ async fn read(
         return Err(Error::precondition(text).hint("back it up without the stop option"));
     }
     let command = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let measures = Measures {
+    let measures = CopyHooks {
         before: command(&copy.settings.before),
         after: command(&copy.settings.after),
         stop: copy.settings.stop,
         service_id: copy.service_id.clone(),
     };
-    let mut care = Care::new(&client, measures, Some(held));
-    let mut said = Said::default();
+    let mut care = VolumeCopyGuard::new(&client, measures, Some(held));
+    let mut said = OutputTail::default();
     let copied = async {
-        let begun = care.begin(|text| said.hear(text)).await;
-        begun.map_err(|error| said.explain(error))?;
+        let begun = care.begin(|text| said.append(text)).await;
+        begun.map_err(|error| said.attach_to(error))?;
         let warning = tokio::select! {
-            copied = carry(&client, &copy, &out) => copied,
+            copied = forward_archive(&client, &copy, &out) => copied,
             lost = care.lost() => Err(lost),
         }?;
         // The copy may have been given up or replaced meanwhile.
@@ -170,9 +173,9 @@ async fn read(
         // The file is complete, whatever becomes of the tasks.
         let _ = tokio::time::timeout(SILENCE_MAX, out.send(None)).await;
     }
-    let mut said = Said::default();
-    let ended = care.end(|text| said.hear(text)).await;
-    let ended = ended.map_err(|error| said.explain(error));
+    let mut said = OutputTail::default();
+    let ended = care.end(|text| said.append(text)).await;
+    let ended = ended.map_err(|error| said.attach_to(error));
     let warning = copied?;
     Ok(match ended {
         Ok(()) => warning,
@@ -181,7 +184,7 @@ async fn read(
 }
 
 /// Passes the volume's archive on. Returns how many files changed meanwhile, as a sentence.
-async fn carry(
+async fn forward_archive(
     client: &Client,
     copy: &VolumeCopy,
     out: &mpsc::Sender<Option<Bytes>>,
@@ -196,15 +199,14 @@ async fn carry(
     let mut notes = Vec::new();
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, line.from.next()).await;
-        let next =
-            next.map_err(|_| Error::new(Code::Timeout, "the node stopped sending data"))?;
+        let next = next.map_err(|_| Error::new(Code::Timeout, "the node stopped sending data"))?;
         match next? {
             ContainerMessage::End(_) => return Ok(String::from_utf8_lossy(&notes).into_owned()),
             ContainerMessage::Data(data) if data.stderr => notes.extend_from_slice(&data.data),
             ContainerMessage::Data(data) => {
                 let sent = tokio::time::timeout(SILENCE_MAX, out.send(Some(data.data))).await;
                 // If nobody takes it any more, the destination has failed, and says why.
-                if sent.map_err(|_| stuck())?.is_err() {
+                if sent.map_err(|_| stalled_error())?.is_err() {
                     return Ok(String::new());
                 }
             }
@@ -214,17 +216,17 @@ async fn carry(
 
 /// End of a command's output.
 #[derive(Default)]
-struct Said(Vec<u8>);
+struct OutputTail(Vec<u8>);
 
-impl Said {
-    fn hear(&mut self, text: &[u8]) {
+impl OutputTail {
+    fn append(&mut self, text: &[u8]) {
         self.0.extend_from_slice(text);
         let excess = self.0.len().saturating_sub(SAID_BYTES_MAX);
         self.0.drain(..excess);
     }
 
     /// Adds what the command has said to its error.
-    fn explain(&self, error: Error) -> Error {
+    fn attach_to(&self, error: Error) -> Error {
         let text = String::from_utf8_lossy(&self.0);
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         match text.as_str() {

@@ -13,7 +13,7 @@ use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use serde::{Deserialize, Serialize};
 use skep_proto::{Error, Result};
 use skep_worker::runtime::docker::socket::{
-    DEFAULT_PATHS, DISPLACED_NAME, LINKED_NAME, direct_path, is_same_file, socket_at,
+    DEFAULT_PATHS, DISPLACED_NAME, LINKED_NAME, direct_path, is_same_file, socket_metadata,
 };
 
 use super::task_socket;
@@ -21,7 +21,7 @@ use crate::daemon::Settings;
 
 /// The paths that the link involves.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Link {
+pub(crate) struct SocketLink {
     /// Path of the link.
     path: PathBuf,
     /// The engine's configured socket, which is usually at that path.
@@ -31,11 +31,11 @@ pub(crate) struct Link {
 }
 
 /// Returns the file in which a daemon tells the command line its paths.
-fn published(local: &Path) -> PathBuf {
+fn published_paths_file(local: &Path) -> PathBuf {
     task_socket(local).with_file_name("link.json")
 }
 
-fn failed(path: &Path, error: &io::Error) -> Error {
+fn io_error(path: &Path, error: &io::Error) -> Error {
     let failure = Error::precondition(format!("{}: {error}", path.display()));
     match error.kind() {
         ErrorKind::PermissionDenied => failure.hint("run this as root"),
@@ -44,14 +44,14 @@ fn failed(path: &Path, error: &io::Error) -> Error {
 }
 
 /// Removes a file that may be missing.
-fn remove(path: &Path) -> Result<()> {
+fn remove_if_exists(path: &Path) -> Result<()> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(path, &error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_error(path, &error)),
         _ => Ok(()),
     }
 }
 
-impl Link {
+impl SocketLink {
     pub(super) fn new(settings: &Settings) -> Self {
         let marker = settings.data_dir.join("link-docker-socket");
         Self {
@@ -63,20 +63,20 @@ impl Link {
 
     /// Writes the paths beside the local socket, for [`Self::load`].
     pub(super) fn publish(&self, local: &Path) -> Result<()> {
-        let file = published(local);
+        let file = published_paths_file(local);
         let text = serde_json::to_vec(self).map_err(io::Error::other);
         let written = text.and_then(|text| fs::write(&file, text));
-        written.map_err(|error| failed(&file, &error))
+        written.map_err(|error| io_error(&file, &error))
     }
 
     /// Removes the paths that an earlier daemon has published.
-    pub(super) fn withdraw(local: &Path) {
-        let _ = fs::remove_file(published(local));
+    pub(super) fn unpublish(local: &Path) {
+        let _ = fs::remove_file(published_paths_file(local));
     }
 
     /// Reads the paths of the daemon with this local socket.
     pub fn load(local: &Path) -> Result<Self> {
-        let file = published(local);
+        let file = published_paths_file(local);
         let read = fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
         read.map_err(|error: io::Error| match error.kind() {
             ErrorKind::NotFound => Error::precondition(format!(
@@ -84,7 +84,7 @@ impl Link {
                 local.display()
             ))
             .hint("start or restart the daemon, without docker-socket = \"off\""),
-            _ => failed(&file, &error),
+            _ => io_error(&file, &error),
         })
     }
 
@@ -94,12 +94,12 @@ impl Link {
     }
 
     /// Returns the path of the daemon's socket that the link leads to.
-    pub(super) fn socket(&self) -> PathBuf {
+    pub(super) fn daemon_socket(&self) -> PathBuf {
         self.path.with_file_name(LINKED_NAME)
     }
 
     /// Returns the path on which the engine itself answers.
-    pub fn engine(&self) -> PathBuf {
+    pub fn engine_socket(&self) -> PathBuf {
         direct_path(&self.engine)
     }
 
@@ -116,12 +116,12 @@ impl Link {
     /// Records whether the daemon is to keep the link in place, also after a reboot.
     pub fn set_wanted(&self, is_wanted: bool) -> Result<()> {
         if is_wanted {
-fs::File::create(&self.marker)
+            fs::File::create(&self.marker)
                 .and_then(|file| file.sync_all())
-                .map_err(|error| failed(&self.marker, &error))
-} else {
-remove(&self.marker)
-}
+                .map_err(|error| io_error(&self.marker, &error))
+        } else {
+            remove_if_exists(&self.marker)
+        }
     }
 
     /// Fails unless the link would replace the engine's socket, or nothing that is in use.
@@ -133,13 +133,13 @@ remove(&self.marker)
             ))
             .hint("rename the engine's socket"));
         }
-        let Some(engine) = socket_at(&self.engine()) else {
+        let Some(engine) = socket_metadata(&self.engine_socket()) else {
             return Err(
                 Error::precondition(format!("no Docker Engine found at {configured}"))
                     .hint("start it: systemctl start docker"),
             );
         };
-        match socket_at(&direct_path(&self.path)) {
+        match socket_metadata(&direct_path(&self.path)) {
             Some(found) if !is_same_file(&found, &engine) => Err(Error::precondition(format!(
                 "{path} is not the socket of this node's engine, {configured}"
             ))
@@ -152,7 +152,7 @@ remove(&self.marker)
     pub(super) fn create(&self) -> Result<()> {
         self.check()?;
         let displaced = self.path.with_file_name(DISPLACED_NAME);
-        remove(&displaced)?;
+        remove_if_exists(&displaced)?;
         // The engine creates a folder for a missing mount source.
         let _ = fs::remove_dir(&self.path);
         let created = match fs::symlink_metadata(&self.path) {
@@ -164,7 +164,7 @@ remove(&self.marker)
                     .map_err(io::Error::from)
             }),
         };
-        created.map_err(|error| failed(&self.path, &error))
+        created.map_err(|error| io_error(&self.path, &error))
     }
 
     /// Puts back what the link has replaced, and removes the daemon's socket.
@@ -173,14 +173,14 @@ remove(&self.marker)
             && let Err(error) = fs::rename(self.path.with_file_name(DISPLACED_NAME), &self.path)
         {
             if error.kind() != ErrorKind::NotFound {
-                return Err(failed(&self.path, &error));
+                return Err(io_error(&self.path, &error));
             }
             // Either nothing was replaced, or another process has just put it back.
             if self.exists() {
-                remove(&self.path)?;
+                remove_if_exists(&self.path)?;
             }
         }
-        remove(&self.socket())
+        remove_if_exists(&self.daemon_socket())
     }
 }
 
@@ -190,8 +190,8 @@ mod tests {
 
     use super::*;
 
-    fn link(run: &Path, engine: &str) -> Link {
-        Link {
+    fn link(run: &Path, engine: &str) -> SocketLink {
+        SocketLink {
             path: run.join("docker.sock"),
             engine: run.join(engine),
             marker: run.join("marker"),
@@ -209,7 +209,7 @@ mod tests {
     fn the_engine_stays_reachable_and_gets_its_path_back() {
         let run = tempfile::tempdir().unwrap();
         let link = link(run.path(), "docker.sock");
-        let daemon = UnixListener::bind(link.socket()).unwrap();
+        let daemon = UnixListener::bind(link.daemon_socket()).unwrap();
         assert!(
             link.create()
                 .unwrap_err()
@@ -219,13 +219,13 @@ mod tests {
         let mut engine = None;
         // The second time, the engine has restarted and replaced the link.
         for _ in 0..2 {
-            remove(link.path()).unwrap();
+            remove_if_exists(link.path()).unwrap();
             let engine = engine.insert(UnixListener::bind(link.path()).unwrap());
-            assert_reaches(&link.engine(), engine);
+            assert_reaches(&link.engine_socket(), engine);
             link.create().unwrap();
             assert!(link.exists());
             assert_reaches(link.path(), &daemon);
-            assert_reaches(&link.engine(), engine);
+            assert_reaches(&link.engine_socket(), engine);
         }
         for _ in 0..2 {
             link.restore().unwrap();
@@ -239,11 +239,11 @@ mod tests {
         let run = tempfile::tempdir().unwrap();
         let link = link(run.path(), "elsewhere.sock");
         let engine = UnixListener::bind(&link.engine).unwrap();
-        let daemon = UnixListener::bind(link.socket()).unwrap();
+        let daemon = UnixListener::bind(link.daemon_socket()).unwrap();
         fs::create_dir(link.path()).unwrap();
         link.create().unwrap();
         assert_reaches(link.path(), &daemon);
-        assert_reaches(&link.engine(), &engine);
+        assert_reaches(&link.engine_socket(), &engine);
         link.restore().unwrap();
         let other = UnixListener::bind(link.path()).unwrap();
         assert!(

@@ -15,15 +15,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_proto::{Error, Result};
 use skep_proto::engine_socket::direct_path;
-use skep_worker::runtime::docker::socket::socket_at;
+use skep_proto::{Error, Result};
+use skep_worker::runtime::docker::socket::socket_metadata;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-pub(crate) use self::link::Link;
+pub(crate) use self::link::SocketLink;
 use skep_docker::{self as docker, Listener, Router};
 
 use super::{Settings, socket};
@@ -38,9 +38,9 @@ pub(crate) fn task_socket(local: &Path) -> PathBuf {
 }
 
 /// Returns the socket for tasks, unless it is off or [`start`] could not bind it.
-pub(super) fn served(settings: &Settings) -> Option<PathBuf> {
+pub(super) fn served_task_socket(settings: &Settings) -> Option<PathBuf> {
     let path = std::path::absolute(task_socket(&settings.socket)).ok()?;
-    socket_at(&path).map(|_| path)
+    socket_metadata(&path).map(|_| path)
 }
 
 /// Serves the stand-ins until `shutdown`. The returned Tokio task ends once the engine has its path back.
@@ -50,8 +50,8 @@ pub(super) async fn start(
     shutdown: CancellationToken,
 ) -> JoinHandle<()> {
     let (changed, changes) = watch::channel(());
-    let mut stand_ins = StandIns {
-        link: Link::new(settings),
+    let mut stand_ins = ProxySockets {
+        link: SocketLink::new(settings),
         engine: settings.engine_socket.clone(),
         router,
         for_tasks: None,
@@ -61,29 +61,35 @@ pub(super) async fn start(
         changed,
     };
     // A daemon that was killed has left its link.
-    if stand_ins.link.exists() && UnixStream::connect(stand_ins.link.socket()).await.is_err() {
+    if stand_ins.link.exists()
+        && UnixStream::connect(stand_ins.link.daemon_socket())
+            .await
+            .is_err()
+    {
         let restored = stand_ins.link.restore();
-        stand_ins.report(restored);
+        stand_ins.log_result(restored);
     }
-    Link::withdraw(&settings.socket);
+    SocketLink::unpublish(&settings.socket);
     let _ = fs::remove_file(task_socket(&settings.socket));
     if settings.docker_socket.is_some()
-        && let Err(error) = stand_ins.open(&settings.socket, shutdown.clone()).await
+        && let Err(error) = stand_ins
+            .open_task_socket(&settings.socket, shutdown.clone())
+            .await
     {
         tracing::warn!(
             %error,
             "tasks that mount the Docker socket will reach only the engine, not the swarm"
         );
     }
-    stand_ins.check().await;
+    stand_ins.reconcile().await;
     let remounter = remount::Remounter::new(settings, stand_ins.for_tasks.clone());
     let remounting = shutdown.clone();
     tokio::spawn(remounting.run_until_cancelled_owned(remounter.run(changes)));
     tokio::spawn(stand_ins.run(shutdown))
 }
 
-struct StandIns {
-    link: Link,
+struct ProxySockets {
+    link: SocketLink,
     engine: PathBuf,
     router: Arc<Router>,
     for_tasks: Option<PathBuf>,
@@ -97,9 +103,9 @@ struct StandIns {
     changed: watch::Sender<()>,
 }
 
-impl StandIns {
+impl ProxySockets {
     /// Binds and serves the socket for tasks.
-    async fn open(&mut self, local: &Path, shutdown: CancellationToken) -> Result<()> {
+    async fn open_task_socket(&mut self, local: &Path, shutdown: CancellationToken) -> Result<()> {
         let path = task_socket(local);
         let failed = |error: io::Error| Error::precondition(format!("{}: {error}", path.display()));
         let path = std::path::absolute(&path).map_err(failed)?;
@@ -110,21 +116,21 @@ impl StandIns {
         self.serve(&path, shutdown).await?;
         self.for_tasks = Some(path);
         let published = self.link.publish(local);
-        self.report(published);
+        self.log_result(published);
         Ok(())
     }
 
     async fn serve(&self, path: &Path, until: CancellationToken) -> Result<()> {
         let listener = Listener::Socket(socket::bind("docker-socket", path, None).await?);
-        self.copy_access(path);
+        self.copy_permissions(path);
         tokio::spawn(docker::serve(listener, self.router.clone(), until));
         Ok(())
     }
 
     /// Gives a socket the group and mode of the engine's. Those of an engine that runs as another user
     /// are not copied, because its users do not control the host.
-    fn copy_access(&self, path: &Path) {
-        let engine = socket_at(&direct_path(&self.engine));
+    fn copy_permissions(&self, path: &Path) {
+        let engine = socket_metadata(&direct_path(&self.engine));
         if let Some(engine) = engine.filter(|e| e.uid() == nix::unistd::geteuid().as_raw())
             && let Err(error) = chown(path, None, Some(engine.gid()))
                 .and_then(|()| fs::set_permissions(path, engine.permissions()))
@@ -136,37 +142,38 @@ impl StandIns {
     async fn run(mut self, shutdown: CancellationToken) {
         let pause = || shutdown.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL));
         while pause().await.is_some() {
-            self.check().await;
+            self.reconcile().await;
         }
         // Docker's clients keep working without the daemon.
         let restored = self.unlink();
-        self.report(restored);
+        self.log_result(restored);
     }
 
-    async fn check(&mut self) {
-        let engine = socket_at(&direct_path(&self.engine));
+    async fn reconcile(&mut self) {
+        let engine = socket_metadata(&direct_path(&self.engine));
         let seen = engine.map(|file| (file.ino(), file.mtime_nsec(), file.mode(), file.gid()));
         if seen != self.seen {
             self.seen = seen;
-            let linked = self.linked.as_ref().map(|_| self.link.socket());
+            let linked = self.linked.as_ref().map(|_| self.link.daemon_socket());
             for path in self.for_tasks.iter().chain(&linked) {
-                self.copy_access(path);
+                self.copy_permissions(path);
             }
             self.changed.send_replace(());
         }
         let result = match self.for_tasks.is_some() && self.link.is_wanted() {
             // An engine that starts replaces whatever is at its path.
             true if seen.is_none() => Ok(()),
-            true => self.keep_linked().await,
+            true => self.ensure_linked().await,
             false => self.unlink(),
         };
-        self.report(result);
+        self.log_result(result);
     }
 
-    async fn keep_linked(&mut self) -> Result<()> {
+    async fn ensure_linked(&mut self) -> Result<()> {
         if self.linked.is_none() {
             let until = CancellationToken::new();
-            self.serve(&self.link.socket(), until.clone()).await?;
+            self.serve(&self.link.daemon_socket(), until.clone())
+                .await?;
             self.linked = Some(until.drop_guard());
         }
         if !self.link.exists() {
@@ -189,7 +196,7 @@ impl StandIns {
         Ok(())
     }
 
-    fn report(&mut self, result: Result<()>) {
+    fn log_result(&mut self, result: Result<()>) {
         let problem = result.err().map(|error| error.to_string());
         if let Some(error) = problem.as_ref().filter(|_| problem != self.problem) {
             tracing::warn!(%error, "cannot update the link at the default Docker socket");

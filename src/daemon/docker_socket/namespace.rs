@@ -33,18 +33,20 @@ pub(super) async fn remount(id: &str, pid: u64, socket: SocketMount) -> io::Resu
     };
     // The pid may have been reused, or be one of another pid namespace.
     if !fs::read_to_string(format!("/proc/{pid}/cgroup"))?.contains(id) {
-        return Err(io::Error::other("the container's process is not visible to the daemon"));
+        return Err(io::Error::other(
+            "the container's process is not visible to the daemon",
+        ));
     }
     // A thread of its own, because it stays in the container's namespace until it ends.
     let (sender, result) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().spawn(move || {
-        let _ = sender.send(replace(&namespace, &socket));
+        let _ = sender.send(replace_mount(&namespace, &socket));
     })?;
     let result = tokio::time::timeout(TIMEOUT, result).await?;
     result.map_err(io::Error::other)?
 }
 
-fn replace(namespace: &File, socket: &SocketMount) -> io::Result<bool> {
+fn replace_mount(namespace: &File, socket: &SocketMount) -> io::Result<bool> {
     let detached = open_tree(&socket.source)?;
     unshare(CloneFlags::CLONE_FS)?;
     setns(namespace, CloneFlags::CLONE_NEWNS)?;
@@ -59,7 +61,9 @@ fn replace(namespace: &File, socket: &SocketMount) -> io::Result<bool> {
     // A daemon was killed between the two steps below.
     let is_mount_point = old.is_file() && old.len() == 0;
     if !(old.file_type().is_socket() || is_removed_folder || is_mount_point) {
-        return Err(io::Error::other("the mount target in the container is not a socket"));
+        return Err(io::Error::other(
+            "the mount target in the container is not a socket",
+        ));
     }
     // Nothing can be mounted on a deleted file, so the old mount goes first. A socket in a mounted folder
     // may be no mount of its own.

@@ -8,12 +8,12 @@ use std::time::Duration;
 use hyper::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use skep_client::engine::Engine;
 use skep_proto::{Error, Result};
 use skep_worker::runtime::docker::socket::{
-    DEFAULT_PATHS, EngineSocket, KEEP_ENGINE, is_same_file, socket_at,
+    DEFAULT_PATHS, EngineSocket, KEEP_ENGINE, is_same_file, socket_metadata,
 };
 use tokio::sync::watch;
-use skep_client::engine::Engine;
 
 use super::namespace::{self, SocketMount};
 use crate::daemon::Settings;
@@ -58,7 +58,7 @@ impl Remounter {
         let mut own = vec![settings.socket.clone()];
         own.extend(settings.docker_socket.iter().chain(&for_tasks).cloned());
         Self {
-            engine: Engine::at(&settings.engine_socket),
+            engine: Engine::from_socket(&settings.engine_socket),
             engine_socket: EngineSocket::new(&settings.engine_socket),
             for_tasks,
             own,
@@ -72,7 +72,7 @@ impl Remounter {
             let passes = async {
                 for pause in PAUSES_S {
                     tokio::time::sleep(Duration::from_secs(pause)).await;
-                    while let Err(error) = self.pass().await {
+                    while let Err(error) = self.remount_all().await {
                         tracing::debug!(%error, "cannot list the containers that mount sockets");
                         tokio::time::sleep(RETRY_PAUSE).await;
                     }
@@ -86,10 +86,10 @@ impl Remounter {
         }
     }
 
-    async fn pass(&self) -> Result<()> {
-        for container in self.ask::<Vec<Container>>("/containers/json").await? {
+    async fn remount_all(&self) -> Result<()> {
+        for container in self.get_json::<Vec<Container>>("/containers/json").await? {
             let id = container.id.as_str();
-            for mount in self.wanted(&container) {
+            for mount in self.desired_mounts(&container) {
                 let target = mount.target.display().to_string();
                 match self.remount(id, mount).await {
                     Ok(false) => {}
@@ -107,7 +107,7 @@ impl Remounter {
     }
 
     /// Returns the sockets that a container should have.
-    fn wanted(&self, container: &Container) -> Vec<SocketMount> {
+    fn desired_mounts(&self, container: &Container) -> Vec<SocketMount> {
         let label = |name: &str| container.labels.as_ref().and_then(|all| all.get(name));
         let keeps_engine = label(KEEP_ENGINE.0).is_some_and(|value| value == KEEP_ENGINE.1);
         let is_ours = label("io.skep.cluster").is_some();
@@ -132,8 +132,8 @@ impl Remounter {
                 return (!is_covered).then(|| socket(for_tasks, at));
             }
             let is_default = DEFAULT_PATHS.iter().any(|path| source == Path::new(path));
-            let is_wanted =
-                (is_default && follows_link && socket_at(source).is_some()) || self.is_own(source);
+            let is_wanted = (is_default && follows_link && socket_metadata(source).is_some())
+                || self.is_daemon_socket(source);
             is_wanted.then(|| socket(source, target.clone()))
         };
         let binds = mounts.iter().filter(|mount| mount.r#type == "bind");
@@ -141,10 +141,10 @@ impl Remounter {
     }
 
     /// Returns whether `source` is a socket of the daemon, also by way of a linked folder.
-    fn is_own(&self, source: &Path) -> bool {
+    fn is_daemon_socket(&self, source: &Path) -> bool {
         let named = |own: &&PathBuf| own.file_name() == source.file_name();
         self.own.iter().filter(named).any(|own| {
-            let both = socket_at(own).zip(socket_at(source));
+            let both = socket_metadata(own).zip(socket_metadata(source));
             both.is_some_and(|(own, source)| is_same_file(&own, &source))
         })
     }
@@ -152,7 +152,7 @@ impl Remounter {
     /// Returns whether the container had another file.
     async fn remount(&self, id: &str, mount: SocketMount) -> Result<bool> {
         let inspect = format!("/containers/{id}/json");
-        let inspected: serde_json::Value = self.ask(&inspect).await?;
+        let inspected: serde_json::Value = self.get_json(&inspect).await?;
         match inspected.pointer("/State/Pid").and_then(|pid| pid.as_u64()) {
             None | Some(0) => Ok(false),
             Some(pid) => namespace::remount(id, pid, mount)
@@ -161,8 +161,8 @@ impl Remounter {
         }
     }
 
-    async fn ask<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        let response = self.engine.ask(Method::GET, path).await?;
+    async fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        let response = self.engine.send_empty(Method::GET, path).await?;
         serde_json::from_slice(response.body()).map_err(|error| {
             let status = response.status();
             Error::unavailable(format!("the engine returned {status} for {path}: {error}"))
@@ -187,7 +187,7 @@ mod tests {
             path
         });
         let remounter = Remounter {
-            engine: Engine::at(&engine),
+            engine: Engine::from_socket(&engine),
             engine_socket: EngineSocket::new(&engine),
             for_tasks: Some(for_tasks.clone()),
             own: vec![swarm.clone(), for_tasks.clone()],
@@ -209,7 +209,7 @@ mod tests {
             let mount =
                 json!({"Type": "bind", "Source": source, "Destination": "/to", "RW": false});
             let container = json!({"Id": "c", "Labels": labels, "Mounts": [mount]});
-            let wanted = remounter.wanted(&serde_json::from_value(container).unwrap());
+            let wanted = remounter.desired_mounts(&serde_json::from_value(container).unwrap());
             let expected = expected.map(|(source, target)| SocketMount {
                 source: source.clone(),
                 target: target.into(),

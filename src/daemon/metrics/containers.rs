@@ -4,100 +4,106 @@
 use skep_proto::v1::{HostLoad, LoadReading, TaskLoad, TrafficLoad};
 use skep_worker::Loads;
 
-use super::text::{Kind, Page};
+use super::text::{MetricKind, MetricsPage};
 
 /// A metric of a container: name, type, help text and getter.
-type OfTask = (&'static str, Kind, &'static str, fn(&TaskLoad) -> f64);
+type TaskMetric = (&'static str, MetricKind, &'static str, fn(&TaskLoad) -> f64);
 
-const OF_TASKS: &[OfTask] = &[
+const OF_TASKS: &[TaskMetric] = &[
     (
         "container_cpu_usage_seconds",
-        Kind::Counter,
+        MetricKind::Counter,
         "Cumulative cpu time consumed in seconds.",
         |task| task.cpu_ns as f64 / 1e9,
     ),
     (
         "container_cpu_cfs_throttled_seconds",
-        Kind::Counter,
+        MetricKind::Counter,
         "Total time duration the container has been throttled.",
         |task| task.throttled_ns as f64 / 1e9,
     ),
     (
         "container_memory_usage_bytes",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Current memory usage in bytes, including all memory regardless of when it was accessed.",
         |task| task.memory_usage_bytes as f64,
     ),
     (
         "container_memory_working_set_bytes",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Current working set in bytes.",
         |task| task.memory_bytes as f64,
     ),
     (
         "container_memory_rss",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Size of RSS in bytes.",
         |task| task.memory_rss_bytes as f64,
     ),
     (
         "container_spec_memory_limit_bytes",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Memory limit for the container; 0 if there is none.",
         |task| task.memory_limit_bytes as f64,
     ),
     (
         "container_threads",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Number of threads running inside the container.",
         |task| f64::from(task.pids),
     ),
     (
         "container_fs_reads_bytes",
-        Kind::Counter,
+        MetricKind::Counter,
         "Cumulative count of bytes read.",
         |task| task.read_bytes as f64,
     ),
     (
         "container_fs_writes_bytes",
-        Kind::Counter,
+        MetricKind::Counter,
         "Cumulative count of bytes written.",
         |task| task.written_bytes as f64,
     ),
     (
         "container_network_receive_bytes",
-        Kind::Counter,
+        MetricKind::Counter,
         "Cumulative count of bytes received.",
         |task| task.received_bytes as f64,
     ),
     (
         "container_network_transmit_bytes",
-        Kind::Counter,
+        MetricKind::Counter,
         "Cumulative count of bytes transmitted.",
         |task| task.sent_bytes as f64,
     ),
 ];
 
 /// Writes the latest measurements of this host and its containers.
-pub fn write(page: &mut Page, loads: &Loads, node_id: &str, now_s: f64) {
+pub fn write(page: &mut MetricsPage, loads: &Loads, node_id: &str, now_s: f64) {
     let Some(reading) = loads.newest() else {
         return;
     };
     let host = reading.host.unwrap_or_default();
-    tasks(page, loads, &reading, &host, node_id);
+    write_tasks(page, loads, &reading, &host, node_id);
     let mut seen = page.family(
         "container_last_seen",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Last time a container was seen by the exporter.",
     );
     for task in &reading.tasks {
         with_labels(loads, task, node_id, |labels| seen.add(labels, now_s));
     }
-    machine(page, &host);
-    traffic(page, &reading.traffic);
+    write_machine(page, &host);
+    write_traffic(page, &reading.traffic);
 }
 
-fn tasks(page: &mut Page, loads: &Loads, reading: &LoadReading, host: &HostLoad, node_id: &str) {
+fn write_tasks(
+    page: &mut MetricsPage,
+    loads: &Loads,
+    reading: &LoadReading,
+    host: &HostLoad,
+    node_id: &str,
+) {
     // cAdvisor reports the host as one more container, with the cgroup `/`.
     let used = host
         .memory_total_bytes
@@ -128,7 +134,7 @@ fn with_labels(
     node_id: &str,
     mut write: impl FnMut(&[(&str, &str)]),
 ) {
-    let Some(named) = loads.labels.of(&task.task_id) else {
+    let Some(named) = loads.labels.names_for(&task.task_id) else {
         return;
     };
     write(&[
@@ -152,7 +158,7 @@ fn with_labels(
     ]);
 }
 
-fn machine(page: &mut Page, host: &HostLoad) {
+fn write_machine(page: &mut MetricsPage, host: &HostLoad) {
     let mut gauge = |name: &str, help: &str, value: f64| page.gauge(name, help, value);
     gauge(
         "machine_cpu_cores",
@@ -184,7 +190,7 @@ fn machine(page: &mut Page, host: &HostLoad) {
     };
     let mut stalled = page.family(
         "skep_host_stalled_seconds",
-        Kind::Counter,
+        MetricKind::Counter,
         "Time that some or all processes were stalled waiting for a resource.",
     );
     for (resource, who, ns) in [
@@ -202,36 +208,41 @@ fn machine(page: &mut Page, host: &HostLoad) {
 }
 
 /// A metric of a service's port: name, type, help text and getter.
-type OfPort = (&'static str, Kind, &'static str, fn(&TrafficLoad) -> u64);
+type PortMetric = (
+    &'static str,
+    MetricKind,
+    &'static str,
+    fn(&TrafficLoad) -> u64,
+);
 
-const OF_PORTS: &[OfPort] = &[
+const OF_PORTS: &[PortMetric] = &[
     (
         "skep_service_connections",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Open connections that this host forwards to a service.",
         |port| port.open,
     ),
     (
         "skep_service_connections_opened",
-        Kind::Counter,
+        MetricKind::Counter,
         "Connections that this host has forwarded to a service.",
         |port| port.opened,
     ),
     (
         "skep_service_receive_bytes",
-        Kind::Counter,
+        MetricKind::Counter,
         "Bytes sent from clients to a service through this host.",
         |port| port.received_bytes,
     ),
     (
         "skep_service_transmit_bytes",
-        Kind::Counter,
+        MetricKind::Counter,
         "Bytes sent from a service to clients through this host.",
         |port| port.sent_bytes,
     ),
 ];
 
-fn traffic(page: &mut Page, ports: &[TrafficLoad]) {
+fn write_traffic(page: &mut MetricsPage, ports: &[TrafficLoad]) {
     for (name, kind, help, value) in OF_PORTS {
         let mut family = page.family(name, *kind, help);
         for port in ports {

@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use self::text::{Format, Page};
+use self::text::{Format, MetricsPage};
 use super::node::Host;
 
 /// Maximum concurrent connections; further ones wait.
@@ -57,7 +57,10 @@ pub async fn serve(listener: TcpListener, host: Arc<Host>, shutdown: Cancellatio
                     let (host, shutdown) = (host.clone(), shutdown.clone());
                     tokio::spawn(async move {
                         let _place = place;
-                        let talk = tokio::time::timeout(CONNECTION_TIMEOUT, talk(stream, host));
+                        let talk = tokio::time::timeout(
+                            CONNECTION_TIMEOUT,
+                            serve_connection(stream, host),
+                        );
                         let _ = shutdown.run_until_cancelled(talk).await;
                     });
                 }
@@ -71,10 +74,10 @@ pub async fn serve(listener: TcpListener, host: Arc<Host>, shutdown: Cancellatio
     shutdown.run_until_cancelled(accept).await;
 }
 
-async fn talk(stream: TcpStream, host: Arc<Host>) {
+async fn serve_connection(stream: TcpStream, host: Arc<Host>) {
     let service = service_fn(move |request: Request<Incoming>| {
         let host = host.clone();
-        async move { Ok::<_, Infallible>(answer(&request, host).await) }
+        async move { Ok::<_, Infallible>(handle_request(&request, host).await) }
     });
     let talked = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
@@ -85,7 +88,7 @@ async fn talk(stream: TcpStream, host: Arc<Host>) {
     }
 }
 
-async fn answer(request: &Request<Incoming>, host: Arc<Host>) -> Response<Full<Bytes>> {
+async fn handle_request(request: &Request<Incoming>, host: Arc<Host>) -> Response<Full<Bytes>> {
     let refuse = |status, text: &'static str| {
         let mut refusal = Response::new(Full::from(text));
         *refusal.status_mut() = status;
@@ -101,9 +104,10 @@ async fn answer(request: &Request<Incoming>, host: Arc<Host>) -> Response<Full<B
         return refusal;
     }
     let accept = request.headers().get(ACCEPT);
-    let format = Format::accepted(accept.and_then(|a| a.to_str().ok()).unwrap_or_default());
+    let format =
+        Format::from_accept_header(accept.and_then(|a| a.to_str().ok()).unwrap_or_default());
     // Runs on a blocking thread, because it reads files and iterates over all services.
-    let Ok(text) = tokio::task::spawn_blocking(move || write(&host, format)).await else {
+    let Ok(text) = tokio::task::spawn_blocking(move || render_metrics(&host, format)).await else {
         return refuse(
             StatusCode::INTERNAL_SERVER_ERROR,
             "failed to collect metrics\n",
@@ -115,12 +119,12 @@ async fn answer(request: &Request<Incoming>, host: Arc<Host>) -> Response<Full<B
     response
 }
 
-fn write(host: &Host, format: Format) -> String {
-    let mut page = Page::new(format);
+fn render_metrics(host: &Host, format: Format) -> String {
+    let mut page = MetricsPage::new(format);
     process::write(&mut page);
     if let Some(active) = host.active() {
         let mut info = InfoResponse::default();
-        active.describe(&mut info);
+        active.fill_info(&mut info);
         node::write(&mut page, &info, active.failure().is_some());
         if let Some(loads) = active.loads() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -128,7 +132,7 @@ fn write(host: &Host, format: Format) -> String {
             containers::write(&mut page, &loads, &info.node_id, now_s);
         }
         if let Some(manager) = active.manager() {
-            let store_bytes = node::size_of(&host.data().raft());
+            let store_bytes = node::dir_size(&host.data_dir().raft_path());
             node::write_manager(&mut page, &manager, store_bytes);
             if manager.leads() {
                 swarm::write(&mut page, &manager.world());

@@ -6,11 +6,15 @@ use skep_manager::manager::Manager;
 use skep_proto::objects::Identified;
 use skep_proto::v1::InfoResponse;
 
-use super::text::{Kind, Page};
+use super::text::{MetricKind, MetricsPage};
 
 /// Writes this node's metrics. `has_failed`: whether its manager is stopped after a failure.
-pub fn write(page: &mut Page, info: &InfoResponse, has_failed: bool) {
-    let mut build = page.family("skep_build_info", Kind::Gauge, "Version of the daemon.");
+pub fn write(page: &mut MetricsPage, info: &InfoResponse, has_failed: bool) {
+    let mut build = page.family(
+        "skep_build_info",
+        MetricKind::Gauge,
+        "Version of the daemon.",
+    );
     build.add(&[("version", env!("CARGO_PKG_VERSION"))], 1.0);
     let flag = |is: bool| f64::from(u8::from(is));
     page.gauge(
@@ -41,8 +45,8 @@ pub fn write(page: &mut Page, info: &InfoResponse, has_failed: bool) {
 }
 
 /// Writes the metrics of this node's manager. `store_bytes`: size of its log and state on disk.
-pub fn write_manager(page: &mut Page, manager: &Manager, store_bytes: u64) {
-    let (info, figures, voters) = (described(manager), manager.figures(), manager.voters());
+pub fn write_manager(page: &mut MetricsPage, manager: &Manager, store_bytes: u64) {
+    let (info, figures, voters) = (manager_info(manager), manager.figures(), manager.voters());
     let healthy = voters.values().filter(|healthy| **healthy).count();
     for (name, help, value) in [
         (
@@ -92,17 +96,17 @@ pub fn write_manager(page: &mut Page, manager: &Manager, store_bytes: u64) {
         .collect();
     let mut family = page.family(
         "skep_raft_commit_duration_seconds",
-        Kind::Histogram,
+        MetricKind::Histogram,
         "Time from proposing a change to applying it, on the leader.",
     );
     family.histogram(&up_to, commits.count, commits.sum.as_secs_f64());
 }
 
-fn write_health(page: &mut Page, manager: &Manager) {
+fn write_health(page: &mut MetricsPage, manager: &Manager) {
     let (world, problems) = (manager.world(), manager.problems());
     let mut family = page.family(
         "skep_raft_manager_healthy",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Whether a manager is healthy enough for the quorum (1) or not (0, labelled with the \
          problem).",
     );
@@ -120,17 +124,17 @@ fn write_health(page: &mut Page, manager: &Manager) {
     }
 }
 
-fn described(manager: &Manager) -> InfoResponse {
+fn manager_info(manager: &Manager) -> InfoResponse {
     let mut info = InfoResponse::default();
     manager.describe(&mut info);
     info
 }
 
 /// Returns the size of all files in a folder.
-pub fn size_of(folder: &Path) -> u64 {
+pub fn dir_size(folder: &Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
-        Ok(data) if data.is_dir() => size_of(&entry.path()),
+        Ok(data) if data.is_dir() => dir_size(&entry.path()),
         Ok(data) => data.len(),
         Err(_) => 0,
     });

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use super::text::Page;
+use super::text::MetricsPage;
 
 /// Clock ticks per second (USER_HZ), the unit of CPU times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Writes the metrics of this process.
-pub fn write(page: &mut Page) {
+pub fn write(page: &mut MetricsPage) {
     let read = |name: &str| std::fs::read_to_string(Path::new("/proc").join(name));
     let (Ok(own), Ok(host)) = (read("self/stat"), read("stat")) else {
         return;
@@ -16,7 +16,7 @@ pub fn write(page: &mut Page) {
     let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
     let page_bytes = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE);
     let page_bytes = page_bytes.ok().flatten().unwrap_or(4096) as f64;
-    let Some(cost) = Cost::parse(&own, &host, page_bytes) else {
+    let Some(cost) = ProcessStats::parse(&own, &host, page_bytes) else {
         return;
     };
     page.counter(
@@ -47,14 +47,14 @@ pub fn write(page: &mut Page) {
 }
 
 #[derive(Debug, PartialEq)]
-struct Cost {
+struct ProcessStats {
     cpu_s: f64,
     resident_bytes: f64,
     virtual_bytes: f64,
     start_s: f64,
 }
 
-impl Cost {
+impl ProcessStats {
     /// Parses `/proc/self/stat`, and the time of the boot from `/proc/stat`.
     fn parse(own: &str, host: &str, page_bytes: f64) -> Option<Self> {
         // The name in parentheses may have spaces. The first field after it is the third.
@@ -79,14 +79,14 @@ mod tests {
     fn a_process_is_read_whatever_its_name() {
         let own = "7 (a) b) S 1 7 7 0 -1 4194560 1 2 3 4 150 50 0 0 20 0 9 0 1000 8192 3 \
                    18446744073709551615 1 1\n";
-        let cost = Cost::parse(own, "cpu 1\nbtime 1700000000\n", 4096.0);
-        let wanted = Cost {
+        let cost = ProcessStats::parse(own, "cpu 1\nbtime 1700000000\n", 4096.0);
+        let wanted = ProcessStats {
             cpu_s: 2.0,
             resident_bytes: 12_288.0,
             virtual_bytes: 8192.0,
             start_s: 1_700_000_010.0,
         };
         assert_eq!(cost, Some(wanted));
-        assert_eq!(Cost::parse("7 (x", "", 1.0), None);
+        assert_eq!(ProcessStats::parse("7 (x", "", 1.0), None);
     }
 }

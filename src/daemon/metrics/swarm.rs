@@ -9,11 +9,11 @@ use skep_proto::names::{STACK_LABEL, Words};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{BackupStatus, Filter, NodeState, Service, Task, TaskState};
 
-use super::text::{Kind, Page};
+use super::text::{MetricKind, MetricsPage};
 
 /// Number of a service's tasks by state.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Tally {
+struct TaskCounts {
     wanted: u64,
     running: u64,
     starting: u64,
@@ -24,8 +24,8 @@ struct Tally {
     failures: u64,
 }
 
-impl Tally {
-    fn of(world: &World, service: &Service) -> Self {
+impl TaskCounts {
+    fn for_service(world: &World, service: &Service) -> Self {
         let mut tally = Self::default();
         // Only the newest task of each slot counts; older records are its history.
         let mut newest = BTreeMap::<(u64, &str), &Task>::new();
@@ -50,51 +50,51 @@ impl Tally {
             let failures = task
                 .restarts
                 .as_ref()
-                .map_or(0, |restarts| restarts.times());
+                .map_or(0, |restarts| restarts.consecutive_failures());
             tally.failures = tally.failures.max(failures);
             match task.state() {
                 TaskState::Running => tally.running += 1,
                 TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => tally.failed += 1,
                 state if state > TaskState::Running => {}
                 TaskState::New | TaskState::Pending => {
-                    *tally.waiting.entry(reason(task)).or_default() += 1;
+                    *tally.waiting.entry(pending_reason(task)).or_default() += 1;
                 }
                 _ => tally.starting += 1,
             }
         }
         if !service.is_global() && !service.is_job() {
             tally.wanted = if service.is_stopped() {
-0
-} else {
-service.replicas()
-};
+                0
+            } else {
+                service.replicas()
+            };
         }
         tally
     }
 }
 
 /// Returns why a task has no node, in one word, for a label.
-fn reason(task: &Task) -> &'static str {
+fn pending_reason(task: &Task) -> &'static str {
     let verdict = task.verdict.as_ref();
     match verdict.and_then(|verdict| verdict.refusals.first()) {
         None => "scheduling",
-        Some(refusal) => word(refusal.filter()),
+        Some(refusal) => filter_label(refusal.filter()),
     }
 }
 
-fn word(filter: Filter) -> &'static str {
+fn filter_label(filter: Filter) -> &'static str {
     let name = filter.as_str_name();
     name.strip_prefix("FILTER_").unwrap_or(name)
 }
 
 /// Writes the metrics of the swarm's state.
-pub fn write(page: &mut Page, world: &World) {
-    let tallies: Vec<(&Service, String, Tally)> = world
+pub fn write(page: &mut MetricsPage, world: &World) {
+    let tallies: Vec<(&Service, String, TaskCounts)> = world
         .services()
         .map(|service| {
             let spec = service.spec.as_ref();
             let stack = spec.and_then(|spec| spec.labels.get(STACK_LABEL).cloned());
-            let tally = Tally::of(world, service);
+            let tally = TaskCounts::for_service(world, service);
             (service.as_ref(), stack.unwrap_or_default(), tally)
         })
         .collect();
@@ -102,7 +102,7 @@ pub fn write(page: &mut Page, world: &World) {
         (
             "skep_service_tasks_wanted",
             "Desired number of tasks of a service.",
-            (|tally| tally.wanted) as fn(&Tally) -> u64,
+            (|tally| tally.wanted) as fn(&TaskCounts) -> u64,
         ),
         (
             "skep_service_tasks_running",
@@ -125,7 +125,7 @@ pub fn write(page: &mut Page, world: &World) {
             |tally| tally.failures,
         ),
     ] {
-        let mut family = page.family(name, Kind::Gauge, help);
+        let mut family = page.family(name, MetricKind::Gauge, help);
         for (service, stack, tally) in &tallies {
             let labels = [("service_name", service.name()), ("stack", stack)];
             family.add(&labels, value(tally) as f64);
@@ -133,7 +133,7 @@ pub fn write(page: &mut Page, world: &World) {
     }
     let mut family = page.family(
         "skep_service_tasks_waiting",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Number of pending tasks of a service, by the most common reason for rejecting a node.",
     );
     for (service, stack, tally) in &tallies {
@@ -150,7 +150,7 @@ pub fn write(page: &mut Page, world: &World) {
     }
     let mut family = page.family(
         "skep_service_update_state",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "State of a service's latest update: 1 for the current state.",
     );
     for (service, stack, _) in &tallies {
@@ -161,17 +161,17 @@ pub fn write(page: &mut Page, world: &World) {
             family.add(&labels, 1.0);
         }
     }
-    nodes(page, world);
-    backups(page, world);
-    volumes(page, world);
-    unavailable_volumes(page, world);
+    write_nodes(page, world);
+    write_swarm_backups(page, world);
+    write_volume_backups(page, world);
+    write_unavailable_volumes(page, world);
 }
 
 /// Writes a sample for each volume whose current copy cannot be used.
-fn unavailable_volumes(page: &mut Page, world: &World) {
+fn write_unavailable_volumes(page: &mut MetricsPage, world: &World) {
     let mut family = page.family(
         "skep_volume_unavailable",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "1 for a volume whose current copy is missing, or on a node that is down or removed.",
     );
     for volume in world.volumes() {
@@ -196,13 +196,13 @@ fn unavailable_volumes(page: &mut Page, world: &World) {
 }
 
 /// Writes the metrics of scheduled backups of volumes.
-fn volumes(page: &mut Page, world: &World) {
+fn write_volume_backups(page: &mut MetricsPage, world: &World) {
     let all: Vec<SlotVolume<'_>> = volume_backups::all(world).collect();
     for (name, help, value) in [
         (
             "skep_volume_backup_due_timestamp_seconds",
             "Unix time at which the next volume backup is due; in the past if overdue.",
-            (|status| seconds(status.due_at_ns)) as fn(&BackupStatus) -> Option<f64>,
+            (|status| to_seconds(status.due_at_ns)) as fn(&BackupStatus) -> Option<f64>,
         ),
         (
             "skep_volume_backup_failures_in_a_row",
@@ -212,7 +212,7 @@ fn volumes(page: &mut Page, world: &World) {
         (
             "skep_volume_backup_last_success_timestamp_seconds",
             "Unix time of the last successful volume backup.",
-            |status| seconds(status.last.as_ref()?.at_ns),
+            |status| to_seconds(status.last.as_ref()?.at_ns),
         ),
         (
             "skep_volume_backup_size_bytes",
@@ -220,7 +220,7 @@ fn volumes(page: &mut Page, world: &World) {
             |status| Some(status.last.as_ref()?.bytes as f64),
         ),
     ] {
-        let mut family = page.family(name, Kind::Gauge, help);
+        let mut family = page.family(name, MetricKind::Gauge, help);
         for of in &all {
             let labels = [
                 ("service_name", of.service.name()),
@@ -235,12 +235,12 @@ fn volumes(page: &mut Page, world: &World) {
 }
 
 /// Returns a time in seconds; `None` if there is none.
-fn seconds(at_ns: i64) -> Option<f64> {
+fn to_seconds(at_ns: i64) -> Option<f64> {
     (at_ns != 0).then_some(at_ns as f64 / 1e9)
 }
 
 /// Writes the metrics of scheduled backups, if there is a schedule.
-fn backups(page: &mut Page, world: &World) {
+fn write_swarm_backups(page: &mut MetricsPage, world: &World) {
     let Some(status) = world.cluster().and_then(|cluster| cluster.backup.as_ref()) else {
         return;
     };
@@ -271,10 +271,10 @@ fn backups(page: &mut Page, world: &World) {
     );
 }
 
-fn nodes(page: &mut Page, world: &World) {
+fn write_nodes(page: &mut MetricsPage, world: &World) {
     let mut family = page.family(
         "skep_node_ready",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Whether a node is ready (1) or not (0).",
     );
     for node in world.nodes() {
@@ -290,7 +290,7 @@ fn nodes(page: &mut Page, world: &World) {
     }
     let mut family = page.family(
         "skep_node_certificate_expiry_timestamp_seconds",
-        Kind::Gauge,
+        MetricKind::Gauge,
         "Unix time at which a node's certificate expires.",
     );
     for node in world.nodes().filter(|node| node.cert_not_after_ns > 0) {

@@ -76,7 +76,7 @@ fn a_service_is_counted_by_what_the_newest_task_of_each_slot_does() {
         changes: objects.into_iter().map(put).collect(),
         ..Transaction::default()
     });
-    let mut page = Page::new(Format::Prometheus);
+    let mut page = MetricsPage::new(Format::Prometheus);
     write(&mut page, &world);
     let text = page.finish();
     for line in [
@@ -106,7 +106,7 @@ fn backups_are_measured_once_there_is_a_schedule() {
             }],
             ..Transaction::default()
         });
-        let mut page = Page::new(Format::Prometheus);
+        let mut page = MetricsPage::new(Format::Prometheus);
         write(&mut page, &world);
         page.finish()
     };
@@ -179,7 +179,7 @@ fn backups_of_volumes_are_measured_by_service_and_node() {
         changes: objects.into_iter().map(put).collect(),
         ..Transaction::default()
     });
-    let mut page = Page::new(Format::Prometheus);
+    let mut page = MetricsPage::new(Format::Prometheus);
     write(&mut page, &world);
     let text = page.finish();
     let labels = "{service_name=\"db\",node_name=\"alpha\",volume=\"db-1\"}";
@@ -229,8 +229,8 @@ fn a_volume_is_unavailable_while_its_current_copy_cannot_be_used() {
         changes: objects.into_iter().map(put).collect(),
         ..Transaction::default()
     });
-    let mut page = Page::new(Format::Prometheus);
-    unavailable_volumes(&mut page, &world);
+    let mut page = MetricsPage::new(Format::Prometheus);
+    write_unavailable_volumes(&mut page, &world);
     let text = page.finish();
     let samples = text
         .lines()

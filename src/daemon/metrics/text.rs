@@ -19,12 +19,12 @@ pub enum Format {
 
 impl Format {
     /// Returns the format that a request's `Accept` header asks for.
-    pub fn accepted(accept: &str) -> Self {
+    pub fn from_accept_header(accept: &str) -> Self {
         if accept.contains("application/openmetrics-text") {
-Self::OpenMetrics
-} else {
-Self::Prometheus
-}
+            Self::OpenMetrics
+        } else {
+            Self::Prometheus
+        }
     }
 
     /// Returns the format's media type.
@@ -38,7 +38,7 @@ Self::Prometheus
 
 /// Type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum MetricKind {
     /// A value that only rises; its samples end in `_total`.
     Counter,
     /// A value that may rise and fall.
@@ -49,7 +49,7 @@ pub enum Kind {
 
 /// Response body under construction.
 #[derive(Debug, Default)]
-pub struct Page {
+pub struct MetricsPage {
     format: Format,
     text: String,
     samples: usize,
@@ -57,15 +57,15 @@ pub struct Page {
 }
 
 /// A metric family: one metric with all its samples.
-pub struct Family<'a> {
-    page: &'a mut Page,
+pub struct MetricFamily<'a> {
+    page: &'a mut MetricsPage,
     name: &'a str,
-    kind: Kind,
+    kind: MetricKind,
     help: &'a str,
     is_begun: bool,
 }
 
-impl Page {
+impl MetricsPage {
     /// Creates an empty response body.
     pub fn new(format: Format) -> Self {
         Self {
@@ -75,8 +75,13 @@ impl Page {
     }
 
     /// Starts a metric, omitted if it gets no samples. A counter's name is given without `_total`.
-    pub fn family<'a>(&'a mut self, name: &'a str, kind: Kind, help: &'a str) -> Family<'a> {
-        Family {
+    pub fn family<'a>(
+        &'a mut self,
+        name: &'a str,
+        kind: MetricKind,
+        help: &'a str,
+    ) -> MetricFamily<'a> {
+        MetricFamily {
             page: self,
             name,
             kind,
@@ -87,12 +92,12 @@ impl Page {
 
     /// Writes a gauge with one sample and no labels.
     pub fn gauge(&mut self, name: &str, help: &str, value: f64) {
-        self.family(name, Kind::Gauge, help).add(&[], value);
+        self.family(name, MetricKind::Gauge, help).add(&[], value);
     }
 
     /// Writes a counter with one sample and no labels.
     pub fn counter(&mut self, name: &str, help: &str, value: f64) {
-        self.family(name, Kind::Counter, help).add(&[], value);
+        self.family(name, MetricKind::Counter, help).add(&[], value);
     }
 
     /// Completes the response body.
@@ -111,33 +116,33 @@ impl Page {
     }
 }
 
-impl Family<'_> {
+impl MetricFamily<'_> {
     /// Adds a sample. Omits labels with an empty value.
     pub fn add(&mut self, labels: &[(&str, &str)], value: f64) {
         let suffix = match self.kind {
-            Kind::Counter => "_total",
-            Kind::Gauge | Kind::Histogram => "",
+            MetricKind::Counter => "_total",
+            MetricKind::Gauge | MetricKind::Histogram => "",
         };
-        self.sample(suffix, labels, value);
+        self.write_sample(suffix, labels, value);
     }
 
     /// Adds a histogram from its cumulative buckets, the number of events and the sum of sizes.
     pub fn histogram(&mut self, up_to: &[(f64, u64)], count: u64, sum: f64) {
         for (bound, events) in up_to {
-            self.sample("_bucket", &[("le", &bound.to_string())], *events as f64);
+            self.write_sample("_bucket", &[("le", &bound.to_string())], *events as f64);
         }
-        self.sample("_bucket", &[("le", "+Inf")], count as f64);
-        self.sample("_sum", &[], sum);
-        self.sample("_count", &[], count as f64);
+        self.write_sample("_bucket", &[("le", "+Inf")], count as f64);
+        self.write_sample("_sum", &[], sum);
+        self.write_sample("_count", &[], count as f64);
     }
 
-    fn sample(&mut self, suffix: &str, labels: &[(&str, &str)], value: f64) {
+    fn write_sample(&mut self, suffix: &str, labels: &[(&str, &str)], value: f64) {
         if self.page.samples >= SAMPLES_MAX {
             self.page.omitted += 1;
             return;
         }
         self.page.samples += 1;
-        self.begin();
+        self.write_header();
         let text = &mut self.page.text;
         text.push_str(self.name);
         text.push_str(suffix);
@@ -156,15 +161,15 @@ impl Family<'_> {
         let _ = writeln!(text, " {value}");
     }
 
-    fn begin(&mut self) {
+    fn write_header(&mut self) {
         if std::mem::replace(&mut self.is_begun, true) {
             return;
         }
         let (kind, suffix) = match (self.kind, self.page.format) {
-            (Kind::Counter, Format::Prometheus) => ("counter", "_total"),
-            (Kind::Counter, Format::OpenMetrics) => ("counter", ""),
-            (Kind::Gauge, _) => ("gauge", ""),
-            (Kind::Histogram, _) => ("histogram", ""),
+            (MetricKind::Counter, Format::Prometheus) => ("counter", "_total"),
+            (MetricKind::Counter, Format::OpenMetrics) => ("counter", ""),
+            (MetricKind::Gauge, _) => ("gauge", ""),
+            (MetricKind::Histogram, _) => ("histogram", ""),
         };
         let (name, text) = (self.name, &mut self.page.text);
         let _ = write!(text, "# HELP {name}{suffix} ");
@@ -190,12 +195,12 @@ mod tests {
     use super::*;
 
     fn page(format: Format) -> String {
-        let mut page = Page::new(format);
-        let mut family = page.family("a_seconds", Kind::Counter, "Time.");
+        let mut page = MetricsPage::new(format);
+        let mut family = page.family("a_seconds", MetricKind::Counter, "Time.");
         family.add(&[("name", "x\"\\\n}"), ("none", "")], 1.5);
         family.add(&[], 1e12);
-        page.family("nothing", Kind::Gauge, "Left out.");
-        let mut family = page.family("h_seconds", Kind::Histogram, "Sizes.");
+        page.family("nothing", MetricKind::Gauge, "Left out.");
+        let mut family = page.family("h_seconds", MetricKind::Histogram, "Sizes.");
         family.histogram(&[(0.5, 1)], 3, 4.0);
         page.finish()
     }
@@ -219,14 +224,14 @@ mod tests {
 
     #[test]
     fn an_answer_is_bounded() {
-        let mut page = Page::new(Format::Prometheus);
-        let mut family = page.family("many", Kind::Gauge, "Many.");
+        let mut page = MetricsPage::new(Format::Prometheus);
+        let mut family = page.family("many", MetricKind::Gauge, "Many.");
         let long = "ä".repeat(10_000);
         (0..SAMPLES_MAX + 7).for_each(|_| family.add(&[], 1.0));
         let text = page.finish();
         assert!(text.ends_with("skep_metrics_omitted 7\n"));
-        let mut page = Page::new(Format::Prometheus);
-        page.family("one", Kind::Gauge, "One.")
+        let mut page = MetricsPage::new(Format::Prometheus);
+        page.family("one", MetricKind::Gauge, "One.")
             .add(&[("x", &long)], 1.0);
         assert!(page.finish().chars().count() < LABEL_LEN_MAX + 300);
     }
@@ -234,7 +239,7 @@ mod tests {
     #[test]
     fn a_scraper_gets_the_format_that_it_knows() {
         let modern = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;q=0.3";
-        assert_eq!(Format::accepted(modern), Format::OpenMetrics);
-        assert_eq!(Format::accepted("*/*"), Format::Prometheus);
+        assert_eq!(Format::from_accept_header(modern), Format::OpenMetrics);
+        assert_eq!(Format::from_accept_header("*/*"), Format::Prometheus);
     }
 }

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
+use skep_compose::import::read::{self, UnsupportedKey, ignore_silently, with_remark};
+use skep_compose::import::remarks::Remarks;
 use skep_proto::v1::{
     FileReference, FileSpec, NetworkAttachment, NetworkSpec, ServiceSpec, Subnet,
 };
 use skep_proto::{Error, Result};
-use skep_compose::import::read::{self, LeftOut, silent, told};
-use skep_compose::import::remarks::Remarks;
 
 use crate::json::{self, file};
 
@@ -34,7 +34,6 @@ pub struct ExistingNames {
     /// Node labels by hostname.
     pub nodes: BTreeMap<String, BTreeMap<String, String>>,
 }
-
 
 /// Planned changes of this swarm.
 #[derive(Debug, Clone, Default)]
@@ -68,31 +67,31 @@ pub struct Secret {
     pub service: String,
 }
 
-const UNSUPPORTED_KEYS: &[LeftOut] = &[
-    silent("Spec.TaskTemplate.Runtime", "container"),
-    silent("ID", "*"),
-    silent("Id", "*"),
-    silent("Version", "*"),
-    silent("CreatedAt", "*"),
-    silent("UpdatedAt", "*"),
-    silent("PreviousSpec", "*"),
-    silent("Endpoint", "*"),
-    silent("UpdateStatus", "*"),
-    silent("ServiceStatus", "*"),
-    silent("JobStatus", "*"),
-    silent("Spec.Name", "*"),
-    silent("Spec.Role", "*"),
-    silent("Description", "*"),
-    silent("Status", "*"),
-    silent("ManagerStatus", "*"),
-    silent("Created", "*"),
-    silent("EnableIPv4", "*"),
-    silent("IPAM.Driver", "default"),
-    silent("ConfigFrom", "*"),
-    silent("Containers", "*"),
-    silent("Peers", "*"),
-    silent("Services", "*"),
-    told("PluginSpec", "plugins must be installed on each engine"),
+const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
+    ignore_silently("Spec.TaskTemplate.Runtime", "container"),
+    ignore_silently("ID", "*"),
+    ignore_silently("Id", "*"),
+    ignore_silently("Version", "*"),
+    ignore_silently("CreatedAt", "*"),
+    ignore_silently("UpdatedAt", "*"),
+    ignore_silently("PreviousSpec", "*"),
+    ignore_silently("Endpoint", "*"),
+    ignore_silently("UpdateStatus", "*"),
+    ignore_silently("ServiceStatus", "*"),
+    ignore_silently("JobStatus", "*"),
+    ignore_silently("Spec.Name", "*"),
+    ignore_silently("Spec.Role", "*"),
+    ignore_silently("Description", "*"),
+    ignore_silently("Status", "*"),
+    ignore_silently("ManagerStatus", "*"),
+    ignore_silently("Created", "*"),
+    ignore_silently("EnableIPv4", "*"),
+    ignore_silently("IPAM.Driver", "default"),
+    ignore_silently("ConfigFrom", "*"),
+    ignore_silently("Containers", "*"),
+    ignore_silently("Peers", "*"),
+    ignore_silently("Services", "*"),
+    with_remark("PluginSpec", "plugins must be installed on each engine"),
 ];
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -162,7 +161,7 @@ struct Pool {
 }
 
 /// Whether Docker may have chosen the subnet from its default address pool.
-fn is_of_pool(subnet: &str) -> bool {
+fn is_from_default_pool(subnet: &str) -> bool {
     subnet.starts_with("10.") && subnet.ends_with("/24")
 }
 
@@ -170,44 +169,49 @@ fn is_of_pool(subnet: &str) -> bool {
 pub fn plan(there: &DockerObjects, here: &ExistingNames) -> Plan {
     let mut plan = Plan::default();
     for config in &there.configs {
-        let who = format!("config {}", name(config));
-        if here.configs.contains(&name(config).to_lowercase()) {
+        let who = format!("config {}", spec_name(config));
+        if here.configs.contains(&spec_name(config).to_lowercase()) {
             plan.present.push(who);
             continue;
         }
         let made: Result<FileSpec> =
-            read::object::<File>(config, &who, UNSUPPORTED_KEYS, &mut plan.remarks)
-                .and_then(|file| file.spec.try_into().map_err(|error| refused(&who, &error)));
+            read::read_object::<File>(config, &who, UNSUPPORTED_KEYS, &mut plan.remarks).and_then(
+                |file| {
+                    file.spec
+                        .try_into()
+                        .map_err(|error| conversion_error(&who, &error))
+                },
+            );
         match made {
             Ok(spec) => plan.configs.push(spec),
             Err(error) => plan.refused.push(error),
         }
     }
     for node in &there.nodes {
-        plan.node(node, here);
+        plan.add_node_labels(node, here);
     }
     let mut networks = BTreeMap::new();
     for network in &there.networks {
-        networks.insert(text(network, "/Id"), text(network, "/Name"));
-        plan.network(network, here);
+        networks.insert(text_at(network, "/Id"), text_at(network, "/Name"));
+        plan.add_network(network, here);
     }
     for service in &there.services {
-        let who = format!("service {}", name(service));
-        if here.services.contains(&name(service).to_lowercase()) {
+        let who = format!("service {}", spec_name(service));
+        if here.services.contains(&spec_name(service).to_lowercase()) {
             plan.present.push(who);
             continue;
         }
-        match plan.service(&who, service, &networks) {
+        match plan.convert_service(&who, service, &networks) {
             Ok(spec) => plan.services.push(spec),
             Err(error) => plan.refused.push(error),
         }
     }
     for secret in &there.secrets {
-        if here.secrets.contains(&name(secret).to_lowercase()) {
-plan.present.push(format!("secret {}", name(secret)))
-} else {
-plan.secrets.push(missing(secret, &there.services))
-}
+        if here.secrets.contains(&spec_name(secret).to_lowercase()) {
+            plan.present.push(format!("secret {}", spec_name(secret)))
+        } else {
+            plan.secrets.push(missing_secret(secret, &there.services))
+        }
     }
     plan
 }
@@ -234,16 +238,20 @@ impl Plan {
         missing.map(|secret| secret.name.as_str()).collect()
     }
 
-    fn node(&mut self, node: &Value, here: &ExistingNames) {
-        let hostname = text(node, "/Description/Hostname").to_owned();
+    fn add_node_labels(&mut self, node: &Value, here: &ExistingNames) {
+        let hostname = text_at(node, "/Description/Hostname").to_owned();
         let who = format!("node {hostname}");
-        let spec = match read::object::<Node>(node, &who, UNSUPPORTED_KEYS, &mut self.remarks) {
+        let spec = match read::read_object::<Node>(node, &who, UNSUPPORTED_KEYS, &mut self.remarks)
+        {
             Ok(node) => node.spec,
             Err(error) => return self.refused.push(error),
         };
         if !["", "active"].contains(&spec.availability.as_str()) {
-            let text = format!("has availability {} in the Docker Swarm; its availability here is unchanged", spec.availability);
-            self.remarks.say(&who, text);
+            let text = format!(
+                "has availability {} in the Docker Swarm; its availability here is unchanged",
+                spec.availability
+            );
+            self.remarks.add(&who, text);
         }
         if spec.labels.is_empty() {
             return;
@@ -259,7 +267,7 @@ impl Plan {
                 "has not joined this swarm; import again after it joins to copy its labels {}",
                 labels.join(", ")
             );
-            return self.remarks.say(&who, text);
+            return self.remarks.add(&who, text);
         };
         for (key, value) in spec.labels {
             match present.get(&key) {
@@ -269,16 +277,18 @@ impl Plan {
                 }
                 Some(other) if *other == value => self.present.push(format!("{who} {key}={value}")),
                 Some(other) => {
-                    let text = format!("keeps its label {key}={other}; the value in the Docker Swarm is {value}");
-                    self.remarks.say(&who, text);
+                    let text = format!(
+                        "keeps its label {key}={other}; the value in the Docker Swarm is {value}"
+                    );
+                    self.remarks.add(&who, text);
                 }
             }
         }
     }
 
-    fn network(&mut self, network: &Value, here: &ExistingNames) {
-        let who = format!("network {}", text(network, "/Name"));
-        let read = read::object::<Network>(network, &who, UNSUPPORTED_KEYS, &mut self.remarks);
+    fn add_network(&mut self, network: &Value, here: &ExistingNames) {
+        let who = format!("network {}", text_at(network, "/Name"));
+        let read = read::read_object::<Network>(network, &who, UNSUPPORTED_KEYS, &mut self.remarks);
         let network = match read {
             Ok(network) => network,
             Err(error) => return self.refused.push(error),
@@ -292,10 +302,10 @@ impl Plan {
         }
         let mut subnets = Vec::new();
         for pool in network.ipam.config {
-            if is_of_pool(&pool.subnet) {
+            if is_from_default_pool(&pool.subnet) {
                 let text = "gets a subnet from this swarm's pool, because its old one came from the \
                      Docker Swarm's pool";
-                self.remarks.say(&who, text);
+                self.remarks.add(&who, text);
                 continue;
             }
             subnets.push(Subnet {
@@ -322,7 +332,7 @@ impl Plan {
         });
     }
 
-    fn service(
+    fn convert_service(
         &mut self,
         who: &str,
         service: &Value,
@@ -334,7 +344,7 @@ impl Plan {
             let spec = service.pointer_mut(place).and_then(Value::as_object_mut);
             let found = spec.and_then(|spec| spec.remove("Networks"));
             let found: Vec<Attachment> = match found {
-                Some(found) => read::object(&found, who, UNSUPPORTED_KEYS, &mut self.remarks)?,
+                Some(found) => read::read_object(&found, who, UNSUPPORTED_KEYS, &mut self.remarks)?,
                 None => Vec::new(),
             };
             attached.extend(found.into_iter().map(|network| NetworkAttachment {
@@ -347,9 +357,9 @@ impl Plan {
                 ..NetworkAttachment::default()
             }));
         }
-        let read: Service = read::object(&service, who, UNSUPPORTED_KEYS, &mut self.remarks)?;
-        let spec = read.spec.over(ServiceSpec::default());
-        let mut spec = spec.map_err(|error| refused(who, &error))?;
+        let read: Service = read::read_object(&service, who, UNSUPPORTED_KEYS, &mut self.remarks)?;
+        let spec = read.spec.merge_onto(ServiceSpec::default());
+        let mut spec = spec.map_err(|error| conversion_error(who, &error))?;
         spec.task.get_or_insert_default().networks = attached;
         if let Some(container) = spec.task.as_mut().and_then(|t| t.container.as_mut()) {
             // Ids of another swarm are meaningless here; references resolve by name.
@@ -361,23 +371,23 @@ impl Plan {
     }
 }
 
-fn refused(who: &str, error: &json::ConversionError) -> Error {
+fn conversion_error(who: &str, error: &json::ConversionError) -> Error {
     Error::invalid(who, error.to_string())
 }
 
-pub fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
+pub fn text_at<'a>(value: &'a Value, pointer: &str) -> &'a str {
     let found = value.pointer(pointer).and_then(Value::as_str);
     found.unwrap_or_default()
 }
 
-fn name(object: &Value) -> &str {
-    text(object, "/Spec/Name")
+fn spec_name(object: &Value) -> &str {
+    text_at(object, "/Spec/Name")
 }
 
 /// Builds the shell command that creates a secret here, with the content read from a container that
 /// has it.
-fn missing(secret: &Value, services: &[Value]) -> Secret {
-    let own = name(secret);
+fn missing_secret(secret: &Value, services: &[Value]) -> Secret {
+    let own = spec_name(secret);
     let labels = secret.pointer("/Spec/Labels").and_then(Value::as_object);
     let labels: String = labels
         .into_iter()
@@ -385,30 +395,35 @@ fn missing(secret: &Value, services: &[Value]) -> Secret {
         .filter_map(|(key, value)| {
             Some(format!(
                 "--label {} ",
-                quoted(&format!("{key}={}", value.as_str()?))
+                shell_quote(&format!("{key}={}", value.as_str()?))
             ))
         })
         .collect();
     let holder = services.iter().find_map(|service| {
         let files = service.pointer("/Spec/TaskTemplate/ContainerSpec/Secrets");
         let files = files.and_then(Value::as_array)?;
-        let file = files.iter().find(|file| text(file, "/SecretName") == own)?;
-        Some((name(service), text(file, "/File/Name")))
+        let file = files
+            .iter()
+            .find(|file| text_at(file, "/SecretName") == own)?;
+        Some((spec_name(service), text_at(file, "/File/Name")))
     });
-    let create = format!("skep secret create {labels}{}", quoted(own));
+    let create = format!("skep secret create {labels}{}", shell_quote(own));
     match holder {
         Some((service, target)) => {
             let path = if target.starts_with('/') {
-target.to_owned()
-} else {
-format!("/run/secrets/{target}")
-};
+                target.to_owned()
+            } else {
+                format!("/run/secrets/{target}")
+            };
             let container = format!(
                 "$(docker ps -q -f label=com.docker.swarm.service.name={service} | head -n 1)"
             );
             Secret {
                 name: own.to_owned(),
-                command: format!("docker exec {container} cat {} | {create} -", quoted(&path)),
+                command: format!(
+                    "docker exec {container} cat {} | {create} -",
+                    shell_quote(&path)
+                ),
                 service: service.to_owned(),
             }
         }
@@ -421,11 +436,11 @@ format!("/run/secrets/{target}")
 }
 
 /// Quotes a word for a POSIX shell, if necessary.
-fn quoted(text: &str) -> String {
+fn shell_quote(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:@,".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
-text.to_owned()
-} else {
-format!("'{}'", text.replace('\'', "'\\''"))
-}
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', "'\\''"))
+    }
 }

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
-use skep_proto::template::{self, Facts};
+use skep_proto::template::{self, TemplateContext};
 use skep_proto::v1::{Mount, MountType, Node, NodeState, Service, ServiceSpec, SwarmVolume};
 use skep_proto::volumes::is_shared;
 use skep_proto::{Error, Result};
 
-use super::plan::{DockerObjects, text};
+use super::plan::{DockerObjects, text_at};
 
 /// Label of an imported service that would start without its data, with the names of these volumes.
 pub const MISSING_LABEL: &str = "io.skep.import.missing-volumes";
@@ -42,12 +42,12 @@ pub struct UsedVolume {
     pub stack: String,
     /// Whether a task of the Docker Swarm is running with it mounted for writing.
     pub is_written: bool,
-    pub step: Step,
+    pub step: AdoptionStep,
 }
 
 /// Step of the import for a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum AdoptionStep {
     /// Records that this node has the data.
     Adopt { node_id: String, node: String },
     /// Nothing: this swarm knows the copy, or another service's step adopts it.
@@ -65,7 +65,7 @@ struct LastUse<'a> {
 }
 
 /// Returns the volumes of `specs` that have a single copy, with the step for each.
-pub fn locate(
+pub fn locate_volumes(
     specs: &[&ServiceSpec],
     there: &DockerObjects,
     tasks: &[Value],
@@ -90,18 +90,18 @@ pub fn locate(
     let mut found = Vec::new();
     for used in uses {
         let name = &used.name;
-        let step = match node_of(&used, there, nodes) {
-            Err(why) => Step::Obstacle(why),
+        let step = match find_node(&used, there, nodes) {
+            Err(why) => AdoptionStep::Obstacle(why),
             Ok(node) => match current.get(name) {
-                Some((id, _)) if *id == node.id() => Step::Known,
-                Some((_, other)) => Step::Obstacle(format!(
+                Some((id, _)) if *id == node.id() => AdoptionStep::Known,
+                Some((_, other)) => AdoptionStep::Obstacle(format!(
                     "its volume {name} is on {host}, but this swarm uses the one on {other}; to \
                      switch, run skep volume recover --from {host} {name}",
                     host = node.hostname()
                 )),
                 None => {
                     current.insert(name.clone(), (node.id(), node.hostname()));
-                    Step::Adopt {
+                    AdoptionStep::Adopt {
                         node_id: node.id().to_owned(),
                         node: node.hostname().to_owned(),
                     }
@@ -132,21 +132,22 @@ fn last_uses<'a>(
     tasks: &'a [Value],
 ) -> Vec<LastUse<'a>> {
     let mut services = there.services.iter();
-    let Some(old) = services.find(|s| text(s, "/Spec/Name").eq_ignore_ascii_case(&spec.name))
+    let Some(old) = services.find(|s| text_at(s, "/Spec/Name").eq_ignore_ascii_case(&spec.name))
     else {
         return Vec::new();
     };
     let has_started = |task: &&Value| {
-        text(task, "/ServiceID") == text(old, "/ID")
-            && !text(task, "/Status/ContainerStatus/ContainerID").is_empty()
+        text_at(task, "/ServiceID") == text_at(old, "/ID")
+            && !text_at(task, "/Status/ContainerStatus/ContainerID").is_empty()
     };
     let mut tasks: Vec<&Value> = tasks.iter().filter(has_started).collect();
     tasks.sort_by_key(|task| recency(task));
     let mounts = spec.containers().flat_map(|container| &container.mounts);
     let mut uses = BTreeMap::new();
-    for mount in mounts.filter(|mount| is_single(spec, mount)) {
+    for mount in mounts.filter(|mount| is_single_copy(spec, mount)) {
         for task in tasks.iter().filter(|task| has_mount(task, &mount.source)) {
-            if let Ok(name) = template::expand_name(&mount.source, &facts(spec, old, task)) {
+            if let Ok(name) = template::expand_name(&mount.source, &template_facts(spec, old, task))
+            {
                 let used = LastUse {
                     spec,
                     mount,
@@ -161,7 +162,7 @@ fn last_uses<'a>(
 }
 
 /// Whether the mount is of a named volume whose data is on one host.
-fn is_single(spec: &ServiceSpec, mount: &Mount) -> bool {
+fn is_single_copy(spec: &ServiceSpec, mount: &Mount) -> bool {
     let has = |words: &[&str]| has_placeholder(mount, words);
     let is_alone = spec.replicas() <= 1 && spec.max_concurrent() <= 1;
     mount.r#type() == MountType::Volume
@@ -173,58 +174,58 @@ fn is_single(spec: &ServiceSpec, mount: &Mount) -> bool {
 }
 
 fn has_placeholder(mount: &Mount, words: &[&str]) -> bool {
-    template::has_any(&mount.source) && words.iter().any(|word| mount.source.contains(word))
+    template::has_placeholder(&mount.source) && words.iter().any(|word| mount.source.contains(word))
 }
 
 fn has_mount(task: &Value, source: &str) -> bool {
     let mounts = task.pointer("/Spec/ContainerSpec/Mounts");
     let mut mounts = mounts.and_then(Value::as_array).into_iter().flatten();
-    mounts.any(|mount| text(mount, "/Source") == source)
+    mounts.any(|mount| text_at(mount, "/Source") == source)
 }
 
-fn facts(spec: &ServiceSpec, old: &Value, task: &Value) -> Facts {
-    Facts {
-        service_id: text(old, "/ID").to_owned(),
+fn template_facts(spec: &ServiceSpec, old: &Value, task: &Value) -> TemplateContext {
+    TemplateContext {
+        service_id: text_at(old, "/ID").to_owned(),
         service_name: spec.name.clone(),
         service_labels: spec.labels.clone(),
-        slot: slot(task).to_string(),
-        ..Facts::default()
+        slot: task_slot(task).to_string(),
+        ..TemplateContext::default()
     }
 }
 
-fn slot(task: &Value) -> u64 {
+fn task_slot(task: &Value) -> u64 {
     task.get("Slot").and_then(Value::as_u64).unwrap_or(0)
 }
 
 /// Whether the task runs. One that was replaced because its node is down does not count.
 fn is_running(task: &Value) -> bool {
-    text(task, "/Status/State") == "running" && text(task, "/DesiredState") != "shutdown"
+    text_at(task, "/Status/State") == "running" && text_at(task, "/DesiredState") != "shutdown"
 }
 
 fn recency(task: &Value) -> (bool, &str) {
-    (is_running(task), text(task, "/CreatedAt"))
+    (is_running(task), text_at(task, "/CreatedAt"))
 }
 
 /// Returns the node that is the host of the task, or why the service cannot use the volume there.
-fn node_of<'a>(
+fn find_node<'a>(
     used: &LastUse<'_>,
     there: &DockerObjects,
     nodes: &'a [Node],
 ) -> Result<&'a Node, String> {
-    let (name, id) = (&used.name, text(used.task, "/NodeID"));
-    let Some(old) = there.nodes.iter().find(|node| text(node, "/ID") == id) else {
+    let (name, id) = (&used.name, text_at(used.task, "/NodeID"));
+    let Some(old) = there.nodes.iter().find(|node| text_at(node, "/ID") == id) else {
         return Err(format!(
             "its volume {name} is on a host that has left the Docker Swarm"
         ));
     };
-    let host = text(old, "/Description/Hostname");
+    let host = text_at(old, "/Description/Hostname");
     if has_placeholder(used.mount, &[".Service.ID"]) {
         return Err(format!(
             "its volume {name} on {host} is named after the service id, which will change; use \
              the literal name in the mount"
         ));
     }
-    let (slot, replicas) = (slot(used.task), used.spec.replicas());
+    let (slot, replicas) = (task_slot(used.task), used.spec.replicas());
     if has_placeholder(used.mount, &[".Task.Slot"])
         && is_running(used.task)
         && (1..slot).contains(&replicas)
@@ -234,7 +235,7 @@ fn node_of<'a>(
              to {replicas} here"
         ));
     }
-    same_host(old, nodes).ok_or_else(|| {
+    node_on_same_host(old, nodes).ok_or_else(|| {
         format!(
             "its volume {name} is on {host}, which has not joined this swarm; import again once it has"
         )
@@ -242,10 +243,13 @@ fn node_of<'a>(
 }
 
 /// Returns the node of this swarm that is the same host as `old`, a node of the Docker Swarm.
-pub fn same_host<'a>(old: &Value, nodes: &'a [Node]) -> Option<&'a Node> {
-    let host = text(old, "/Description/Hostname");
-    let manager = text(old, "/ManagerStatus/Addr").rsplit_once(':');
-    let addresses = [text(old, "/Status/Addr"), manager.map_or("", |(ip, _)| ip)];
+pub fn node_on_same_host<'a>(old: &Value, nodes: &'a [Node]) -> Option<&'a Node> {
+    let host = text_at(old, "/Description/Hostname");
+    let manager = text_at(old, "/ManagerStatus/Addr").rsplit_once(':');
+    let addresses = [
+        text_at(old, "/Status/Addr"),
+        manager.map_or("", |(ip, _)| ip),
+    ];
     let likeness = |node: &Node| {
         let address = node.status.as_ref().map_or("", |status| &status.addr);
         let is_specific = !["", "0.0.0.0", "127.0.0.1"].contains(&address);
@@ -321,11 +325,11 @@ mod tests {
             }),
             ..Node::default()
         });
-        let found = locate(specs, &there, tasks, &nodes, records).into_iter();
+        let found = locate_volumes(specs, &there, tasks, &nodes, records).into_iter();
         let line = |used: UsedVolume| match used.step {
-            Step::Adopt { node, .. } => format!("{} on {node}", used.name),
-            Step::Known => format!("{} known", used.name),
-            Step::Obstacle(why) => format!("{}: {why}", used.service),
+            AdoptionStep::Adopt { node, .. } => format!("{} on {node}", used.name),
+            AdoptionStep::Known => format!("{} known", used.name),
+            AdoptionStep::Obstacle(why) => format!("{}: {why}", used.service),
         };
         found.map(line).collect()
     }

@@ -24,7 +24,10 @@ pub struct Container {
 }
 
 /// Returns the network's standalone containers by id, without those on nodes that are down.
-pub fn on(network: &v1::Network, nodes: &[v1::Node]) -> BTreeMap<String, Container> {
+pub fn containers_on_network(
+    network: &v1::Network,
+    nodes: &[v1::Node],
+) -> BTreeMap<String, Container> {
     let subnet = network.subnets.first();
     let length = subnet.and_then(|subnet| subnet.subnet.split_once('/'));
     let length = length.map_or("", |(_, length)| length);
@@ -92,7 +95,11 @@ mod tests {
         node.status
             .get_or_insert_default()
             .set_state(v1::NodeState::Ready);
-        let shown = serde_json::to_string(&on(&network, std::slice::from_ref(&node))).unwrap();
+        let shown = serde_json::to_string(&containers_on_network(
+            &network,
+            std::slice::from_ref(&node),
+        ))
+        .unwrap();
         assert_eq!(
             shown,
             "{\"a\":{\"Name\":\"tool-a\",\"EndpointID\":\"\",\"MacAddress\":\"\",\
@@ -101,6 +108,6 @@ mod tests {
         node.status
             .get_or_insert_default()
             .set_state(v1::NodeState::Down);
-        assert!(on(&network, &[node]).is_empty());
+        assert!(containers_on_network(&network, &[node]).is_empty());
     }
 }

@@ -1,10 +1,10 @@
 //! Scheduled backups of the swarm and of volumes, and their outcome.
 
 use serde::Serialize;
-use skep_proto::v1;
 use skep_proto::human;
+use skep_proto::v1;
 
-use super::{is_default, time};
+use super::{format_time, is_default};
 
 /// When backups are written, where to, and who can open them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -83,8 +83,8 @@ impl From<&v1::BackupOutcome> for Outcome {
 impl From<&v1::BackupStatus> for BackupStatus {
     fn from(status: &v1::BackupStatus) -> Self {
         Self {
-            due_at: time(status.due_at_ns),
-            retry_at: time(status.retry_at_ns),
+            due_at: format_time(status.due_at_ns),
+            retry_at: format_time(status.retry_at_ns),
             failures: status.failures,
             last: status.last.as_ref().map(Into::into),
             failed: status.failed.as_ref().map(Into::into),
@@ -140,7 +140,7 @@ pub(super) struct SlotBackup {
 
 impl SlotBackup {
     /// Converts the status of each slot.
-    pub fn all(of: &v1::VolumeBackupStatus) -> impl Iterator<Item = Self> {
+    pub fn from_status(of: &v1::VolumeBackupStatus) -> impl Iterator<Item = Self> {
         let volume = of.settings.as_ref().map(|settings| &settings.volume);
         of.slots.iter().map(move |slot| Self {
             volume: volume.cloned().unwrap_or_default(),

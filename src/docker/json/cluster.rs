@@ -123,7 +123,7 @@ impl From<&v1::RaftSettings> for Raft {
 
 impl Raft {
     /// Returns the Raft settings that differ from the defaults.
-    fn changed(&self) -> Option<v1::RaftSettings> {
+    fn non_default_settings(&self) -> Option<v1::RaftSettings> {
         let default = Self::default();
         let changed = |value, default| if value == default { 0 } else { value };
         if_set(v1::RaftSettings {
@@ -168,7 +168,7 @@ struct CaConfig {
     #[serde(rename = "SigningCACert", skip_serializing_if = "is_default")]
     signing_ca_cert: String,
     #[serde(rename = "SigningCAKey", skip_serializing)]
-    signing_ca_key: Key,
+    signing_ca_key: PrivateKey,
     #[serde(skip_serializing_if = "is_default")]
     force_rotate: u64,
 }
@@ -176,9 +176,9 @@ struct CaConfig {
 /// Private key; never serialized, and redacted in debug output.
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(transparent)]
-struct Key(String);
+struct PrivateKey(String);
 
-impl std::fmt::Debug for Key {
+impl std::fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Key")
     }
@@ -211,7 +211,7 @@ pub(super) struct TlsInfo {
 impl TlsInfo {
     fn new(root_pem: &[u8], view: View) -> Self {
         let mut info = Self {
-            trust_root: view.always(String::from_utf8_lossy(root_pem).into_owned()),
+            trust_root: view.always_in_inspect(String::from_utf8_lossy(root_pem).into_owned()),
             ..Self::default()
         };
         if view == View::Inspect {
@@ -229,7 +229,7 @@ impl TlsInfo {
 
     /// Returns the root that a node trusts, as far as the swarm knows: the current one, or during a
     /// rotation, until the node renews its certificate, the previous one.
-    pub fn of_node(node: &v1::Node, root: &v1::RootCa) -> Self {
+    pub fn for_node(node: &v1::Node, root: &v1::RootCa) -> Self {
         if node.cert_trust == root.trust_digest() {
             Self::new(&root.cert_pem, View::Api)
         } else if root.previous_pem.is_empty() {
@@ -256,17 +256,21 @@ impl ClusterSpec {
             ignore_volumes: spec.ignore_volumes,
         };
         Self {
-            name: view.always(spec.name.clone()),
+            name: view.always_in_inspect(spec.name.clone()),
             labels: spec.labels.clone(),
             orchestration: Orchestration {
                 task_history_retention_limit: spec.task_history_limit,
             },
             raft: (view == View::Api).then_some(raft),
             dispatcher: Dispatcher {
-                heartbeat_period: spec.heartbeat_period_ns.and_then(|ns| view.always(ns)),
+                heartbeat_period: spec
+                    .heartbeat_period_ns
+                    .and_then(|ns| view.always_in_inspect(ns)),
             },
             ca_config: CaConfig {
-                node_cert_expiry: spec.node_cert_expiry_ns.and_then(|ns| view.always(ns)),
+                node_cert_expiry: spec
+                    .node_cert_expiry_ns
+                    .and_then(|ns| view.always_in_inspect(ns)),
                 force_rotate,
                 ..CaConfig::default()
             },
@@ -276,16 +280,16 @@ impl ClusterSpec {
             encryption_config: EncryptionConfig {
                 auto_lock_managers: spec.autolock,
             },
-            placement: view.further(Some(placement)),
-            rebalance: view.further(spec.rebalance.as_ref().map(Into::into)),
-            backup: view.further(spec.backup.as_ref().map(Into::into)),
-            forget_nodes_after: view.further(if_set(spec.forget_nodes_after_ns)),
+            placement: view.only_in_inspect(Some(placement)),
+            rebalance: view.only_in_inspect(spec.rebalance.as_ref().map(Into::into)),
+            backup: view.only_in_inspect(spec.backup.as_ref().map(Into::into)),
+            forget_nodes_after: view.only_in_inspect(if_set(spec.forget_nodes_after_ns)),
         }
     }
 
     /// Returns the root CA rotation that the spec requests by a root certificate that is not the
     /// swarm's, by a key, or by a changed `ForceRotate` counter.
-    pub fn rotation(&self, cluster: &v1::Cluster) -> Option<v1::RotateRootCa> {
+    pub fn requested_rotation(&self, cluster: &v1::Cluster) -> Option<v1::RotateRootCa> {
         let config = &self.ca_config;
         let own = cluster
             .root_ca
@@ -305,7 +309,7 @@ impl ClusterSpec {
     }
 
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks.
-    pub fn over(self, base: v1::ClusterSpec) -> Result<v1::ClusterSpec, ConversionError> {
+    pub fn merge_onto(self, base: v1::ClusterSpec) -> Result<v1::ClusterSpec, ConversionError> {
         if !self.ca_config.external_cas.is_empty() {
             return Err(ConversionError::Unsupported("external CAs"));
         }
@@ -329,7 +333,7 @@ impl ClusterSpec {
             log_driver,
             autolock: self.encryption_config.auto_lock_managers,
             forced_rotation: self.ca_config.force_rotate,
-            raft: self.raft.unwrap_or_default().changed(),
+            raft: self.raft.unwrap_or_default().non_default_settings(),
             ..base
         })
     }
@@ -352,7 +356,7 @@ impl Cluster {
             spec: ClusterSpec::new(&spec, view),
             tls_info: TlsInfo::new(&root.cert_pem, view),
             root_rotation_in_progress: !root.previous_pem.is_empty(),
-            backup_status: view.further(cluster.backup.as_ref().map(Into::into)),
+            backup_status: view.only_in_inspect(cluster.backup.as_ref().map(Into::into)),
             addressing: (view == View::Api).then(|| Addressing {
                 default_addr_pool: if_set(spec.address_pools),
                 subnet_size: spec.subnet_bits,

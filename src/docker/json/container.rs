@@ -233,15 +233,15 @@ impl ContainerSpec {
 
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks, and the
     /// registry credentials, which are sent outside the spec.
-    pub fn over(self, base: v1::ContainerSpec) -> Result<v1::ContainerSpec, ConversionError> {
-        let mounts = self.mounts.into_iter().map(|m| m.over(&base.mounts));
+    pub fn merge_onto(self, base: v1::ContainerSpec) -> Result<v1::ContainerSpec, ConversionError> {
+        let mounts = self.mounts.into_iter().map(|m| m.merge_onto(&base.mounts));
         let configs = self.configs.into_iter().map(TryInto::try_into);
         Ok(v1::ContainerSpec {
             image_id: if self.image == base.image {
-base.image_id.clone()
-} else {
-String::new()
-},
+                base.image_id.clone()
+            } else {
+                String::new()
+            },
             image: self.image,
             labels: self.labels,
             command: self.command,

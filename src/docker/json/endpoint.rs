@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use skep_proto::names::Words;
 use skep_proto::v1;
 
-use super::network::{NetworkIndex, VirtualIp, in_order};
-use super::policy::word;
+use super::network::{NetworkIndex, VirtualIp, sort_addresses};
+use super::policy::parse_enum;
 use super::{ConversionError, View, if_set, is_default};
 
 /// Requested ports and name resolution.
@@ -29,15 +29,19 @@ impl EndpointSpec {
     pub fn new(endpoint: &v1::EndpointSpec, view: View) -> Self {
         Self {
             mode: Some(endpoint.mode().word().into()),
-            sticky: view.further(if_set(endpoint.sticky)),
-            local_first: view.further(if_set(endpoint.local_first)),
-            ports: ports(&endpoint.ports, view),
-            virtual_ports: view.further(if_set(virtual_ports(&endpoint.virtual_ports, view))),
+            sticky: view.only_in_inspect(if_set(endpoint.sticky)),
+            local_first: view.only_in_inspect(if_set(endpoint.local_first)),
+            ports: convert_ports(&endpoint.ports, view),
+            virtual_ports: view
+                .only_in_inspect(if_set(convert_virtual_ports(&endpoint.virtual_ports, view))),
         }
     }
 
     /// Converts to Skep's endpoint spec; `base` supplies the fields that Docker's API lacks.
-    pub fn over(self, base: Option<v1::EndpointSpec>) -> Result<v1::EndpointSpec, ConversionError> {
+    pub fn merge_onto(
+        self,
+        base: Option<v1::EndpointSpec>,
+    ) -> Result<v1::EndpointSpec, ConversionError> {
         let mode = match self.mode.as_deref() {
             None | Some("") => v1::EndpointMode::Vip,
             Some(word) => v1::EndpointMode::from_word(word).ok_or_else(|| {
@@ -92,7 +96,7 @@ impl Endpoint {
         };
         Self {
             spec,
-            ports: ports(service.published(), View::Inspect),
+            ports: convert_ports(service.published(), View::Inspect),
             virtual_ips: networks.virtual_ips(&service.virtual_addresses),
         }
     }
@@ -120,8 +124,8 @@ impl Endpoint {
         });
         Self {
             spec: spec.cloned().unwrap_or_default(),
-            ports: ports(&published, View::Api),
-            virtual_ips: networks.virtual_ips(&in_order(&service.virtual_addresses, task)),
+            ports: convert_ports(&published, View::Api),
+            virtual_ips: networks.virtual_ips(&sort_addresses(&service.virtual_addresses, task)),
         }
     }
 }
@@ -148,22 +152,22 @@ pub(super) struct Port {
 }
 
 /// Converts published ports.
-pub(super) fn ports(ports: &[v1::PortConfig], view: View) -> Vec<Port> {
+pub(super) fn convert_ports(ports: &[v1::PortConfig], view: View) -> Vec<Port> {
     let port = |port: &v1::PortConfig| Port {
         name: port.name.clone(),
         protocol: port.protocol().word().into(),
         target_port: port.target_port,
         published_port: port.published_port,
         publish_mode: port.mode().word().into(),
-        bind: view.further(if_set(port.bind.clone())),
-        proxy_protocol: view.further(if_set(port.proxy_protocol)),
+        bind: view.only_in_inspect(if_set(port.bind.clone())),
+        proxy_protocol: view.only_in_inspect(if_set(port.proxy_protocol)),
     };
     ports.iter().map(port).collect()
 }
 
 /// Converts ports of virtual addresses, which are not published.
-fn virtual_ports(all: &[v1::PortConfig], view: View) -> Vec<Port> {
-    let all = ports(all, view).into_iter();
+fn convert_virtual_ports(all: &[v1::PortConfig], view: View) -> Vec<Port> {
+    let all = convert_ports(all, view).into_iter();
     all.map(|port| Port {
         publish_mode: String::new(),
         ..port
@@ -175,8 +179,8 @@ impl TryFrom<Port> for v1::PortConfig {
     type Error = ConversionError;
 
     fn try_from(port: Port) -> Result<Self, ConversionError> {
-        let protocol = word(&port.protocol, "port protocol")?;
-        let mode = word(&port.publish_mode, "port publish mode")?;
+        let protocol = parse_enum(&port.protocol, "port protocol")?;
+        let mode = parse_enum(&port.publish_mode, "port publish mode")?;
         Ok(Self {
             name: port.name,
             protocol: protocol.unwrap_or(v1::PortProtocol::Tcp).into(),

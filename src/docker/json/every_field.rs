@@ -9,7 +9,7 @@ use skep_proto::v1;
 use super::{Cluster, File, Info, NetworkIndex, Node, Service, Task, View, pretty};
 
 /// Returns a value that identifies the field with this `number`.
-fn value(name: &str, number: u32, kind: &Kind) -> Value {
+fn sample_value(name: &str, number: u32, kind: &Kind) -> Value {
     match kind {
         Kind::String => Value::String(format!("{name}-{number}")),
         Kind::Bytes => Value::Bytes(name.as_bytes().to_vec().into()),
@@ -24,37 +24,37 @@ fn value(name: &str, number: u32, kind: &Kind) -> Value {
         Kind::Int64 => Value::I64(number.into()),
         Kind::Uint32 => Value::U32(number),
         Kind::Uint64 => Value::U64(number.into()),
-        Kind::Message(inner) => Value::Message(message(inner)),
+        Kind::Message(inner) => Value::Message(sample_message(inner)),
         kind => panic!("{name} is a {kind:?}: add a sample value for it here"),
     }
 }
 
 /// Sets every protobuf field; of a `oneof`, the last one.
-fn message(descriptor: &MessageDescriptor) -> DynamicMessage {
+fn sample_message(descriptor: &MessageDescriptor) -> DynamicMessage {
     let mut message = DynamicMessage::new(descriptor.clone());
     for field in descriptor.fields() {
         let (name, number) = (field.name(), field.number());
         let value = match field.kind() {
             Kind::Message(entry) if field.is_map() => {
-                let value = value(name, number, &entry.map_entry_value_field().kind());
+                let value = sample_value(name, number, &entry.map_entry_value_field().kind());
                 Value::Map([(MapKey::String("key".to_owned()), value)].into())
             }
-            kind if field.is_list() => Value::List(vec![value(name, number, &kind)]),
-            kind => value(name, number, &kind),
+            kind if field.is_list() => Value::List(vec![sample_value(name, number, &kind)]),
+            kind => sample_value(name, number, &kind),
         };
         message.set_field(&field, value);
     }
     message
 }
 
-fn full<T: Message + Default>(name: &str) -> T {
+fn fully_populated<T: Message + Default>(name: &str) -> T {
     let pool = DescriptorPool::decode(skep_proto::DESCRIPTORS).unwrap();
     let descriptor = pool.get_message_by_name(&format!("skep.v1.{name}"));
-    message(&descriptor.unwrap()).transcode_to().unwrap()
+    sample_message(&descriptor.unwrap()).transcode_to().unwrap()
 }
 
 /// Returns the JSON of an object for `inspect` and for Docker's API, as text.
-fn views(inspect: impl Serialize, api: impl Serialize) -> String {
+fn render_views(inspect: impl Serialize, api: impl Serialize) -> String {
     let [inspect, api] = [pretty(&inspect).unwrap(), pretty(&api).unwrap()];
     format!("skep inspect:\n{inspect}\n\nDocker's API:\n{api}")
 }
@@ -63,12 +63,12 @@ fn views(inspect: impl Serialize, api: impl Serialize) -> String {
 fn services() {
     let of = |service: &v1::Service| {
         let networks = NetworkIndex::default();
-        views(
+        render_views(
             Service::new(service, &networks),
             Service::for_api(service, &networks),
         )
     };
-    insta::assert_snapshot!("service", of(&full("Service")));
+    insta::assert_snapshot!("service", of(&fully_populated("Service")));
     insta::assert_snapshot!("service_empty", of(&v1::Service::default()));
 }
 
@@ -76,16 +76,16 @@ fn services() {
 fn tasks() {
     let of = |task: &v1::Task, service: Option<&v1::Service>| {
         let networks = NetworkIndex::default();
-        views(
+        render_views(
             Task::new(task, service, &networks),
             Task::for_api(task, service, &networks),
         )
     };
-    let task: v1::Task = full("Task");
+    let task: v1::Task = fully_populated("Task");
     let service = v1::Service {
         templates: vec![v1::Template {
             version: task.template_version,
-            ..full("Template")
+            ..fully_populated("Template")
         }],
         ..v1::Service::default()
     };
@@ -96,8 +96,8 @@ fn tasks() {
 #[test]
 fn nodes() {
     let root = v1::RootCa::default();
-    let of = |node: &v1::Node| views(Node::from(node), Node::for_api(node, Some(&root)));
-    insta::assert_snapshot!("node", of(&full("Node")));
+    let of = |node: &v1::Node| render_views(Node::from(node), Node::for_api(node, Some(&root)));
+    insta::assert_snapshot!("node", of(&fully_populated("Node")));
     insta::assert_snapshot!("node_empty", of(&v1::Node::default()));
 }
 
@@ -109,16 +109,18 @@ fn the_swarm() {
             Cluster::new(cluster, View::Api).with_tokens(cluster),
             Info::new(&info, Some(cluster)),
         );
-        views(Cluster::from(cluster), api)
+        render_views(Cluster::from(cluster), api)
     };
-    insta::assert_snapshot!("cluster", of(&full("Cluster")));
+    insta::assert_snapshot!("cluster", of(&fully_populated("Cluster")));
     insta::assert_snapshot!("cluster_empty", of(&v1::Cluster::default()));
 }
 
 #[test]
 fn secrets_and_configs() {
-    let of = |object: v1::Object| views(File::of(&object), File::new(&object, View::Api));
-    insta::assert_snapshot!("secret", of(full::<v1::Secret>("Secret").into()));
-    insta::assert_snapshot!("config", of(full::<v1::Config>("Config").into()));
+    let of = |object: v1::Object| {
+        render_views(File::from_object(&object), File::new(&object, View::Api))
+    };
+    insta::assert_snapshot!("secret", of(fully_populated::<v1::Secret>("Secret").into()));
+    insta::assert_snapshot!("config", of(fully_populated::<v1::Config>("Config").into()));
     insta::assert_snapshot!("config_empty", of(v1::Config::default().into()));
 }

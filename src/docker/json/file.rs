@@ -58,7 +58,7 @@ impl TryFrom<FileSpec> for v1::FileSpec {
 
 impl File {
     /// Converts a secret or a config for `inspect`; `None` for any other object.
-    pub fn of(object: &Object) -> Option<Self> {
+    pub fn from_object(object: &Object) -> Option<Self> {
         Self::new(object, View::Inspect)
     }
 
@@ -94,8 +94,8 @@ impl File {
                     options: BTreeMap::new(),
                 }),
             },
-            revision: view.further(Some(revision)),
-            superseded_by: view.further(if_set(next.clone())),
+            revision: view.only_in_inspect(Some(revision)),
+            superseded_by: view.only_in_inspect(if_set(next.clone())),
         })
     }
 
@@ -121,7 +121,7 @@ mod tests {
             revision: 2,
             ..v1::Config::default()
         };
-        let json = serde_json::to_value(File::of(&config.into()).unwrap()).unwrap();
+        let json = serde_json::to_value(File::from_object(&config.into()).unwrap()).unwrap();
         assert_eq!(json["Spec"]["Data"], "aHVudGVyMg==");
         assert_eq!(json["Spec"]["Templating"]["Name"], "golang");
         assert_eq!(json["Revision"], 2);
@@ -129,7 +129,7 @@ mod tests {
             spec,
             ..v1::Secret::default()
         };
-        let json = serde_json::to_value(File::of(&secret.into()).unwrap()).unwrap();
+        let json = serde_json::to_value(File::from_object(&secret.into()).unwrap()).unwrap();
         assert_eq!(json["Spec"].get("Data"), None);
     }
 }

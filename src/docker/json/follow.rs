@@ -3,7 +3,7 @@
 use serde::Serialize;
 use skep_proto::v1;
 
-use super::{is_default, time};
+use super::{format_time, is_default};
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -27,10 +27,10 @@ impl From<&v1::FollowedImage> for FollowedImage {
     fn from(image: &v1::FollowedImage) -> Self {
         Self {
             digest: image.digest.clone(),
-            at: time(image.at_ns),
+            at: format_time(image.at_ns),
             failure: image.failure.clone(),
             error: image.error.clone(),
-            error_at: time(image.error_at_ns),
+            error_at: format_time(image.error_at_ns),
         }
     }
 }

@@ -8,17 +8,17 @@ use skep_proto::v1;
 #[serde(default)]
 pub(super) struct Generic {
     #[serde(rename = "NamedResourceSpec", skip_serializing_if = "Option::is_none")]
-    named: Option<Named>,
+    named: Option<NamedResource>,
     #[serde(
         rename = "DiscreteResourceSpec",
         skip_serializing_if = "Option::is_none"
     )]
-    discrete: Option<Discrete>,
+    discrete: Option<DiscreteResource>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Named {
+struct NamedResource {
     #[serde(skip_serializing_if = "super::is_default")]
     kind: String,
     #[serde(skip_serializing_if = "super::is_default")]
@@ -27,7 +27,7 @@ struct Named {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Discrete {
+struct DiscreteResource {
     #[serde(skip_serializing_if = "super::is_default")]
     kind: String,
     #[serde(skip_serializing_if = "super::is_default")]
@@ -35,13 +35,13 @@ struct Discrete {
 }
 
 /// Converts resources to Docker's entries.
-pub(super) fn entries(resources: &[v1::GenericResource]) -> Vec<Generic> {
+pub(super) fn to_entries(resources: &[v1::GenericResource]) -> Vec<Generic> {
     let mut all = Vec::new();
     for resource in resources {
         let kind = || resource.kind.clone();
         if resource.names.is_empty() || resource.count != 0 {
             all.push(Generic {
-                discrete: Some(Discrete {
+                discrete: Some(DiscreteResource {
                     kind: kind(),
                     value: resource.count,
                 }),
@@ -49,7 +49,7 @@ pub(super) fn entries(resources: &[v1::GenericResource]) -> Vec<Generic> {
             });
         }
         all.extend(resource.names.iter().map(|name| Generic {
-            named: Some(Named {
+            named: Some(NamedResource {
                 kind: kind(),
                 value: name.clone(),
             }),
@@ -60,7 +60,7 @@ pub(super) fn entries(resources: &[v1::GenericResource]) -> Vec<Generic> {
 }
 
 /// Groups entries by kind, in order of first appearance.
-pub(super) fn grouped(entries: Vec<Generic>) -> Vec<v1::GenericResource> {
+pub(super) fn group_by_kind(entries: Vec<Generic>) -> Vec<v1::GenericResource> {
     let mut kinds: Vec<v1::GenericResource> = Vec::new();
     for entry in entries {
         let kind = match (&entry.named, &entry.discrete) {

@@ -1,11 +1,11 @@
 //! Schedules and runs of jobs, and start dependencies between services.
 
 use serde::Serialize;
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1;
-use skep_proto::human;
 
-use super::{Version, View, is_default, time};
+use super::{Version, View, format_time, is_default};
 
 /// Schedule of a job.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -71,23 +71,23 @@ impl JobStatus {
     pub fn new(status: v1::JobStatus, view: View) -> Self {
         let last = status.last_execution_at_ns;
         Self {
-            job_iteration: iteration(status.iteration, view),
+            job_iteration: iteration_version(status.iteration, view),
             last_execution: match view {
                 View::Api => Some(human::rfc3339(last)),
-                View::Inspect => time(last),
+                View::Inspect => format_time(last),
             },
         }
     }
 }
 
 /// Converts the number of a job's run. Docker's API counts them from 0, Skep from 1.
-pub(super) fn iteration(iteration: u64, view: View) -> Version {
+pub(super) fn iteration_version(iteration: u64, view: View) -> Version {
     let index = match view {
         View::Api => iteration.saturating_sub(1),
         View::Inspect => iteration,
     };
     Version {
-        index: view.always(index),
+        index: view.always_in_inspect(index),
     }
 }
 
@@ -121,15 +121,15 @@ impl From<&v1::ScheduleStatus> for ScheduleStatus {
     fn from(status: &v1::ScheduleStatus) -> Self {
         let run = |run: &v1::JobRun| Run {
             iteration: run.iteration,
-            planned_at: time(run.planned_at_ns),
-            started_at: time(run.started_at_ns),
-            ended_at: time(run.ended_at_ns),
+            planned_at: format_time(run.planned_at_ns),
+            started_at: format_time(run.started_at_ns),
+            ended_at: format_time(run.ended_at_ns),
             succeeded: run.succeeded,
             completed: run.completed,
             failed: run.failed,
         };
         Self {
-            next_at: time(status.next_at_ns),
+            next_at: format_time(status.next_at_ns),
             missed: status.missed,
             skipped: status.skipped,
             runs: status.runs.iter().map(run).collect(),

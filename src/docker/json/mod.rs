@@ -19,7 +19,6 @@ mod event;
 mod every_field;
 pub mod file;
 mod follow;
-mod form;
 mod generic;
 mod info;
 mod job;
@@ -33,6 +32,7 @@ mod privileges;
 #[cfg(test)]
 mod recorded;
 mod reference;
+mod round_trip;
 mod scaling;
 mod service;
 pub mod spec;
@@ -42,17 +42,17 @@ mod tests;
 pub mod volume;
 
 use serde::Serialize;
-use skep_proto::v1::Meta;
 use skep_proto::human;
+use skep_proto::v1::Meta;
 
 pub use backup::{BackupSchedule, BackupStatus};
 pub use cluster::Cluster;
 pub use event::{Event, action_word};
 pub use file::File;
-pub(crate) use form::Form;
 pub use info::Info;
 pub use network::NetworkIndex;
 pub use node::Node;
+pub(crate) use round_trip::RoundTripDetails;
 pub use service::Service;
 pub(crate) use service::ServiceStatus;
 pub use spec::ServiceSpec;
@@ -72,7 +72,7 @@ pub enum View {
 
 impl View {
     /// Returns the value of a field that `inspect` always has, and Docker's API only if it is set.
-    fn always<T: Default + PartialEq>(self, value: T) -> Option<T> {
+    fn always_in_inspect<T: Default + PartialEq>(self, value: T) -> Option<T> {
         match self {
             Self::Api => if_set(value),
             Self::Inspect => Some(value),
@@ -80,7 +80,7 @@ impl View {
     }
 
     /// Returns the value of a field that only `inspect` has; `None` for Docker's API.
-    fn further<T>(self, value: Option<T>) -> Option<T> {
+    fn only_in_inspect<T>(self, value: Option<T>) -> Option<T> {
         match self {
             Self::Api => None,
             Self::Inspect => value,
@@ -128,7 +128,7 @@ impl Head {
         Self {
             id: meta.id.clone(),
             version: Version {
-                index: view.always(meta.version),
+                index: view.always_in_inspect(meta.version),
             },
             created_at: human::rfc3339(meta.created_at_ns),
             updated_at: human::rfc3339(meta.updated_at_ns),
@@ -137,7 +137,7 @@ impl Head {
 }
 
 /// Formats a time; `None` if there is none.
-fn time(ns: i64) -> Option<String> {
+fn format_time(ns: i64) -> Option<String> {
     (ns != 0).then(|| human::rfc3339(ns))
 }
 

@@ -92,7 +92,7 @@ struct TmpfsOptions {
 
 /// Object of a mount that Docker keeps even if it is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Options {
+pub(super) enum OptionsKind {
     Volume,
     Driver,
     Tmpfs,
@@ -100,30 +100,30 @@ pub(super) enum Options {
 
 impl Mount {
     /// Returns the objects that are present, but empty.
-    pub(super) fn empty_options(&self) -> impl Iterator<Item = Options> {
+    pub(super) fn empty_options(&self) -> impl Iterator<Item = OptionsKind> {
         let volume = self.volume_options.as_ref();
         let driver = volume.and_then(|volume| volume.driver_config.as_ref());
         let tmpfs = self.tmpfs_options.as_ref();
         let all = [
-            (Options::Volume, volume.is_some_and(is_default)),
-            (Options::Driver, driver.is_some_and(is_default)),
-            (Options::Tmpfs, tmpfs.is_some_and(is_default)),
+            (OptionsKind::Volume, volume.is_some_and(is_default)),
+            (OptionsKind::Driver, driver.is_some_and(is_default)),
+            (OptionsKind::Tmpfs, tmpfs.is_some_and(is_default)),
         ];
         all.into_iter()
             .filter_map(|(options, is_empty)| is_empty.then_some(options))
     }
 
     /// Adds an empty object, unless the mount has one.
-    pub(super) fn add_empty(&mut self, options: Options) {
+    pub(super) fn add_empty(&mut self, options: OptionsKind) {
         match options {
-            Options::Volume => {
+            OptionsKind::Volume => {
                 self.volume_options.get_or_insert_default();
             }
-            Options::Driver => {
+            OptionsKind::Driver => {
                 let volume = self.volume_options.get_or_insert_default();
                 volume.driver_config.get_or_insert_default();
             }
-            Options::Tmpfs => {
+            OptionsKind::Tmpfs => {
                 self.tmpfs_options.get_or_insert_default();
             }
         }
@@ -157,7 +157,7 @@ impl Mount {
                     name: mount.volume_driver.clone(),
                     options: mount.volume_options.clone(),
                 }),
-                kind: view.further(if_set(mount.volume_kind()).map(Words::word)),
+                kind: view.only_in_inspect(if_set(mount.volume_kind()).map(Words::word)),
             }),
             tmpfs_options: if_set(TmpfsOptions {
                 size_bytes: mount.tmpfs_size_bytes,
@@ -173,7 +173,7 @@ impl Mount {
     }
 
     /// Converts to Skep's mount. A volume keeps the kind that it has in `base`, the mounts so far.
-    pub(super) fn over(self, base: &[v1::Mount]) -> Result<v1::Mount, ConversionError> {
+    pub(super) fn merge_onto(self, base: &[v1::Mount]) -> Result<v1::Mount, ConversionError> {
         let mut mount = v1::Mount::try_from(self)?;
         let same = |old: &&v1::Mount| old.r#type == mount.r#type && old.source == mount.source;
         let same: Vec<&v1::Mount> = base.iter().filter(same).collect();
@@ -243,7 +243,7 @@ mod tests {
             let mut sent = json(View::Api);
             sent[field] = value.into();
             let mount: Mount = serde_json::from_value(sent).unwrap();
-            mount.over(&base).unwrap().volume_kind()
+            mount.merge_onto(&base).unwrap().volume_kind()
         };
         assert_eq!(kind_after("Target", "/data"), v1::VolumeKind::PerNode);
         assert_eq!(kind_after("Target", "/moved"), v1::VolumeKind::PerNode);

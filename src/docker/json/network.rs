@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1;
-use skep_proto::human;
 
 use super::mount::Driver;
 use super::{ConversionError, Head, View};
@@ -181,7 +181,7 @@ impl Network {
 
     /// Adds the standalone containers on the network, if there are any.
     pub fn with_containers(mut self, found: &v1::Network, nodes: &[v1::Node]) -> Self {
-        let containers = super::attached::on(found, nodes);
+        let containers = super::attached::containers_on_network(found, nodes);
         self.containers = (!containers.is_empty())
             .then(|| serde_json::to_value(containers).ok())
             .flatten();
@@ -260,7 +260,7 @@ pub struct NetworkSpec {
 
 impl NetworkSpec {
     /// Whether this is a network of the swarm; others belong to this host's engine.
-    pub fn is_of_the_swarm(&self) -> bool {
+    pub fn is_swarm_scoped(&self) -> bool {
         self.scope == SWARM || self.driver == OVERLAY || self.ingress
     }
 }
@@ -328,7 +328,7 @@ impl From<&v1::NetworkAttachment> for AttachmentConfig {
 impl AttachmentConfig {
     /// Converts to Skep's attachment; the static addresses, which Docker's API lacks, come from
     /// `base`.
-    pub(super) fn over(self, base: &[v1::NetworkAttachment]) -> v1::NetworkAttachment {
+    pub(super) fn merge_onto(self, base: &[v1::NetworkAttachment]) -> v1::NetworkAttachment {
         let base = base.iter().find(|base| base.network == self.target);
         v1::NetworkAttachment {
             network: self.target,
@@ -371,7 +371,10 @@ impl NetworkIndex {
     /// Returns the addresses that clients see. On the ingress network only IPv4 is shown: IPv6 is
     /// there without being configured, nobody addresses services by it, and monitoring that
     /// discovers targets there would find each of them twice.
-    fn shown<'a>(&self, address: &'a v1::NetworkAddress) -> impl Iterator<Item = &'a String> {
+    fn visible_addresses<'a>(
+        &self,
+        address: &'a v1::NetworkAddress,
+    ) -> impl Iterator<Item = &'a String> {
         let network = self.0.get(&address.network_id);
         let is_ingress = network.is_some_and(|network| network.is_ingress());
         let addrs = address.addrs.iter();
@@ -381,7 +384,7 @@ impl NetworkIndex {
     /// Returns a service's virtual IPs: one for each address family of each network.
     pub(crate) fn virtual_ips(&self, addresses: &[v1::NetworkAddress]) -> Vec<VirtualIp> {
         let ips = |address: &v1::NetworkAddress| -> Vec<VirtualIp> {
-            self.shown(address)
+            self.visible_addresses(address)
                 .map(|addr| VirtualIp {
                     addr: self.with_prefix(&address.network_id, addr),
                     network_id: address.network_id.clone(),
@@ -399,7 +402,7 @@ impl NetworkIndex {
             NetworkAttachment {
                 network: AttachedNetwork::new(&address.network_id, network),
                 addresses: self
-                    .shown(address)
+                    .visible_addresses(address)
                     .map(|addr| self.with_prefix(&address.network_id, addr))
                     .collect(),
             }
@@ -410,7 +413,7 @@ impl NetworkIndex {
 
 /// Returns addresses in Docker's order: on the ingress network first, then as `task` names its
 /// networks.
-pub(super) fn in_order(
+pub(super) fn sort_addresses(
     addresses: &[v1::NetworkAddress],
     task: Option<&v1::TaskSpec>,
 ) -> Vec<v1::NetworkAddress> {

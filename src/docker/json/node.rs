@@ -8,7 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1;
 
 use super::cluster::TlsInfo;
-use super::placement::{Amounts, Platform};
+use super::placement::{Platform, ResourceAmounts};
 use super::{ConversionError, Head, View, if_set, is_default};
 
 #[derive(Debug, Clone, Serialize)]
@@ -34,13 +34,13 @@ pub struct NodeSpec {
     #[serde(skip_serializing_if = "is_default")]
     availability: String,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-    allow: Option<Allow>,
+    allow: Option<AllowedPrivileges>,
 }
 
 /// Host privileges that tasks on this node may use.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Allow {
+struct AllowedPrivileges {
     privileged: bool,
     devices: bool,
     #[serde(rename = "GPUs")]
@@ -53,7 +53,7 @@ struct Description {
     #[serde(skip_serializing_if = "Option::is_none")]
     hostname: Option<String>,
     platform: Platform,
-    resources: Amounts,
+    resources: ResourceAmounts,
     engine: Engine,
     /// Root CA that the node trusts; only in Docker's API.
     #[serde(rename = "TLSInfo", skip_serializing_if = "Option::is_none")]
@@ -109,7 +109,7 @@ struct ManagerStatus {
 
 impl NodeSpec {
     fn new(spec: v1::NodeSpec, view: View) -> Self {
-        let allow = spec.allow.map(|allow| Allow {
+        let allow = spec.allow.map(|allow| AllowedPrivileges {
             privileged: allow.privileged,
             devices: allow.devices,
             gpus: allow.gpus,
@@ -119,14 +119,14 @@ impl NodeSpec {
             availability: spec.availability().word().into(),
             name: spec.name,
             labels: spec.labels,
-            allow: view.further(allow),
+            allow: view.only_in_inspect(allow),
         }
     }
 
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks.
-    pub fn over(self, base: v1::NodeSpec) -> Result<v1::NodeSpec, ConversionError> {
-        let role: v1::Role = needed(&self.role, "Role")?;
-        let availability: v1::Availability = needed(&self.availability, "Availability")?;
+    pub fn merge_onto(self, base: v1::NodeSpec) -> Result<v1::NodeSpec, ConversionError> {
+        let role: v1::Role = parse_required(&self.role, "Role")?;
+        let availability: v1::Availability = parse_required(&self.availability, "Availability")?;
         Ok(v1::NodeSpec {
             name: self.name,
             labels: self.labels,
@@ -137,7 +137,7 @@ impl NodeSpec {
     }
 }
 
-fn needed<T: Words>(text: &str, what: &str) -> Result<T, ConversionError> {
+fn parse_required<T: Words>(text: &str, what: &str) -> Result<T, ConversionError> {
     T::from_word(text).ok_or_else(|| ConversionError::invalid(format!("invalid {what}: {text:?}")))
 }
 
@@ -151,7 +151,7 @@ impl From<&v1::Node> for Node {
 impl Node {
     /// Converts a node for Docker's API; `root` is the swarm's root CA.
     pub fn for_api(node: &v1::Node, root: Option<&v1::RootCa>) -> Self {
-        let tls_info = root.map(|root| TlsInfo::of_node(node, root));
+        let tls_info = root.map(|root| TlsInfo::for_node(node, root));
         Self::new(node, Some(tls_info.unwrap_or_default()), View::Api)
     }
 
@@ -165,13 +165,13 @@ impl Node {
             status: Status {
                 state: status.state().word(),
                 message: status.message,
-                addr: view.always(status.addr),
+                addr: view.always_in_inspect(status.addr),
             },
             manager_status: node.manager.as_ref().map(|manager| ManagerStatus {
                 leader: manager.leader,
                 reachability: manager.reachability().word(),
                 problem: manager.problem.clone(),
-                addr: view.always(manager.addr.clone()),
+                addr: view.always_in_inspect(manager.addr.clone()),
             }),
         }
     }
@@ -186,17 +186,17 @@ impl Description {
         });
         let resources = description.resources.unwrap_or_default();
         Self {
-            hostname: view.always(description.hostname),
+            hostname: view.always_in_inspect(description.hostname),
             platform: Platform::new(&description.platform.unwrap_or_default(), view),
-            resources: Amounts::new(&resources, &description.generic),
+            resources: ResourceAmounts::new(&resources, &description.generic),
             engine: Engine {
-                engine_version: view.always(engine.version),
+                engine_version: view.always_in_inspect(engine.version),
                 labels: engine.labels,
                 plugins: plugins.collect(),
-                error: view.further(if_set(engine.error)),
+                error: view.only_in_inspect(if_set(engine.error)),
             },
             tls_info,
-            skep_version: view.further(if_set(description.skep_version)),
+            skep_version: view.only_in_inspect(if_set(description.skep_version)),
         }
     }
 }

@@ -100,8 +100,8 @@ pub(super) struct Platform {
 impl Platform {
     pub fn new(platform: &v1::Platform, view: View) -> Self {
         Self {
-            architecture: view.always(platform.architecture.clone()),
-            os: view.always(platform.os.clone()),
+            architecture: view.always_in_inspect(platform.architecture.clone()),
+            os: view.always_in_inspect(platform.os.clone()),
         }
     }
 }
@@ -136,7 +136,7 @@ impl Placement {
     }
 
     /// Converts to Skep's placement; `base` supplies the fields that Docker's API lacks.
-    pub fn over(self, base: Option<v1::Placement>) -> v1::Placement {
+    pub fn merge_onto(self, base: Option<v1::Placement>) -> v1::Placement {
         v1::Placement {
             constraints: self.constraints,
             max_replicas: self.max_replicas,
@@ -164,7 +164,7 @@ pub(super) struct Resources {
     #[serde(skip_serializing_if = "Option::is_none")]
     limits: Option<Limits>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reservations: Option<Amounts>,
+    pub reservations: Option<ResourceAmounts>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     swap_bytes: Option<i64>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
@@ -185,7 +185,7 @@ struct Limits {
 /// Resources of a node, or reservations of a task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct Amounts {
+pub(super) struct ResourceAmounts {
     #[serde(rename = "NanoCPUs", skip_serializing_if = "is_default")]
     nano_cpus: i64,
     #[serde(skip_serializing_if = "is_default")]
@@ -194,12 +194,12 @@ pub(super) struct Amounts {
     pub generic_resources: Vec<Generic>,
 }
 
-impl Amounts {
+impl ResourceAmounts {
     pub fn new(resources: &v1::Resources, generic: &[v1::GenericResource]) -> Self {
         Self {
             nano_cpus: resources.nano_cpus,
             memory_bytes: resources.memory_bytes,
-            generic_resources: generic::entries(generic),
+            generic_resources: generic::to_entries(generic),
         }
     }
 }
@@ -220,17 +220,18 @@ impl Resources {
                 memory_bytes: limits.memory_bytes,
                 pids: limits.pids,
             }),
-            reservations: (reserved.is_some() || !task.generic_resources.is_empty())
-                .then(|| Amounts::new(&reserved.unwrap_or_default(), &task.generic_resources)),
-            swap_bytes: view.further(swap.swap_bytes),
-            memory_swappiness: view.further(swap.swappiness),
+            reservations: (reserved.is_some() || !task.generic_resources.is_empty()).then(|| {
+                ResourceAmounts::new(&reserved.unwrap_or_default(), &task.generic_resources)
+            }),
+            swap_bytes: view.only_in_inspect(swap.swap_bytes),
+            memory_swappiness: view.only_in_inspect(swap.swappiness),
         })
     }
 
     /// Writes the resources into `task`. Its swap limits are kept, because Docker's API has them
     /// only since 1.52. Empty objects are kept as well, since some clients write them and expect to
     /// read them back.
-    pub fn put(given: Option<Self>, task: &mut v1::TaskSpec) {
+    pub fn apply_to(given: Option<Self>, task: &mut v1::TaskSpec) {
         let swap = task.resources.and_then(|r| r.limits).unwrap_or_default();
         let has_swap = swap.swap_bytes.is_some() || swap.swappiness.is_some();
         let has_any = given.is_some() || has_swap;
@@ -252,6 +253,6 @@ impl Resources {
                 memory_bytes: reserved.memory_bytes,
             }),
         });
-        task.generic_resources = generic::grouped(reserved.generic_resources);
+        task.generic_resources = generic::group_by_kind(reserved.generic_resources);
     }
 }

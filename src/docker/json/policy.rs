@@ -26,18 +26,18 @@ impl RestartPolicy {
         Self {
             condition: policy.condition().word().into(),
             delay: policy.delay_ns,
-            max_delay: view.further(policy.max_delay_ns),
+            max_delay: view.only_in_inspect(policy.max_delay_ns),
             max_attempts: Some(policy.max_attempts),
             window: if_set(policy.window_ns),
         }
     }
 
     /// Converts to Skep's policy; `base` supplies the fields that Docker's API lacks.
-    pub fn over(
+    pub fn merge_onto(
         self,
         base: Option<v1::RestartPolicy>,
     ) -> Result<v1::RestartPolicy, ConversionError> {
-        let condition = word(&self.condition, "RestartCondition")?;
+        let condition = parse_enum(&self.condition, "RestartCondition")?;
         Ok(v1::RestartPolicy {
             condition: condition.unwrap_or(v1::RestartCondition::Any).into(),
             delay_ns: self.delay,
@@ -101,22 +101,25 @@ impl UpdateConfig {
             parallelism: config.parallelism,
             delay: config.delay_ns,
             failure_action: config.failure_action().word().into(),
-            monitor: config.monitor_ns.and_then(|ns| view.always(ns)),
+            monitor: config.monitor_ns.and_then(|ns| view.always_in_inspect(ns)),
             max_failure_ratio: Ratio {
                 value: config.max_failure_ratio,
                 view,
             },
             order: config.order().word().into(),
-            progress_deadline: view.further(config.progress_deadline_ns),
-            canary: view.further(if_set(config.canary)),
-            auto_promote: view.further(if_set(config.auto_promote)),
+            progress_deadline: view.only_in_inspect(config.progress_deadline_ns),
+            canary: view.only_in_inspect(if_set(config.canary)),
+            auto_promote: view.only_in_inspect(if_set(config.auto_promote)),
         }
     }
 
     /// Converts to Skep's config; `base` supplies the fields that Docker's API lacks.
-    pub fn over(self, base: Option<v1::UpdateConfig>) -> Result<v1::UpdateConfig, ConversionError> {
-        let action = word(&self.failure_action, "update failure action")?;
-        let order = word(&self.order, "update order")?;
+    pub fn merge_onto(
+        self,
+        base: Option<v1::UpdateConfig>,
+    ) -> Result<v1::UpdateConfig, ConversionError> {
+        let action = parse_enum(&self.failure_action, "update failure action")?;
+        let order = parse_enum(&self.order, "update order")?;
         Ok(v1::UpdateConfig {
             parallelism: self.parallelism,
             delay_ns: self.delay,
@@ -131,7 +134,7 @@ impl UpdateConfig {
 }
 
 /// Parses an enum's word; `None` if the text is empty.
-pub(super) fn word<T: Words>(text: &str, what: &str) -> Result<Option<T>, ConversionError> {
+pub(super) fn parse_enum<T: Words>(text: &str, what: &str) -> Result<Option<T>, ConversionError> {
     if text.is_empty() {
         return Ok(None);
     }

@@ -8,7 +8,7 @@ use super::file::FileSpec;
 use super::node::NodeSpec;
 use super::{Cluster, File, Info, NetworkIndex, Node, Service, ServiceSpec, Task, View, defaults};
 
-fn recorded(text: &str) -> Value {
+fn parse_recorded(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
 }
 
@@ -27,7 +27,7 @@ fn without_empty(value: &Value) -> Value {
     }
 }
 
-fn ns(value: &Value) -> i64 {
+fn parse_time_ns(value: &Value) -> i64 {
     let time: jiff::Timestamp = value.as_str().unwrap().parse().unwrap();
     time.as_nanosecond().try_into().unwrap()
 }
@@ -36,8 +36,8 @@ fn meta(value: &Value) -> Option<v1::Meta> {
     Some(v1::Meta {
         id: value["ID"].as_str().unwrap().into(),
         version: value["Version"]["Index"].as_u64().unwrap(),
-        created_at_ns: ns(&value["CreatedAt"]),
-        updated_at_ns: ns(&value["UpdatedAt"]),
+        created_at_ns: parse_time_ns(&value["CreatedAt"]),
+        updated_at_ns: parse_time_ns(&value["UpdatedAt"]),
         ..v1::Meta::default()
     })
 }
@@ -48,7 +48,7 @@ fn text(value: &Value) -> String {
 
 fn spec(value: &Value) -> v1::ServiceSpec {
     let spec: ServiceSpec = serde_json::from_value(value.clone()).unwrap();
-    spec.over(v1::ServiceSpec::default()).unwrap()
+    spec.merge_onto(v1::ServiceSpec::default()).unwrap()
 }
 
 #[track_caller]
@@ -68,7 +68,7 @@ fn services() {
         include_str!("fixtures/service_full.json"),
         include_str!("fixtures/service_job.json"),
     ] {
-        let swarms = recorded(answer);
+        let swarms = parse_recorded(answer);
         let job = &swarms["JobStatus"];
         let update = &swarms["UpdateStatus"];
         let service = v1::Service {
@@ -77,14 +77,14 @@ fn services() {
             previous_spec: swarms.get("PreviousSpec").map(spec),
             update_status: update.is_object().then(|| v1::UpdateStatus {
                 state: v1::update_status::State::Completed.into(),
-                started_at_ns: ns(&update["StartedAt"]),
-                completed_at_ns: ns(&update["CompletedAt"]),
+                started_at_ns: parse_time_ns(&update["StartedAt"]),
+                completed_at_ns: parse_time_ns(&update["CompletedAt"]),
                 message: text(&update["Message"]),
                 ..v1::UpdateStatus::default()
             }),
             job_status: job.is_object().then(|| v1::JobStatus {
                 iteration: 1,
-                last_execution_at_ns: ns(&job["LastExecution"]),
+                last_execution_at_ns: parse_time_ns(&job["LastExecution"]),
             }),
             ..v1::Service::default()
         };
@@ -97,8 +97,8 @@ fn services() {
 
 #[test]
 fn specs_with_their_defaults() {
-    let swarms = recorded(include_str!("fixtures/service_plain_defaults.json"));
-    let mut spec = spec(&recorded(include_str!("fixtures/service_plain.json"))["Spec"]);
+    let swarms = parse_recorded(include_str!("fixtures/service_plain_defaults.json"));
+    let mut spec = spec(&parse_recorded(include_str!("fixtures/service_plain.json"))["Spec"]);
     defaults::insert(&mut spec);
     let ours = serde_json::to_value(ServiceSpec::new(&spec, View::Api)).unwrap();
     // These specs are compared without removing empty objects.
@@ -113,7 +113,7 @@ fn tasks() {
         include_str!("fixtures/tasks_job.json"),
         include_str!("fixtures/tasks_lost.json"),
     ] {
-        for swarms in recorded(answer).as_array().unwrap() {
+        for swarms in parse_recorded(answer).as_array().unwrap() {
             let mode = json!({ "TaskTemplate": swarms["Spec"] });
             let service = v1::Service {
                 templates: vec![v1::Template {
@@ -141,7 +141,7 @@ fn tasks() {
                 desired: state(&swarms["DesiredState"]),
                 status: Some(v1::TaskStatus {
                     state: state(&status["State"]),
-                    at_ns: ns(&status["Timestamp"]),
+                    at_ns: parse_time_ns(&status["Timestamp"]),
                     message: text(&status["Message"]),
                     error: text(&status["Err"]),
                     container: container.map(|container| v1::ContainerStatus {
@@ -195,7 +195,7 @@ fn number(value: &Value) -> u32 {
 
 #[test]
 fn the_swarm() {
-    let swarms = recorded(include_str!("fixtures/swarm.json"));
+    let swarms = parse_recorded(include_str!("fixtures/swarm.json"));
     let cluster = cluster(&swarms);
     let shown = Cluster::new(&cluster, View::Api).with_tokens(&cluster);
     assert_same(shown, &swarms);
@@ -203,7 +203,7 @@ fn the_swarm() {
 
 #[test]
 fn a_hosts_place_in_the_swarm() {
-    let swarms = recorded(include_str!("fixtures/info_swarm.json"));
+    let swarms = parse_recorded(include_str!("fixtures/info_swarm.json"));
     let info = v1::InfoResponse {
         state: v1::SwarmState::Active.into(),
         node_id: text(&swarms["NodeID"]),
@@ -233,7 +233,7 @@ fn a_hosts_place_in_the_swarm() {
 
 #[test]
 fn nodes() {
-    let swarms = &recorded(include_str!("fixtures/nodes.json"))[0];
+    let swarms = &parse_recorded(include_str!("fixtures/nodes.json"))[0];
     let root = v1::RootCa {
         cert_pem: text(&swarms["Description"]["TLSInfo"]["TrustRoot"]).into(),
         ..v1::RootCa::default()
@@ -244,7 +244,7 @@ fn nodes() {
     let plugins = engine["Plugins"].as_array().unwrap();
     let node = v1::Node {
         meta: meta(swarms),
-        spec: Some(spec.over(v1::NodeSpec::default()).unwrap()),
+        spec: Some(spec.merge_onto(v1::NodeSpec::default()).unwrap()),
         description: Some(v1::NodeDescription {
             hostname: text(&description["Hostname"]),
             platform: Some(v1::Platform {
@@ -300,14 +300,14 @@ fn secrets_and_configs() {
             ..spec.try_into().unwrap()
         }
     };
-    let swarms = &recorded(include_str!("fixtures/secrets.json"))[0];
+    let swarms = &parse_recorded(include_str!("fixtures/secrets.json"))[0];
     let secret = v1::Secret {
         meta: meta(swarms),
         spec: Some(file(swarms, b"never shown")),
         ..v1::Secret::default()
     };
     assert_same(File::new(&secret.into(), View::Api).unwrap(), swarms);
-    let swarms = &recorded(include_str!("fixtures/configs.json"))[0];
+    let swarms = &parse_recorded(include_str!("fixtures/configs.json"))[0];
     let config = v1::Config {
         meta: meta(swarms),
         spec: Some(file(swarms, b"hunter2")),

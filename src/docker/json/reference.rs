@@ -9,7 +9,7 @@ use super::ConversionError;
 /// Name, owner and mode of the file that has a secret or config in the container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Target {
+struct FileTarget {
     name: String,
     #[serde(rename = "UID")]
     uid: String,
@@ -18,7 +18,7 @@ struct Target {
     mode: u32,
 }
 
-impl From<&v1::FileReference> for Target {
+impl From<&v1::FileReference> for FileTarget {
     fn from(file: &v1::FileReference) -> Self {
         Self {
             name: file.target.clone(),
@@ -29,8 +29,8 @@ impl From<&v1::FileReference> for Target {
     }
 }
 
-impl Target {
-    fn reference(self, id: String, name: String) -> v1::FileReference {
+impl FileTarget {
+    fn into_reference(self, id: String, name: String) -> v1::FileReference {
         v1::FileReference {
             id,
             name,
@@ -45,7 +45,7 @@ impl Target {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct SecretReference {
-    file: Option<Target>,
+    file: Option<FileTarget>,
     #[serde(rename = "SecretID")]
     secret_id: String,
     secret_name: String,
@@ -64,7 +64,7 @@ impl From<&v1::FileReference> for SecretReference {
 impl From<SecretReference> for v1::FileReference {
     fn from(secret: SecretReference) -> Self {
         let file = secret.file.unwrap_or_default();
-        file.reference(secret.secret_id, secret.secret_name)
+        file.into_reference(secret.secret_id, secret.secret_name)
     }
 }
 
@@ -72,7 +72,7 @@ impl From<SecretReference> for v1::FileReference {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ConfigReference {
     #[serde(skip_serializing_if = "Option::is_none")]
-    file: Option<Target>,
+    file: Option<FileTarget>,
     #[serde(skip_serializing)]
     runtime: Option<Value>,
     #[serde(rename = "ConfigID")]
@@ -96,7 +96,7 @@ impl TryFrom<ConfigReference> for v1::FileReference {
 
     fn try_from(config: ConfigReference) -> Result<Self, ConversionError> {
         match (config.file, config.runtime) {
-            (Some(file), None) => Ok(file.reference(config.config_id, config.config_name)),
+            (Some(file), None) => Ok(file.into_reference(config.config_id, config.config_name)),
             (None, None) => Err(ConversionError::invalid(
                 "invalid Config: either File or Runtime should be set",
             )),

@@ -1,8 +1,8 @@
 //! JSON of scaling by load, and of its last change.
 
 use serde::Serialize;
-use skep_proto::v1;
 use skep_proto::human;
+use skep_proto::v1;
 
 use super::is_default;
 
@@ -90,7 +90,7 @@ impl From<&v1::Scaling> for Scaling {
 /// The last change of the number of replicas by load.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Scaled {
+pub(super) struct LastScaleEvent {
     at: String,
     from: u64,
     to: u64,
@@ -100,7 +100,7 @@ pub(super) struct Scaled {
     waited: i64,
 }
 
-impl From<&v1::Scaled> for Scaled {
+impl From<&v1::Scaled> for LastScaleEvent {
     fn from(scaled: &v1::Scaled) -> Self {
         Self {
             at: human::rfc3339(scaled.at_ns),

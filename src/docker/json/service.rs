@@ -11,9 +11,9 @@ use super::follow::FollowedImage;
 use super::job::{JobStatus, ScheduleStatus};
 use super::moves::SlotHome;
 use super::network::NetworkIndex;
-use super::scaling::Scaled;
+use super::scaling::LastScaleEvent;
 use super::spec::ServiceSpec;
-use super::{Head, View, form, is_default, time};
+use super::{Head, View, format_time, is_default, round_trip};
 
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -35,7 +35,7 @@ pub struct Service {
     #[serde(skip_serializing_if = "is_default")]
     homes: Vec<SlotHome>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    scaled: Option<Scaled>,
+    scaled: Option<LastScaleEvent>,
     #[serde(skip_serializing_if = "Option::is_none")]
     followed_image: Option<FollowedImage>,
     #[serde(skip_serializing_if = "is_default")]
@@ -86,9 +86,9 @@ impl Service {
             volume_backups: service
                 .volume_backups
                 .iter()
-                .flat_map(SlotBackup::all)
+                .flat_map(SlotBackup::from_status)
                 .collect(),
-            ..Self::common(service, specs, endpoint, View::Inspect)
+            ..Self::from_parts(service, specs, endpoint, View::Inspect)
         }
     }
 
@@ -99,13 +99,13 @@ impl Service {
         let written = written.unwrap_or(&empty);
         let previous = service.previous_wording.as_deref();
         let previous = previous.or(service.previous_spec.as_ref());
-        let spec = form::service(written);
+        let spec = round_trip::service_as_written(written);
         let endpoint = Endpoint::for_api(service, written, spec.endpoint_spec.as_ref(), networks);
-        let specs = (spec, previous.map(form::service));
-        Self::common(service, specs, endpoint, View::Api)
+        let specs = (spec, previous.map(round_trip::service_as_written));
+        Self::from_parts(service, specs, endpoint, View::Api)
     }
 
-    fn common(
+    fn from_parts(
         service: &v1::Service,
         (spec, previous_spec): (ServiceSpec, Option<ServiceSpec>),
         endpoint: Endpoint,
@@ -135,7 +135,7 @@ impl Service {
     /// Copies the networks to the field where clients before API version 1.25 look for them.
     pub(crate) fn for_old_clients(mut self) -> Self {
         let specs = self.previous_spec.iter_mut().chain([&mut self.spec]);
-        specs.for_each(ServiceSpec::for_old_clients);
+        specs.for_each(ServiceSpec::add_legacy_networks);
         self
     }
 }
@@ -148,12 +148,12 @@ impl UpdateStatus {
                 (update_status::State::Canary, View::Api) => update_status::State::Updating.word(),
                 (state, _) => state.word(),
             },
-            started_at: time(status.started_at_ns),
-            completed_at: time(status.completed_at_ns),
-            message: view.always(status.message.clone()),
-            slots: view.further(Some(status.slots)),
-            done: view.further(Some(status.done)),
-            failures: view.further(Some(status.failures)),
+            started_at: format_time(status.started_at_ns),
+            completed_at: format_time(status.completed_at_ns),
+            message: view.always_in_inspect(status.message.clone()),
+            slots: view.only_in_inspect(Some(status.slots)),
+            done: view.only_in_inspect(Some(status.done)),
+            failures: view.only_in_inspect(Some(status.failures)),
         }
     }
 }

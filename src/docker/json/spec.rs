@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use skep_proto::v1::{self, service_spec::Mode as V1Mode};
 use skep_compose::parse;
+use skep_proto::v1::{self, service_spec::Mode as V1Mode};
 
 use super::backup::VolumeBackup;
 use super::companion::Companion;
@@ -62,11 +62,11 @@ struct Mode {
     #[serde(skip_serializing_if = "Option::is_none")]
     replicated: Option<Replicated>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    global: Option<Nothing>,
+    global: Option<EmptyObject>,
     #[serde(skip_serializing_if = "Option::is_none")]
     replicated_job: Option<ReplicatedJob>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    global_job: Option<Nothing>,
+    global_job: Option<EmptyObject>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ struct ReplicatedJob {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Nothing {}
+struct EmptyObject {}
 
 impl From<&v1::ServiceSpec> for Mode {
     fn from(spec: &v1::ServiceSpec) -> Self {
@@ -100,14 +100,14 @@ impl From<&v1::ServiceSpec> for Mode {
                     replicas: Some(replicated.replicas),
                 });
             }
-            Some(V1Mode::Global(_)) => mode.global = Some(Nothing {}),
+            Some(V1Mode::Global(_)) => mode.global = Some(EmptyObject {}),
             Some(V1Mode::ReplicatedJob(_)) => {
                 mode.replicated_job = Some(ReplicatedJob {
                     max_concurrent: Some(spec.max_concurrent()),
                     total_completions: Some(spec.total_completions()),
                 });
             }
-            Some(V1Mode::GlobalJob(_)) => mode.global_job = Some(Nothing {}),
+            Some(V1Mode::GlobalJob(_)) => mode.global_job = Some(EmptyObject {}),
         }
         mode
     }
@@ -153,7 +153,7 @@ impl ServiceSpec {
         let update = |config| UpdateConfig::new(config, view);
         let endpoint = |endpoint| EndpointSpec::new(endpoint, view);
         let docker = Self {
-            name: view.always(spec.name.clone()),
+            name: view.always_in_inspect(spec.name.clone()),
             labels: spec.labels.clone(),
             task_template: TaskSpec::new(&task, view).with_runtime(),
             mode: spec.into(),
@@ -179,27 +179,32 @@ impl ServiceSpec {
     }
 
     /// Copies the networks to the field where old clients look for them.
-    pub(crate) fn for_old_clients(&mut self) {
+    pub(crate) fn add_legacy_networks(&mut self) {
         if !self.task_template.networks.is_empty() {
             self.networks.clone_from(&self.task_template.networks);
         }
     }
 
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks.
-    pub(crate) fn over(
+    pub(crate) fn merge_onto(
         mut self,
         base: v1::ServiceSpec,
     ) -> Result<v1::ServiceSpec, ConversionError> {
         if self.task_template.networks.is_empty() {
             self.task_template.networks = self.networks;
         }
-        let update = self.update_config.map(|config| config.over(base.update));
+        let update = self
+            .update_config
+            .map(|config| config.merge_onto(base.update));
         let rollback = self
             .rollback_config
-            .map(|config| config.over(base.rollback));
-        let endpoint = self.endpoint_spec.map(|spec| spec.over(base.endpoint));
+            .map(|config| config.merge_onto(base.rollback));
+        let endpoint = self
+            .endpoint_spec
+            .map(|spec| spec.merge_onto(base.endpoint));
         // Docker's clients set scaling by labels; without these, Skep's own setting is kept.
-        let by_labels = |labels| parse::scaling_of_labels(labels).map_err(ConversionError::invalid);
+        let by_labels =
+            |labels| parse::scaling_from_labels(labels).map_err(ConversionError::invalid);
         let scaling = match by_labels(&self.labels)? {
             Some(scaling) => Some(scaling),
             None => base
@@ -214,7 +219,10 @@ impl ServiceSpec {
             update: update.transpose()?,
             rollback: rollback.transpose()?,
             endpoint: endpoint.transpose()?,
-            task: Some(self.task_template.over(base.task.unwrap_or_default())?),
+            task: Some(
+                self.task_template
+                    .merge_onto(base.task.unwrap_or_default())?,
+            ),
             ..base
         })
     }
@@ -283,7 +291,7 @@ impl TaskSpec {
             placement: task.placement.as_ref().map(|p| Placement::new(p, view)),
             networks: task.networks.iter().map(Into::into).collect(),
             log_driver: task.log_driver.as_ref().map(Into::into),
-            gpus: view.further(gpus),
+            gpus: view.only_in_inspect(gpus),
             companions: match view {
                 View::Api => Vec::new(),
                 View::Inspect => task.companions.iter().map(Into::into).collect(),
@@ -303,7 +311,7 @@ impl TaskSpec {
         }
     }
 
-    fn over(self, base: v1::TaskSpec) -> Result<v1::TaskSpec, ConversionError> {
+    fn merge_onto(self, base: v1::TaskSpec) -> Result<v1::TaskSpec, ConversionError> {
         match self.runtime.as_str() {
             "" | RUNTIME => {}
             "plugin" => {
@@ -314,15 +322,17 @@ impl TaskSpec {
         let container = self
             .container_spec
             .ok_or_else(|| ConversionError::invalid("mismatched Runtime and *Spec fields"))?;
-        let restart = self.restart_policy.map(|policy| policy.over(base.restart));
+        let restart = self
+            .restart_policy
+            .map(|policy| policy.merge_onto(base.restart));
         let networks = self.networks.into_iter();
-        let networks = networks.map(|n| n.over(&base.networks)).collect();
+        let networks = networks.map(|n| n.merge_onto(&base.networks)).collect();
         let mut task = v1::TaskSpec {
-            container: Some(container.over(base.container.unwrap_or_default())?),
+            container: Some(container.merge_onto(base.container.unwrap_or_default())?),
             restart: restart.transpose()?,
             placement: match self.placement {
-                Some(placement) => Some(placement.over(base.placement)),
-                None => if_set(Placement::default().over(base.placement)),
+                Some(placement) => Some(placement.merge_onto(base.placement)),
+                None => if_set(Placement::default().merge_onto(base.placement)),
             },
             log_driver: self.log_driver.map(|driver| v1::LogDriver {
                 name: driver.name,
@@ -332,7 +342,7 @@ impl TaskSpec {
             networks,
             ..base
         };
-        Resources::put(self.resources, &mut task);
+        Resources::apply_to(self.resources, &mut task);
         Ok(task)
     }
 }

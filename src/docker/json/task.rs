@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1;
-use skep_proto::human;
 
 use super::companion::CompanionStatus;
-use super::endpoint::{Port, ports};
+use super::endpoint::{Port, convert_ports};
 use super::generic::{self, Generic};
-use super::job::iteration;
-use super::network::{NetworkAttachment, NetworkIndex, in_order};
+use super::job::iteration_version;
+use super::network::{NetworkAttachment, NetworkIndex, sort_addresses};
 use super::spec::TaskSpec;
-use super::{Head, Version, View, form, if_set, is_default};
+use super::{Head, Version, View, if_set, is_default, round_trip};
 
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -113,9 +113,9 @@ impl Task {
             name: Some(task.name()),
             slot: task.slot,
             networks_attachments: networks.attachments(&task.addresses),
-            assigned_generic_resources: generic::entries(&task.generic),
+            assigned_generic_resources: generic::to_entries(&task.generic),
             verdict: task.verdict.as_ref().map(Into::into),
-            ..Self::common(task, service, View::Inspect)
+            ..Self::for_view(task, service, View::Inspect)
         }
     }
 
@@ -125,13 +125,17 @@ impl Task {
         service: Option<&v1::Service>,
         networks: &NetworkIndex,
     ) -> Self {
-        let mut shown = Self::common(task, service, View::Api);
-        let written = service.and_then(|service| written(service, task.template_version));
+        let mut shown = Self::for_view(task, service, View::Api);
+        let written = service.and_then(|service| spec_as_written(service, task.template_version));
         if let Some(spec) = written {
-            shown.spec = spec.task.as_ref().map(|task| form::task(spec, task));
+            shown.spec = spec
+                .task
+                .as_ref()
+                .map(|task| round_trip::task_as_written(spec, task));
         }
         let template = written.and_then(|spec| spec.task.as_ref());
-        shown.networks_attachments = networks.attachments(&in_order(&task.addresses, template));
+        shown.networks_attachments =
+            networks.attachments(&sort_addresses(&task.addresses, template));
         shown.spec.get_or_insert_with(|| {
             // Docker's client reads the image even of a task whose template is gone.
             let container = Some(v1::ContainerSpec::default());
@@ -141,12 +145,12 @@ impl Task {
             };
             TaskSpec::new(&unknown, View::Api)
         });
-        shown.generic_resources = generic::entries(&task.generic);
+        shown.generic_resources = generic::to_entries(&task.generic);
         if task.job_iteration != 0 {
             // Swarm counts a job's slots from 0 and a service's from 1, and its client waits for a
             // job by these numbers. Skep counts both from 1.
             shown.slot = task.slot.saturating_sub(1);
-            shown.job_iteration = Some(iteration(task.job_iteration, View::Api));
+            shown.job_iteration = Some(iteration_version(task.job_iteration, View::Api));
         }
         // Docker's clients look here for the reason why a task is pending.
         if let Some(verdict) = &task.verdict
@@ -157,7 +161,7 @@ impl Task {
         shown
     }
 
-    fn common(task: &v1::Task, service: Option<&v1::Service>, view: View) -> Self {
+    fn for_view(task: &v1::Task, service: Option<&v1::Service>, view: View) -> Self {
         let status = task.status.clone().unwrap_or_default();
         let template = service
             .and_then(|service| service.template(task.template_version))
@@ -167,7 +171,7 @@ impl Task {
             name: None,
             labels: BTreeMap::new(),
             spec: template.map(|task| TaskSpec::new(task, view)),
-            service_id: view.always(task.service_id.clone()),
+            service_id: view.always_in_inspect(task.service_id.clone()),
             slot: task.slot,
             node_id: task.node_id.clone(),
             status: Status::new(status, view),
@@ -183,7 +187,7 @@ impl Task {
 
 /// Returns the spec that a template comes from, as it was written; `None` if it is neither the
 /// service's present nor its previous one.
-fn written(service: &v1::Service, template_version: u64) -> Option<&v1::ServiceSpec> {
+fn spec_as_written(service: &v1::Service, template_version: u64) -> Option<&v1::ServiceSpec> {
     let template = &service.template(template_version)?.task;
     let specs = [
         (&service.spec, &service.wording),
@@ -201,7 +205,7 @@ impl Status {
             timestamp: human::rfc3339(status.at_ns),
             state: status.state().word(),
             port_status: Ports {
-                ports: ports(&status.ports, view),
+                ports: convert_ports(&status.ports, view),
             },
             message: status.message,
             err: status.error,
@@ -220,8 +224,8 @@ impl Container {
             id: container.container_id,
             pid: container.pid,
             exit_code: container.exit_code.unwrap_or_default(),
-            oom_killed: view.further(if_set(container.oom_killed)),
-            health: view.further(if_set(container.health)),
+            oom_killed: view.only_in_inspect(if_set(container.oom_killed)),
+            health: view.only_in_inspect(if_set(container.health)),
         }
     }
 }

@@ -248,7 +248,7 @@ proptest! {
     fn a_client_that_writes_back_what_it_read_changes_nothing(spec in spec()) {
         let text = serde_json::to_string(&ServiceSpec::new(&spec, View::Api)).unwrap();
         let read: ServiceSpec = serde_json::from_str(&text).unwrap();
-        prop_assert_eq!(read.over(spec.clone()), Ok(spec));
+        prop_assert_eq!(read.merge_onto(spec.clone()), Ok(spec));
     }
 
     #[test]
@@ -262,7 +262,7 @@ proptest! {
 fn old_clients_name_networks_beside_the_task() {
     let networks = |json: &str| {
         let spec: ServiceSpec = serde_json::from_str(json).unwrap();
-        let spec = spec.over(v1::ServiceSpec::default()).unwrap();
+        let spec = spec.merge_onto(v1::ServiceSpec::default()).unwrap();
         let networks = spec.task.unwrap().networks.into_iter();
         networks.map(|n| n.network).collect::<Vec<_>>()
     };
@@ -294,7 +294,7 @@ fn old_clients_find_their_networks_where_they_put_them() {
 /// Parses a client's JSON to the spec that the managers receive.
 fn written(json: &str) -> v1::ServiceSpec {
     let spec: ServiceSpec = serde_json::from_str(json).unwrap();
-    spec.over(v1::ServiceSpec::default()).unwrap()
+    spec.merge_onto(v1::ServiceSpec::default()).unwrap()
 }
 
 #[test]
@@ -333,7 +333,7 @@ fn placement_and_resources_are_given_back_as_they_were_written() {
 fn what_makes_no_sense_is_refused_in_dockers_words() {
     let refused = |json: &str| {
         let spec: ServiceSpec = serde_json::from_str(json).unwrap();
-        spec.over(v1::ServiceSpec::default()).unwrap_err()
+        spec.merge_onto(v1::ServiceSpec::default()).unwrap_err()
     };
     let mode = r#"{"TaskTemplate":{"ContainerSpec":{}},"EndpointSpec":{"Mode":"any"}}"#;
     assert_eq!(
@@ -370,20 +370,20 @@ fn a_swarm_that_is_written_back_is_the_same() {
     };
     let json = serde_json::to_value(ClusterSpec::new(&spec, View::Api)).unwrap();
     let read = |json: &Value| serde_json::from_value::<ClusterSpec>(json.clone()).unwrap();
-    assert_eq!(read(&json).over(spec.clone()), Ok(spec.clone()));
+    assert_eq!(read(&json).merge_onto(spec.clone()), Ok(spec.clone()));
     let mut other = json.clone();
     other["Raft"] = serde_json::json!({
         "SnapshotInterval": 5000, "KeepOldSnapshots": 2, "LogEntriesForSlowFollowers": 900,
         "ElectionTick": 20, "HeartbeatTick": 2,
     });
     other["Dispatcher"]["HeartbeatPeriod"] = serde_json::json!(2_000_000_000);
-    let changed = read(&other).over(spec).unwrap();
+    let changed = read(&other).merge_onto(spec).unwrap();
     let shown = serde_json::to_value(ClusterSpec::new(&changed, View::Api)).unwrap();
     assert_eq!(shown, other);
     // Request as Docker's client sends it on `swarm init`.
     let empty = r#"{"Raft":{"ElectionTick":0,"HeartbeatTick":0,"SnapshotInterval":0}}"#;
     let founded = read(&serde_json::from_str(empty).unwrap());
-    let founded = founded.over(v1::ClusterSpec::default()).unwrap();
+    let founded = founded.merge_onto(v1::ClusterSpec::default()).unwrap();
     assert_eq!(founded.raft, None);
 }
 
@@ -403,7 +403,7 @@ fn a_root_is_exchanged_for_another_one_or_when_it_is_forced() {
     let asked = |config: Value| {
         let json = serde_json::json!({ "CAConfig": config });
         let spec: ClusterSpec = serde_json::from_value(json).unwrap();
-        spec.rotation(&cluster)
+        spec.requested_rotation(&cluster)
             .map(|rotation| (rotation.ca_cert, rotation.ca_key))
     };
     assert_eq!(asked(serde_json::json!({ "ForceRotate": 4 })), None);

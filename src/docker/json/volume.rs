@@ -23,20 +23,20 @@ pub struct Volume {
     #[serde(skip_serializing_if = "Option::is_none")]
     usage_data: Option<Usage>,
     node: Node,
-    used_by: Vec<Use>,
+    used_by: Vec<VolumeUser>,
     /// Scheduled backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<BackupStatus>,
     /// Whether the node did not answer, so that only the swarm's record is shown.
     unreachable: bool,
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    record: Option<Record>,
+    record: Option<VolumeRecord>,
 }
 
 /// The swarm's record of a volume.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Record {
+struct VolumeRecord {
     kind: &'static str,
     /// State of this node's copy.
     state: &'static str,
@@ -44,7 +44,7 @@ struct Record {
     owner: Owner,
     copies: Vec<VolumeCopy>,
     #[serde(rename = "Move", skip_serializing_if = "Option::is_none")]
-    last_move: Option<Move>,
+    last_move: Option<VolumeMove>,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -67,7 +67,7 @@ struct VolumeCopy {
 /// A move that is under way, or the outcome of the last one.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Move {
+struct VolumeMove {
     #[serde(rename = "FromNodeID")]
     from_node_id: String,
     #[serde(rename = "ToNodeID")]
@@ -80,16 +80,16 @@ struct Move {
 }
 
 /// Returns the word for the state of a copy.
-pub fn copy_word(copy: &v1::VolumeCopy) -> &'static str {
+pub fn copy_state_name(copy: &v1::VolumeCopy) -> &'static str {
     if copy.missing {
-"missing"
-} else {
-copy.state().word()
-}
+        "missing"
+    } else {
+        copy.state().word()
+    }
 }
 
 /// Returns the word for the state of a volume's service; empty if it has none.
-pub fn owner_word(owner: VolumeOwner) -> &'static str {
+pub fn owner_state_name(owner: VolumeOwner) -> &'static str {
     match owner {
         VolumeOwner::None => "",
         VolumeOwner::Active => "active",
@@ -100,7 +100,7 @@ pub fn owner_word(owner: VolumeOwner) -> &'static str {
 }
 
 /// Returns the word for the stage of a move.
-pub fn stage_word(stage: Stage) -> &'static str {
+pub fn stage_name(stage: Stage) -> &'static str {
     match stage {
         Stage::Copying => "copying",
         Stage::Stopping => "stopping",
@@ -114,31 +114,31 @@ pub fn stage_word(stage: Stage) -> &'static str {
     }
 }
 
-impl Record {
+impl VolumeRecord {
     fn new(record: &v1::SwarmVolume, owner: VolumeOwner, node_id: &str) -> Self {
         let copy = |copy: &v1::VolumeCopy| VolumeCopy {
             node: Node {
                 id: copy.node_id.clone(),
                 hostname: copy.hostname.clone(),
             },
-            state: copy_word(copy),
+            state: copy_state_name(copy),
         };
         Self {
             kind: record.kind().word(),
-            state: record.copy_on(node_id).map_or("", copy_word),
+            state: record.copy_on(node_id).map_or("", copy_state_name),
             stack: record.stack.clone(),
             owner: Owner {
                 service_id: record.service_id.clone(),
                 service: record.service_name.clone(),
                 slot: record.slot,
-                state: owner_word(owner),
+                state: owner_state_name(owner),
             },
             copies: record.copies.iter().map(copy).collect(),
-            last_move: record.r#move.as_ref().map(|moving| Move {
+            last_move: record.r#move.as_ref().map(|moving| VolumeMove {
                 from_node_id: moving.from_node_id.clone(),
                 to_node_id: moving.to_node_id.clone(),
-                stage: stage_word(moving.stage()),
-                since: super::time(moving.stage_at_ns),
+                stage: stage_name(moving.stage()),
+                since: super::format_time(moving.stage_at_ns),
                 bytes: moving.bytes,
                 error: moving.error.clone(),
                 hint: moving.hint.clone(),
@@ -165,7 +165,7 @@ struct Node {
 /// A container that mounts the volume, or the slot that it belongs to.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Use {
+struct VolumeUser {
     #[serde(rename = "ServiceID")]
     service_id: String,
     service: String,
@@ -181,10 +181,10 @@ struct Use {
 
 impl Volume {
     /// Converts a volume of the node with this id and name.
-    pub fn of(volume: &v1::Volume, node_id: &str, node: &str, unreachable: bool) -> Self {
+    pub fn for_node(volume: &v1::Volume, node_id: &str, node: &str, unreachable: bool) -> Self {
         let record = volume.record.as_ref();
         let some = |map: &BTreeMap<String, String>| (!map.is_empty()).then(|| map.clone());
-        let used = |used: &v1::VolumeUse| Use {
+        let used = |used: &v1::VolumeUse| VolumeUser {
             service_id: used.service_id.clone(),
             service: used.service_name.clone(),
             slot: used.slot,
@@ -213,7 +213,7 @@ impl Volume {
             used_by: volume.uses.iter().map(used).collect(),
             backup: volume.backup.as_ref().map(Into::into),
             unreachable,
-            record: record.map(|record| Record::new(record, volume.owner(), node_id)),
+            record: record.map(|record| VolumeRecord::new(record, volume.owner(), node_id)),
         }
     }
 }

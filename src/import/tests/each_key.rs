@@ -1,7 +1,7 @@
 //! Tests that every key of a manifest has an effect on the stack, or is reported.
 
 use serde_json::{Value, json};
-use skep_compose::import::read::{self, LeftOut};
+use skep_compose::import::read::{self, UnsupportedKey};
 
 use super::*;
 use crate::import::{kube, marathon, nomad};
@@ -28,7 +28,7 @@ fn leaves(value: &Value, at: String, found: &mut Vec<String>) {
                 leaves(item, format!("{at}/{index}"), found);
             }
         }
-        value if read::says_nothing(value) => {}
+        value if read::is_empty_value(value) => {}
         _ => found.push(at),
     }
 }
@@ -90,8 +90,8 @@ fn is_told(remarks: &[String], path: &str) -> bool {
 }
 
 /// Returns the keys that have neither an effect on the file nor a remark.
-fn lost(system: System, known: &[LeftOut], text: &str) -> Vec<String> {
-    let all = Value::Array(read::documents(text).unwrap());
+fn lost(system: System, known: &[UnsupportedKey], text: &str) -> Vec<String> {
+    let all = Value::Array(read::parse_documents(text).unwrap());
     let import = |all: &Value| made(system, all.as_array().unwrap());
     let whole = import(&all).unwrap();
     let mut pointers = Vec::new();
@@ -103,7 +103,7 @@ fn lost(system: System, known: &[LeftOut], text: &str) -> Vec<String> {
         // A rule may cover a whole subtree of a manifest.
         let mut above = path.as_str();
         loop {
-            if read::rule(known, above).is_some_and(|rule| rule.passes_over(value)) {
+            if read::find_rule(known, above).is_some_and(|rule| rule.is_silent_for(value)) {
                 return false;
             }
             match above.rsplit_once('.') {

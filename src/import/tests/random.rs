@@ -87,7 +87,7 @@ proptest! {
         changes in prop::collection::vec((any::<prop::sample::Index>(), odd()), 1..4),
     ) {
         let (system, text) = MANIFESTS[which];
-        let mut documents = skep_compose::import::read::documents(text).unwrap();
+        let mut documents = skep_compose::import::read::parse_documents(text).unwrap();
         let mut all = Value::Array(std::mem::take(&mut documents));
         for (place, new) in &changes {
             let mut at = place.index(size(&all));

@@ -12,8 +12,8 @@ use hyper::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use skep_client::stall::{StallExemption, WriteTimeoutStream};
 use tokio::io::{AsyncRead, AsyncWrite};
-use skep_client::stall::{Bounded, Patience};
 
 use super::Router;
 
@@ -29,21 +29,21 @@ pub async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Arc<Router>,
 ) -> io::Result<()> {
-    serve_within(STALL_TIMEOUT, stream, router).await
+    serve_with_stall_timeout(STALL_TIMEOUT, stream, router).await
 }
 
-async fn serve_within(
+async fn serve_with_stall_timeout(
     stall: Duration,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Arc<Router>,
 ) -> io::Result<()> {
-    let patience = Patience::default();
-    let stream = Bounded::new(stream, patience.clone(), stall);
+    let patience = StallExemption::default();
+    let stream = WriteTimeoutStream::new(stream, patience.clone(), stall);
     let service = service_fn(|request: Request<Incoming>| {
         let last = request.uri().path().rsplit('/').next();
         patience.set(last.is_some_and(|part| FOR_PEOPLE.contains(&part)));
         let router = router.clone();
-        async move { Ok::<_, Infallible>(router.answer(request).await) }
+        async move { Ok::<_, Infallible>(router.handle(request).await) }
     });
     hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())

@@ -7,18 +7,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use skep_compose::import::remarks::Remarks;
+use skep_compose::{self as stack, DesiredFile, Files, Options};
 use skep_proto::names::{INPUT_ONCE_LABEL, STACK_LABEL};
 use skep_proto::v1::{NetworkSpec, ServiceSpec, UpdateConfig};
 use skep_proto::{Error, Result};
-use skep_compose::import::remarks::Remarks;
-use skep_compose::{self as stack, FileOf, Files, Options};
 
-use crate::selector::Labels;
-use crate::text;
-use super::kept::collect_words;
 use super::names;
+use super::stored::collect_strings;
 use super::view::{Workload, selects};
 use crate::import;
+use crate::selector::Labels;
+use crate::text;
 
 /// A workload as Skep runs it.
 #[derive(Debug, Clone, Default)]
@@ -27,7 +27,7 @@ pub(super) struct ConvertedWorkload {
     /// Whether the workload sets its number of replicas.
     pub is_counted: bool,
     /// Secrets and configs that its containers mount.
-    pub files: Vec<FileOf>,
+    pub files: Vec<DesiredFile>,
     pub networks: Vec<NetworkSpec>,
     /// Differences from Kubernetes.
     pub remarks: Remarks,
@@ -35,9 +35,9 @@ pub(super) struct ConvertedWorkload {
 
 /// The converted manifest as the only file there is.
 #[derive(Debug)]
-struct Sheet(String);
+struct InMemoryFile(String);
 
-impl Files for Sheet {
+impl Files for InMemoryFile {
     fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
         Ok(self.0.clone().into_bytes())
     }
@@ -56,14 +56,14 @@ impl Files for Sheet {
 }
 
 /// A workload that is compared with the objects around it, of which there may be thousands.
-pub(super) struct Surrounded<'a> {
+pub(super) struct WorkloadMatcher<'a> {
     workload: &'a Value,
     template: &'a Value,
     /// All texts of the template.
     words: OnceCell<BTreeSet<&'a str>>,
 }
 
-impl<'a> Surrounded<'a> {
+impl<'a> WorkloadMatcher<'a> {
     /// Prepares the comparison.
     pub fn new(workload: &'a Value) -> Self {
         Self {
@@ -74,14 +74,14 @@ impl<'a> Surrounded<'a> {
     }
 
     /// Whether an object has an effect on the workload.
-    pub fn is_concerned_by(&self, object: &Value) -> bool {
+    pub fn is_affected_by(&self, object: &Value) -> bool {
         let (workload, template) = (self.workload, self.template);
         match text(object, "/kind") {
             "Service" => selects(object, template),
             "ConfigMap" | "Secret" => {
                 let words = self.words.get_or_init(|| {
                     let mut words = BTreeSet::new();
-                    collect_words(template, &mut words);
+                    collect_strings(template, &mut words);
                     words
                 });
                 words.contains(text(object, "/metadata/name"))
@@ -92,8 +92,10 @@ impl<'a> Surrounded<'a> {
                     && of("/spec/scaleTargetRef/name") == text(workload, "/metadata/name")
             }
             "PodDisruptionBudget" => {
-                let selector = Labels::of(object.pointer("/spec/selector").unwrap_or(&Value::Null));
-                !selector.is_empty() && selector.fit(template.pointer("/metadata/labels"))
+                let selector = Labels::from_label_selector(
+                    object.pointer("/spec/selector").unwrap_or(&Value::Null),
+                );
+                !selector.is_empty() && selector.matches(template.pointer("/metadata/labels"))
             }
             _ => false,
         }
@@ -102,7 +104,7 @@ impl<'a> Surrounded<'a> {
 
 /// Returns an object without what has no effect here, so that nobody is told of it, and with what is
 /// the same in Kubernetes by default.
-fn bare(object: &Value) -> Value {
+fn normalize_object(object: &Value) -> Value {
     let mut object = object.clone();
     let reads_notes = object.to_string().contains("metadata.annotations");
     for pointer in [
@@ -149,11 +151,13 @@ pub(super) fn convert(
     workload: &Value,
     around: &[Value],
 ) -> Result<ConvertedWorkload> {
-    let own = Surrounded::new(workload);
-    let around = around.iter().filter(|object| own.is_concerned_by(object));
-    let objects = std::iter::once(workload).chain(around).map(bare);
-    let imported = import::for_api(objects.collect())?;
-    let sheet = Sheet(imported.file.print()?);
+    let own = WorkloadMatcher::new(workload);
+    let around = around.iter().filter(|object| own.is_affected_by(object));
+    let objects = std::iter::once(workload)
+        .chain(around)
+        .map(normalize_object);
+    let imported = import::import_for_api(objects.collect())?;
+    let sheet = InMemoryFile(imported.file.print()?);
     let options = Options {
         files: vec![PathBuf::from("objects.yaml")],
         ..Options::default()
@@ -162,7 +166,9 @@ pub(super) fn convert(
     let stack = stack::convert(space, &loaded, &sheet)?;
     let mut wanted = stack.services.into_iter();
     let (Some(wanted), None) = (wanted.next(), wanted.next()) else {
-        return Err(Error::internal("the workload did not convert to exactly one service"));
+        return Err(Error::internal(
+            "the workload did not convert to exactly one service",
+        ));
     };
     let mut made = ConvertedWorkload {
         spec: wanted.spec,
@@ -171,17 +177,17 @@ pub(super) fn convert(
         networks: stack.networks,
         remarks: imported.remarks,
     };
-    watch_updates(&mut made.spec);
-    end_input(&mut made.spec, workload);
+    extend_update_monitor(&mut made.spec);
+    mark_stdin_once(&mut made.spec, workload);
     if space == names::DEFAULT {
-        without_stack(&mut made);
+        strip_stack_name(&mut made);
     }
     Ok(made)
 }
 
 /// Has an update watch its new tasks for as long as their health check takes to find one unhealthy:
 /// objects of Kubernetes do not say how long that is.
-fn watch_updates(spec: &mut ServiceSpec) {
+fn extend_update_monitor(spec: &mut ServiceSpec) {
     let health = spec
         .container()
         .and_then(|container| container.health.as_ref());
@@ -199,7 +205,7 @@ fn watch_updates(spec: &mut ServiceSpec) {
 }
 
 /// Marks a container whose input ends with its first client (`kubectl run -i`).
-fn end_input(spec: &mut ServiceSpec, workload: &Value) {
+fn mark_stdin_once(spec: &mut ServiceSpec, workload: &Value) {
     let template = super::view::template_of(workload);
     let is_once = template.pointer("/spec/containers/0/stdinOnce") == Some(&Value::Bool(true));
     let task = spec.task.as_mut();
@@ -210,7 +216,7 @@ fn end_input(spec: &mut ServiceSpec, workload: &Value) {
 }
 
 /// Removes the stack's name from services of the namespace `default`.
-fn without_stack(made: &mut ConvertedWorkload) {
+fn strip_stack_name(made: &mut ConvertedWorkload) {
     let short = |name: &mut String| {
         let rest = name
             .strip_prefix(names::DEFAULT)
@@ -248,12 +254,12 @@ impl ConvertedWorkload {
             text(object, "/kind"),
             text(object, "/metadata/name")
         );
-        self.remarks.on(&who)
+        self.remarks.for_object(&who)
     }
 }
 
 /// Returns a workload's object without what its users did not write.
-pub(super) fn written(workload: &Workload<'_>) -> Value {
+pub(super) fn authored_object(workload: &Workload<'_>) -> Value {
     let mut object = workload.record.object.clone();
     if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
         metadata.insert("namespace".to_owned(), workload.space.into());
@@ -395,8 +401,8 @@ mod tests {
             ..Service::default()
         };
         assert_eq!(service.id(), "");
-        let workload = Workload::of(&service);
-        let again = convert("default", &written(&workload), &[]).unwrap();
+        let workload = Workload::from_service(&service);
+        let again = convert("default", &authored_object(&workload), &[]).unwrap();
         assert_eq!(again.spec.name, spec.name);
         assert_eq!(again.spec.replicas(), 3);
         assert_eq!(again.spec.container().unwrap().image, "web:1");

@@ -1,27 +1,27 @@
 //! `kubectl exec`, `attach` and `cp`: streams to a task's container on whichever node it runs. They are
 //! carried by a WebSocket, and by SPDY for older clients.
 
-mod older;
+mod legacy;
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
+use skep_client::{ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{AttachStreams, ExecCommand, TerminalSize};
 use skep_proto::{Error, Result};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::Mutex;
-use skep_client::{ContainerMessage, ContainerStream, Listener, Speaker};
 
-use crate::failure::Failure;
-use crate::socket::{self, Message, Reader};
-use super::answer::{Outcome, general};
 use super::path::ResourcePath;
-use super::request::Call;
+use super::request::ApiRequest;
+use super::response::{ApiResult, general_failure};
 use super::router::Router;
 use super::spdy::Session;
-use super::upgrade::{self, Carrier, Protocol};
+use super::upgrade::{self, Protocol, StreamTransport};
 use super::view;
+use crate::failure::Failure;
+use crate::socket::{self, Message, Reader};
 
 /// Channels of the messages.
 const STDIN: u8 = 0;
@@ -32,9 +32,9 @@ const SIZE: u8 = 4;
 const CLOSE: u8 = 255;
 /// Supported protocols, the preferred one first. Messages of version 4 cannot close a single channel.
 const PROTOCOLS: &[Protocol] = &[
-    (Carrier::WebSocket, "v5.channel.k8s.io"),
-    (Carrier::WebSocket, "v4.channel.k8s.io"),
-    (Carrier::Spdy, "v4.channel.k8s.io"),
+    (StreamTransport::WebSocket, "v5.channel.k8s.io"),
+    (StreamTransport::WebSocket, "v4.channel.k8s.io"),
+    (StreamTransport::Spdy, "v4.channel.k8s.io"),
 ];
 /// Maximum data that is passed on at once, bytes.
 const PIECE_BYTES: usize = 128 << 10;
@@ -44,29 +44,29 @@ const BUFFER_BYTES: usize = 16 << 10;
 /// Answers `pods/NAME/exec` and `attach`.
 pub(super) async fn open(
     router: &Router,
-    call: &Call,
+    call: &ApiRequest,
     place: &ResourcePath,
     upgrade: Option<OnUpgrade>,
-) -> Outcome {
-    let switched = upgrade::switch(call.headers(), PROTOCOLS);
+) -> ApiResult {
+    let switched = upgrade::switch_protocols(call.headers(), PROTOCOLS);
     let (Some(upgrade), Some((carrier, answer))) = (upgrade, switched) else {
         let message = "exec and attach require WebSocket or SPDY/3.1, with v4.channel.k8s.io";
-        return Err(Failure::bad(message));
+        return Err(Failure::bad_request(message));
     };
-    let state = router.state_of_pod(place).await?;
+    let state = router.read_pod_state(place).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
     let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
     let container = call.get("container");
     let id = view::container_of(&workload, task, container).ok_or_else(|| {
         let pod = &place.name;
-        Failure::bad(format!("container {container} is not valid for pod {pod}"))
+        Failure::bad_request(format!("container {container} is not valid for pod {pod}"))
     })?;
     let what = match place.part.as_str() {
         "attach" => What::Attach(AttachStreams {
             stdin: call.flag("stdin"),
         }),
         _ => What::Exec(ExecCommand {
-            command: call.all("command"),
+            command: call.get_all("command"),
             stdin: call.flag("stdin"),
             tty: call.flag("tty"),
             ..ExecCommand::default()
@@ -75,27 +75,27 @@ pub(super) async fn open(
     let client = router.client().clone();
     // Clients show a refusal only before the connection is switched.
     let allowed = client.check_reach(&id, what.clone()).await;
-    allowed.map_err(|e| general(&e))?;
-    let count = older::streams(call);
+    allowed.map_err(|e| general_failure(&e))?;
+    let count = legacy::stream_count(call);
     tokio::spawn(async move {
         let talk = async {
             let stream = upgrade
                 .await
                 .map_err(|e| Error::unavailable(e.to_string()))?;
             let stream = TokioIo::new(stream);
-            if carrier == Carrier::Spdy {
+            if carrier == StreamTransport::Spdy {
                 let session = Session::new(stream, false);
-                return older::talk(session, count, client, id, what).await;
+                return legacy::serve_session(session, count, client, id, what).await;
             }
             let (mut from, to) = split(stream);
             let to = Mutex::new(to);
             let status = match client.reach(&id, what).await {
-                Ok(line) => carry(line, &mut from, &to).await,
+                Ok(line) => relay_streams(line, &mut from, &to).await,
                 Err(error) => Err(error),
             };
-            let status = ended(status);
-            send(&to, &socket::data(STATUS, status.to_string().as_bytes())).await?;
-            send(&to, &socket::close()).await
+            let status = exit_status(status);
+            send_frame(&to, &socket::data(STATUS, status.to_string().as_bytes())).await?;
+            send_frame(&to, &socket::close()).await
         };
         if let Err(error) = talk.await {
             tracing::debug!(%error, "exec or attach stream failed");
@@ -105,7 +105,7 @@ pub(super) async fn open(
 }
 
 /// Returns the status that ends the stream: how the command ended.
-fn ended(code: Result<i32>) -> Value {
+fn exit_status(code: Result<i32>) -> Value {
     match code {
         Ok(0) => json!({"metadata": {}, "status": "Success"}),
         Ok(code) => json!({
@@ -125,7 +125,7 @@ fn ended(code: Result<i32>) -> Value {
     }
 }
 
-async fn send(to: &Mutex<impl AsyncWrite + Unpin>, frame: &[u8]) -> Result<()> {
+async fn send_frame(to: &Mutex<impl AsyncWrite + Unpin>, frame: &[u8]) -> Result<()> {
     let broke = |e: std::io::Error| Error::unavailable(format!("the client disconnected: {e}"));
     let mut to = to.lock().await;
     to.write_all(frame).await.map_err(broke)?;
@@ -133,7 +133,7 @@ async fn send(to: &Mutex<impl AsyncWrite + Unpin>, frame: &[u8]) -> Result<()> {
 }
 
 /// Carries both directions until the command or the client ends. Returns the exit code.
-async fn carry(
+async fn relay_streams(
     line: ContainerStream,
     from: &mut (impl AsyncReadExt + Unpin),
     to: &Mutex<impl AsyncWrite + Unpin>,
@@ -144,17 +144,20 @@ async fn carry(
         ..
     } = line;
     tokio::select! {
-        code = output(listener, to) => code,
-        error = input(&speaker, from, to) => Err(error),
+        code = relay_output(listener, to) => code,
+        error = relay_input(&speaker, from, to) => Err(error),
     }
 }
 
-async fn output(mut listener: Listener, to: &Mutex<impl AsyncWrite + Unpin>) -> Result<i32> {
+async fn relay_output(
+    mut listener: ContainerReceiver,
+    to: &Mutex<impl AsyncWrite + Unpin>,
+) -> Result<i32> {
     loop {
         match listener.next().await? {
             ContainerMessage::Data(data) => {
                 let channel = if data.stderr { STDERR } else { STDOUT };
-                send(to, &socket::data(channel, &data.data)).await?;
+                send_frame(to, &socket::data(channel, &data.data)).await?;
             }
             ContainerMessage::End(code) => return Ok(code),
         }
@@ -162,8 +165,8 @@ async fn output(mut listener: Listener, to: &Mutex<impl AsyncWrite + Unpin>) -> 
 }
 
 /// Reads the client's messages; returns why they ended.
-async fn input(
-    speaker: &Speaker,
+async fn relay_input(
+    speaker: &ContainerSender,
     from: &mut (impl AsyncReadExt + Unpin),
     to: &Mutex<impl AsyncWrite + Unpin>,
 ) -> Error {
@@ -182,8 +185,8 @@ async fn input(
                 Ok(Some(Message::Close)) => {
                     return Error::unavailable("the client closed its connection");
                 }
-                Ok(Some(Message::Ping(data))) => send(to, &socket::pong(&data)).await,
-                Ok(Some(Message::Data(data))) => hear(speaker, &data).await,
+                Ok(Some(Message::Ping(data))) => send_frame(to, &socket::pong(&data)).await,
+                Ok(Some(Message::Data(data))) => handle_message(speaker, &data).await,
                 Err(malformed) => return Error::invalid("message", malformed.to_string()),
             };
             if let Err(error) = heard {
@@ -193,16 +196,16 @@ async fn input(
     }
 }
 
-async fn hear(speaker: &Speaker, message: &[u8]) -> Result<()> {
+async fn handle_message(speaker: &ContainerSender, message: &[u8]) -> Result<()> {
     match message.split_first() {
         Some((&STDIN, data)) => {
             for piece in data.chunks(PIECE_BYTES) {
-                speaker.data(piece.to_vec()).await?;
+                speaker.send_data(piece.to_vec()).await?;
             }
             Ok(())
         }
         Some((&CLOSE, [STDIN])) => speaker.end().await,
-        Some((&SIZE, data)) => match size(data) {
+        Some((&SIZE, data)) => match parse_terminal_size(data) {
             Some(size) => speaker.size(size).await,
             None => Ok(()),
         },
@@ -211,7 +214,7 @@ async fn hear(speaker: &Speaker, message: &[u8]) -> Result<()> {
 }
 
 /// Parses a terminal's size; `None` if the client does not know it yet.
-fn size(json: &[u8]) -> Option<TerminalSize> {
+fn parse_terminal_size(json: &[u8]) -> Option<TerminalSize> {
     let size: Value = serde_json::from_slice(json).ok()?;
     let of = |name: &str| u32::try_from(size.get(name)?.as_u64()?).ok();
     let (rows, columns) = (of("Height")?, of("Width")?);
@@ -224,19 +227,19 @@ mod tests {
 
     #[test]
     fn a_size_counts_once_it_is_known() {
-        let known = size(b"{\"Width\":100,\"Height\":30}\n").unwrap();
+        let known = parse_terminal_size(b"{\"Width\":100,\"Height\":30}\n").unwrap();
         assert_eq!((known.rows, known.columns), (30, 100));
-        assert_eq!(size(b"{\"Width\":0,\"Height\":0}"), None);
-        assert_eq!(size(b"100x30"), None);
+        assert_eq!(parse_terminal_size(b"{\"Width\":0,\"Height\":0}"), None);
+        assert_eq!(parse_terminal_size(b"100x30"), None);
     }
 
     #[test]
     fn the_exit_code_is_where_kubectl_looks_for_it() {
-        assert_eq!(ended(Ok(0))["status"], "Success");
-        let failed = ended(Ok(3));
+        assert_eq!(exit_status(Ok(0))["status"], "Success");
+        let failed = exit_status(Ok(3));
         assert_eq!(failed["reason"], "NonZeroExitCode");
         assert_eq!(failed["details"]["causes"][0]["message"], "3");
-        let error = ended(Err(Error::unavailable("no node")));
+        let error = exit_status(Err(Error::unavailable("no node")));
         assert_eq!(
             (&error["status"], &error["message"]),
             (&json!("Failure"), &json!("no node"))

@@ -8,51 +8,52 @@ use std::sync::Arc;
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use skep_client::{Client, ContainerMessage, ContainerStream};
 use skep_proto::objects::Identified;
 use skep_proto::v1::ReachPort;
 use skep_proto::v1::reach::What;
 use skep_proto::{Error, Result};
 use tokio::task::JoinSet;
-use skep_client::{Client, ContainerMessage, ContainerStream};
 
-use crate::failure::Failure;
-use super::answer::{Outcome, general};
 use super::path::ResourcePath;
-use super::request::Call;
+use super::request::ApiRequest;
+use super::response::{ApiResult, general_failure};
 use super::router::Router;
 use super::spdy::{Session, Stream};
-use super::upgrade::{self, Carrier, Protocol};
+use super::upgrade::{self, Protocol, StreamTransport};
 use super::view;
+use crate::failure::Failure;
 
 /// Supported protocols; kubectl uses the tunnel from 1.31 on.
 const PROTOCOLS: &[Protocol] = &[
-    (Carrier::Tunnel, "SPDY/3.1+portforward.k8s.io"),
-    (Carrier::Spdy, "portforward.k8s.io"),
+    (StreamTransport::Tunnel, "SPDY/3.1+portforward.k8s.io"),
+    (StreamTransport::Spdy, "portforward.k8s.io"),
 ];
 
 /// Answers `pods/NAME/portforward`.
 pub(super) async fn open(
     router: &Router,
-    call: &Call,
+    call: &ApiRequest,
     place: &ResourcePath,
     upgrade: Option<OnUpgrade>,
-) -> Outcome {
-    let switched = upgrade::switch(call.headers(), PROTOCOLS);
+) -> ApiResult {
+    let switched = upgrade::switch_protocols(call.headers(), PROTOCOLS);
     let (Some(upgrade), Some((carrier, answer))) = (upgrade, switched) else {
         let message = "port-forward requires SPDY/3.1, directly or over a WebSocket";
-        return Err(Failure::bad(message));
+        return Err(Failure::bad_request(message));
     };
-    let state = router.state_of_pod(place).await?;
+    let state = router.read_pod_state(place).await?;
     let found = view::pod_named(&state, &place.space, &place.name);
     let (_, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
     let (client, task) = (router.client().clone(), task.id().to_owned());
     // Each connection is checked, too, but clients expect a refusal here.
     let allowed = client.check_reach(&task, What::Port(ReachPort::default()));
-    allowed.await.map_err(|e| general(&e))?;
+    allowed.await.map_err(|e| general_failure(&e))?;
     tokio::spawn(async move {
         let served = match upgrade.await {
             Ok(stream) => {
-                let session = Session::new(TokioIo::new(stream), carrier == Carrier::Tunnel);
+                let session =
+                    Session::new(TokioIo::new(stream), carrier == StreamTransport::Tunnel);
                 serve(session, client, task).await
             }
             Err(error) => Err(Error::unavailable(error.to_string())),
@@ -81,16 +82,21 @@ async fn serve(mut session: Session, client: Arc<Client>, task: String) -> Resul
             "data" => (stream, other),
             _ => (other, stream),
         };
-        connections.spawn(forward(client.clone(), task.clone(), data, errors));
+        connections.spawn(forward_connection(
+            client.clone(),
+            task.clone(),
+            data,
+            errors,
+        ));
     }
     Ok(())
 }
 
 /// Forwards one connection. Its error, if any, is what kubectl prints.
-async fn forward(client: Arc<Client>, task: String, mut data: Stream, errors: Stream) {
+async fn forward_connection(client: Arc<Client>, task: String, mut data: Stream, errors: Stream) {
     let gone = data.gone.clone();
     let done = tokio::select! {
-        done = join(&client, &task, &mut data) => done,
+        done = relay_bytes(&client, &task, &mut data) => done,
         () = gone.cancelled() => Ok(()),
     };
     let told = async {
@@ -106,10 +112,11 @@ async fn forward(client: Arc<Client>, task: String, mut data: Stream, errors: St
 }
 
 /// Carries bytes in both directions until the container's side has ended.
-async fn join(client: &Client, task: &str, data: &mut Stream) -> Result<()> {
+async fn relay_bytes(client: &Client, task: &str, data: &mut Stream) -> Result<()> {
     let text = data.opened.header("port");
     let port = text.parse::<u16>().ok().filter(|port| *port > 0);
-    let port = port.ok_or_else(|| Error::invalid("port", format!("{text:?} is not a valid port")))?;
+    let port =
+        port.ok_or_else(|| Error::invalid("port", format!("{text:?} is not a valid port")))?;
     let what = What::Port(ReachPort {
         number: port.into(),
     });
@@ -121,7 +128,7 @@ async fn join(client: &Client, task: &str, data: &mut Stream) -> Result<()> {
     } = data;
     let up = async {
         while let Some(piece) = input.next().await {
-            if to.data(piece).await.is_err() {
+            if to.send_data(piece).await.is_err() {
                 break;
             }
         }

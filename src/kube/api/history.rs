@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, TaskSpec, UpdateStatus};
 
-use crate::patch;
-use super::kept::Record;
+use super::stored::Record;
 use super::view::{REVISION, Workload, template_of};
+use crate::patch;
 
 /// Revisions that are kept beside the present one unless the workload says otherwise, as in
 /// Kubernetes.
@@ -30,13 +30,13 @@ pub(super) struct History {
     /// Number of the record's own template; 0 if it has none.
     number: u64,
     /// Earlier revisions, the newest first.
-    earlier: Vec<Step>,
+    earlier: Vec<HistoryEntry>,
     /// Beginning of the rollback after which this was written, Unix ns. It may still go on then.
     rollback: Option<i64>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Step {
+struct HistoryEntry {
     number: u64,
     version: u64,
     back: Value,
@@ -57,7 +57,7 @@ pub(super) struct Revision {
 
 impl Revision {
     fn new(number: u64, version: u64, state: Value) -> Self {
-        let essence = essence(state.get("template").unwrap_or(&Value::Null));
+        let essence = strip_empty_fields(state.get("template").unwrap_or(&Value::Null));
         Self {
             number,
             version,
@@ -85,7 +85,7 @@ impl History {
     pub fn parse(record: &Value) -> Self {
         let number = |value: &Value, name: &str| value.get(name).and_then(Value::as_u64);
         let earlier = record.get("earlier").and_then(Value::as_array);
-        let earlier = earlier.into_iter().flatten().map(|step| Step {
+        let earlier = earlier.into_iter().flatten().map(|step| HistoryEntry {
             number: number(step, "revision").unwrap_or_default(),
             version: number(step, "version").unwrap_or_default(),
             back: step.get("back").cloned().unwrap_or_default(),
@@ -98,7 +98,7 @@ impl History {
     }
 
     /// Adds the stored form to that of the record.
-    pub fn print(&self, record: &mut Value) {
+    pub fn write_to(&self, record: &mut Value) {
         if self.number == 0 {
             return;
         }
@@ -113,11 +113,11 @@ impl History {
     }
 
     /// Returns the history of a record that takes the place of a service's present one.
-    pub fn after(now: &Service, object: &Value) -> Self {
+    pub fn for_update(now: &Service, object: &Value) -> Self {
         let mut all = revisions(now);
-        let new = Revision::new(0, 0, state(object));
+        let new = Revision::new(0, 0, revision_state(object));
         let mut number = all.last().map_or(1, |present| present.number);
-        if taken_back(&Workload::of(now)).is_some() {
+        if rolled_back_update(&Workload::from_service(now)).is_some() {
             // The revision that failed had the next number. This one is new even if its template is the
             // present one: whoever writes that again does not hear of the failure any more.
             number += 2;
@@ -128,14 +128,14 @@ impl History {
         let mut left = PATCHES_BYTES_MAX;
         let mut earlier = Vec::new();
         let mut after = new.state;
-        for revision in all.into_iter().rev().take(limit(object)) {
+        for revision in all.into_iter().rev().take(history_limit(object)) {
             let back = patch::diff(&after, &revision.state);
             let Some(rest) = left.checked_sub(back.to_string().len()) else {
                 break;
             };
             left = rest;
             after = revision.state;
-            earlier.push(Step {
+            earlier.push(HistoryEntry {
                 number: revision.number,
                 version: revision.version,
                 back,
@@ -144,24 +144,24 @@ impl History {
         Self {
             number,
             earlier,
-            rollback: own_rollback(now).map(|update| update.started_at_ns),
+            rollback: automatic_rollback(now).map(|update| update.started_at_ns),
         }
     }
 
-    fn latest_earlier(&self) -> u64 {
+    fn previous_revision(&self) -> u64 {
         self.earlier.first().map_or(0, |step| step.number)
     }
 }
 
 /// Returns how many earlier revisions of a workload are kept.
-fn limit(object: &Value) -> usize {
+fn history_limit(object: &Value) -> usize {
     let limit = object.pointer("/spec/revisionHistoryLimit");
     let limit = limit.and_then(Value::as_u64).unwrap_or(EARLIER);
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
 /// Returns what a revision restores of an object.
-fn state(object: &Value) -> Value {
+fn revision_state(object: &Value) -> Value {
     let annotations = object.pointer("/metadata/annotations");
     let mut annotations = annotations.cloned().unwrap_or_else(|| json!({}));
     if let Value::Object(annotations) = &mut annotations {
@@ -171,7 +171,7 @@ fn state(object: &Value) -> Value {
 }
 
 /// Returns a value without empty fields.
-fn essence(value: &Value) -> Value {
+fn strip_empty_fields(value: &Value) -> Value {
     let is_empty = |value: &Value| match value {
         Value::Null => true,
         Value::Object(fields) => fields.is_empty(),
@@ -180,36 +180,38 @@ fn essence(value: &Value) -> Value {
     };
     match value {
         Value::Object(fields) => {
-            let fields = fields.iter().map(|(name, value)| (name, essence(value)));
+            let fields = fields
+                .iter()
+                .map(|(name, value)| (name, strip_empty_fields(value)));
             let fields = fields.filter(|(_, value)| !is_empty(value));
             Value::Object(fields.map(|(name, value)| (name.clone(), value)).collect())
         }
-        Value::Array(items) => items.iter().map(essence).collect(),
+        Value::Array(items) => items.iter().map(strip_empty_fields).collect(),
         other => other.clone(),
     }
 }
 
 /// Returns the number of a workload's present revision.
-pub(super) fn number(now: &Workload<'_>) -> u64 {
+pub(super) fn current_revision(now: &Workload<'_>) -> u64 {
     let own = &now.record.history;
-    let before = before(now.service).map_or(0, |before| {
-        let before = Workload::of(&before).record;
-        let template = |object| essence(template_of(object));
+    let before = previous_service(now.service).map_or(0, |before| {
+        let before = Workload::from_service(&before).record;
+        let template = |object| strip_empty_fields(template_of(object));
         if template(&before.object) == template(&now.record.object) {
-before.history.latest_earlier()
-} else {
-before.history.number.max(1)
-}
+            before.history.previous_revision()
+        } else {
+            before.history.number.max(1)
+        }
     });
     // A template that came back by a rollback is the newest again.
-    match own.latest_earlier().max(before) {
+    match own.previous_revision().max(before) {
         latest if own.number > latest => own.number,
         latest => latest + 1,
     }
 }
 
 /// Returns the service as it was before its last change.
-fn before(service: &Service) -> Option<Service> {
+fn previous_service(service: &Service) -> Option<Service> {
     Some(Service {
         meta: service.meta.clone(),
         spec: Some(service.previous_spec.clone()?),
@@ -219,9 +221,13 @@ fn before(service: &Service) -> Option<Service> {
 
 /// Returns all known revisions of a service, the present one last.
 pub(super) fn revisions(service: &Service) -> Vec<Revision> {
-    let now = Workload::of(service);
+    let now = Workload::from_service(service);
     let object = &now.record.object;
-    let present = Revision::new(number(&now), service.template_version, state(object));
+    let present = Revision::new(
+        current_revision(&now),
+        service.template_version,
+        revision_state(object),
+    );
     let mut known: BTreeMap<u64, Revision> = BTreeMap::new();
     let mut add = |revision: Revision| {
         // The same template may have an older number in the other spec.
@@ -232,19 +238,19 @@ pub(super) fn revisions(service: &Service) -> Vec<Revision> {
             known.entry(revision.number).or_insert(revision);
         }
     };
-    unrolled(service).into_iter().for_each(&mut add);
-    if let Some(before) = before(service) {
+    earlier_revisions(service).into_iter().for_each(&mut add);
+    if let Some(before) = previous_service(service) {
         let others = service.templates.iter().map(|template| template.version);
         let others = others.filter(|version| *version != service.template_version);
-        let record = Workload::of(&before).record;
+        let record = Workload::from_service(&before).record;
         add(Revision::new(
             record.history.number.max(1),
             others.max().unwrap_or_default(),
-            state(&record.object),
+            revision_state(&record.object),
         ));
-        unrolled(&before).into_iter().for_each(&mut add);
+        earlier_revisions(&before).into_iter().for_each(&mut add);
     }
-    while known.len() > limit(object) {
+    while known.len() > history_limit(object) {
         known.pop_first();
     }
     // Templates that differ for Kubernetes only share a version. Its tasks are of the newest of them.
@@ -259,14 +265,14 @@ pub(super) fn revisions(service: &Service) -> Vec<Revision> {
 
 /// Returns the status of a workload's last update if that failed and was rolled back by itself, and
 /// nobody has written the workload since.
-pub(super) fn taken_back<'a>(now: &Workload<'a>) -> Option<&'a UpdateStatus> {
+pub(super) fn rolled_back_update<'a>(now: &Workload<'a>) -> Option<&'a UpdateStatus> {
     let known = now.record.history.rollback;
-    own_rollback(now.service).filter(|update| known != Some(update.started_at_ns))
+    automatic_rollback(now.service).filter(|update| known != Some(update.started_at_ns))
 }
 
 /// Returns the status of a rollback that began by itself. One that somebody asked for has no failure
 /// before it.
-fn own_rollback(service: &Service) -> Option<&UpdateStatus> {
+fn automatic_rollback(service: &Service) -> Option<&UpdateStatus> {
     let update = service.update_status.as_ref()?;
     let is_rollback = matches!(
         update.state(),
@@ -276,10 +282,13 @@ fn own_rollback(service: &Service) -> Option<&UpdateStatus> {
 }
 
 /// Returns all known revisions of a workload, also the one that was rolled back. `follow` is that of
-/// [`failed`].
-pub(super) fn all(now: &Workload<'_>, follow: impl FnOnce(&mut Value, &TaskSpec)) -> Vec<Revision> {
+/// [`failed_revision`].
+pub(super) fn all_revisions(
+    now: &Workload<'_>,
+    follow: impl FnOnce(&mut Value, &TaskSpec),
+) -> Vec<Revision> {
     let mut all = revisions(now.service);
-    if let Some(failed) = failed(now, follow) {
+    if let Some(failed) = failed_revision(now, follow) {
         // An earlier revision that somebody went back to is the newest, as if it had not failed.
         all.retain(|revision| revision.version != failed.version);
         all.push(failed);
@@ -291,13 +300,16 @@ pub(super) fn all(now: &Workload<'_>, follow: impl FnOnce(&mut Value, &TaskSpec)
 /// to the one before the newest: that is then the present one, not an even older one.
 ///
 /// Its object is gone with the rollback. `follow` sets in a template what a task spec tells of it.
-fn failed(now: &Workload<'_>, follow: impl FnOnce(&mut Value, &TaskSpec)) -> Option<Revision> {
+fn failed_revision(
+    now: &Workload<'_>,
+    follow: impl FnOnce(&mut Value, &TaskSpec),
+) -> Option<Revision> {
     let service = now.service;
-    let update = taken_back(now)?;
+    let update = rolled_back_update(now)?;
     let others = service.templates.iter();
     let others = others.filter(|template| template.version != service.template_version);
     let tried = others.max_by_key(|template| template.version);
-    let mut state = state(&now.record.object);
+    let mut state = revision_state(&now.record.object);
     if let (Some(template), Some(task)) = (
         state.get_mut("template"),
         tried.and_then(|template| template.task.as_ref()),
@@ -307,18 +319,18 @@ fn failed(now: &Workload<'_>, follow: impl FnOnce(&mut Value, &TaskSpec)) -> Opt
     let why = json!({ CAUSE: format!("rolled back: {}", update.first_failure) });
     let noted = json!({"annotations": why, "template": {"metadata": {"annotations": why}}});
     patch::merge(&mut state, &noted);
-    let number = number(now) + 1;
+    let number = current_revision(now) + 1;
     let version = tried.map_or(u64::MAX - number, |template| template.version);
     Some(Revision::new(number, version, state))
 }
 
 /// Returns the earlier revisions in a service's record, the newest first.
-fn unrolled(service: &Service) -> Vec<Revision> {
+fn earlier_revisions(service: &Service) -> Vec<Revision> {
     // As it was written, because the patches begin there.
-    let Some(record) = Record::of(service) else {
+    let Some(record) = Record::from_service(service) else {
         return Vec::new();
     };
-    let mut state = state(&record.object);
+    let mut state = revision_state(&record.object);
     let mut all = Vec::new();
     for step in record.history.earlier {
         if patch::json_patch(&mut state, &step.back).is_err() {
@@ -333,7 +345,7 @@ fn unrolled(service: &Service) -> Vec<Revision> {
 mod tests {
     use skep_proto::v1::{ContainerSpec, ServiceSpec, Template};
 
-    use super::super::kept::OBJECT;
+    use super::super::stored::OBJECT;
     use super::*;
 
     fn deployment(image: &str) -> Value {
@@ -347,7 +359,7 @@ mod tests {
     fn written(now: Option<&Service>, object: &Value) -> Service {
         let record = Record {
             object: object.clone(),
-            history: now.map_or_else(History::default, |now| History::after(now, object)),
+            history: now.map_or_else(History::default, |now| History::for_update(now, object)),
             ..Record::default()
         };
         let container = ContainerSpec {
@@ -358,7 +370,7 @@ mod tests {
             template_version: now.map_or(50, |now| now.template_version + 7),
             previous_spec: now.and_then(|now| now.spec.clone()),
             spec: Some(ServiceSpec {
-                labels: [(OBJECT.to_owned(), record.print())].into(),
+                labels: [(OBJECT.to_owned(), record.serialize())].into(),
                 task: Some(TaskSpec {
                     container: Some(container),
                     ..TaskSpec::default()
@@ -381,7 +393,10 @@ mod tests {
             (revision.number, text(&object).to_owned())
         });
         let seen: Vec<(u64, String)> = seen.collect();
-        assert_eq!(seen.last().unwrap().0, number(&Workload::of(service)));
+        assert_eq!(
+            seen.last().unwrap().0,
+            current_revision(&Workload::from_service(service))
+        );
         seen
     }
 
@@ -450,7 +465,7 @@ mod tests {
                 let image = &task.container.as_ref().unwrap().image;
                 template["spec"]["containers"][0]["image"] = json!(image);
             };
-            failed(&Workload::of(service), set)
+            failed_revision(&Workload::from_service(service), set)
         };
         assert_eq!(failed(&service), None);
         service.update_status = Some(UpdateStatus {
@@ -469,13 +484,16 @@ mod tests {
         assert_eq!(seen(&again), images(&[(1, 1), (4, 2)]));
         // The rollback may still go on, but whoever writes during it knows of it.
         again.update_status.clone_from(&service.update_status);
-        assert_eq!(taken_back(&Workload::of(&again)), None);
+        assert_eq!(rolled_back_update(&Workload::from_service(&again)), None);
         let mut third = written(Some(&again), &deployment("web:2"));
         assert_eq!(seen(&third), images(&[(1, 1), (4, 2)]));
         third.update_status.clone_from(&service.update_status);
-        assert_eq!(taken_back(&Workload::of(&third)), None);
+        assert_eq!(rolled_back_update(&Workload::from_service(&third)), None);
         third.update_status.as_mut().unwrap().started_at_ns += 1;
-        assert!(taken_back(&Workload::of(&third)).is_some(), "another one");
+        assert!(
+            rolled_back_update(&Workload::from_service(&third)).is_some(),
+            "another one"
+        );
     }
 
     #[test]
@@ -491,7 +509,7 @@ mod tests {
             first_failure: "web.1 is failed".to_owned(),
             ..UpdateStatus::default()
         });
-        let all = all(&Workload::of(&service), |_, _| {});
+        let all = all_revisions(&Workload::from_service(&service), |_, _| {});
         let all: Vec<(u64, u64)> = all.iter().map(|r| (r.number, r.version)).collect();
         assert_eq!(all, [(2, 57), (3, 64), (4, 50)]);
     }

@@ -6,25 +6,25 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use skep_proto::Result;
 use skep_client::Client;
+use skep_proto::Result;
 
+use super::path::ResourcePath;
+use super::request::{ApiRequest, Target};
+use super::response::{self, ApiResult, general_failure, object_failure};
+use super::router::Router;
+use super::state::State;
+use super::view::{self, Detail, ObjectFilter};
 use crate::failure::Failure;
 use crate::kinds::Kind;
 use crate::list::List;
 use crate::selector::{Fields, Labels};
 use crate::table::{Include, table};
 use crate::text;
-use super::answer::{self, Outcome, failure, general};
-use super::path::ResourcePath;
-use super::request::{Call, Target};
-use super::router::Router;
-use super::state::State;
-use super::view::{self, Detail, Wanted};
 
 /// Maximum lists that are remembered, and maximum size of each and of all, bytes.
 const LISTS_MAX: usize = 64;
@@ -35,7 +35,7 @@ const SEEN_BYTES: usize = 256;
 
 /// Selection of a list or a watch.
 #[derive(Debug, Clone)]
-pub(super) struct Selected {
+pub(super) struct ListQuery {
     /// Identifies the selection.
     pub key: String,
     pub kind: &'static Kind,
@@ -55,14 +55,14 @@ struct Page {
 }
 
 impl Page {
-    fn of(call: &Call, kind: &Kind) -> Result<Self, Failure> {
+    fn from_call(call: &ApiRequest, kind: &Kind) -> Result<Self, Failure> {
         let limit = call.number("limit")?.filter(|limit| *limit > 0);
         let after = match call.get("continue") {
             "" => None,
             token => {
                 let read = BASE64_URL_SAFE_NO_PAD.decode(token).ok();
                 let read = read.and_then(|token| serde_json::from_slice(&token).ok());
-                Some(read.ok_or_else(|| Failure::bad("continue key is not valid"))?)
+                Some(read.ok_or_else(|| Failure::bad_request("continue key is not valid"))?)
             }
         };
         // Of the other kinds, a part takes as long as everything. Tables come whole: their rows are small,
@@ -76,18 +76,26 @@ impl Page {
 }
 
 /// Answers a list.
-pub(super) async fn answer(router: &Router, call: &Call, place: &ResourcePath) -> Outcome {
-    let selected = Selected::of(call, place)?;
-    let mut page = Page::of(call, place.kind)?;
-    let (recent, limits) = (router.recent(), router.limits());
+pub(super) async fn handle_list(
+    router: &Router,
+    call: &ApiRequest,
+    place: &ResourcePath,
+) -> ApiResult {
+    let selected = ListQuery::from_call(call, place)?;
+    let mut page = Page::from_call(call, place.kind)?;
+    let (recent, limits) = (router.recent_lists(), router.limits());
     if let Some((version, ..)) = page.after
         && let Some(first) = recent.state(&selected.key, version)
     {
         // Refuses a client whose context was revoked since.
-        router.client().mark().await.map_err(|e| general(&e))?;
-        let made = async { selected.written(call, &first.1, &page) };
-        let body = limits.list(made).await?;
-        return answer::list(call, body, router.share(&limits.unsent));
+        router
+            .client()
+            .mark()
+            .await
+            .map_err(|e| general_failure(&e))?;
+        let made = async { selected.encode_page(call, &first.1, &page) };
+        let body = limits.run_list(made).await?;
+        return response::list_response(call, body, router.new_reservation(&limits.unsent));
     }
     // Also for the next page of a list that is forgotten: what has been there all the time is in it.
     let about = Target {
@@ -97,31 +105,33 @@ pub(super) async fn answer(router: &Router, call: &Call, place: &ResourcePath) -
     };
     // Before the turn, because it fails without a quorum.
     let version = router.client().mark().await;
-    let version = version.map_err(|e| failure(e, &about))?.version;
+    let version = version.map_err(|e| object_failure(e, &about))?.version;
     let made = async {
-        let state = selected.state(version, router.client()).await;
-        let state = state.map_err(|e| failure(e, &about))?;
-        if page.limit.is_some() && held_bytes(&state).is_none() {
+        let state = selected.read_state(version, router.client()).await;
+        let state = state.map_err(|e| object_failure(e, &about))?;
+        if page.limit.is_some() && cacheable_bytes(&state).is_none() {
             // Everything would be read again for each page.
             page.limit = None;
         }
-        let body = selected.written(call, &state, &page);
+        let body = selected.encode_page(call, &state, &page);
         recent.remember(selected, state);
         Ok::<_, Failure>(body)
     };
-    let body = limits.list(made).await??;
-    answer::list(call, body, router.share(&limits.unsent))
+    let body = limits.run_list(made).await??;
+    response::list_response(call, body, router.new_reservation(&limits.unsent))
 }
 
-impl Selected {
+impl ListQuery {
     /// Parses the conditions of a request for the objects at `place`.
-    pub fn of(call: &Call, place: &ResourcePath) -> Result<Self, Failure> {
+    pub fn from_call(call: &ApiRequest, place: &ResourcePath) -> Result<Self, Failure> {
         let (labels, fields) = call.selectors()?;
-        if let Some(path) = fields.unknown(place.kind.kind) {
-            return Err(Failure::bad(format!("field label not supported: {path}")));
+        if let Some(path) = fields.first_unknown_field(place.kind.kind) {
+            return Err(Failure::bad_request(format!(
+                "field label not supported: {path}"
+            )));
         }
         Ok(Self {
-            key: call.selection(),
+            key: call.selection_key(),
             kind: place.kind,
             space: place.space.clone(),
             labels,
@@ -131,42 +141,44 @@ impl Selected {
 
     /// Returns the name that an object must have; empty: any.
     fn name(&self) -> &str {
-        self.fields.wanted("metadata.name").unwrap_or_default()
+        self.fields
+            .required_value("metadata.name")
+            .unwrap_or_default()
     }
 
     /// Reads the part of the swarm that the selected objects are made of. `version` is one that the World
     /// has reached.
-    pub async fn state(&self, version: u64, client: &Client) -> Result<State> {
-        State::since(version, client, self.kind.kind, &self.space, self.name()).await
+    pub async fn read_state(&self, version: u64, client: &Client) -> Result<State> {
+        State::read_at_least(version, client, self.kind.kind, &self.space, self.name()).await
     }
 
     /// Passes the selected objects after one of them on, until `take` has enough.
-    fn each(
+    fn visit_after(
         &self,
         state: &State,
         detail: Detail,
         after: (&str, &str),
         take: &mut dyn FnMut(Value) -> ControlFlow<()>,
     ) {
-        let wanted = Wanted {
+        let wanted = ObjectFilter {
             space: &self.space,
             name: self.name(),
             after,
             detail,
         };
-        view::each(self.kind.kind, state, wanted, &mut |object| {
+        view::visit_objects(self.kind.kind, state, wanted, &mut |object| {
             let labels = object.pointer("/metadata/labels");
-            if self.labels.fit(labels) && self.fields.fit(&object) {
-take(object)
-} else {
-ControlFlow::Continue(())
-}
+            if self.labels.matches(labels) && self.fields.matches(&object) {
+                take(object)
+            } else {
+                ControlFlow::Continue(())
+            }
         });
     }
 
     /// Passes all selected objects on, one after the other.
-    fn every(&self, state: &State, take: &mut dyn FnMut(Value)) {
-        self.each(state, Detail::Whole, ("", ""), &mut |object| {
+    fn visit_all(&self, state: &State, take: &mut dyn FnMut(Value)) {
+        self.visit_after(state, Detail::Whole, ("", ""), &mut |object| {
             take(object);
             ControlFlow::Continue(())
         });
@@ -175,39 +187,39 @@ ControlFlow::Continue(())
     /// Returns the selected objects.
     pub fn objects(&self, state: &State) -> Vec<Value> {
         let mut objects = Vec::new();
-        self.every(state, &mut |object| objects.push(object));
+        self.visit_all(state, &mut |object| objects.push(object));
         objects
     }
 
     /// Returns what is remembered of the selected objects, without having all of them at once.
-    fn known(&self, state: &State) -> Known {
-        let mut all = Known::new();
-        self.every(state, &mut |object| all.extend(known(&[object])));
+    fn snapshot(&self, state: &State) -> ListSnapshot {
+        let mut all = ListSnapshot::new();
+        self.visit_all(state, &mut |object| all.extend(snapshot_of(&[object])));
         all
     }
 
     /// Returns the body of a page of the list, as a table if the client wants one.
-    fn written(&self, call: &Call, state: &State, page: &Page) -> Vec<u8> {
-        let include = Include::of(call.get("includeObject"));
+    fn encode_page(&self, call: &ApiRequest, state: &State, page: &Page) -> Vec<u8> {
+        let include = Include::parse(call.get("includeObject"));
         let mut list = if call.wants_table() {
-List::of_rows(self.kind, state.version, include, now())
-} else {
-List::of_objects(self.kind, state.version)
-};
+            List::for_table(self.kind, state.version, include, unix_now())
+        } else {
+            List::for_objects(self.kind, state.version)
+        };
         let is_reduced = call.wants_table()
             && include != Include::Object
             // Conditions may be on any field.
             && self.fields == Fields::default();
         let detail = if is_reduced {
-Detail::Row
-} else {
-Detail::Whole
-};
+            Detail::Row
+        } else {
+            Detail::Whole
+        };
         let (mut left, mut last) = (page.limit, (String::new(), String::new()));
         let mut rest = None;
         let after = page.after.as_ref();
         let after = after.map_or(("", ""), |(_, space, name)| (space.as_str(), name.as_str()));
-        self.each(state, detail, after, &mut |object| {
+        self.visit_after(state, detail, after, &mut |object| {
             if let Some(left) = &mut left {
                 let Some(fewer) = left.checked_sub(1) else {
                     let token = json!([state.version, last.0, last.1]).to_string();
@@ -215,7 +227,7 @@ Detail::Whole
                     return ControlFlow::Break(());
                 };
                 *left = fewer;
-                last = key(&object);
+                last = object_key(&object);
             }
             list.push(object);
             ControlFlow::Continue(())
@@ -224,45 +236,45 @@ Detail::Whole
     }
 }
 
-fn now() -> i64 {
+fn unix_now() -> i64 {
     jiff::Timestamp::now().as_second()
 }
 
 /// Returns objects as a table.
-pub(super) fn tabled(call: &Call, kind: &str, items: &[Value], has_columns: bool) -> Value {
-    let include = Include::of(call.get("includeObject"));
-    table(kind, items, include, now(), has_columns)
+pub(super) fn to_table(call: &ApiRequest, kind: &str, items: &[Value], has_columns: bool) -> Value {
+    let include = Include::parse(call.get("includeObject"));
+    table(kind, items, include, unix_now(), has_columns)
 }
 
 /// A list as a client knows it: by namespace and name.
-pub(super) type Known = BTreeMap<(String, String), Seen>;
+pub(super) type ListSnapshot = BTreeMap<(String, String), ObjectFingerprint>;
 
 /// An object as it is remembered.
 #[derive(Debug, Clone)]
-pub(super) struct Seen {
+pub(super) struct ObjectFingerprint {
     /// Hash of the object without its version.
     pub digest: u64,
     /// The object's identity, for the event of its deletion. JSON: parsed, it takes several times the memory.
     identity: Box<str>,
 }
 
-impl Seen {
+impl ObjectFingerprint {
     /// Returns an object with nothing but its identity.
-    pub fn identity(&self) -> Value {
+    pub fn stub_object(&self) -> Value {
         serde_json::from_str(&self.identity).unwrap_or_default()
     }
 }
 
 /// Returns about how much memory a list takes as a client knows it, bytes.
-pub(super) fn known_bytes(known: &Known) -> usize {
-    let texts = |((space, name), seen): (&(String, String), &Seen)| {
+pub(super) fn snapshot_bytes(known: &ListSnapshot) -> usize {
+    let texts = |((space, name), seen): (&(String, String), &ObjectFingerprint)| {
         space.len() + name.len() + seen.identity.len()
     };
     known.iter().map(|one| SEEN_BYTES + texts(one)).sum()
 }
 
 /// Returns the namespace and the name of an object.
-pub(super) fn key(item: &Value) -> (String, String) {
+pub(super) fn object_key(item: &Value) -> (String, String) {
     let of = |pointer| text(item, pointer).to_owned();
     (of("/metadata/namespace"), of("/metadata/name"))
 }
@@ -286,7 +298,7 @@ fn digest(item: &Value) -> u64 {
 }
 
 /// Returns what is remembered of some objects.
-pub(super) fn known(items: &[Value]) -> Known {
+pub(super) fn snapshot_of(items: &[Value]) -> ListSnapshot {
     let seen = items.iter().map(|item| {
         let metadata = item.get("metadata");
         let field = |name: &str| metadata.and_then(|metadata| metadata.get(name)).cloned();
@@ -301,50 +313,50 @@ pub(super) fn known(items: &[Value]) -> Known {
                 "creationTimestamp": field("creationTimestamp"),
             },
         });
-        let seen = Seen {
+        let seen = ObjectFingerprint {
             digest: digest(item),
             identity: identity.to_string().into(),
         };
-        (key(item), seen)
+        (object_key(item), seen)
     });
     seen.collect()
 }
 
 /// A list that a client has.
 #[derive(Clone)]
-enum Held {
-    Known(Arc<Known>),
+enum CachedList {
+    Known(Arc<ListSnapshot>),
     /// State that it was made of: most lists are never continued, so nothing is computed for them.
-    State(Arc<(Selected, State)>),
+    State(Arc<(ListQuery, State)>),
 }
 
 /// A list with its selection, its version, and how much memory it takes.
-struct Listed {
+struct CacheEntry {
     key: String,
     version: u64,
     size: usize,
-    held: Held,
+    held: CachedList,
 }
 
 /// Returns the size of a state that is held for the next pages and watches of its list, bytes; `None` if it
 /// is not: it is too large, or has kept objects, which may be.
-fn held_bytes(state: &State) -> Option<usize> {
-    let bytes = state.kept.is_empty().then(|| state.bytes())?;
+fn cacheable_bytes(state: &State) -> Option<usize> {
+    let bytes = state.kept.is_empty().then(|| state.estimated_bytes())?;
     (bytes <= LIST_BYTES_MAX).then_some(bytes)
 }
 
 /// Recent lists of a client by what they select and their version.
 #[derive(Default)]
-pub(super) struct Recent {
+pub(super) struct RecentLists {
     /// Lists of all clients, because the limits hold for them together.
-    lists: Arc<Mutex<VecDeque<Listed>>>,
+    lists: Arc<Mutex<VecDeque<CacheEntry>>>,
     /// Identifies the client: others may have rights to see less.
     client: String,
 }
 
-impl Recent {
+impl RecentLists {
     /// Returns the lists of another client.
-    pub fn of(&self, client: String) -> Self {
+    pub fn for_client(&self, client: String) -> Self {
         Self {
             lists: self.lists.clone(),
             client,
@@ -352,30 +364,30 @@ impl Recent {
     }
 
     /// Returns the key of a selection among those of all clients.
-    fn own(&self, key: &str) -> String {
+    fn client_key(&self, key: &str) -> String {
         format!("{}\n{key}", self.client)
     }
 
     /// Remembers a list that a watch may continue.
-    pub fn remember(&self, selected: Selected, state: State) {
+    pub fn remember(&self, selected: ListQuery, state: State) {
         let (key, version) = (selected.key.clone(), state.version);
-        if let Some(size) = held_bytes(&state) {
-            let held = Held::State(Arc::new((selected, state)));
-            return self.put(&key, version, size, held);
+        if let Some(size) = cacheable_bytes(&state) {
+            let held = CachedList::State(Arc::new((selected, state)));
+            return self.insert(&key, version, size, held);
         }
-        self.remember_known(&key, version, Arc::new(selected.known(&state)));
+        self.remember_snapshot(&key, version, Arc::new(selected.snapshot(&state)));
     }
 
     /// Remembers what the client of a watch knows.
-    pub fn remember_known(&self, key: &str, version: u64, known: Arc<Known>) {
-        let size = known_bytes(&known);
+    pub fn remember_snapshot(&self, key: &str, version: u64, known: Arc<ListSnapshot>) {
+        let size = snapshot_bytes(&known);
         if size <= LIST_BYTES_MAX {
-            self.put(key, version, size, Held::Known(known));
+            self.insert(key, version, size, CachedList::Known(known));
         }
     }
 
-    fn put(&self, key: &str, version: u64, size: usize, held: Held) {
-        let key = self.own(key);
+    fn insert(&self, key: &str, version: u64, size: usize, held: CachedList) {
+        let key = self.client_key(key);
         let mut lists = self.lists.lock();
         // The first one stays: a later one may have changes that the first client has not seen.
         if lists
@@ -384,7 +396,7 @@ impl Recent {
         {
             return;
         }
-        lists.push_back(Listed {
+        lists.push_back(CacheEntry {
             key,
             version,
             size,
@@ -397,20 +409,20 @@ impl Recent {
     }
 
     /// Returns the state that the first page of a list was made of.
-    fn state(&self, key: &str, version: u64) -> Option<Arc<(Selected, State)>> {
-        let key = self.own(key);
+    fn state(&self, key: &str, version: u64) -> Option<Arc<(ListQuery, State)>> {
+        let key = self.client_key(key);
         let lists = self.lists.lock();
         let mut lists = lists.iter();
         let found = lists.find(|list| list.key == key && list.version == version);
         match &found?.held {
-            Held::State(made_of) => Some(made_of.clone()),
-            Held::Known(_) => None,
+            CachedList::State(made_of) => Some(made_of.clone()),
+            CachedList::Known(_) => None,
         }
     }
 
     /// Returns the list that a client knows by its version.
-    pub fn get(&self, key: &str, version: u64) -> Option<Arc<Known>> {
-        let key = self.own(key);
+    pub fn get(&self, key: &str, version: u64) -> Option<Arc<ListSnapshot>> {
+        let key = self.client_key(key);
         let held = {
             let lists = self.lists.lock();
             let mut lists = lists.iter();
@@ -418,10 +430,10 @@ impl Recent {
             found?.held.clone()
         };
         Some(match held {
-            Held::Known(known) => known,
-            Held::State(made_of) => {
+            CachedList::Known(known) => known,
+            CachedList::State(made_of) => {
                 let (selected, state) = made_of.as_ref();
-                Arc::new(selected.known(state))
+                Arc::new(selected.snapshot(state))
             }
         })
     }
@@ -431,8 +443,8 @@ impl Recent {
 mod tests {
     use skep_proto::v1::{Meta, Service, ServiceSpec, Task, TaskState, TaskStatus};
 
-    use crate::kinds;
     use super::*;
+    use crate::kinds;
 
     fn pod(name: &str, version: u64, phase: &str) -> Value {
         let metadata = json!({"name": name, "uid": name, "resourceVersion": version.to_string()});
@@ -441,7 +453,7 @@ mod tests {
 
     #[test]
     fn a_new_version_alone_is_no_change() {
-        let digest = |pod: Value| known(&[pod]).into_values().next().unwrap().digest;
+        let digest = |pod: Value| snapshot_of(&[pod]).into_values().next().unwrap().digest;
         assert_eq!(
             digest(pod("a", 1, "Running")),
             digest(pod("a", 2, "Running"))
@@ -452,10 +464,10 @@ mod tests {
         );
     }
 
-    fn pods(labels: &str) -> Selected {
-        Selected {
+    fn pods(labels: &str) -> ListQuery {
+        ListQuery {
             key: format!("pods {labels}"),
-            kind: kinds::named("Pod").unwrap(),
+            kind: kinds::find_by_kind("Pod").unwrap(),
             space: String::new(),
             labels: Labels::parse(labels).unwrap(),
             fields: Fields::default(),
@@ -504,7 +516,7 @@ mod tests {
     fn a_table_of_pods_is_made_of_as_much_as_it_shows() {
         let (selected, state) = (pods("app=web"), state(7, 3));
         let mut rows = Vec::new();
-        selected.each(&state, Detail::Row, ("", ""), &mut |pod| {
+        selected.visit_after(&state, Detail::Row, ("", ""), &mut |pod| {
             rows.push(pod);
             ControlFlow::Continue(())
         });
@@ -525,7 +537,7 @@ mod tests {
 
     #[test]
     fn recent_lists_are_found_by_their_version_and_the_oldest_are_forgotten() {
-        let recent = Recent::default();
+        let recent = RecentLists::default();
         for version in 0..u64::try_from(LISTS_MAX).unwrap() + 1 {
             recent.remember(pods(""), state(version, 2));
         }
@@ -533,9 +545,9 @@ mod tests {
         let known = recent.get("pods ", 1).unwrap();
         assert_eq!(known.len(), 4);
         let whole = pods("").objects(&state(1, 2));
-        assert_eq!(known[&key(&whole[0])].digest, digest(&whole[0]));
+        assert_eq!(known[&object_key(&whole[0])].digest, digest(&whole[0]));
         assert!(recent.get("pods app=web", 1).is_none());
-        let other = recent.of("other".to_owned());
+        let other = recent.for_client("other".to_owned());
         assert!(other.get("pods ", 1).is_none() && other.state("pods ", 1).is_none());
 
         // Of long lists, fewer are kept.

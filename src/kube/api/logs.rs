@@ -2,45 +2,49 @@
 
 use futures_util::stream;
 use hyper::body::Bytes;
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::logs_response::Item;
 use skep_proto::v1::{LogsRequest, LogsResponse, Task};
-use skep_proto::human;
 
-use crate::failure::Failure;
-use super::answer::{self, Outcome, failure};
 use super::path::ResourcePath;
-use super::request::{Call, Target};
+use super::request::{ApiRequest, Target};
+use super::response::{self, ApiResult, object_failure};
 use super::router::Router;
 use super::state::State;
 use super::view;
+use crate::failure::Failure;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
 /// Answers `GET pods/NAME/log`.
-pub(super) async fn of_pod(router: &Router, call: &Call, place: &ResourcePath) -> Outcome {
+pub(super) async fn handle_pod_log(
+    router: &Router,
+    call: &ApiRequest,
+    place: &ResourcePath,
+) -> ApiResult {
     let about = Target {
         kind: place.kind,
         space: place.space.clone(),
         name: place.name.clone(),
     };
     let state = State::read(router.client(), "Pod", &place.space, &place.name).await;
-    let state = state.map_err(|e| failure(e, &about))?;
+    let state = state.map_err(|e| object_failure(e, &about))?;
     let found = view::pod_named(&state, &place.space, &place.name);
     let (workload, task) = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
     let wanted = call.get("container");
     let task = if call.flag("previous") {
-previous(workload.tasks(&state), task).ok_or_else(|| {
-            Failure::bad(format!(
+        previous_task(workload.tasks(&state), task).ok_or_else(|| {
+            Failure::bad_request(format!(
                 "previous terminated container {wanted:?} in pod {:?} not found",
                 place.name
             ))
         })?
-} else {
-task
-};
+    } else {
+        task
+    };
     let reference = view::container_of(&workload, task, wanted).ok_or_else(|| {
-        Failure::bad(format!(
+        Failure::bad_request(format!(
             "container {wanted} is not valid for pod {}",
             place.name
         ))
@@ -49,7 +53,7 @@ task
         reference,
         follow: call.flag("follow"),
         tail: call.number("tailLines")?,
-        since_ns: since(call)?,
+        since_ns: parse_since(call)?,
         stdout: true,
         stderr: true,
         ..LogsRequest::default()
@@ -58,8 +62,8 @@ task
         .client()
         .logs(request)
         .await
-        .map_err(|e| failure(e, &about))?;
-    let printer = Printer {
+        .map_err(|e| object_failure(e, &about))?;
+    let printer = LogFormatter {
         has_times: call.flag("timestamps"),
         left: call.number("limitBytes")?,
     };
@@ -74,7 +78,10 @@ task
                 Ok(Some(response)) => printer.print(response),
                 Ok(None) => return None,
                 Err(status) => {
-                    let text = format!("the log stream was interrupted: {}\n", skep_proto::Error::from(status));
+                    let text = format!(
+                        "the log stream was interrupted: {}\n",
+                        skep_proto::Error::from(status)
+                    );
                     return Some((text.into(), None));
                 }
             };
@@ -83,11 +90,11 @@ task
             }
         }
     });
-    Ok(answer::stream("text/plain", pieces))
+    Ok(response::streaming_response("text/plain", pieces))
 }
 
 /// Returns the task that this one replaced.
-fn previous<'a>(all: &'a [Task], task: &Task) -> Option<&'a Task> {
+fn previous_task<'a>(all: &'a [Task], task: &Task) -> Option<&'a Task> {
     let same = all.iter().filter(|other| {
         other.slot == task.slot
             && (task.slot != 0 || other.node_id == task.node_id)
@@ -96,7 +103,7 @@ fn previous<'a>(all: &'a [Task], task: &Task) -> Option<&'a Task> {
     same.max_by_key(|other| other.meta().created_at_ns)
 }
 
-fn since(call: &Call) -> Result<i64, Failure> {
+fn parse_since(call: &ApiRequest) -> Result<i64, Failure> {
     if let Some(seconds) = call.number("sinceSeconds")? {
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
         let now = jiff::Timestamp::now().as_second();
@@ -106,20 +113,20 @@ fn since(call: &Call) -> Result<i64, Failure> {
         "" => Ok(0),
         text => match text.parse::<jiff::Timestamp>() {
             Ok(time) => Ok(i64::try_from(time.as_nanosecond()).unwrap_or_default()),
-            Err(_) => Err(Failure::bad(format!(
+            Err(_) => Err(Failure::bad_request(format!(
                 "sinceTime: {text:?} is not an RFC 3339 timestamp"
             ))),
         },
     }
 }
 
-struct Printer {
+struct LogFormatter {
     has_times: bool,
     /// Bytes that may still be sent; `None`: no limit.
     left: Option<u64>,
 }
 
-impl Printer {
+impl LogFormatter {
     fn print(&mut self, response: LogsResponse) -> Bytes {
         let mut out = Vec::new();
         match response.item {
@@ -165,13 +172,13 @@ mod tests {
         let batch = LogsResponse {
             item: Some(Item::Batch(LogBatch { lines: vec![line] })),
         };
-        let mut printer = Printer {
+        let mut printer = LogFormatter {
             has_times: true,
             left: None,
         };
         let printed = printer.print(batch.clone());
         assert_eq!(printed, "2026-01-02T03:04:05.600000000Z hello\n");
-        let mut printer = Printer {
+        let mut printer = LogFormatter {
             has_times: false,
             left: Some(8),
         };

@@ -10,31 +10,31 @@ use skep_proto::v1::{ContainerSpec, EndpointSpec, PortConfig, ServiceSpec, TaskS
 use skep_proto::{Error, Result};
 
 /// Returns `now` with the changes from `before` to `after`.
-pub(super) fn merged(
+pub(super) fn merge_specs(
     now: &ServiceSpec,
     before: &ServiceSpec,
     after: &ServiceSpec,
 ) -> Result<ServiceSpec> {
-    let mut spec = fields(now, before, after)?;
-    spec.labels = map(&now.labels, &before.labels, &after.labels);
+    let mut spec = merge_fields(now, before, after)?;
+    spec.labels = merge_map(&now.labels, &before.labels, &after.labels);
     let task = |spec: &ServiceSpec| spec.task.clone().unwrap_or_default();
-    spec.task = Some(of_task(&task(now), &task(before), &task(after))?);
+    spec.task = Some(merge_task(&task(now), &task(before), &task(after))?);
     let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
     let (now, before, after) = (endpoint(now), endpoint(before), endpoint(after));
-    let mut endpoint: EndpointSpec = fields(&now, &before, &after)?;
-    endpoint.ports = ports(now.ports, &before.ports, &after.ports);
+    let mut endpoint: EndpointSpec = merge_fields(&now, &before, &after)?;
+    endpoint.ports = merge_ports(now.ports, &before.ports, &after.ports);
     spec.endpoint = (endpoint != EndpointSpec::default()).then_some(endpoint);
     Ok(spec)
 }
 
-fn of_task(now: &TaskSpec, before: &TaskSpec, after: &TaskSpec) -> Result<TaskSpec> {
-    let mut task: TaskSpec = fields(now, before, after)?;
-    stay_pinned(&mut task, now, before, after);
+fn merge_task(now: &TaskSpec, before: &TaskSpec, after: &TaskSpec) -> Result<TaskSpec> {
+    let mut task: TaskSpec = merge_fields(now, before, after)?;
+    keep_pinned_images(&mut task, now, before, after);
     let container = |task: &TaskSpec| task.container.clone().unwrap_or_default();
     let (now, before, after) = (container(now), container(before), container(after));
-    let mut container: ContainerSpec = fields(&now, &before, &after)?;
-    container.labels = map(&now.labels, &before.labels, &after.labels);
-    container.env = env(&now.env, &before.env, &after.env);
+    let mut container: ContainerSpec = merge_fields(&now, &before, &after)?;
+    container.labels = merge_map(&now.labels, &before.labels, &after.labels);
+    container.env = merge_env(&now.env, &before.env, &after.env);
     if before.image != after.image {
         // Pins another image.
         container.image_id = String::new();
@@ -47,7 +47,7 @@ fn of_task(now: &TaskSpec, before: &TaskSpec, after: &TaskSpec) -> Result<TaskSp
 }
 
 /// Keeps the resolved images of further containers whose image does not change.
-fn stay_pinned(task: &mut TaskSpec, now: &TaskSpec, before: &TaskSpec, after: &TaskSpec) {
+fn keep_pinned_images(task: &mut TaskSpec, now: &TaskSpec, before: &TaskSpec, after: &TaskSpec) {
     let image = |task: &TaskSpec, name: &str| Some(task.container_named(name)?.image.clone());
     for companion in &mut task.companions {
         let name = companion.name.as_str();
@@ -65,8 +65,12 @@ fn stay_pinned(task: &mut TaskSpec, now: &TaskSpec, before: &TaskSpec, after: &T
 
 /// Merges the top-level fields of a message, each as a whole. Works on the encoded form, so that no
 /// field is forgotten.
-fn fields<M: Message + Default>(now: &M, before: &M, after: &M) -> Result<M> {
-    let (mut now, before, after) = (split(now)?, split(before)?, split(after)?);
+fn merge_fields<M: Message + Default>(now: &M, before: &M, after: &M) -> Result<M> {
+    let (mut now, before, after) = (
+        split_fields(now)?,
+        split_fields(before)?,
+        split_fields(after)?,
+    );
     for number in before.keys().chain(after.keys()) {
         if before.get(number) != after.get(number) {
             match after.get(number) {
@@ -76,22 +80,23 @@ fn fields<M: Message + Default>(now: &M, before: &M, after: &M) -> Result<M> {
         }
     }
     let bytes: Vec<u8> = now.into_values().flatten().collect();
-    M::decode(bytes.as_slice()).map_err(|e| broken(&e))
+    M::decode(bytes.as_slice()).map_err(|e| merge_error(&e))
 }
 
-fn broken(error: &prost::DecodeError) -> Error {
+fn merge_error(error: &prost::DecodeError) -> Error {
     Error::internal(format!("failed to merge service specs: {error}"))
 }
 
 /// Splits an encoded message by field numbers.
-fn split<M: Message>(message: &M) -> Result<BTreeMap<u32, Vec<u8>>> {
+fn split_fields<M: Message>(message: &M) -> Result<BTreeMap<u32, Vec<u8>>> {
     let whole = Bytes::from(message.encode_to_vec());
     let mut rest = whole.clone();
     let mut fields: BTreeMap<u32, Vec<u8>> = BTreeMap::new();
     while !rest.is_empty() {
         let start = whole.len() - rest.len();
-        let (number, wire) = decode_key(&mut rest).map_err(|e| broken(&e))?;
-        skip_field(wire, number, &mut rest, DecodeContext::default()).map_err(|e| broken(&e))?;
+        let (number, wire) = decode_key(&mut rest).map_err(|e| merge_error(&e))?;
+        skip_field(wire, number, &mut rest, DecodeContext::default())
+            .map_err(|e| merge_error(&e))?;
         let field = whole.slice(start..whole.len() - rest.len());
         fields.entry(number).or_default().extend_from_slice(&field);
     }
@@ -100,7 +105,7 @@ fn split<M: Message>(message: &M) -> Result<BTreeMap<u32, Vec<u8>>> {
 
 type Map = BTreeMap<String, String>;
 
-fn map(now: &Map, before: &Map, after: &Map) -> Map {
+fn merge_map(now: &Map, before: &Map, after: &Map) -> Map {
     let mut all = now.clone();
     all.retain(|key, _| !before.contains_key(key) || after.contains_key(key));
     let changed = after
@@ -111,26 +116,27 @@ fn map(now: &Map, before: &Map, after: &Map) -> Map {
 }
 
 /// Merges `NAME=value` lists by name; the order is kept.
-fn env(now: &[String], before: &[String], after: &[String]) -> Vec<String> {
-    fn name(pair: &str) -> &str {
+fn merge_env(now: &[String], before: &[String], after: &[String]) -> Vec<String> {
+    fn env_name(pair: &str) -> &str {
         pair.split_once('=').map_or(pair, |(name, _)| name)
     }
-    fn names(all: &[String]) -> BTreeSet<&str> {
-        all.iter().map(|pair| name(pair)).collect()
+    fn env_names(all: &[String]) -> BTreeSet<&str> {
+        all.iter().map(|pair| env_name(pair)).collect()
     }
-    let (former, wanted) = (names(before), names(after));
-    let stays = |pair: &&String| !former.contains(name(pair)) || wanted.contains(name(pair));
+    let (former, wanted) = (env_names(before), env_names(after));
+    let stays =
+        |pair: &&String| !former.contains(env_name(pair)) || wanted.contains(env_name(pair));
     let mut all: Vec<&String> = now.iter().filter(stays).collect();
     // The first place of each name.
     let places = all.iter().copied().enumerate().rev();
-    let mut places: BTreeMap<&str, usize> = places.map(|(at, pair)| (name(pair), at)).collect();
+    let mut places: BTreeMap<&str, usize> = places.map(|(at, pair)| (env_name(pair), at)).collect();
     let same: BTreeSet<&String> = before.iter().collect();
     for pair in after.iter().filter(|pair| !same.contains(pair)) {
-        let place = places.get(name(pair));
+        let place = places.get(env_name(pair));
         match place.and_then(|place| all.get_mut(*place)) {
             Some(old) => *old = pair,
             None => {
-                places.insert(name(pair), all.len());
+                places.insert(env_name(pair), all.len());
                 all.push(pair);
             }
         }
@@ -138,7 +144,11 @@ fn env(now: &[String], before: &[String], after: &[String]) -> Vec<String> {
     all.into_iter().cloned().collect()
 }
 
-fn ports(now: Vec<PortConfig>, before: &[PortConfig], after: &[PortConfig]) -> Vec<PortConfig> {
+fn merge_ports(
+    now: Vec<PortConfig>,
+    before: &[PortConfig],
+    after: &[PortConfig],
+) -> Vec<PortConfig> {
     let former: HashSet<&PortConfig> = before.iter().collect();
     let wanted: HashSet<&PortConfig> = after.iter().collect();
     let mut all = now;
@@ -199,11 +209,11 @@ mod tests {
         task.container.as_mut().unwrap().image_id = "sha256:1".into();
         let before = spec("web:1", &["A=1", "GONE=1"], &[80]);
 
-        let same = merged(&now, &before, &before).unwrap();
+        let same = merge_specs(&now, &before, &before).unwrap();
         assert_eq!(same, now);
 
         let after = spec("web:2", &["A=2", "B=1"], &[443]);
-        let got = merged(&now, &before, &after).unwrap();
+        let got = merge_specs(&now, &before, &after).unwrap();
         let container = got.container().unwrap();
         assert_eq!(
             (container.image.as_str(), container.image_id.as_str()),
@@ -232,7 +242,7 @@ mod tests {
         let merged = |now: &[&str], before: &[&str], after: &[&str]| {
             let texts = |all: &[&str]| all.iter().map(|pair| (*pair).to_owned()).collect();
             let [now, before, after]: [Vec<String>; 3] = [now, before, after].map(texts);
-            env(&now, &before, &after).join(" ")
+            merge_env(&now, &before, &after).join(" ")
         };
         // A name may be there twice, and one without a value is the caller's.
         let now = ["B=1", "A=1", "B=2", "C"];
@@ -243,7 +253,7 @@ mod tests {
         assert_eq!(merged(&now, &["C"], &["C=1"]), "B=1 A=1 B=2 C=1");
         let of = |all: &[u32]| spec("", &[], all).endpoint.unwrap().ports;
         assert_eq!(
-            ports(of(&[5, 1, 2]), &of(&[1, 2]), &of(&[4, 2, 4, 5, 3])),
+            merge_ports(of(&[5, 1, 2]), &of(&[1, 2]), &of(&[4, 2, 4, 5, 3])),
             of(&[5, 2, 4, 3])
         );
     }
@@ -265,7 +275,7 @@ mod tests {
         };
         let now = with("proxy:1@sha256:1", "a");
         let image = |after: &ServiceSpec| {
-            let merged = merged(&now, &with("proxy:1", "a"), after).unwrap();
+            let merged = merge_specs(&now, &with("proxy:1", "a"), after).unwrap();
             let task = merged.task.unwrap();
             task.container_named("proxy").unwrap().clone()
         };

@@ -8,14 +8,13 @@
 //! Invariant: a client of the managers like Docker's API, without a rule of the swarm. Holds nothing
 //! between requests but recent lists, for watches that continue them.
 
-mod answer;
 mod claims;
 mod connection;
 mod convert;
 mod exec;
 mod forward;
 mod history;
-mod kept;
+mod limits;
 mod list;
 mod logs;
 mod merge;
@@ -24,18 +23,19 @@ mod path;
 mod ports;
 mod quota;
 mod request;
+mod response;
 mod review;
-mod room;
 mod router;
 mod spdy;
 mod state;
+mod stored;
 mod upgrade;
 mod view;
 mod watch;
 mod write;
 
 pub use connection::serve;
-pub use path::is_kubes;
+pub use path::is_kube_request;
 pub use router::Router;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use write::fuzzing;

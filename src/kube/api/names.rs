@@ -9,7 +9,7 @@ use skep_proto::v1::Service;
 const LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// Returns the namespace and the name there.
-pub(super) fn of(service: &Service) -> (&str, &str) {
+pub(super) fn namespaced_name(service: &Service) -> (&str, &str) {
     let labels = service.spec.as_ref().map(|spec| &spec.labels);
     let stack = labels.and_then(|labels| labels.get(STACK_LABEL));
     match stack.map(String::as_str) {
@@ -23,7 +23,7 @@ pub(super) fn of(service: &Service) -> (&str, &str) {
 }
 
 /// Returns the name of the service for a workload.
-pub(super) fn service(space: &str, name: &str) -> String {
+pub(super) fn service_name(space: &str, name: &str) -> String {
     match space {
         DEFAULT => name.to_owned(),
         space => format!("{space}_{name}"),
@@ -31,7 +31,7 @@ pub(super) fn service(space: &str, name: &str) -> String {
 }
 
 /// Derives a part of a name from an id; equal ids give equal parts.
-pub(super) fn code(id: &str, length: usize) -> String {
+pub(super) fn suffix_from_id(id: &str, length: usize) -> String {
     // FNV-1a, whose result is the same on every manager and in every version.
     let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -65,19 +65,28 @@ mod tests {
             }),
             ..Service::default()
         };
-        assert_eq!(of(&service_of("web", None)), ("default", "web"));
-        assert_eq!(of(&service_of("shop_web", Some("shop"))), ("shop", "web"));
-        assert_eq!(of(&service_of("odd", Some("shop"))), ("shop", "odd"));
         assert_eq!(
-            (service("default", "web"), service("shop", "web")),
+            namespaced_name(&service_of("web", None)),
+            ("default", "web")
+        );
+        assert_eq!(
+            namespaced_name(&service_of("shop_web", Some("shop"))),
+            ("shop", "web")
+        );
+        assert_eq!(
+            namespaced_name(&service_of("odd", Some("shop"))),
+            ("shop", "odd")
+        );
+        assert_eq!(
+            (service_name("default", "web"), service_name("shop", "web")),
             ("web".into(), "shop_web".into())
         );
     }
 
     #[test]
     fn generated_parts_are_stable_and_differ() {
-        assert_eq!(code("a", 7), code("a", 7));
-        assert_ne!(code("a", 7), code("b", 7));
-        assert_eq!(code("", 10).len(), 10);
+        assert_eq!(suffix_from_id("a", 7), suffix_from_id("a", 7));
+        assert_ne!(suffix_from_id("a", 7), suffix_from_id("b", 7));
+        assert_eq!(suffix_from_id("", 10).len(), 10);
     }
 }

@@ -8,7 +8,7 @@ const OWN: &[&str] = &["api", "apis", "openapi", "healthz", "livez", "readyz"];
 const CLIENTS: &[&str] = &["kube", "helm"];
 
 /// Whether a request is for Kubernetes' API. Both APIs have `/version`, where the client decides.
-pub fn is_kubes(path: &str, agent: &[u8]) -> bool {
+pub fn is_kube_request(path: &str, agent: &[u8]) -> bool {
     let first = path.trim_start_matches('/').split('/').next();
     let first = first.unwrap_or_default();
     if first == "version" {
@@ -32,7 +32,7 @@ pub(super) struct ResourcePath {
 
 /// Document or resource that a path names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Page {
+pub(super) enum Route {
     Versions,
     Groups,
     Group(String),
@@ -45,9 +45,9 @@ pub(super) enum Page {
     Object(ResourcePath),
 }
 
-impl Page {
+impl Route {
     /// Parses a path; `None` if nothing is served there.
-    pub fn of(path: &str) -> Option<Self> {
+    pub fn parse(path: &str) -> Option<Self> {
         let parts = path.split('/').filter(|part| !part.is_empty());
         let parts: Vec<String> = parts
             .map(|part| {
@@ -67,14 +67,16 @@ impl Page {
             ["api", version] => Self::Resources(String::new(), (*version).to_owned()),
             ["apis", group] => Self::Group((*group).to_owned()),
             ["apis", group, version] => Self::Resources((*group).into(), (*version).into()),
-            ["api", version, rest @ ..] => Self::Object(place("", version, rest)?),
-            ["apis", group, version, rest @ ..] => Self::Object(place(group, version, rest)?),
+            ["api", version, rest @ ..] => Self::Object(parse_resource_path("", version, rest)?),
+            ["apis", group, version, rest @ ..] => {
+                Self::Object(parse_resource_path(group, version, rest)?)
+            }
             _ => return None,
         })
     }
 }
 
-fn place(group: &str, version: &str, parts: &[&str]) -> Option<ResourcePath> {
+fn parse_resource_path(group: &str, version: &str, parts: &[&str]) -> Option<ResourcePath> {
     let (space, parts) = match parts {
         ["namespaces", space, rest @ ..] if !rest.is_empty() => (*space, rest),
         parts => ("", parts),
@@ -89,10 +91,10 @@ fn place(group: &str, version: &str, parts: &[&str]) -> Option<ResourcePath> {
     let has_part = part.is_empty() || kind.parts.iter().any(|p| p.name == part);
     // An object of a kind with namespaces is found in one only.
     let is_sound = if kind.is_namespaced {
-!space.is_empty() || name.is_empty()
-} else {
-space.is_empty()
-};
+        !space.is_empty() || name.is_empty()
+    } else {
+        space.is_empty()
+    };
     (has_part && is_sound).then(|| ResourcePath {
         kind,
         space: space.to_owned(),
@@ -109,7 +111,7 @@ mod tests {
     fn both_apis_share_a_listener() {
         let kubectl = b"kubectl/v1.35.2 (linux/amd64) kubernetes/fdc9d74";
         for path in ["/api", "/apis/apps/v1", "/openapi/v3", "/version"] {
-            assert!(is_kubes(path, kubectl), "{path}");
+            assert!(is_kube_request(path, kubectl), "{path}");
         }
         for path in [
             "/v1.41/version",
@@ -118,15 +120,15 @@ mod tests {
             "/containers/api/json",
             "/",
         ] {
-            assert!(!is_kubes(path, b"docker-sdk-python/7.2.0"), "{path}");
+            assert!(!is_kube_request(path, b"docker-sdk-python/7.2.0"), "{path}");
         }
-        assert!(is_kubes("/version", b"Helm/4.1.4"));
+        assert!(is_kube_request("/version", b"Helm/4.1.4"));
     }
 
     #[test]
     fn paths_name_a_resource_its_object_or_a_part_of_it() {
-        let place = |path: &str| match Page::of(path) {
-            Some(Page::Object(p)) => Some((p.kind.kind, p.space, p.name, p.part)),
+        let place = |path: &str| match Route::parse(path) {
+            Some(Route::Object(p)) => Some((p.kind.kind, p.space, p.name, p.part)),
             _ => None,
         };
         let some = |kind, space: &str, name: &str, part: &str| {
@@ -151,9 +153,9 @@ mod tests {
             assert_eq!(place(nothing), None, "{nothing}");
         }
         assert_eq!(
-            Page::of("/apis/apps/v1"),
-            Some(Page::Resources("apps".into(), "v1".into()))
+            Route::parse("/apis/apps/v1"),
+            Some(Route::Resources("apps".into(), "v1".into()))
         );
-        assert_eq!(Page::of("/"), None);
+        assert_eq!(Route::parse("/"), None);
     }
 }

@@ -11,9 +11,9 @@ use skep_proto::v1::ListPorts;
 use skep_proto::v1::reach::What;
 use tokio::time::{Instant, sleep};
 
-use crate::text;
-use super::request::Call;
+use super::request::ApiRequest;
 use super::router::Router;
+use crate::text;
 
 /// Command that needs the ports.
 const EXPOSE: &str = "kubectl expose";
@@ -30,10 +30,10 @@ const IN_PATHS: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'@');
 
 /// Adds the image's ports to the container of a workload that declares none.
-pub(super) async fn fill(router: &Router, call: &Call, object: &mut Value) {
+pub(super) async fn add_image_ports(router: &Router, call: &ApiRequest, object: &mut Value) {
     let is_workload = ["Deployment", "StatefulSet", "DaemonSet"].contains(&text(object, "/kind"));
     // Other commands of kubectl do not look at them.
-    if !is_workload || !["", EXPOSE].contains(&call.command()) {
+    if !is_workload || !["", EXPOSE].contains(&call.kubectl_command()) {
         return;
     }
     let id = text(object, "/metadata/uid").to_owned();
@@ -43,9 +43,9 @@ pub(super) async fn fill(router: &Router, call: &Call, object: &mut Value) {
     if container.get("ports").is_some() {
         return;
     }
-    let found = of_image(router, text(container, "/image")).await;
+    let found = local_image_ports(router, text(container, "/image")).await;
     let found = match found {
-        None => of_task(router, &id, call.command() == EXPOSE).await,
+        None => task_image_ports(router, &id, call.kubectl_command() == EXPOSE).await,
         found => found,
     };
     let ports = found.unwrap_or_default();
@@ -55,10 +55,14 @@ pub(super) async fn fill(router: &Router, call: &Call, object: &mut Value) {
 }
 
 /// Returns the ports of an image that this host has.
-async fn of_image(router: &Router, image: &str) -> Option<Vec<Value>> {
+async fn local_image_ports(router: &Router, image: &str) -> Option<Vec<Value>> {
     let image = utf8_percent_encode(image, IN_PATHS);
     let target = format!("/images/{image}/json");
-    let said = router.engine().ask(Method::GET, &target).await.ok()?;
+    let said = router
+        .engine()
+        .send_empty(Method::GET, &target)
+        .await
+        .ok()?;
     if said.status() != StatusCode::OK {
         return None;
     }
@@ -67,32 +71,32 @@ async fn of_image(router: &Router, image: &str) -> Option<Vec<Value>> {
         .pointer("/Config/ExposedPorts")
         .and_then(Value::as_object);
     let ports = ports.into_iter().flatten().map(|(port, _)| port.as_str());
-    Some(parse(ports))
+    Some(parse_ports(ports))
 }
 
 /// Returns the ports of the image that a running task has.
-async fn of_task(router: &Router, service: &str, may_wait: bool) -> Option<Vec<Value>> {
+async fn task_image_ports(router: &Router, service: &str, may_wait: bool) -> Option<Vec<Value>> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
-        match asked(router, service).await {
-            Ok(lines) => return Some(parse(lines.lines())),
+        match query_task_ports(router, service).await {
+            Ok(lines) => return Some(parse_ports(lines.lines())),
             Err(_) if may_wait && Instant::now() < deadline => sleep(START_POLL).await,
             Err(_) => return None,
         }
     }
 }
 
-async fn asked(router: &Router, service: &str) -> Result<String> {
+async fn query_task_ports(router: &Router, service: &str) -> Result<String> {
     let line = router
         .client()
         .reach(service, What::Ports(ListPorts {}))
         .await?;
-    let whole = line.from.whole().await?;
+    let whole = line.from.read_to_end().await?;
     Ok(String::from_utf8_lossy(&whole).into_owned())
 }
 
 /// Parses ports such as `80/tcp`, ordered by number.
-fn parse<'a>(ports: impl Iterator<Item = &'a str>) -> Vec<Value> {
+fn parse_ports<'a>(ports: impl Iterator<Item = &'a str>) -> Vec<Value> {
     let parsed = ports.filter_map(|port| {
         let (number, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
         Some((number.parse::<u16>().ok()?, protocol.to_ascii_uppercase()))
@@ -111,7 +115,7 @@ mod tests {
 
     #[test]
     fn declared_ports_are_those_of_a_container() {
-        let ports = parse(["443/tcp", "53/udp", "80", "x/tcp"].into_iter());
+        let ports = parse_ports(["443/tcp", "53/udp", "80", "x/tcp"].into_iter());
         assert_eq!(
             json!(ports),
             json!([

@@ -1,15 +1,15 @@
 //! ResourceQuotas: those of a namespace set the quotas in the grant of its stack.
 
 use serde_json::{Map, Value, json};
+use skep_client::Client;
+use skep_compose::import::units::parse_quantity;
 use skep_proto::grants::Quota;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{SetGrant, StackGrant};
 use skep_proto::{Error, Result};
-use skep_client::Client;
-use skep_compose::import::units::quantity;
 
+use super::stored;
 use crate::text;
-use super::kept;
 
 pub(super) const KIND: &str = "ResourceQuota";
 
@@ -29,7 +29,7 @@ const KEYS: [(&str, Quota); 8] = [
 pub(super) type Usage = (StackGrant, Vec<i64>);
 
 /// Iterates over the keys of an object's `spec.hard`, with their quotas and values.
-fn hard(object: &Value) -> impl Iterator<Item = (&str, Option<Quota>, &Value)> {
+fn hard_limits(object: &Value) -> impl Iterator<Item = (&str, Option<Quota>, &Value)> {
     let entries = object.pointer("/spec/hard").and_then(Value::as_object);
     entries.into_iter().flatten().map(|(key, value)| {
         let known = KEYS.iter().find(|(known, _)| known == key);
@@ -41,8 +41,8 @@ fn is_cpu(quota: Quota) -> bool {
     matches!(quota, Quota::ReservedCpu | Quota::LimitCpu)
 }
 
-fn parse(key: &str, quota: Quota, value: &Value) -> Result<i64> {
-    let number = value.as_f64().or_else(|| quantity(value.as_str()?));
+fn parse_limit(key: &str, quota: Quota, value: &Value) -> Result<i64> {
+    let number = value.as_f64().or_else(|| parse_quantity(value.as_str()?));
     let number = number.filter(|number| *number >= 0.0);
     let number = number.ok_or_else(|| {
         Error::invalid(
@@ -54,7 +54,7 @@ fn parse(key: &str, quota: Quota, value: &Value) -> Result<i64> {
     Ok((number * if is_cpu(quota) { 1e9 } else { 1.0 }).round() as i64)
 }
 
-fn print(quota: Quota, amount: i64) -> String {
+fn format_amount(quota: Quota, amount: i64) -> String {
     if is_cpu(quota) && amount % 1_000_000_000 != 0 {
         return format!("{}m", amount / 1_000_000);
     }
@@ -63,18 +63,18 @@ fn print(quota: Quota, amount: i64) -> String {
 
 /// Returns the grant after an object went from `old` to `new`, beside `others`: the lowest limit
 /// counts, and a quota that none of the versions names stays as it is.
-fn updated(
+fn updated_grant(
     mut grant: StackGrant,
     old: Option<&Value>,
     new: Option<&Value>,
     others: &[Value],
 ) -> Result<StackGrant> {
-    let named = old.into_iter().chain(new).flat_map(hard);
+    let named = old.into_iter().chain(new).flat_map(hard_limits);
     for quota in named.filter_map(|(_, quota, _)| quota) {
-        let all = others.iter().chain(new).flat_map(hard);
+        let all = others.iter().chain(new).flat_map(hard_limits);
         let limits = all.filter(|(_, its, _)| *its == Some(quota));
         let limits: Result<Vec<i64>> = limits
-            .map(|(key, _, value)| parse(key, quota, value))
+            .map(|(key, _, value)| parse_limit(key, quota, value))
             .collect();
         quota.set(&mut grant, limits?.into_iter().min());
     }
@@ -83,7 +83,7 @@ fn updated(
 
 /// Changes the grant when a ResourceQuota goes from `old` to `new`; `None`: it does not exist.
 /// Returns warnings.
-pub(super) async fn follow(
+pub(super) async fn sync_grant(
     client: &Client,
     space: &str,
     old: Option<&Value>,
@@ -100,7 +100,7 @@ pub(super) async fn follow(
             "are not supported: a quota applies to the whole namespace",
         ));
     }
-    let others = kept::list(client, Some(KIND), Some(space))
+    let others = stored::list(client, Some(KIND), Some(space))
         .await?
         .into_iter();
     let others = others.map(|kept| kept.record.object);
@@ -109,7 +109,7 @@ pub(super) async fn follow(
         .collect();
     let present = client.cluster().await?.grant(space);
     let verb = Verb::SetGrant(SetGrant {
-        grant: Some(updated(present.clone(), old, new, &others)?),
+        grant: Some(updated_grant(present.clone(), old, new, &others)?),
         replaces: Some(present),
     });
     let mut warnings = Vec::new();
@@ -120,7 +120,7 @@ pub(super) async fn follow(
     }
     let ignored = new
         .into_iter()
-        .flat_map(hard)
+        .flat_map(hard_limits)
         .filter(|(_, quota, _)| quota.is_none());
     let ignored: Vec<&str> = ignored.map(|(key, ..)| key).collect();
     if !ignored.is_empty() {
@@ -140,7 +140,7 @@ pub(super) async fn follow(
 /// Returns the status of an object: the limits that are in force, and what is used of them.
 pub(super) fn status(object: &Value, (grant, used): &Usage) -> Value {
     let (mut limits, mut amounts) = (Map::new(), Map::new());
-    for (key, its, _) in hard(object) {
+    for (key, its, _) in hard_limits(object) {
         let found = Quota::ALL
             .into_iter()
             .zip(used)
@@ -148,8 +148,8 @@ pub(super) fn status(object: &Value, (grant, used): &Usage) -> Value {
         if let Some((quota, used)) = found
             && let Some(limit) = quota.limit(grant)
         {
-            limits.insert(key.to_owned(), print(quota, limit).into());
-            amounts.insert(key.to_owned(), print(quota, *used).into());
+            limits.insert(key.to_owned(), format_amount(quota, limit).into());
+            amounts.insert(key.to_owned(), format_amount(quota, *used).into());
         }
     }
     json!({"status": {"hard": limits, "used": amounts}})
@@ -169,7 +169,7 @@ mod tests {
             limit_nano_cpus: Some(7),
             ..StackGrant::default()
         };
-        let grant = updated(by_hand, None, Some(&first), &others).unwrap();
+        let grant = updated_grant(by_hand, None, Some(&first), &others).unwrap();
         let limits = |grant: &StackGrant| Quota::ALL.map(|quota| quota.limit(grant));
         assert_eq!(
             limits(&grant),
@@ -179,11 +179,13 @@ mod tests {
             status(&first, &(grant.clone(), vec![0; 5]))["status"]["hard"],
             json!({"pods": "4", "cpu": "1500m", "limits.memory": "1Gi"})
         );
-        let deleted = updated(grant, Some(&first), None, &others).unwrap();
+        let deleted = updated_grant(grant, Some(&first), None, &others).unwrap();
         assert_eq!(limits(&deleted), [Some(4), None, None, Some(7), None]);
         let bad = object(json!({"pods": "many"}));
         assert_eq!(
-            updated(deleted, None, Some(&bad), &[]).unwrap_err().field,
+            updated_grant(deleted, None, Some(&bad), &[])
+                .unwrap_err()
+                .field,
             "spec.hard[pods]"
         );
     }

@@ -35,7 +35,7 @@ pub(super) struct Target {
 
 /// A complete request.
 #[derive(Debug, Clone)]
-pub(super) struct Call {
+pub(super) struct ApiRequest {
     pub method: Method,
     pub path: String,
     query: Vec<(String, String)>,
@@ -43,7 +43,7 @@ pub(super) struct Call {
     body: Vec<u8>,
 }
 
-impl Call {
+impl ApiRequest {
     /// Reads the request with its body.
     pub async fn read(request: Request<Incoming>) -> Result<Self, Failure> {
         let (head, body) = request.into_parts();
@@ -55,20 +55,20 @@ impl Call {
             path: head.uri.path().to_owned(),
             query: query.into_owned().collect(),
             headers: head.headers,
-            body: whole(body, is_awaited).await?,
+            body: read_body(body, is_awaited).await?,
         };
-        call.check()?;
+        call.check_options()?;
         Ok(call)
     }
 
     /// Refuses options that nobody knows: with a misspelt dry run, a client would write.
-    fn check(&self) -> Result<(), Failure> {
+    fn check_options(&self) -> Result<(), Failure> {
         for (name, known) in [
             ("dryRun", &["All"][..]),
             ("fieldValidation", &["Ignore", "Strict", "Warn"]),
         ] {
             let given = self.query.iter().filter(|(key, _)| key == name);
-            supported(name, given.map(|(_, value)| value.as_str()), known)?;
+            check_supported(name, given.map(|(_, value)| value.as_str()), known)?;
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ impl Call {
     }
 
     /// Returns all values of a parameter.
-    pub fn all(&self, name: &str) -> Vec<String> {
+    pub fn get_all(&self, name: &str) -> Vec<String> {
         let found = self.query.iter().filter(|(key, _)| key == name);
         found.map(|(_, value)| value.clone()).collect()
     }
@@ -134,23 +134,25 @@ impl Call {
         match self.get(name) {
             "" => Ok(None),
             text => text.parse().map(Some).map_err(|_| {
-                Failure::bad(format!("{name}: expected a non-negative integer, got {text:?}"))
+                Failure::bad_request(format!(
+                    "{name}: expected a non-negative integer, got {text:?}"
+                ))
             }),
         }
     }
 
     /// Whether the write is a dry run.
-    pub fn is_dry(&self) -> bool {
+    pub fn is_dry_run(&self) -> bool {
         self.get("dryRun") == "All"
     }
 
     /// Whether the write is a dry run by its parameters or by the `DeleteOptions` in its body.
-    pub fn is_dry_by(&self, options: &Value) -> Result<bool, Failure> {
+    pub fn is_dry_run_with(&self, options: &Value) -> Result<bool, Failure> {
         let given = options.get("dryRun").and_then(Value::as_array);
         let given = given.map_or(&[][..], Vec::as_slice);
         let texts = given.iter().map(|value| value.as_str().unwrap_or_default());
-        supported("dryRun", texts, &["All"])?;
-        Ok(self.is_dry() || !given.is_empty())
+        check_supported("dryRun", texts, &["All"])?;
+        Ok(self.is_dry_run() || !given.is_empty())
     }
 
     pub fn headers(&self) -> &HeaderMap {
@@ -164,7 +166,7 @@ impl Call {
     }
 
     /// Returns the kubectl command that sends the request, such as `kubectl expose`.
-    pub fn command(&self) -> &str {
+    pub fn kubectl_command(&self) -> &str {
         self.header("kubectl-command")
     }
 
@@ -174,50 +176,50 @@ impl Call {
     }
 
     /// Returns the body's media type without its parameters.
-    pub fn media(&self) -> &str {
+    pub fn media_type(&self) -> &str {
         let media = self.header(CONTENT_TYPE);
         media.split(';').next().unwrap_or(media).trim()
     }
 
     /// Returns the conditions of a list or watch.
     pub fn selectors(&self) -> Result<(Labels, Fields), Failure> {
-        let labels = Labels::parse(self.get("labelSelector")).map_err(Failure::bad)?;
-        let fields = Fields::parse(self.get("fieldSelector")).map_err(Failure::bad)?;
+        let labels = Labels::parse(self.get("labelSelector")).map_err(Failure::bad_request)?;
+        let fields = Fields::parse(self.get("fieldSelector")).map_err(Failure::bad_request)?;
         Ok((labels, fields))
     }
 
     /// Identifies what a list or watch selects.
-    pub fn selection(&self) -> String {
+    pub fn selection_key(&self) -> String {
         let (labels, fields) = (self.get("labelSelector"), self.get("fieldSelector"));
         format!("{}\n{labels}\n{fields}", self.path)
     }
 
     /// Parses the body, which is JSON, protobuf or YAML. An empty one is null. It is refused if it is too
     /// deep, because what is stored of it could not be read again.
-    pub fn object(&self) -> Result<Value, Failure> {
-        let object = self.parsed()?;
+    pub fn body_object(&self) -> Result<Value, Failure> {
+        let object = self.parse_body()?;
         if is_within(&object, DEPTH_MAX) {
-Ok(object)
-} else {
-Err(Failure::bad(format!(
+            Ok(object)
+        } else {
+            Err(Failure::bad_request(format!(
                 "the request body is nested deeper than {DEPTH_MAX} levels"
             )))
-}
+        }
     }
 
-    fn parsed(&self) -> Result<Value, Failure> {
+    fn parse_body(&self) -> Result<Value, Failure> {
         if self.body.is_empty() {
             return Ok(Value::Null);
         }
         let bad = |error: &dyn std::fmt::Display| {
-            Failure::bad(format!(
+            Failure::bad_request(format!(
                 "the body of the request was in an unknown format: {error}"
             ))
         };
         if self.is_protobuf() {
             return wire::decode(&self.body).map_err(|e| bad(&e));
         }
-        if !self.media().contains("yaml") || self.body.starts_with(b"{") {
+        if !self.media_type().contains("yaml") || self.body.starts_with(b"{") {
             return serde_json::from_slice(&self.body).map_err(|e| bad(&e));
         }
         let text = std::str::from_utf8(&self.body).map_err(|e| bad(&e))?;
@@ -236,7 +238,7 @@ Err(Failure::bad(format!(
 }
 
 /// Refuses an option if one of its values is none of `known`.
-pub(super) fn supported<'a>(
+pub(super) fn check_supported<'a>(
     option: &str,
     mut values: impl Iterator<Item = &'a str>,
     known: &[&str],
@@ -250,13 +252,15 @@ pub(super) fn supported<'a>(
     Err(Failure::new(422, "Invalid", message))
 }
 
-async fn whole(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Failure> {
+async fn read_body(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Failure> {
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let mut bytes = Vec::new();
     if announced <= BODY_BYTES_MAX {
         let read = async {
             while let Some(frame) = body.frame().await {
-                let frame = frame.map_err(|e| Failure::bad(format!("failed to read the request body: {e}")))?;
+                let frame = frame.map_err(|e| {
+                    Failure::bad_request(format!("failed to read the request body: {e}"))
+                })?;
                 bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
                 if bytes.len() > BODY_BYTES_MAX {
                     return Ok(false);
@@ -269,19 +273,20 @@ async fn whole(mut body: Incoming, is_awaited: bool) -> Result<Vec<u8>, Failure>
             Ok(Ok(false)) => {}
             Ok(Err(failure)) => return Err(failure),
             Err(_) => {
-                let message = format!("Timeout: the request body was not received within {BODY_TIMEOUT:?}");
+                let message =
+                    format!("Timeout: the request body was not received within {BODY_TIMEOUT:?}");
                 return Err(Failure::new(504, "Timeout", message));
             }
         }
     }
     if !is_awaited {
-        tokio::spawn(discard(body));
+        tokio::spawn(discard_body(body));
     }
     Err(Failure::too_large(BODY_BYTES_MAX))
 }
 
 /// Reads the beginning of a refused body while its client is answered.
-async fn discard(mut body: Incoming) {
+async fn discard_body(mut body: Incoming) {
     let mut left = REFUSED_BYTES_MAX;
     let read = async {
         while let Some(Ok(frame)) = body.frame().await {
@@ -309,7 +314,7 @@ mod tests {
                 "}".repeat(levels),
             ]
         };
-        let read = |levels| Call::creating(nested(levels).concat().as_bytes()).object();
+        let read = |levels| ApiRequest::creating(nested(levels).concat().as_bytes()).body_object();
         assert!(read(DEPTH_MAX).is_ok());
         let refused = read(DEPTH_MAX + 1).unwrap_err().message;
         assert!(refused.contains("nested deeper"), "{refused}");
@@ -319,7 +324,7 @@ mod tests {
     fn aliases_repeat_no_more_text_than_a_body_may_have() {
         let read = |aliases: usize| {
             let (text, aliases) = ("x".repeat(64 << 10), "*a, ".repeat(aliases));
-            Call::creating(format!("a: &a {text}\nb: [{aliases}]\n").as_bytes()).object()
+            ApiRequest::creating(format!("a: &a {text}\nb: [{aliases}]\n").as_bytes()).body_object()
         };
         assert!(read(40).is_ok());
         assert!(read(50).is_err());

@@ -2,6 +2,7 @@
 //! managers about the write that it would become.
 
 use serde_json::{Value, json};
+use skep_client::Client;
 use skep_proto::Result;
 use skep_proto::names::STACK_LABEL;
 use skep_proto::v1::reach::What;
@@ -10,21 +11,20 @@ use skep_proto::v1::{
     CreateFile, CreateService, ExecCommand, FileSpec, Kind as FileKind, ReachPort, ServiceSpec,
     UpdateNode,
 };
-use skep_client::Client;
 
+use super::names;
+use super::request::ApiRequest;
+use super::response::{ApiResult, general_failure, json_response as answered};
+use super::stored::config_labels;
 use crate::kinds::{KINDS, Kind};
 use crate::{patch, text};
-use super::answer::{Outcome, general, json as answered};
-use super::kept::labels;
-use super::names;
-use super::request::Call;
 
 /// Kind of a request that asks for the client's own rights.
 pub(super) const KIND: &str = "SelfSubjectAccessReview";
 
 /// Counterpart of a request in the swarm.
 #[derive(Debug, PartialEq)]
-enum Deed {
+enum SwarmAction {
     /// A read that all roles may make.
     Read,
     /// The content of Secrets, which those may read who may write them.
@@ -34,11 +34,13 @@ enum Deed {
 }
 
 /// Answers a review.
-pub(super) async fn answer(client: &Client, call: &Call) -> Outcome {
-    let mut review = call.object()?;
+pub(super) async fn handle_review(client: &Client, call: &ApiRequest) -> ApiResult {
+    let mut review = call.body_object()?;
     let asked = review.pointer("/spec/resourceAttributes");
-    let deed = asked.map_or(Deed::Read, deed);
-    let refused = reason(client, deed).await.map_err(|e| general(&e))?;
+    let deed = asked.map_or(SwarmAction::Read, action_for);
+    let refused = denial_reason(client, deed)
+        .await
+        .map_err(|e| general_failure(&e))?;
     let mut status = json!({"allowed": refused.is_none()});
     if let Some(reason) = refused {
         patch::merge(&mut status, &json!({ "reason": reason }));
@@ -48,34 +50,34 @@ pub(super) async fn answer(client: &Client, call: &Call) -> Outcome {
 }
 
 /// Returns why the client may not do it; `None` if it may.
-async fn reason(client: &Client, deed: Deed) -> Result<Option<String>> {
+async fn denial_reason(client: &Client, deed: SwarmAction) -> Result<Option<String>> {
     let refused = match deed {
         // Refuses a client whose context is revoked.
-        Deed::Read => client.mark().await.map(|_| None),
-        Deed::ReadSecret(verb) => {
+        SwarmAction::Read => client.mark().await.map(|_| None),
+        SwarmAction::ReadSecret(verb) => {
             let refused = client.refused_write(verb).await?;
             let why = "Secrets can only be read by operators, and by deployers within their scope";
             return Ok(refused.map(|_| why.to_owned()));
         }
-        Deed::Write(verb) => client.refused_write(verb).await,
-        Deed::Reach(what) => client.refused_reach(what).await,
+        SwarmAction::Write(verb) => client.refused_write(verb).await,
+        SwarmAction::Reach(what) => client.refused_reach(what).await,
     };
     Ok(refused?.map(|error| error.message))
 }
 
 /// Returns what a request with these attributes does.
-fn deed(asked: &Value) -> Deed {
+fn action_for(asked: &Value) -> SwarmAction {
     let of = |field: &str| text(asked, &format!("/{field}"));
     let (space, name) = (of("namespace"), of("name"));
     let is_read = ["get", "list", "watch"].contains(&of("verb"));
     let resource = of("resource");
     match of("subresource") {
-        "exec" | "attach" => return Deed::Reach(What::Exec(ExecCommand::default())),
-        "portforward" => return Deed::Reach(What::Port(ReachPort::default())),
+        "exec" | "attach" => return SwarmAction::Reach(What::Exec(ExecCommand::default())),
+        "portforward" => return SwarmAction::Reach(What::Port(ReachPort::default())),
         _ => {}
     }
     if is_read && !["secrets", "*"].contains(&resource) {
-        return Deed::Read;
+        return SwarmAction::Read;
     }
     let kind = KINDS
         .iter()
@@ -84,21 +86,21 @@ fn deed(asked: &Value) -> Deed {
         "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod"
             if of("subresource") != "eviction" =>
         {
-            Deed::Write(workload(space, name))
+            SwarmAction::Write(workload_write(space, name))
         }
-        "Secret" if is_read => Deed::ReadSecret(kept(kind, space, name)),
+        "Secret" if is_read => SwarmAction::ReadSecret(stored_object_write(kind, space, name)),
         // All resources, those that are unknown here, nodes and evictions, which drain a node.
-        "" | "Node" | "Pod" => Deed::Write(Verb::UpdateNode(UpdateNode::default())),
-        _ => Deed::Write(kept(kind, space, name)),
+        "" | "Node" | "Pod" => SwarmAction::Write(Verb::UpdateNode(UpdateNode::default())),
+        _ => SwarmAction::Write(stored_object_write(kind, space, name)),
     }
 }
 
 /// Returns the write of a workload; without a name, of any in the namespace.
-fn workload(space: &str, name: &str) -> Verb {
+fn workload_write(space: &str, name: &str) -> Verb {
     let mut spec = ServiceSpec {
         name: match space {
             "" => String::new(),
-            space => names::service(space, name),
+            space => names::service_name(space, name),
         },
         ..ServiceSpec::default()
     };
@@ -109,7 +111,7 @@ fn workload(space: &str, name: &str) -> Verb {
 }
 
 /// Returns the write of the config that holds an object of another kind.
-fn kept(kind: Option<&Kind>, space: &str, name: &str) -> Verb {
+fn stored_object_write(kind: Option<&Kind>, space: &str, name: &str) -> Verb {
     let (kind, is_namespaced) = kind.map_or(("", true), |kind| (kind.kind, kind.is_namespaced));
     let (space, name) = match (is_namespaced, space) {
         (true, "") => ("", ""),
@@ -119,7 +121,7 @@ fn kept(kind: Option<&Kind>, space: &str, name: &str) -> Verb {
     Verb::CreateFile(CreateFile {
         kind: FileKind::Config.into(),
         spec: Some(FileSpec {
-            labels: labels(kind, space, name),
+            labels: config_labels(kind, space, name),
             ..FileSpec::default()
         }),
     })
@@ -131,13 +133,13 @@ mod tests {
 
     use super::*;
 
-    fn asked(verb: &str, resource: &str, part: &str) -> Deed {
+    fn asked(verb: &str, resource: &str, part: &str) -> SwarmAction {
         let group = match resource {
             "deployments" => "apps",
             "*" => "*",
             _ => "",
         };
-        deed(&json!({
+        action_for(&json!({
             "verb": verb, "group": group, "resource": resource, "subresource": part,
             "namespace": "shop", "name": "web",
         }))
@@ -151,9 +153,10 @@ mod tests {
             ("get", "pods", "log"),
             ("list", "configmaps", ""),
         ] {
-            assert_eq!(asked(verb, resource, part), Deed::Read, "{resource}");
+            assert_eq!(asked(verb, resource, part), SwarmAction::Read, "{resource}");
         }
-        let Deed::Write(Verb::CreateService(made)) = asked("patch", "deployments", "scale") else {
+        let SwarmAction::Write(Verb::CreateService(made)) = asked("patch", "deployments", "scale")
+        else {
             panic!("a scale is no write of the workload");
         };
         let spec = made.spec.unwrap();
@@ -162,7 +165,8 @@ mod tests {
             ("shop_web", "shop")
         );
         let of_object = |deed| match deed {
-            Deed::Write(Verb::CreateFile(made)) | Deed::ReadSecret(Verb::CreateFile(made)) => {
+            SwarmAction::Write(Verb::CreateFile(made))
+            | SwarmAction::ReadSecret(Verb::CreateFile(made)) => {
                 let labels = made.spec.unwrap().labels;
                 let label = |key: &str| labels[key].clone();
                 [KUBE_LABEL, KUBE_SPACE_LABEL, KUBE_NAME_LABEL].map(label)
@@ -190,17 +194,17 @@ mod tests {
         ] {
             let is_operators = matches!(
                 asked(verb, resource, part),
-                Deed::Write(Verb::UpdateNode(_))
+                SwarmAction::Write(Verb::UpdateNode(_))
             );
             assert!(is_operators, "{verb} {resource}/{part}");
         }
         assert!(matches!(
             asked("create", "pods", "exec"),
-            Deed::Reach(What::Exec(_))
+            SwarmAction::Reach(What::Exec(_))
         ));
         assert!(matches!(
             asked("get", "pods", "portforward"),
-            Deed::Reach(What::Port(_))
+            SwarmAction::Reach(What::Port(_))
         ));
     }
 }

@@ -8,18 +8,21 @@ use hyper::{Method, Request};
 use serde_json::{Value, json};
 use skep_client::Client;
 use skep_client::engine::Engine;
-use skep_proto::transport::{Behalf, Caller};
+use skep_proto::transport::{Caller, OnBehalfOf};
 use tonic::service::Routes;
 
-use crate::failure::Failure;
-use crate::{discovery, openapi};
-use super::answer::{self, Answer, Outcome, failure, json as answered, refusal, whole};
-use super::list::{self, Recent};
-use super::path::{Page, ResourcePath};
-use super::request::{Call, Target};
-use super::room::{Limits, Room, Share};
+use super::limits::{CapacityPool, Limits, Reservation};
+use super::list::{self, RecentLists};
+use super::path::{ResourcePath, Route};
+use super::request::{ApiRequest, Target};
+use super::response::{
+    self, ApiResult, HttpResponse, buffered_response, error_response, json_response as answered,
+    object_failure,
+};
 use super::state::State;
 use super::{exec, forward, logs, names, ports, review, view, watch, write};
+use crate::failure::Failure;
+use crate::{discovery, openapi};
 
 /// Version of Kubernetes whose API this is like. Clients compare it with their own.
 const VERSION: (&str, &str) = ("1", "35");
@@ -31,7 +34,7 @@ const AUDIT_NAME: &str = "kubernetes";
 pub struct Router {
     client: Arc<Client>,
     engine: Engine,
-    recent: Recent,
+    recent: RecentLists,
     limits: Arc<Limits>,
     /// Identifies the client among those that share the limits.
     identity: String,
@@ -44,7 +47,7 @@ impl Router {
         Arc::new(Self {
             client,
             engine,
-            recent: Recent::default(),
+            recent: RecentLists::default(),
             limits: Arc::default(),
             identity: String::new(),
         })
@@ -52,18 +55,23 @@ impl Router {
 
     /// Returns the API for a client whose rights `client` and `engine` have, and whom `identity` tells
     /// from those with other rights.
-    pub fn seen_by(&self, client: Arc<Client>, engine: Engine, identity: String) -> Arc<Self> {
+    pub fn for_client(&self, client: Arc<Client>, engine: Engine, identity: String) -> Arc<Self> {
         Arc::new(Self {
             client,
             engine,
-            recent: self.recent.of(identity.clone()),
+            recent: self.recent.for_client(identity.clone()),
             limits: self.limits.clone(),
             identity,
         })
     }
 
     /// Returns the API as an authenticated caller sees it; `None` stands for the daemon itself.
-    pub fn for_caller(&self, mut behalf: Option<Behalf>, daemon: Routes, engine: Engine) -> Arc<Self> {
+    pub fn for_caller(
+        &self,
+        mut behalf: Option<OnBehalfOf>,
+        daemon: Routes,
+        engine: Engine,
+    ) -> Arc<Self> {
         let mut identity = String::new();
         if let Some(behalf) = &mut behalf {
             AUDIT_NAME.clone_into(&mut behalf.origin.via);
@@ -76,8 +84,8 @@ impl Router {
                 Caller::Local | Caller::Unknown(_) => format!("local {}", behalf.origin.user),
             };
         }
-        let client = Client::inside_for(behalf, daemon, self.client.timeout());
-        self.seen_by(Arc::new(client), engine, identity)
+        let client = Client::in_process_for(behalf, daemon, self.client.timeout());
+        self.for_client(Arc::new(client), engine, identity)
     }
 
     pub(super) fn client(&self) -> &Arc<Client> {
@@ -85,21 +93,21 @@ impl Router {
     }
 
     /// Reads what a request for a way into a pod needs.
-    pub(super) async fn state_of_pod(&self, place: &ResourcePath) -> Result<State, Failure> {
+    pub(super) async fn read_pod_state(&self, place: &ResourcePath) -> Result<State, Failure> {
         let about = Target {
             kind: place.kind,
             space: place.space.clone(),
             name: place.name.clone(),
         };
         let state = State::read(&self.client, "Pod", &place.space, &place.name).await;
-        state.map_err(|e| failure(e, &about))
+        state.map_err(|e| object_failure(e, &about))
     }
 
     pub(super) fn engine(&self) -> &Engine {
         &self.engine
     }
 
-    pub(super) fn recent(&self) -> &Recent {
+    pub(super) fn recent_lists(&self) -> &RecentLists {
         &self.recent
     }
 
@@ -108,49 +116,47 @@ impl Router {
     }
 
     /// Returns the client's part of one of the limits, which is empty at first.
-    pub(super) fn share(&self, of: &Room) -> Share {
-        of.share(&self.identity)
+    pub(super) fn new_reservation(&self, of: &CapacityPool) -> Reservation {
+        of.new_reservation(&self.identity)
     }
 
     /// Answers a request.
-    pub async fn answer(self: &Arc<Self>, request: Request<Incoming>) -> Answer {
+    pub async fn handle(self: &Arc<Self>, request: Request<Incoming>) -> HttpResponse {
         // Boxed, so that an idle connection's future does not reserve space for it.
         let outcome = Box::pin(self.dispatch(request)).await;
-        outcome.unwrap_or_else(|failure| refusal(&failure))
+        outcome.unwrap_or_else(|failure| error_response(&failure))
     }
 
-    async fn dispatch(self: &Arc<Self>, mut request: Request<Incoming>) -> Outcome {
+    async fn dispatch(self: &Arc<Self>, mut request: Request<Incoming>) -> ApiResult {
         let upgrade = request
             .headers()
             .contains_key(UPGRADE)
             .then(|| hyper::upgrade::on(&mut request));
-        let call = Call::read(request).await?;
-        let page = Page::of(&call.path).ok_or_else(Failure::no_page)?;
-        if let Page::Object(place) = page {
+        let call = ApiRequest::read(request).await?;
+        let page = Route::parse(&call.path).ok_or_else(Failure::no_page)?;
+        if let Route::Object(place) = page {
             return match (&call.method, place.part.as_str()) {
                 (&Method::POST, "") if place.kind.kind == review::KIND => {
-                    review::answer(self.client(), &call).await
+                    review::handle_review(self.client(), &call).await
                 }
                 (_, "exec" | "attach") => exec::open(self, &call, &place, upgrade).await,
                 (_, "portforward") => forward::open(self, &call, &place, upgrade).await,
-                (&Method::GET, "log") => logs::of_pod(self, &call, &place).await,
+                (&Method::GET, "log") => logs::handle_pod_log(self, &call, &place).await,
                 (&Method::GET, "") => self.read(&call, &place).await,
                 _ => self.write(call, place).await,
             };
         }
         if call.method != Method::GET {
-            return Err(Failure::no_method(
-                "API discovery documents are read-only",
-            ));
+            return Err(Failure::no_method("API discovery documents are read-only"));
         }
-        document(page)
+        serve_document(page)
     }
 
     /// Writes in a task of its own, so that the steps of a write are completed even if the client
     /// disconnects.
-    async fn write(self: &Arc<Self>, call: Call, place: ResourcePath) -> Outcome {
+    async fn write(self: &Arc<Self>, call: ApiRequest, place: ResourcePath) -> ApiResult {
         let router = self.clone();
-        let work = tokio::spawn(async move { write::change(&router, &call, place).await });
+        let work = tokio::spawn(async move { write::handle_write(&router, &call, place).await });
         work.await.unwrap_or_else(|error| {
             Err(Failure::new(
                 500,
@@ -160,7 +166,7 @@ impl Router {
         })
     }
 
-    async fn read(self: &Arc<Self>, call: &Call, place: &ResourcePath) -> Outcome {
+    async fn read(self: &Arc<Self>, call: &ApiRequest, place: &ResourcePath) -> ApiResult {
         if !place.kind.verbs.contains(&"get") {
             return Err(Failure::no_method("this resource can only be created"));
         }
@@ -174,48 +180,48 @@ impl Router {
             name: place.name.clone(),
         };
         if place.name.is_empty() {
-            return list::answer(self, call, place).await;
+            return list::handle_list(self, call, place).await;
         }
         let state = State::read(self.client(), kind, space, &place.name).await;
-        let state = state.map_err(|e| failure(e, &about))?;
+        let state = state.map_err(|e| object_failure(e, &about))?;
         let found = view::find(kind, &state, space, &place.name);
         let mut object = found.ok_or_else(|| Failure::not_found(place.kind, &place.name))?;
-        ports::fill(self, call, &mut object).await;
+        ports::add_image_ports(self, call, &mut object).await;
         let object = if call.wants_table() {
-list::tabled(call, kind, &[object], true)
-} else {
-object
-};
+            list::to_table(call, kind, &[object], true)
+        } else {
+            object
+        };
         Ok(answered(200, &object))
     }
 }
 
-fn document(page: Page) -> Outcome {
+fn serve_document(page: Route) -> ApiResult {
     let document = match page {
-        Page::Versions => Some(discovery::versions()),
-        Page::Groups => Some(discovery::groups()),
-        Page::Group(group) => discovery::one_group(&group),
-        Page::Resources(group, version) => discovery::resources(&group, &version),
-        Page::OpenApiIndex => Some(openapi::index(&hash())),
-        Page::OpenApi(path) => openapi::document(&path),
-        Page::OpenApiV2 => return Ok(whole(200, openapi::V2_TYPE, openapi::V2)),
-        Page::Health => return Ok(whole(200, "text/plain", "ok")),
-        Page::Version => Some(version()),
-        Page::Object(_) => None,
+        Route::Versions => Some(discovery::versions()),
+        Route::Groups => Some(discovery::groups()),
+        Route::Group(group) => discovery::one_group(&group),
+        Route::Resources(group, version) => discovery::resources(&group, &version),
+        Route::OpenApiIndex => Some(openapi::index(&documents_hash())),
+        Route::OpenApi(path) => openapi::document(&path),
+        Route::OpenApiV2 => return Ok(buffered_response(200, openapi::V2_TYPE, openapi::V2)),
+        Route::Health => return Ok(buffered_response(200, "text/plain", "ok")),
+        Route::Version => Some(version_info()),
+        Route::Object(_) => None,
     };
     let document = document.ok_or_else(Failure::no_page)?;
-    Ok(answer::json(200, &document))
+    Ok(response::json_response(200, &document))
 }
 
 /// Identifies the documents' content, so that clients read them again after an update.
-fn hash() -> String {
-    names::code(
+fn documents_hash() -> String {
+    names::suffix_from_id(
         &format!("{}{:?}", env!("CARGO_PKG_VERSION"), crate::kinds::KINDS),
         10,
     )
 }
 
-fn version() -> Value {
+fn version_info() -> Value {
     let (major, minor) = VERSION;
     json!({
         "major": major,

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::socket::{self, Message, Reader};
-use crate::spdy::{self, Connection, Event, Opened, Reason};
+use crate::spdy::{self, Connection, Event, OpenedStream, Reason};
 
 /// Maximum concurrent streams of a connection; further ones are refused.
 const STREAMS_MAX: usize = 512;
@@ -26,35 +26,35 @@ const QUIET: Duration = Duration::from_mins(2);
 const PING: u32 = 2;
 
 /// Sending half of a connection, which all its streams share.
-struct Outlet {
+struct FrameWriter {
     to: Mutex<Box<dyn AsyncWrite + Send + Unpin>>,
     /// Whether the frames are sent in WebSocket messages.
     is_tunnel: bool,
 }
 
-impl Outlet {
+impl FrameWriter {
     async fn send(&self, frames: &[u8]) -> Result<()> {
         if self.is_tunnel {
-self.write(&socket::binary(frames)).await
-} else {
-self.write(frames).await
-}
+            self.write(&socket::binary(frames)).await
+        } else {
+            self.write(frames).await
+        }
     }
 
     async fn write(&self, bytes: &[u8]) -> Result<()> {
         let mut to = self.to.lock().await;
-        to.write_all(bytes).await.map_err(broken)?;
-        to.flush().await.map_err(broken)
+        to.write_all(bytes).await.map_err(disconnect_error)?;
+        to.flush().await.map_err(disconnect_error)
     }
 }
 
-fn broken(error: std::io::Error) -> Error {
+fn disconnect_error(error: std::io::Error) -> Error {
     Error::unavailable(format!("the client disconnected: {error}"))
 }
 
 /// A stream that a client has opened.
 pub(super) struct Stream {
-    pub opened: Opened,
+    pub opened: OpenedStream,
     pub from: Input,
     pub to: Output,
     /// Cancelled when the client gives up the stream.
@@ -74,7 +74,7 @@ impl Input {
 /// Sends to the client on a stream.
 pub(super) struct Output {
     stream: u32,
-    outlet: Arc<Outlet>,
+    outlet: Arc<FrameWriter>,
 }
 
 impl Output {
@@ -91,7 +91,7 @@ impl Output {
 }
 
 /// Stream as its connection sees it.
-struct Queue {
+struct StreamQueue {
     data: mpsc::Sender<Option<Bytes>>,
     gone: CancellationToken,
 }
@@ -104,8 +104,8 @@ pub(super) struct Session {
     /// Puts together the WebSocket messages of a tunnel.
     messages: Option<Reader>,
     connection: Connection,
-    streams: BTreeMap<u32, Queue>,
-    outlet: Arc<Outlet>,
+    streams: BTreeMap<u32, StreamQueue>,
+    outlet: Arc<FrameWriter>,
 }
 
 impl Session {
@@ -122,7 +122,7 @@ impl Session {
             messages: is_tunnel.then(Reader::default),
             connection: Connection::default(),
             streams: BTreeMap::new(),
-            outlet: Arc::new(Outlet {
+            outlet: Arc::new(FrameWriter {
                 to: Mutex::new(Box::new(to)),
                 is_tunnel,
             }),
@@ -135,7 +135,7 @@ impl Session {
             let event = self.connection.event();
             match event.map_err(|malformed| Error::invalid("frame", malformed.to_string()))? {
                 Some(Event::Opened(opened)) => {
-                    if let Some(stream) = self.open(opened).await? {
+                    if let Some(stream) = self.open_stream(opened).await? {
                         return Ok(Some(stream));
                     }
                 }
@@ -143,7 +143,7 @@ impl Session {
                     stream,
                     data,
                     is_last,
-                }) => self.pass(stream, data.into(), is_last).await?,
+                }) => self.enqueue_data(stream, data.into(), is_last).await?,
                 Some(Event::Reset(stream)) => {
                     if let Some(queue) = self.streams.remove(&stream) {
                         queue.gone.cancel();
@@ -163,7 +163,7 @@ impl Session {
     }
 
     /// Serves the streams until the client ends the connection, and returns why.
-    pub async fn rest(&mut self) -> Error {
+    pub async fn serve_until_closed(&mut self) -> Error {
         loop {
             match self.next().await {
                 Ok(Some(_)) => {}
@@ -173,7 +173,7 @@ impl Session {
         }
     }
 
-    async fn open(&mut self, opened: Opened) -> Result<Option<Stream>> {
+    async fn open_stream(&mut self, opened: OpenedStream) -> Result<Option<Stream>> {
         self.streams.retain(|_, queue| !queue.data.is_closed());
         if self.streams.len() >= STREAMS_MAX {
             let refusal = spdy::reset(opened.stream, Reason::Refused);
@@ -187,7 +187,7 @@ impl Session {
             let _ = data.try_send(None);
         }
         let gone = CancellationToken::new();
-        let queue = Queue {
+        let queue = StreamQueue {
             data,
             gone: gone.clone(),
         };
@@ -205,19 +205,19 @@ impl Session {
 
     /// Puts data into the stream's queue. While that is full, nothing is read of the connection:
     /// Kubernetes' clients have no other flow control.
-    async fn pass(&mut self, stream: u32, mut data: Bytes, is_last: bool) -> Result<()> {
+    async fn enqueue_data(&mut self, stream: u32, mut data: Bytes, is_last: bool) -> Result<()> {
         let Some(queue) = self.streams.get(&stream) else {
             return Ok(());
         };
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(PIECE_BYTES));
-            push(queue, Some(piece), &self.outlet).await?;
+            push_chunk(queue, Some(piece), &self.outlet).await?;
         }
         if is_last {
-push(queue, None, &self.outlet).await
-} else {
-Ok(())
-}
+            push_chunk(queue, None, &self.outlet).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads what has come from the client.
@@ -225,7 +225,7 @@ Ok(())
         let mut is_asked = false;
         let length = loop {
             match tokio::time::timeout(QUIET, self.from.read(&mut self.buffer)).await {
-                Ok(read) => break read.map_err(broken)?,
+                Ok(read) => break read.map_err(disconnect_error)?,
                 Err(_) if is_asked => {
                     return Err(Error::new(Code::Timeout, "the client is not responding"));
                 }
@@ -254,7 +254,7 @@ Ok(())
     }
 }
 
-async fn push(queue: &Queue, piece: Option<Bytes>, outlet: &Outlet) -> Result<()> {
+async fn push_chunk(queue: &StreamQueue, piece: Option<Bytes>, outlet: &FrameWriter) -> Result<()> {
     loop {
         tokio::select! {
             place = queue.data.reserve() => {

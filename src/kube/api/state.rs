@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
+use skep_client::{Client, term};
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Kind, LoadRequest, LoadResponse, Network, Node, Service, Task};
 use skep_proto::{Code, Result};
-use skep_client::{Client, term};
 
-use crate::kinds;
 use super::claims::{CLAIM, TEMPLATE, Volumes};
-use super::kept::{self, Kept};
+use super::stored::{self, StoredObject};
 use super::{names, quota};
+use crate::kinds;
 
 /// Maximum services whose tasks are asked for by their ids; for more, all tasks are read.
 const SERVICES_MAX: usize = 100;
@@ -33,7 +33,7 @@ pub(super) struct State {
     pub services: Vec<Service>,
     pub tasks: BTreeMap<String, Vec<Task>>,
     pub nodes: BTreeMap<String, Node>,
-    pub kept: Vec<Kept>,
+    pub kept: Vec<StoredObject>,
     pub volumes: Volumes,
     /// Id of the ingress network, whose addresses are no service's own.
     pub ingress: String,
@@ -45,7 +45,7 @@ pub(super) struct State {
 
 /// Objects that are needed for a kind of Kubernetes' API.
 #[derive(Debug, Clone, Copy, Default)]
-struct Needs {
+struct RequiredObjects {
     services: bool,
     tasks: bool,
     nodes: bool,
@@ -56,8 +56,8 @@ struct Needs {
     volumes: bool,
 }
 
-impl Needs {
-    fn of(kind: &str) -> Self {
+impl RequiredObjects {
+    fn for_kind(kind: &str) -> Self {
         let workload = Self {
             services: true,
             tasks: true,
@@ -128,8 +128,8 @@ impl Needs {
 
 /// Returns the kinds of the swarm's objects whose changes may change those of a kind of Kubernetes'
 /// API.
-pub(super) fn sources(kind: &str) -> Vec<Kind> {
-    let needs = Needs::of(kind);
+pub(super) fn source_kinds(kind: &str) -> Vec<Kind> {
+    let needs = RequiredObjects::for_kind(kind);
     let sources = [
         (needs.services, Kind::Service),
         (needs.tasks, Kind::Task),
@@ -144,7 +144,7 @@ pub(super) fn sources(kind: &str) -> Vec<Kind> {
 
 impl State {
     /// Returns about how much memory it takes, without kept objects, bytes.
-    pub fn bytes(&self) -> usize {
+    pub fn estimated_bytes(&self) -> usize {
         // Decoded, fields take about twice as much.
         let one = |length: usize| OBJECT_BYTES + 2 * length;
         let tasks = self.tasks.values().flatten();
@@ -162,18 +162,18 @@ impl State {
     pub async fn read(client: &Client, kind: &str, space: &str, name: &str) -> Result<Self> {
         // First, because what is read later may only be newer.
         let version = client.mark().await?.version;
-        Self::since(version, client, kind, space, name).await
+        Self::read_at_least(version, client, kind, space, name).await
     }
 
     /// Reads as [`Self::read`] does, for callers that know a version that the World has reached.
-    pub async fn since(
+    pub async fn read_at_least(
         version: u64,
         client: &Client,
         kind: &str,
         space: &str,
         name: &str,
     ) -> Result<Self> {
-        let needs = Needs::of(kind);
+        let needs = RequiredObjects::for_kind(kind);
         let read_at_ns = jiff::Timestamp::now().as_nanosecond();
         let mut state = Self {
             version,
@@ -184,25 +184,26 @@ impl State {
             let is_named = !name.is_empty() && !space.is_empty();
             let is_one = is_named && WORKLOADS.contains(&kind);
             if is_one {
-                state.services = one(client, &names::service(space, name)).await?;
+                state.services = find_service(client, &names::service_name(space, name)).await?;
             }
             // A Job may also be a run of a CronJob.
             if !is_one || (kind == "Job" && state.services.is_empty()) {
                 state.services = match kind {
-                    "Namespace" => client.services_in_brief(of_space(name)).await?,
-                    "ServiceAccount" => client.services_in_brief(of_space(space)).await?,
-                    _ => services(client, space).await?,
+                    "Namespace" => client.services_in_brief(namespace_filter(name)).await?,
+                    "ServiceAccount" => client.services_in_brief(namespace_filter(space)).await?,
+                    _ => list_services(client, space).await?,
                 };
             }
             if kind == "Pod" {
                 // A pod's name begins with that of its workload.
                 let services = &mut state.services;
-                services
-                    .retain(|service| name.is_empty() || name.starts_with(names::of(service).1));
+                services.retain(|service| {
+                    name.is_empty() || name.starts_with(names::namespaced_name(service).1)
+                });
             }
         }
         if needs.tasks {
-            for task in tasks(client, &state.services).await? {
+            for task in list_tasks(client, &state.services).await? {
                 let of_service = state.tasks.entry(task.service_id.clone()).or_default();
                 of_service.push(task);
             }
@@ -227,7 +228,7 @@ impl State {
             state.load = client.load(request).await?;
         }
         if needs.kept {
-            state.kept = state.kept_for(client, kind, space, name).await?;
+            state.kept = state.read_stored(client, kind, space, name).await?;
         }
         if kind == quota::KIND && !state.kept.is_empty() {
             let cluster = client.cluster().await?;
@@ -243,51 +244,51 @@ impl State {
     }
 
     /// Reads the kept objects that are needed for those of a kind.
-    async fn kept_for(
+    async fn read_stored(
         &self,
         client: &Client,
         kind: &str,
         space: &str,
         name: &str,
-    ) -> Result<Vec<Kept>> {
+    ) -> Result<Vec<StoredObject>> {
         let wanted = match kind {
             "EndpointSlice" | "Endpoints" => "Service",
             kind => kind,
         };
         if kind == "ServiceAccount" {
             // Each namespace has one from the beginning.
-            let mut all = kept::list(client, Some("Namespace"), None).await?;
+            let mut all = stored::list(client, Some("Namespace"), None).await?;
             let space = Some(space).filter(|space| !space.is_empty());
-            all.extend(kept::list(client, Some(kind), space).await?);
+            all.extend(stored::list(client, Some(kind), space).await?);
             return Ok(all);
         }
         if kind == CLAIM {
             let space = Some(space).filter(|space| !space.is_empty());
             let mut all = match space.filter(|_| !name.is_empty()) {
-                Some(space) => kept::outlines(client, kind, space, name).await?,
-                None => kept::list(client, Some(kind), space).await?,
+                Some(space) => stored::list_outlines(client, kind, space, name).await?,
+                None => stored::list(client, Some(kind), space).await?,
             };
-            all.extend(kept::list(client, Some(TEMPLATE), space).await?);
+            all.extend(stored::list(client, Some(TEMPLATE), space).await?);
             return Ok(all);
         }
-        let is_namespaced = kinds::named(kind).is_none_or(|kind| kind.is_namespaced);
+        let is_namespaced = kinds::find_by_kind(kind).is_none_or(|kind| kind.is_namespaced);
         if !name.is_empty() && wanted == kind && !(is_namespaced && space.is_empty()) {
-            let found = kept::one(client, kind, space, name).await?;
+            let found = stored::get_object(client, kind, space, name).await?;
             // A workload's published ports are a Service of its name unless another one selects it.
             let has_ports = |service: &Service| {
-                names::of(service) == (space, name) && !service.published().is_empty()
+                names::namespaced_name(service) == (space, name) && !service.published().is_empty()
             };
             if found.is_some() || kind != "Service" || !self.services.iter().any(has_ports) {
                 return Ok(found.into_iter().collect());
             }
         }
         let space = Some(space).filter(|space| !space.is_empty());
-        kept::list(client, Some(wanted), space).await
+        stored::list(client, Some(wanted), space).await
     }
 }
 
 /// Lists the tasks of some services.
-async fn tasks(client: &Client, services: &[Service]) -> Result<Vec<Task>> {
+async fn list_tasks(client: &Client, services: &[Service]) -> Result<Vec<Task>> {
     if services.is_empty() {
         return Ok(Vec::new());
     }
@@ -303,7 +304,7 @@ async fn tasks(client: &Client, services: &[Service]) -> Result<Vec<Task>> {
 }
 
 /// Returns an empty list if what was asked for does not exist any more.
-fn or_none<T>(found: Result<Vec<T>>) -> Result<Vec<T>> {
+fn empty_if_not_found<T>(found: Result<Vec<T>>) -> Result<Vec<T>> {
     match found {
         Err(error) if error.code() == Code::NotFound => Ok(Vec::new()),
         found => found,
@@ -311,12 +312,12 @@ fn or_none<T>(found: Result<Vec<T>>) -> Result<Vec<T>> {
 }
 
 /// Returns the service with exactly this name.
-async fn one(client: &Client, name: &str) -> Result<Vec<Service>> {
+async fn find_service(client: &Client, name: &str) -> Result<Vec<Service>> {
     let found = client.service(name).await.map(|service| vec![service]);
     // A reference may also be an id or the beginning of one.
     let mut found = match found {
         Err(error) if error.code() == Code::Ambiguous => Vec::new(),
-        found => or_none(found)?,
+        found => empty_if_not_found(found)?,
     };
     found.retain(|service| service.name() == name);
     Ok(found)
@@ -324,7 +325,7 @@ async fn one(client: &Client, name: &str) -> Result<Vec<Service>> {
 
 /// Returns the conditions on the services of a namespace; those of `default` have no stack, which
 /// cannot be asked for.
-fn of_space(space: &str) -> Vec<FilterTerm> {
+fn namespace_filter(space: &str) -> Vec<FilterTerm> {
     match space {
         "" | names::DEFAULT => Vec::new(),
         space => vec![term("label", &format!("{STACK_LABEL}={space}"))],
@@ -332,8 +333,8 @@ fn of_space(space: &str) -> Vec<FilterTerm> {
 }
 
 /// Lists the services of a namespace; empty: of all.
-pub(super) async fn services(client: &Client, space: &str) -> Result<Vec<Service>> {
-    let mut services = client.services(of_space(space)).await?;
-    services.retain(|service| space.is_empty() || names::of(service).0 == space);
+pub(super) async fn list_services(client: &Client, space: &str) -> Result<Vec<Service>> {
+    let mut services = client.services(namespace_filter(space)).await?;
+    services.retain(|service| space.is_empty() || names::namespaced_name(service).0 == space);
     Ok(services)
 }

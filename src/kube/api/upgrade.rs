@@ -5,8 +5,8 @@ use base64::prelude::BASE64_STANDARD;
 use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue, UPGRADE};
 
+use super::response::{HttpResponse, buffered_response};
 use crate::socket;
-use super::answer::{Answer, whole};
 
 /// Headers with the protocols that a client offers, and that the server has chosen.
 const OF_WEBSOCKETS: HeaderName = HeaderName::from_static("sec-websocket-protocol");
@@ -14,7 +14,7 @@ const OF_SPDY: HeaderName = HeaderName::from_static("x-stream-protocol-version")
 
 /// Protocol of the connection after the upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Carrier {
+pub(super) enum StreamTransport {
     /// WebSocket messages that begin with the number of their stream.
     WebSocket,
     /// SPDY within WebSocket messages.
@@ -23,31 +23,34 @@ pub(super) enum Carrier {
 }
 
 /// A protocol by its name, with what carries it.
-pub(super) type Protocol = (Carrier, &'static str);
+pub(super) type Protocol = (StreamTransport, &'static str);
 
 /// Chooses the first of `known` that the client offers, too; `None` if there is none.
-fn chosen(headers: &HeaderMap, known: &[Protocol]) -> Option<Protocol> {
+fn negotiate_protocol(headers: &HeaderMap, known: &[Protocol]) -> Option<Protocol> {
     let wanted = headers.get(UPGRADE)?.to_str().ok()?;
     let is_spdy = wanted.eq_ignore_ascii_case("SPDY/3.1");
     let offers = headers.get_all(if is_spdy { OF_SPDY } else { OF_WEBSOCKETS });
     let offers = offers.iter().filter_map(|value| value.to_str().ok());
     let offers: Vec<&str> = offers.flat_map(|v| v.split(',')).map(str::trim).collect();
     let fits = |(carrier, name): &&Protocol| {
-        (*carrier == Carrier::Spdy) == is_spdy && offers.contains(name)
+        (*carrier == StreamTransport::Spdy) == is_spdy && offers.contains(name)
     };
     known.iter().find(fits).copied()
 }
 
 /// Returns what carries the streams, and the response after which they begin.
-pub(super) fn switch(headers: &HeaderMap, known: &[Protocol]) -> Option<(Carrier, Answer)> {
-    let (carrier, protocol) = chosen(headers, known)?;
-    let mut answer = whole(101, "text/plain", "");
+pub(super) fn switch_protocols(
+    headers: &HeaderMap,
+    known: &[Protocol],
+) -> Option<(StreamTransport, HttpResponse)> {
+    let (carrier, protocol) = negotiate_protocol(headers, known)?;
+    let mut answer = buffered_response(101, "text/plain", "");
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let fields = answer.headers_mut();
     fields.clear();
     fields.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     let protocol = HeaderValue::from_static(protocol);
-    if carrier == Carrier::Spdy {
+    if carrier == StreamTransport::Spdy {
         fields.insert(UPGRADE, HeaderValue::from_static("SPDY/3.1"));
         fields.insert(OF_SPDY, protocol);
         return Some((carrier, answer));
@@ -68,9 +71,9 @@ mod tests {
     use super::*;
 
     const KNOWN: &[Protocol] = &[
-        (Carrier::WebSocket, "v5"),
-        (Carrier::WebSocket, "v4"),
-        (Carrier::Spdy, "v4"),
+        (StreamTransport::WebSocket, "v5"),
+        (StreamTransport::WebSocket, "v4"),
+        (StreamTransport::Spdy, "v4"),
     ];
 
     fn headers(fields: &[(&'static str, &'static str)]) -> HeaderMap {
@@ -93,17 +96,26 @@ mod tests {
             ("upgrade", "websocket"),
             ("sec-websocket-protocol", "v3, v4"),
         ]);
-        assert_eq!(chosen(&socket, KNOWN), Some((Carrier::WebSocket, "v4")));
+        assert_eq!(
+            negotiate_protocol(&socket, KNOWN),
+            Some((StreamTransport::WebSocket, "v4"))
+        );
         // Older clients send a header for each protocol.
         let spdy = headers(&[
             ("upgrade", "SPDY/3.1"),
             ("x-stream-protocol-version", "v4"),
             ("x-stream-protocol-version", "v3"),
         ]);
-        assert_eq!(chosen(&spdy, KNOWN), Some((Carrier::Spdy, "v4")));
-        assert_eq!(chosen(&spdy, &KNOWN[..2]), None);
-        assert_eq!(chosen(&headers(&[("upgrade", "h2c")]), KNOWN), None);
-        assert_eq!(chosen(&HeaderMap::new(), KNOWN), None);
+        assert_eq!(
+            negotiate_protocol(&spdy, KNOWN),
+            Some((StreamTransport::Spdy, "v4"))
+        );
+        assert_eq!(negotiate_protocol(&spdy, &KNOWN[..2]), None);
+        assert_eq!(
+            negotiate_protocol(&headers(&[("upgrade", "h2c")]), KNOWN),
+            None
+        );
+        assert_eq!(negotiate_protocol(&HeaderMap::new(), KNOWN), None);
     }
 
     #[test]
@@ -114,7 +126,7 @@ mod tests {
             ("sec-websocket-protocol", "v5"),
             ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="),
         ]);
-        let (_, answer) = switch(&asked, KNOWN).unwrap();
+        let (_, answer) = switch_protocols(&asked, KNOWN).unwrap();
         assert_eq!(answer.status(), 101);
         let accept = &answer.headers()["sec-websocket-accept"];
         assert_eq!(accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");

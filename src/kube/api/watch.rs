@@ -5,7 +5,7 @@
 //! There is no queue: the list is read again when the client has taken the last events. `connection`
 //! ends the watch of a client that takes nothing. `room` limits what all watches together remember and read.
 
-mod last;
+mod last_state;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,17 +18,19 @@ use skep_proto::{Code, Error, Result};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Streaming;
 
+use super::limits::{Reservation, too_many_requests};
+use super::list::{
+    ListQuery, ListSnapshot, ObjectFingerprint, object_key, snapshot_bytes, snapshot_of, to_table,
+};
+use super::path::ResourcePath;
+use super::request::ApiRequest;
+use super::response::{self, ApiResult, general_failure};
+use super::router::Router;
+use super::state::source_kinds;
+use super::view::Workload;
 use crate::failure::Failure;
 use crate::text;
-use super::answer::{self, Outcome, general};
-use super::list::{Known, Seen, Selected, key, known, known_bytes, tabled};
-use super::path::ResourcePath;
-use super::request::Call;
-use super::room::{Share, busy};
-use super::router::Router;
-use super::state::sources;
-use super::view::Workload;
-use last::LastStates;
+use last_state::LastStates;
 
 /// Default and maximum duration of a watch; clients then start the next one.
 const DURATION_MAX: Duration = Duration::from_hours(1);
@@ -45,14 +47,14 @@ const UID: &str = "/metadata/uid";
 /// A running watch.
 struct Watch {
     router: Arc<Router>,
-    call: Call,
-    selected: Selected,
+    call: ApiRequest,
+    selected: ListQuery,
     /// Kinds of the swarm's objects that the list is made of.
     sources: Vec<Kind>,
     events: Streaming<Event>,
-    known: Arc<Known>,
+    known: Arc<ListSnapshot>,
     /// Memory for what is known.
-    room: Share,
+    room: Reservation,
     last: LastStates,
     /// Whether the client wants to be told when the present objects are complete.
     is_initial: bool,
@@ -66,18 +68,22 @@ struct Watch {
     next_change: Option<Instant>,
     end: Instant,
     /// Its part of the watches that there may be.
-    _own: Share,
+    _own: Reservation,
 }
 
 /// Answers a watch.
-pub(super) async fn start(router: &Arc<Router>, call: &Call, place: &ResourcePath) -> Outcome {
+pub(super) async fn start(
+    router: &Arc<Router>,
+    call: &ApiRequest,
+    place: &ResourcePath,
+) -> ApiResult {
     let limits = router.limits();
-    let mut own = router.share(&limits.watches);
+    let mut own = router.new_reservation(&limits.watches);
     if !own.resize(1) {
         let why = "too many watches are open on this host or for this client";
-        return Err(busy(why));
+        return Err(too_many_requests(why));
     }
-    let selected = Selected::of(call, place)?;
+    let selected = ListQuery::from_call(call, place)?;
     let is_initial = call.flag("sendInitialEvents");
     let known = match (is_initial, call.get("resourceVersion")) {
         (true, _) | (_, "" | "0") => Arc::default(),
@@ -86,13 +92,13 @@ pub(super) async fn start(router: &Arc<Router>, call: &Call, place: &ResourcePat
                 let why = format!("Invalid value: {text:?}");
                 Failure::invalid(place.kind, "", "resourceVersion", &why)
             })?;
-            match router.recent().get(&selected.key, version) {
+            match router.recent_lists().get(&selected.key, version) {
                 Some(known) => known,
                 // As an event, after which clients list again.
                 None => {
                     let expired = Failure::expired(version).status();
-                    let lines = stream::iter([line("ERROR", &expired)]);
-                    return Ok(answer::stream("application/json", lines));
+                    let lines = stream::iter([encode_event("ERROR", &expired)]);
+                    return Ok(response::streaming_response("application/json", lines));
                 }
             }
         }
@@ -101,7 +107,7 @@ pub(super) async fn start(router: &Arc<Router>, call: &Call, place: &ResourcePat
         .number("timeoutSeconds")?
         .filter(|seconds| *seconds > 0);
     let duration = seconds.map_or(DURATION_MAX, Duration::from_secs);
-    let sources = sources(selected.kind.kind);
+    let sources = source_kinds(selected.kind.kind);
     let request = WatchRequest {
         tasks: sources.contains(&Kind::Task),
         ..WatchRequest::default()
@@ -111,7 +117,7 @@ pub(super) async fn start(router: &Arc<Router>, call: &Call, place: &ResourcePat
         .client()
         .watch(request)
         .await
-        .map_err(|e| general(&e))?;
+        .map_err(|e| general_failure(&e))?;
     let watch = Watch {
         router: router.clone(),
         call: call.clone(),
@@ -119,8 +125,8 @@ pub(super) async fn start(router: &Arc<Router>, call: &Call, place: &ResourcePat
         selected,
         events,
         known,
-        room: router.share(&limits.known),
-        last: LastStates::within(router.share(&limits.last)),
+        room: router.new_reservation(&limits.known),
+        last: LastStates::new(router.new_reservation(&limits.last)),
         is_initial,
         has_columns: false,
         is_first: true,
@@ -136,15 +142,15 @@ pub(super) async fn start(router: &Arc<Router>, call: &Call, place: &ResourcePat
             Ok(Some(lines)) => Some((lines, Some(watch))),
             Ok(None) => None,
             Err(error) => {
-                let status = general(&error).status();
-                Some((line("ERROR", &status), None))
+                let status = general_failure(&error).status();
+                Some((encode_event("ERROR", &status), None))
             }
         }
     });
-    Ok(answer::stream("application/json", lines))
+    Ok(response::streaming_response("application/json", lines))
 }
 
-fn line(kind: &str, object: &Value) -> Bytes {
+fn encode_event(kind: &str, object: &Value) -> Bytes {
     format!("{}\n", json!({"type": kind, "object": object})).into()
 }
 
@@ -155,7 +161,7 @@ impl Watch {
             if !self.is_first {
                 let until = self.next_change.map_or(self.end, |at| at.min(self.end));
                 match timeout_at(until, self.events.message()).await {
-                    Ok(Ok(Some(event))) if self.concerns(&event) => {}
+                    Ok(Ok(Some(event))) if self.is_affected_by(&event) => {}
                     Ok(Ok(Some(_))) => continue,
                     Err(_) if until < self.end => {}
                     // At the timeout, or without the manager; the client starts the next watch.
@@ -173,11 +179,11 @@ impl Watch {
                 continue;
             }
             let limits = self.router.limits().clone();
-            let Ok(turn) = timeout_at(self.end, limits.turn()).await else {
+            let Ok(turn) = timeout_at(self.end, limits.acquire_read_permit()).await else {
                 return Ok(None);
             };
-            let lines = self.read(version).await?;
-            turn.end();
+            let lines = self.read_changes(version).await?;
+            turn.release();
             if is_polled {
                 self.next_change = Some(Instant::now() + POLL);
             }
@@ -188,46 +194,48 @@ impl Watch {
     }
 
     /// Whether the list may differ after an event.
-    fn concerns(&self, event: &Event) -> bool {
+    fn is_affected_by(&self, event: &Event) -> bool {
         event.missed > 0 || self.sources.contains(&event.kind())
     }
 
     /// Reads the list of a World that had this version at least, and returns what has changed.
-    async fn read(&mut self, version: u64) -> Result<Bytes> {
+    async fn read_changes(&mut self, version: u64) -> Result<Bytes> {
         let began = Instant::now();
-        let state = self.selected.state(version, self.router.client()).await?;
+        let state = self
+            .selected
+            .read_state(version, self.router.client())
+            .await?;
         self.next_change = Workload::next_change(self.selected.kind.kind, &state).map(|at_ns| {
             let left = u64::try_from(at_ns.saturating_sub(state.read_at_ns));
             Instant::now() + Duration::from_nanos(left.unwrap_or_default()).min(DURATION_MAX)
         });
         let items = self.selected.objects(&state);
-        let now = known(&items);
-        if !self.room.resize(known_bytes(&now)) {
+        let now = snapshot_of(&items);
+        if !self.room.resize(snapshot_bytes(&now)) {
             let why = "the watches on this host have reached their memory limit";
-            return Err(Error::new(Code::Exhausted, why).hint(
-                "narrow the watch with a selector or a namespace, or use another manager",
-            ));
+            return Err(Error::new(Code::Exhausted, why)
+                .hint("narrow the watch with a selector or a namespace, or use another manager"));
         }
         let mut out = Vec::new();
         for item in &items {
-            let key = key(item);
+            let key = object_key(item);
             let digest = now.get(&key).map(|seen| seen.digest);
             let kind = match self.known.get(&key) {
                 Some(old) if Some(old.digest) == digest => continue,
                 // Another object of the same name: the old one is gone.
-                Some(old) if text(&old.identity(), UID) != text(item, UID) => {
+                Some(old) if text(&old.stub_object(), UID) != text(item, UID) => {
                     let old = self.last_state(&key, old);
-                    self.tell("DELETED", &old, &mut out);
+                    self.write_event("DELETED", &old, &mut out);
                     "ADDED"
                 }
                 Some(_) => "MODIFIED",
                 None => "ADDED",
             };
-            self.tell(kind, item, &mut out);
+            self.write_event(kind, item, &mut out);
         }
         let gone = self.known.iter().filter(|(key, _)| !now.contains_key(key));
         let gone: Vec<Value> = gone.map(|(key, old)| self.last_state(key, old)).collect();
-        self.last.follow(&items, &now);
+        self.last.update(&items, &now);
         drop(items);
         for mut object in gone {
             if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
@@ -236,7 +244,7 @@ impl Watch {
                     json!(state.version.to_string()),
                 );
             }
-            self.tell("DELETED", &object, &mut out);
+            self.write_event("DELETED", &object, &mut out);
         }
         let has_changes = !out.is_empty();
         self.known = now.into();
@@ -250,32 +258,32 @@ impl Watch {
             let kind = self.selected.kind;
             let api = kind.api_version();
             let mark = json!({"kind": kind.kind, "apiVersion": api, "metadata": metadata});
-            out.extend_from_slice(&line("BOOKMARK", &mark));
+            out.extend_from_slice(&encode_event("BOOKMARK", &mark));
             let known = self.known.clone();
-            let recent = self.router.recent();
-            recent.remember_known(&self.selected.key, state.version, known);
+            let recent = self.router.recent_lists();
+            recent.remember_snapshot(&self.selected.key, state.version, known);
         }
         self.next_read = Instant::now() + READ_PAUSE.max(began.elapsed() * READ_PAUSES);
         Ok(out.into())
     }
 
     /// Returns an object as the client is told of its removal.
-    fn last_state(&self, key: &(String, String), old: &Seen) -> Value {
+    fn last_state(&self, key: &(String, String), old: &ObjectFingerprint) -> Value {
         let last = self.last.get(key);
-        last.unwrap_or_else(|| old.identity())
+        last.unwrap_or_else(|| old.stub_object())
     }
 
-    fn tell(&mut self, kind: &str, object: &Value, out: &mut Vec<u8>) {
+    fn write_event(&mut self, kind: &str, object: &Value, out: &mut Vec<u8>) {
         let event = if self.call.wants_table() {
-let is_first = !std::mem::replace(&mut self.has_columns, true);
-                let items = std::slice::from_ref(object);
-                line(
-                    kind,
-                    &tabled(&self.call, self.selected.kind.kind, items, is_first),
-                )
-} else {
-line(kind, object)
-};
+            let is_first = !std::mem::replace(&mut self.has_columns, true);
+            let items = std::slice::from_ref(object);
+            encode_event(
+                kind,
+                &to_table(&self.call, self.selected.kind.kind, items, is_first),
+            )
+        } else {
+            encode_event(kind, object)
+        };
         out.extend_from_slice(&event);
     }
 }

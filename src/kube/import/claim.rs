@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use skep_proto::names::KUBE_DEFAULT_SPACE as DEFAULT;
 use skep_compose::import::units;
+use skep_proto::names::KUBE_DEFAULT_SPACE as DEFAULT;
 
 /// Ends of the sources that name a volume for each pod: by its ordinal plus one, and by its ordinal.
 const SLOT: &str = "{{.Task.Slot}}";
@@ -40,39 +40,46 @@ impl Owner {
 
     /// Returns the source that earlier versions gave a folder. They shortened names, so two owners may
     /// have the same.
-    pub fn earlier(&self, space: &str, folder: &str) -> String {
+    pub fn legacy_source(&self, space: &str, folder: &str) -> String {
         match self {
-            Self::Claim(name) => format!("{space}_{}", units::name(&format!("{name}-{folder}"))),
+            Self::Claim(name) => format!(
+                "{space}_{}",
+                units::sanitize_name(&format!("{name}-{folder}"))
+            ),
             Self::Template { set, name } => {
-                let key = units::name(&format!("{set}-{name}-{folder}"));
+                let key = units::sanitize_name(&format!("{set}-{name}-{folder}"));
                 if space == DEFAULT || key.starts_with(&format!("{space}_")) {
-format!("{key}-{SLOT}")
-} else {
-format!("{space}_{key}-{SLOT}")
-}
+                    format!("{key}-{SLOT}")
+                } else {
+                    format!("{space}_{key}-{SLOT}")
+                }
             }
         }
     }
 
     /// Whether this or an earlier version may have given a folder this source.
-    pub fn may_have(&self, space: &str, folder: &str, source: &str) -> bool {
-        source == self.earlier(space, folder)
-            || (folder.is_empty() && self.candidates(space).iter().any(|own| own == source))
+    pub fn may_have_source(&self, space: &str, folder: &str, source: &str) -> bool {
+        source == self.legacy_source(space, folder)
+            || (folder.is_empty()
+                && self
+                    .candidate_sources(space)
+                    .iter()
+                    .any(|own| own == source))
     }
 
     /// Returns the sources that it can be bound to, the preferred one first.
-    fn candidates(&self, space: &str) -> Vec<String> {
+    fn candidate_sources(&self, space: &str) -> Vec<String> {
         let is_plain = |name: &str| {
-            space.len() <= SPACE_MAX && !name.contains('_') && units::name(name) == name
+            space.len() <= SPACE_MAX && !name.contains('_') && units::sanitize_name(name) == name
         };
         let prefix: String = space.chars().take(SPACE_MAX).chain(['_']).collect();
-        let hashed = |name: &str| hashed(name, &[space, name]);
+        let hashed = |name: &str| hashed_name(name, &[space, name]);
         let mut all = Vec::new();
         match self {
             Self::Claim(name) => {
                 all.extend(is_plain(name).then(|| format!("{prefix}{name}")));
                 // The ordinal stays outside of the hash, so that a StatefulSet can take the claim over.
-                all.push(match numbered(name) {
+                all.push(match split_ordinal(name) {
                     Some((stem, ordinal)) => format!("{prefix}{}-{ordinal}", hashed(stem)),
                     None => format!("{prefix}{}", hashed(name)),
                 });
@@ -81,7 +88,7 @@ format!("{space}_{key}-{SLOT}")
                 let (key, stem) = (format!("{set}-{name}"), self.name());
                 let own = if space == DEFAULT { "" } else { &prefix };
                 all.extend(is_plain(&key).then(|| format!("{own}{key}-{SLOT}")));
-                let key = self::hashed(&key, &[space, set, name]);
+                let key = self::hashed_name(&key, &[space, set, name]);
                 all.push(format!("{own}{key}-{SLOT}"));
                 // For claims that were in use before the StatefulSet.
                 all.extend(is_plain(&stem).then(|| format!("{prefix}{stem}-{INDEX}")));
@@ -96,7 +103,7 @@ format!("{space}_{key}-{SLOT}")
         match (self, other) {
             (Self::Claim(claim), template @ Self::Template { .. })
             | (template @ Self::Template { .. }, Self::Claim(claim)) => {
-                numbered(claim).is_some_and(|(stem, _)| stem == template.name())
+                split_ordinal(claim).is_some_and(|(stem, _)| stem == template.name())
             }
             _ => self == other,
         }
@@ -104,61 +111,64 @@ format!("{space}_{key}-{SLOT}")
 }
 
 /// Returns the beginning of a name, a dot, and a hash of `identity`.
-pub(super) fn hashed(name: &str, identity: &[&str]) -> String {
+pub(super) fn hashed_name(name: &str, identity: &[&str]) -> String {
     let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
     for part in identity {
         hash.update(format!("{}:{part}", part.len()).as_bytes());
     }
     let hash = hash.finish();
     let hex = hash.as_ref().iter().take(12).map(|b| format!("{b:02x}"));
-    format!("{}.{}", units::name(name), hex.collect::<String>())
+    format!("{}.{}", units::sanitize_name(name), hex.collect::<String>())
 }
 
 /// Splits a name such as `data-db-0`.
-fn numbered(name: &str) -> Option<(&str, u32)> {
+fn split_ordinal(name: &str) -> Option<(&str, u32)> {
     let (stem, digits) = name.rsplit_once('-')?;
     let number: u32 = digits.parse().ok()?;
     (number.to_string() == digits).then_some((stem, number))
 }
 
 /// Returns the folder that a `subPath` names; empty for the whole volume.
-pub fn folder(sub_path: &str) -> String {
+pub fn sub_path_folder(sub_path: &str) -> String {
     let parts = sub_path.split('/').filter(|part| !["", "."].contains(part));
     parts.collect::<Vec<_>>().join("/")
 }
 
 /// Returns what the names of all volumes of a source begin with.
-pub fn prefix(source: &str) -> &str {
+pub fn volume_prefix(source: &str) -> &str {
     source.split_once("{{").map_or(source, |(start, _)| start)
 }
 
 /// Returns the volume that a source names for the pod with this ordinal.
-pub fn volume(source: &str, ordinal: u32) -> String {
+pub fn volume_name(source: &str, ordinal: u32) -> String {
     let source = source.replace(SLOT, &(u64::from(ordinal) + 1).to_string());
     source.replace(INDEX, &ordinal.to_string())
 }
 
 /// Returns the ordinal of the pod for which a template's source names this volume.
-pub fn ordinal(source: &str, name: &str) -> Option<u32> {
-    let (_, number) = numbered(name)?;
+pub fn volume_ordinal(source: &str, name: &str) -> Option<u32> {
+    let (_, number) = split_ordinal(name)?;
     let ordinal = number.checked_sub(source.ends_with(SLOT).into())?;
-    (volume(source, ordinal) == name).then_some(ordinal)
+    (volume_name(source, ordinal) == name).then_some(ordinal)
 }
 
 /// How a source ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum SourceSuffix {
     Plain,
     Number(u32),
     EachPod,
 }
 
-fn split(source: &str) -> (String, End) {
+fn split_suffix(source: &str) -> (String, SourceSuffix) {
     let of_pods = source.strip_suffix(SLOT).or(source.strip_suffix(INDEX));
-    let (stem, end) = match (of_pods.and_then(|s| s.strip_suffix('-')), numbered(source)) {
-        (Some(stem), _) => (stem, End::EachPod),
-        (None, Some((stem, number))) => (stem, End::Number(number)),
-        (None, None) => (source, End::Plain),
+    let (stem, end) = match (
+        of_pods.and_then(|s| s.strip_suffix('-')),
+        split_ordinal(source),
+    ) {
+        (Some(stem), _) => (stem, SourceSuffix::EachPod),
+        (None, Some((stem, number))) => (stem, SourceSuffix::Number(number)),
+        (None, None) => (source, SourceSuffix::Plain),
     };
     (stem.to_owned(), end)
 }
@@ -168,7 +178,7 @@ fn split(source: &str) -> (String, End) {
 pub struct Bindings {
     space: String,
     sources: BTreeMap<Owner, Sources>,
-    owners: BTreeMap<(String, End), BTreeSet<Owner>>,
+    owners: BTreeMap<(String, SourceSuffix), BTreeSet<Owner>>,
     /// By [`Owner::name`]. If two have the same, the claims of that name are those of the first.
     templates: BTreeMap<String, Owner>,
 }
@@ -190,7 +200,7 @@ impl Bindings {
         sources
             .entry(folder.into())
             .or_insert_with(|| source.into());
-        let owners = self.owners.entry(split(source)).or_default();
+        let owners = self.owners.entry(split_suffix(source)).or_default();
         owners.insert(owner.clone());
         if let Owner::Template { .. } = owner {
             let first = self.templates.entry(owner.name());
@@ -199,42 +209,45 @@ impl Bindings {
     }
 
     /// Iterates over all owners, with what was recorded for them.
-    pub fn all(&self) -> impl Iterator<Item = (&Owner, &Sources)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&Owner, &Sources)> {
         self.sources.iter()
     }
 
     /// Returns what was recorded for an owner itself.
-    pub fn own(&self, owner: &Owner) -> Sources {
+    pub fn recorded_sources(&self, owner: &Owner) -> Sources {
         self.sources.get(owner).cloned().unwrap_or_default()
     }
 
     /// Returns the template that a claim has its name from, and the ordinal of its pod.
     pub fn template_of(&self, claim: &str) -> Option<(&Owner, u32)> {
-        let (stem, ordinal) = numbered(claim)?;
+        let (stem, ordinal) = split_ordinal(claim)?;
         Some((self.templates.get(stem)?, ordinal))
     }
 
     /// Returns the sources that an owner's mounts get: for a claim of a StatefulSet, its pod's volumes.
-    pub fn of(&self, owner: &Owner) -> Sources {
+    pub fn effective_sources(&self, owner: &Owner) -> Sources {
         let Owner::Claim(claim) = owner else {
-            return self.own(owner);
+            return self.recorded_sources(owner);
         };
         let Some((template, ordinal)) = self.template_of(claim) else {
-            return self.own(owner);
+            return self.recorded_sources(owner);
         };
-        let sources = self.own(template).into_iter();
-        let volumes = sources.map(|(folder, source)| (folder, volume(&source, ordinal)));
+        let sources = self.recorded_sources(template).into_iter();
+        let volumes = sources.map(|(folder, source)| (folder, volume_name(&source, ordinal)));
         volumes.collect()
     }
 
     /// Returns another owner that has a volume of this source.
-    pub fn rival(&self, owner: &Owner, source: &str) -> Option<&Owner> {
-        let (stem, end) = split(source);
+    pub fn conflicting_owner(&self, owner: &Owner, source: &str) -> Option<&Owner> {
+        let (stem, end) = split_suffix(source);
         let between = |from, to| self.owners.range((stem.clone(), from)..=(stem.clone(), to));
         let overlapping = match end {
-            End::Plain => vec![between(end, end)],
-            End::Number(_) => vec![between(end, end), between(End::EachPod, End::EachPod)],
-            End::EachPod => vec![between(End::Number(0), end)],
+            SourceSuffix::Plain => vec![between(end, end)],
+            SourceSuffix::Number(_) => vec![
+                between(end, end),
+                between(SourceSuffix::EachPod, SourceSuffix::EachPod),
+            ],
+            SourceSuffix::EachPod => vec![between(SourceSuffix::Number(0), end)],
         };
         let mut owners = overlapping.into_iter().flatten().flat_map(|(_, all)| all);
         owners.find(|other| !owner.is_related(other))
@@ -244,28 +257,37 @@ impl Bindings {
     /// over the volumes of claims with its name for which `is_used` holds: `None` if no source names
     /// all of these.
     pub fn bind(&mut self, owner: &Owner, is_used: impl Fn(&str) -> bool) -> Option<String> {
-        self.of(owner)
+        self.effective_sources(owner)
             .remove("")
-            .or_else(|| self.choose(owner, is_used))
+            .or_else(|| self.bind_own_volume(owner, is_used))
     }
 
     /// Like [`Self::bind`], but gives a claim a volume of its own even while a StatefulSet's takes its place.
-    pub fn choose(&mut self, owner: &Owner, is_used: impl Fn(&str) -> bool) -> Option<String> {
-        if let Some(source) = self.own(owner).remove("") {
+    pub fn bind_own_volume(
+        &mut self,
+        owner: &Owner,
+        is_used: impl Fn(&str) -> bool,
+    ) -> Option<String> {
+        if let Some(source) = self.recorded_sources(owner).remove("") {
             return Some(source);
         }
-        let mut used = self.named_after(owner);
+        let mut used = self.claims_named_after(owner);
         used.retain(|(_, name)| is_used(name));
-        let source = owner.candidates(&self.space).into_iter().find(|source| {
-            self.rival(owner, source).is_none()
-                && used.iter().all(|(at, name)| volume(source, *at) == *name)
-        })?;
+        let source = owner
+            .candidate_sources(&self.space)
+            .into_iter()
+            .find(|source| {
+                self.conflicting_owner(owner, source).is_none()
+                    && used
+                        .iter()
+                        .all(|(at, name)| volume_name(source, *at) == *name)
+            })?;
         self.insert(owner, "", &source);
         Some(source)
     }
 
     /// Returns the ordinals and volumes of the claims that a new template takes over.
-    fn named_after(&self, owner: &Owner) -> Vec<(u32, &str)> {
+    fn claims_named_after(&self, owner: &Owner) -> Vec<(u32, &str)> {
         let stem = owner.name();
         if matches!(owner, Owner::Claim(_)) || self.templates.contains_key(&stem) {
             return Vec::new();
@@ -274,7 +296,7 @@ impl Bindings {
         let range = Owner::Claim(format!("{stem}-"))..Owner::Claim(format!("{stem}."));
         let claims = self.sources.range(range).filter_map(|(claim, sources)| {
             let name = claim.name();
-            let (_, ordinal) = numbered(&name).filter(|(own, _)| *own == stem)?;
+            let (_, ordinal) = split_ordinal(&name).filter(|(own, _)| *own == stem)?;
             Some((ordinal, sources.get("")?.as_str()))
         });
         claims.collect()
@@ -338,7 +360,7 @@ mod tests {
         let long = "d".repeat(200);
         let owners = [claim(&format!("{long}-db-1")), template("db", &long)];
         let sources = bound("shop", &owners);
-        assert_eq!(sources[0], volume(&sources[1], 1));
+        assert_eq!(sources[0], volume_name(&sources[1], 1));
     }
 
     /// Names that are likely to be confused: the same few parts, joined in all ways, some very long.
@@ -371,14 +393,14 @@ mod tests {
             for (space, owner) in &owners {
                 let bindings = spaces.entry(space).or_insert_with(|| Bindings::new(space));
                 let Some(source) = bindings.bind(owner, |_| true) else {
-                    prop_assert!(!bindings.named_after(owner).is_empty());
+                    prop_assert!(!bindings.claims_named_after(owner).is_empty());
                     continue;
                 };
                 prop_assert_eq!(bindings.bind(owner, |_| true), Some(source.clone()));
                 prop_assert!(space == DEFAULT || space.len() > SPACE_MAX
                     || source.starts_with(&format!("{space}_")), "{}", source);
                 for ordinal in [0, 1, 2, u32::MAX] {
-                    let volume = volume(&source, ordinal);
+                    let volume = volume_name(&source, ordinal);
                     prop_assert!(volume.len() <= NAME_BYTES_MAX);
                     let name = match owner {
                         Owner::Claim(name) => name.clone(),

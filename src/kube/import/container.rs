@@ -1,18 +1,18 @@
 //! Containers: command, environment, resources, security context and health check.
 
-use skep_proto::Result;
 use skep_compose::import::file::{Check, Gpus, Service, Text};
 use skep_compose::import::{probe, units};
+use skep_proto::Result;
 
 use super::Import;
-use super::pod::Common;
+use super::pod::PodContext;
 use super::types::{Container, Probe, Resources, Security};
 
 impl Import {
     /// Converts a container into `service`.
-    pub(super) fn container(
+    pub(super) fn convert_container(
         &mut self,
-        common: &Common<'_>,
+        common: &PodContext<'_>,
         container: &Container,
         service: &mut Service,
     ) -> Result<()> {
@@ -23,24 +23,24 @@ impl Import {
         let length = labels.clone().map(|(k, v)| k.len() + v.len()).sum();
         common.allowance.take(length)?;
         service.labels = labels.map(|(k, v)| (k.clone(), v.into())).collect();
-        let environment = self.environment(common, container)?;
-        let mut words = |words: &[skep_compose::import::read::Word]| -> Result<Vec<Text>> {
+        let environment = self.convert_environment(common, container)?;
+        let mut words = |words: &[skep_compose::import::read::ScalarString]| -> Result<Vec<Text>> {
             let mut texts = Vec::new();
             for word in words {
-                let (text, unknown) = environment.word(word)?;
+                let (text, unknown) = environment.expand_argument(word)?;
                 texts.push(text);
                 for name in unknown {
                     let text = format!(
                         "$({name}) in a command is not filled in: let a shell read the variable"
                     );
-                    self.remarks.say(who, text);
+                    self.remarks.add(who, text);
                 }
             }
             Ok(texts)
         };
         service.entrypoint = words(&container.command)?;
         service.command = words(&container.args)?;
-        service.environment = environment.texts();
+        service.environment = environment.to_map();
         service.working_dir = (&container.working_dir).into();
         service.stdin_open = *container.stdin;
         service.tty = *container.tty;
@@ -52,14 +52,14 @@ impl Import {
                 service.publish_at(&port.host_ip, target, published, protocol, "host");
             }
         }
-        self.resources(who, &container.resources, service);
-        self.security(common, &container.security_context, service);
-        self.mounts(common, container, service)?;
-        self.health(who, container, service);
+        self.convert_resources(who, &container.resources, service);
+        self.convert_security(common, &container.security_context, service);
+        self.convert_mounts(common, container, service)?;
+        self.convert_probes(who, container, service);
         Ok(())
     }
 
-    fn resources(&mut self, who: &str, of: &Resources, service: &mut Service) {
+    fn convert_resources(&mut self, who: &str, of: &Resources, service: &mut Service) {
         let kept = &mut service.deploy.resources;
         // As in Kubernetes, a request defaults to its limit.
         let mut asked = of.limits.clone();
@@ -69,15 +69,17 @@ impl Import {
             (&mut kept.reservations, &asked),
         ] {
             for (kind, word) in words {
-                let Some(amount) = units::quantity(word) else {
-                    self.remarks
-                        .say(who, format!("{kind}: {word} is left out: it is not a valid quantity"));
+                let Some(amount) = units::parse_quantity(word) else {
+                    self.remarks.add(
+                        who,
+                        format!("{kind}: {word} is left out: it is not a valid quantity"),
+                    );
                     continue;
                 };
                 match kind.as_str() {
                     _ if amount <= 0.0 => {}
-                    "cpu" => amounts.cpus = units::cpus(amount),
-                    "memory" => amounts.memory = units::bytes(amount),
+                    "cpu" => amounts.cpus = units::format_cpus(amount),
+                    "memory" => amounts.memory = units::format_bytes(amount),
                     _ => {}
                 }
             }
@@ -88,7 +90,10 @@ impl Import {
                 "nvidia.com/gpu" => {
                     kept.reservations.devices = vec![Gpus {
                         capabilities: vec!["gpu".into()],
-                        count: units::quantity(word).unwrap_or(1.0).ceil().to_string(),
+                        count: units::parse_quantity(word)
+                            .unwrap_or(1.0)
+                            .ceil()
+                            .to_string(),
                     }]
                 }
                 kind => {
@@ -96,20 +101,20 @@ impl Import {
                         "resources {kind} are left out: there are CPUs, memory and \
                                         GPUs, and generic_resources that nodes are said to have"
                     );
-                    self.remarks.say(who, text);
+                    self.remarks.add(who, text);
                 }
             }
         }
     }
 
-    fn security(&mut self, common: &Common<'_>, own: &Security, service: &mut Service) {
+    fn convert_security(&mut self, common: &PodContext<'_>, own: &Security, service: &mut Service) {
         let all = &common.pod.spec.security_context;
         let user = own.run_as_user.or(*all.run_as_user);
         let group = own.run_as_group.or(*all.run_as_group);
         if user.is_some_and(|user| user != 0) {
             // What this would check is certain.
-            all.run_as_non_root.settle();
-            own.run_as_non_root.settle();
+            all.run_as_non_root.mark_handled();
+            own.run_as_non_root.mark_handled();
         }
         service.user = match (user, group) {
             (Some(user), Some(group)) => format!("{user}:{group}").into(),
@@ -119,7 +124,7 @@ impl Import {
                     "runAsGroup {group} is left out: a group requires a user; set user: \
                      \"UID:{group}\" with the image's UID"
                 );
-                self.remarks.say(common.who, text);
+                self.remarks.add(common.who, text);
                 Text::default()
             }
             (None, None) => Text::default(),
@@ -128,7 +133,7 @@ impl Import {
         if *own.privileged {
             let text = "runs only on nodes that allow privileged containers: skep node update --allow \
                  privileged NODE";
-            self.remarks.say(common.who, text);
+            self.remarks.add(common.who, text);
         }
         service.read_only = *own.read_only_root_filesystem;
         service.cap_add = own.capabilities.add.iter().map(Text::from).collect();
@@ -144,7 +149,7 @@ impl Import {
             "Unconfined" => service.security_opt.push("seccomp=unconfined".into()),
             "Localhost" => {
                 let text = "its seccomp profile is left out: set seccomp=FILE in security_opt";
-                self.remarks.say(common.who, text);
+                self.remarks.add(common.who, text);
             }
             _ => {}
         }
@@ -152,7 +157,7 @@ impl Import {
 
     /// Converts a probe to the health check. The liveness probe is preferred, because it decides
     /// about restarts.
-    fn health(&mut self, who: &str, container: &Container, service: &mut Service) {
+    fn convert_probes(&mut self, who: &str, container: &Container, service: &mut Service) {
         let alive = container.liveness_probe.as_ref();
         let ready = container.readiness_probe.as_ref();
         let Some(probe) = alive.or(ready).or(container.startup_probe.as_ref()) else {
@@ -163,16 +168,16 @@ impl Import {
             named.map_or_else(|| word.parse().ok(), |p| Some(*p.container_port))
         };
         let test_of = |probe: &Probe| match (&probe.exec, &probe.http_get, &probe.tcp_socket) {
-            (Some(exec), ..) => Some(probe::program(&exec.command)),
+            (Some(exec), ..) => Some(probe::exec_check(&exec.command)),
             (_, Some(get), _) => port(&get.port).map(|port| {
                 let scheme = if get.scheme.is_empty() {
                     "http"
                 } else {
                     &*get.scheme
                 };
-                probe::http(scheme, port, &get.path)
+                probe::http_check(scheme, port, &get.path)
             }),
-            (_, _, Some(socket)) => port(&socket.port).map(probe::tcp),
+            (_, _, Some(socket)) => port(&socket.port).map(probe::tcp_check),
             _ => None,
         };
         let test = test_of(probe);
@@ -183,24 +188,25 @@ impl Import {
                 .as_ref()
                 .is_some_and(|other| !std::ptr::eq(other, probe))
             {
-                other.settle();
+                other.mark_handled();
             }
         }
         let Some(test) = test else {
             let text = "its probe is left out: write a healthcheck that the container can run";
-            return self.remarks.say(who, text);
+            return self.remarks.add(who, text);
         };
         let get = probe.http_get.as_ref();
         if get.is_some_and(|get| probe::is_https(&get.scheme)) {
-            self.remarks.say(who, probe::OF_HTTPS);
+            self.remarks.add(who, probe::OF_HTTPS);
         }
         if alive.is_some() && is_other {
             let text = "its readinessProbe is left out: by one healthcheck, the livenessProbe, a \
                         task is given connections and found to be alive";
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         } else if alive.is_none() {
-            let text = "its readinessProbe becomes its healthcheck: a task that fails it is replaced";
-            self.remarks.say(who, text);
+            let text =
+                "its readinessProbe becomes its healthcheck: a task that fails it is replaced";
+            self.remarks.add(who, text);
         }
         let starting = container.startup_probe.as_ref().map_or(0, |p: &Probe| {
             let times = p.failure_threshold.unwrap_or(3);
@@ -209,12 +215,12 @@ impl Import {
         let wait = probe.initial_delay_seconds.max(starting);
         service.healthcheck = Some(Check {
             test,
-            interval: units::seconds(probe.period_seconds.unwrap_or(10).max(1)),
-            timeout: units::seconds(probe.timeout_seconds.unwrap_or(1).max(1)),
+            interval: units::format_seconds(probe.period_seconds.unwrap_or(10).max(1)),
+            timeout: units::format_seconds(probe.timeout_seconds.unwrap_or(1).max(1)),
             retries: probe.failure_threshold.unwrap_or(3).clamp(1, 1000),
             start_period: match wait {
                 ..=0 => String::new(),
-                wait => units::seconds(wait),
+                wait => units::format_seconds(wait),
             },
         });
     }

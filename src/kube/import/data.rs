@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use skep_proto::{Error, Result};
 use skep_compose::import::units;
+use skep_proto::{Error, Result};
 
 use super::claim;
 use super::types::Data;
@@ -28,7 +28,7 @@ pub enum Kind {
 
 impl Kind {
     /// Returns the name of the kind in Kubernetes.
-    pub fn word(self) -> &'static str {
+    pub fn kind_name(self) -> &'static str {
         match self {
             Self::Config => "ConfigMap",
             Self::Secret => "Secret",
@@ -38,14 +38,14 @@ impl Kind {
 
 /// All ConfigMaps and Secrets of a manifest.
 #[derive(Debug, Default)]
-pub struct Shelf {
+pub struct DataStore {
     kept: BTreeMap<(Kind, String), Rc<Contents>>,
     used: BTreeSet<(Kind, String)>,
 }
 
-impl Shelf {
+impl DataStore {
     /// Stores the contents of a ConfigMap or Secret.
-    pub fn put(&mut self, kind: &str, who: &str, data: Data) -> Result<()> {
+    pub fn insert(&mut self, kind: &str, who: &str, data: Data) -> Result<()> {
         let kind = match kind {
             "Secret" => Kind::Secret,
             _ => Kind::Config,
@@ -54,14 +54,14 @@ impl Shelf {
         let is_encoded = kind == Kind::Secret;
         for (key, value) in data.data {
             let value = if is_encoded {
-decoded(who, &key, &value)?
-} else {
-value.as_bytes().to_vec()
-};
+                decode_base64(who, &key, &value)?
+            } else {
+                value.as_bytes().to_vec()
+            };
             contents.insert(key, value);
         }
         for (key, value) in data.binary_data {
-            contents.insert(key.clone(), decoded(who, &key, &value)?);
+            contents.insert(key.clone(), decode_base64(who, &key, &value)?);
         }
         for (key, value) in data.string_data {
             contents.insert(key, value.as_bytes().to_vec());
@@ -80,10 +80,10 @@ value.as_bytes().to_vec()
     }
 
     /// Returns the ConfigMaps and Secrets that were never used.
-    pub fn unused(&self) -> Vec<String> {
+    pub fn unused_objects(&self) -> Vec<String> {
         let unused = self.kept.keys().filter(|key| !self.used.contains(key));
         unused
-            .map(|(kind, name)| format!("{} {name}", kind.word()))
+            .map(|(kind, name)| format!("{} {name}", kind.kind_name()))
             .collect()
     }
 }
@@ -94,17 +94,18 @@ value.as_bytes().to_vec()
 pub fn unique_name(space: &str, object: &str, key: &str) -> Option<String> {
     let plain = format!("{object}-{key}");
     // Names of secrets and configs ignore case.
-    if plain.matches('-').count() == 1 && units::name(&plain) == plain.to_ascii_lowercase() {
+    if plain.matches('-').count() == 1 && units::sanitize_name(&plain) == plain.to_ascii_lowercase()
+    {
         return None;
     }
-    let hashed = claim::hashed(&plain, &[object, key]);
+    let hashed = claim::hashed_name(&plain, &[object, key]);
     let (stem, hash) = hashed.split_once('.')?;
     let room = FILE_NAME_LEN_MAX.checked_sub(space.len() + HASH_LEN + "_.".len())?;
     let stem = stem.get(..room).unwrap_or(stem);
     Some(format!("{stem}.{}", hash.get(..HASH_LEN)?))
 }
 
-fn decoded(who: &str, key: &str, value: &str) -> Result<Vec<u8>> {
+fn decode_base64(who: &str, key: &str, value: &str) -> Result<Vec<u8>> {
     let value: String = value.split_whitespace().collect();
     STANDARD
         .decode(value)

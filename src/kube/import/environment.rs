@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use skep_proto::Result;
 use skep_compose::import::file::Text;
+use skep_proto::Result;
 
 use super::Import;
-use super::allowance::Allowance;
+use super::budget::ByteBudget;
 use super::data::Kind;
-use super::pod::Common;
-use super::types::{Container, KeyRef, Meta, Source, Variables, Words};
+use super::pod::PodContext;
+use super::types::{Container, KeyRef, Meta, Source, StringMap, Variables};
 
 /// Value of a variable as written to the stack file, and its literal value if that is known before
 /// the container runs.
@@ -21,15 +21,15 @@ struct Variable {
 }
 
 impl Variable {
-    fn plain(text: &str) -> Self {
+    fn from_literal(text: &str) -> Self {
         Self {
-            text: Text::of_environment(text),
+            text: Text::from_env_value(text),
             plain: Some(text.to_owned()),
         }
     }
 
     /// Creates a variable's value from a Go template that the worker expands.
-    fn template(text: &str) -> Self {
+    fn from_template(text: &str) -> Self {
         Self {
             text: text.into(),
             plain: None,
@@ -41,11 +41,11 @@ impl Variable {
 #[derive(Debug)]
 pub struct Environment<'a> {
     known: BTreeMap<String, Variable>,
-    allowance: &'a Allowance<'a>,
+    allowance: &'a ByteBudget<'a>,
 }
 
 impl<'a> Environment<'a> {
-    fn new(allowance: &'a Allowance<'a>) -> Self {
+    fn new(allowance: &'a ByteBudget<'a>) -> Self {
         Self {
             known: BTreeMap::new(),
             allowance,
@@ -53,7 +53,7 @@ impl<'a> Environment<'a> {
     }
 
     /// Returns the variables for the service's `environment`.
-    pub fn texts(&self) -> BTreeMap<String, Text> {
+    pub fn to_map(&self) -> BTreeMap<String, Text> {
         let known = self.known.iter();
         known
             .map(|(name, value)| (name.clone(), value.text.clone()))
@@ -61,13 +61,13 @@ impl<'a> Environment<'a> {
     }
 
     /// Expands the variables in an argument; also returns the names that cannot be expanded.
-    pub fn word(&self, text: &str) -> Result<(Text, Vec<String>)> {
+    pub fn expand_argument(&self, text: &str) -> Result<(Text, Vec<String>)> {
         let mut out = String::new();
         let mut unknown = Vec::new();
-        for piece in pieces(text) {
+        for piece in split_references(text) {
             let next: Cow<'_, str> = match &piece {
-                Piece::Text(text) => text.into(),
-                Piece::Name(name) => match self.known.get(name).and_then(|k| k.plain.as_ref()) {
+                Segment::Text(text) => text.into(),
+                Segment::Name(name) => match self.known.get(name).and_then(|k| k.plain.as_ref()) {
                     Some(value) => value.into(),
                     None => {
                         unknown.push(name.clone());
@@ -85,14 +85,14 @@ impl<'a> Environment<'a> {
         self.known.insert(name.to_owned(), value);
     }
 
-    fn value(&self, text: &str) -> Result<Variable> {
-        let mut made = Variable::plain("");
-        for piece in pieces(text) {
+    fn expand_value(&self, text: &str) -> Result<Variable> {
+        let mut made = Variable::from_literal("");
+        for piece in split_references(text) {
             let next = match &piece {
-                Piece::Text(text) => Cow::Owned(Variable::plain(text)),
-                Piece::Name(name) => match self.known.get(name) {
+                Segment::Text(text) => Cow::Owned(Variable::from_literal(text)),
+                Segment::Name(name) => match self.known.get(name) {
                     Some(value) => Cow::Borrowed(value),
-                    None => Cow::Owned(Variable::plain(&format!("$({name})"))),
+                    None => Cow::Owned(Variable::from_literal(&format!("$({name})"))),
                 },
             };
             self.allowance.take(next.text.as_str().len())?;
@@ -103,13 +103,13 @@ impl<'a> Environment<'a> {
     }
 }
 
-enum Piece {
+enum Segment {
     Text(String),
     Name(String),
 }
 
 /// Splits a text at `$(NAME)`; `$$` is a literal dollar sign, and any other one stays as it is.
-fn pieces(text: &str) -> Vec<Piece> {
+fn split_references(text: &str) -> Vec<Segment> {
     let mut pieces = Vec::new();
     let mut plain = String::new();
     let mut rest = text;
@@ -124,8 +124,8 @@ fn pieces(text: &str) -> Vec<Piece> {
             plain.push('$');
             rest = after;
         } else if let Some((name, after)) = name {
-            pieces.push(Piece::Text(std::mem::take(&mut plain)));
-            pieces.push(Piece::Name(name.to_owned()));
+            pieces.push(Segment::Text(std::mem::take(&mut plain)));
+            pieces.push(Segment::Name(name.to_owned()));
             rest = after;
         } else {
             plain.push('$');
@@ -133,27 +133,27 @@ fn pieces(text: &str) -> Vec<Piece> {
         }
     }
     plain.push_str(rest);
-    pieces.push(Piece::Text(plain));
+    pieces.push(Segment::Text(plain));
     pieces
 }
 
 impl Import {
     /// Converts the variables of a container. Its pod supplies names and labels for field references.
-    pub(super) fn environment<'a>(
+    pub(super) fn convert_environment<'a>(
         &mut self,
-        common: &'a Common<'_>,
+        common: &'a PodContext<'_>,
         of: &Container,
     ) -> Result<Environment<'a>> {
         let (who, pod) = (common.who, &common.pod.metadata);
         let mut environment = Environment::new(&common.allowance);
         for from in &of.env_from {
-            self.all_of(who, from, &mut environment)?;
+            self.convert_env_from(who, from, &mut environment)?;
         }
         for variable in &of.env {
             let value = match &variable.value_from {
-                None => Some(environment.value(&variable.value)?),
+                None => Some(environment.expand_value(&variable.value)?),
                 Some(source) => {
-                    let found = self.value_from(who, pod, &variable.name, source);
+                    let found = self.convert_value_from(who, pod, &variable.name, source);
                     let text = found.as_ref().map_or("", |found| found.text.as_str());
                     common.allowance.take(text.len())?;
                     found
@@ -166,7 +166,7 @@ impl Import {
                     let text = "variables refer to services as NAME.NAMESPACE.svc: such names resolve to \
                          services in the stack NAMESPACE, and only for tasks on that stack's \
                          network";
-                    self.remarks.say(who, text);
+                    self.remarks.add(who, text);
                 }
                 environment.set(&variable.name, value);
             }
@@ -174,7 +174,12 @@ impl Import {
         Ok(environment)
     }
 
-    fn all_of(&mut self, who: &str, from: &Variables, into: &mut Environment<'_>) -> Result<()> {
+    fn convert_env_from(
+        &mut self,
+        who: &str,
+        from: &Variables,
+        into: &mut Environment<'_>,
+    ) -> Result<()> {
         let found = [
             (Kind::Config, &from.config_map_ref),
             (Kind::Secret, &from.secret_ref),
@@ -185,10 +190,10 @@ impl Import {
                 if !*named.optional {
                     let text = format!(
                         "{} {} is not in the file: add its values to environment",
-                        kind.word(),
+                        kind.kind_name(),
                         named.name
                     );
-                    self.remarks.say(who, text);
+                    self.remarks.add(who, text);
                 }
                 continue;
             };
@@ -196,22 +201,31 @@ impl Import {
                 let length = from.prefix.len() + key.len() + value.len();
                 into.allowance.take(length)?;
                 let name = format!("{}{key}", from.prefix);
-                into.set(&name, Variable::plain(&String::from_utf8_lossy(value)));
+                into.set(
+                    &name,
+                    Variable::from_literal(&String::from_utf8_lossy(value)),
+                );
             }
             self.note_secret(who, kind);
         }
         Ok(())
     }
 
-    fn value_from(&mut self, who: &str, pod: &Meta, name: &str, from: &Source) -> Option<Variable> {
+    fn convert_value_from(
+        &mut self,
+        who: &str,
+        pod: &Meta,
+        name: &str,
+        from: &Source,
+    ) -> Option<Variable> {
         if let Some(field) = &from.field_ref {
-            let made = field_of(pod, &field.field_path);
+            let made = resolve_field_ref(pod, &field.field_path);
             if made.is_none() {
                 let text = format!(
                     "the variable {name} is left out: no placeholder stands for {}",
                     field.field_path
                 );
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
             return made;
         }
@@ -220,14 +234,20 @@ impl Import {
             (_, Some(key)) => (Kind::Secret, key),
             _ => return None,
         };
-        self.value_of(who, name, kind, key)
+        self.resolve_key_ref(who, name, kind, key)
     }
 
-    fn value_of(&mut self, who: &str, name: &str, kind: Kind, key: &KeyRef) -> Option<Variable> {
+    fn resolve_key_ref(
+        &mut self,
+        who: &str,
+        name: &str,
+        kind: Kind,
+        key: &KeyRef,
+    ) -> Option<Variable> {
         let contents = self.shelf.get(kind, &key.name);
         let found = contents.as_ref().and_then(|c| c.get(&*key.key));
         if let Some(value) = found {
-            let value = Variable::plain(&String::from_utf8_lossy(value));
+            let value = Variable::from_literal(&String::from_utf8_lossy(value));
             self.note_secret(who, kind);
             return Some(value);
         }
@@ -237,12 +257,12 @@ impl Import {
         let text = Text::variable(name);
         let remark = format!(
             "{} {} has no {} in the file: give it as {} when you deploy",
-            kind.word(),
+            kind.kind_name(),
             key.name,
             key.key,
             text.as_str()
         );
-        self.remarks.say(who, remark);
+        self.remarks.add(who, remark);
         Some(Variable { text, plain: None })
     }
 
@@ -250,14 +270,15 @@ impl Import {
         if kind == Kind::Secret {
             let text = "environment has secrets in it, which skep service inspect shows: as files \
                         (secrets:) nobody sees them";
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
     }
 }
 
 /// Resolves a field reference of the downward API.
-fn field_of(pod: &Meta, path: &str) -> Option<Variable> {
-    let of = |words: &Words, key: &str| words.get(key).map(|value| Variable::plain(value));
+fn resolve_field_ref(pod: &Meta, path: &str) -> Option<Variable> {
+    let of =
+        |words: &StringMap, key: &str| words.get(key).map(|value| Variable::from_literal(value));
     let keyed = |scope: &str| path.strip_prefix(scope)?.strip_suffix("']");
     if let Some(key) = keyed("metadata.labels['") {
         return of(&pod.labels, key);
@@ -266,12 +287,12 @@ fn field_of(pod: &Meta, path: &str) -> Option<Variable> {
         return of(&pod.annotations, key);
     }
     Some(match path {
-        "metadata.name" => Variable::template("{{.Task.Name}}"),
-        "metadata.uid" => Variable::template("{{.Task.ID}}"),
-        "spec.nodeName" => Variable::template("{{.Node.Hostname}}"),
+        "metadata.name" => Variable::from_template("{{.Task.Name}}"),
+        "metadata.uid" => Variable::from_template("{{.Task.ID}}"),
+        "spec.nodeName" => Variable::from_template("{{.Node.Hostname}}"),
         "metadata.namespace" => match &*pod.namespace {
-            "" => Variable::plain("default"),
-            space => Variable::plain(space),
+            "" => Variable::from_literal("default"),
+            space => Variable::from_literal(space),
         },
         _ => return None,
     })
@@ -283,27 +304,29 @@ mod tests {
 
     #[test]
     fn variables_stand_in_others_and_in_commands() {
-        let allowance = Allowance::new("Pod p");
+        let allowance = ByteBudget::new("Pod p");
         let mut environment = Environment::new(&allowance);
-        environment.set("A", environment.value("one").unwrap());
-        environment.set("ID", Variable::template("{{.Task.ID}}"));
-        let value = environment.value("$(A)/$$(A)/$(NO)/$5 {{x}} $(ID)");
+        environment.set("A", environment.expand_value("one").unwrap());
+        environment.set("ID", Variable::from_template("{{.Task.ID}}"));
+        let value = environment.expand_value("$(A)/$$(A)/$(NO)/$5 {{x}} $(ID)");
         environment.set("B", value.unwrap());
         assert_eq!(
-            environment.texts()["B"].as_str(),
+            environment.to_map()["B"].as_str(),
             "one/$$(A)/$$(NO)/$$5 {{\"{{\"}}x}} {{.Task.ID}}"
         );
-        let (word, unknown) = environment.word("-a=$(A) $(ID) {{y}} $(A $(").unwrap();
+        let (word, unknown) = environment
+            .expand_argument("-a=$(A) $(ID) {{y}} $(A $(")
+            .unwrap();
         assert_eq!(word.as_str(), "-a=one $$(ID) {{y}} $$(A $$(");
         assert_eq!(unknown, ["ID"]);
     }
 
     #[test]
     fn variables_that_double_each_other_are_refused() {
-        let allowance = Allowance::new("Pod p");
+        let allowance = ByteBudget::new("Pod p");
         let mut environment = Environment::new(&allowance);
-        environment.set("A", environment.value("0123456789abcdef").unwrap());
-        let refused = (0..40).find_map(|_| match environment.value("$(A)$(A)") {
+        environment.set("A", environment.expand_value("0123456789abcdef").unwrap());
+        let refused = (0..40).find_map(|_| match environment.expand_value("$(A)$(A)") {
             Ok(value) => {
                 environment.set("A", value);
                 None
@@ -312,6 +335,9 @@ mod tests {
         });
         assert_eq!(refused.unwrap().field, "Pod p");
         let words = "$(A)".repeat(40);
-        assert!(environment.word(&words).is_err(), "arguments count as well");
+        assert!(
+            environment.expand_argument(&words).is_err(),
+            "arguments count as well"
+        );
     }
 }

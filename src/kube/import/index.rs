@@ -3,23 +3,23 @@
 
 use std::collections::BTreeMap;
 
+use super::types::StringMap;
+use super::{ConvertedWorkload, Import};
 use crate::by_label::ByLabel;
 use crate::selector::Labels;
-use super::types::Words;
-use super::{ConvertedWorkload, Import};
 
 /// Places of workloads in [`Import::made`].
-pub struct Index {
+pub struct WorkloadIndex {
     by_label: ByLabel<usize>,
     /// By kind and name.
     by_name: BTreeMap<(String, String), usize>,
 }
 
-impl Index {
-    fn of(made: &[ConvertedWorkload]) -> Self {
+impl WorkloadIndex {
+    fn new(made: &[ConvertedWorkload]) -> Self {
         let (mut by_label, mut by_name) = (ByLabel::default(), BTreeMap::new());
         for (place, workload) in made.iter().enumerate() {
-            by_label.add(texts(&workload.labels), place);
+            by_label.add(label_pairs(&workload.labels), place);
             let name = (workload.kind.clone(), workload.name.clone());
             by_name.entry(name).or_insert(place);
         }
@@ -27,29 +27,33 @@ impl Index {
     }
 }
 
-fn texts(labels: &Words) -> impl Iterator<Item = (&str, &str)> {
+fn label_pairs(labels: &StringMap) -> impl Iterator<Item = (&str, &str)> {
     labels.iter().map(|(key, value)| (key.as_str(), &**value))
 }
 
 impl Import {
     /// Returns the places of the first `most` workloads that `fits` accepts. `labels` only narrow the
     /// search: `fits` has to check them, and may accept no workload without them.
-    pub(super) fn with_labels(
+    pub(super) fn find_by_labels(
         &mut self,
-        labels: &Words,
+        labels: &StringMap,
         fits: impl Fn(&ConvertedWorkload) -> bool,
         most: usize,
     ) -> Vec<usize> {
-        let index = self.index.get_or_insert_with(|| Index::of(&self.made));
-        let wanted: Labels = texts(labels).collect();
-        let near = index.by_label.near(&wanted).copied();
+        let index = self
+            .index
+            .get_or_insert_with(|| WorkloadIndex::new(&self.made));
+        let wanted: Labels = label_pairs(labels).collect();
+        let near = index.by_label.candidates(&wanted).copied();
         let found = near.filter(|place| self.made.get(*place).is_some_and(&fits));
         found.take(most).collect()
     }
 
     /// Returns the workload of this kind and name.
-    pub(super) fn of_name(&mut self, kind: &str, name: &str) -> Option<&ConvertedWorkload> {
-        let index = self.index.get_or_insert_with(|| Index::of(&self.made));
+    pub(super) fn find_by_name(&mut self, kind: &str, name: &str) -> Option<&ConvertedWorkload> {
+        let index = self
+            .index
+            .get_or_insert_with(|| WorkloadIndex::new(&self.made));
         let place = index.by_name.get(&(kind.to_owned(), name.to_owned()))?;
         self.made.get(*place)
     }

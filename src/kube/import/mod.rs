@@ -1,7 +1,7 @@
 //! Import of Kubernetes manifests: workloads become services; the objects around them become their
 //! ports, aliases, files and replica counts.
 
-mod allowance;
+mod budget;
 pub(crate) mod claim;
 mod container;
 mod data;
@@ -20,18 +20,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use skep_proto::names::KUBE_DEFAULT_SPACE;
-use skep_proto::{Error, Result};
 use skep_compose::import::Imported;
 use skep_compose::import::file::File;
 use skep_compose::import::read;
 use skep_compose::import::remarks::Remarks;
+use skep_proto::names::KUBE_DEFAULT_SPACE;
+use skep_proto::{Error, Result};
 
 use crate::selector;
-use data::Shelf;
-use types::{ContainerPort, Meta, Words};
+use data::DataStore;
+use types::{ContainerPort, Meta, StringMap};
 pub use unsupported_keys::UNSUPPORTED_KEYS;
-use unsupported_keys::instead;
+use unsupported_keys::advice_for_kind;
 
 /// Maximum nesting depth of `List` objects.
 const DEPTH_MAX: usize = 8;
@@ -53,7 +53,7 @@ struct ConvertedWorkload {
     who: String,
     kind: String,
     name: String,
-    labels: Words,
+    labels: StringMap,
     /// Services with their ports; the first one has the workload's name.
     services: Vec<(String, Vec<ContainerPort>)>,
     /// Headless Kubernetes Services that select it: each remark's name, and its own.
@@ -67,8 +67,8 @@ struct ConvertedWorkload {
 struct Import {
     file: File,
     remarks: Remarks,
-    objects: read::Objects,
-    shelf: Shelf,
+    objects: read::ObjectReader,
+    shelf: DataStore,
     /// Whether the stack has other parts, whose names this import cannot see.
     is_partial: bool,
     /// Namespace of the objects; `None` if they have several.
@@ -79,28 +79,30 @@ struct Import {
     volume_keys: BTreeMap<String, String>,
     made: Vec<ConvertedWorkload>,
     /// Index of `made`; `None` until all workloads are converted.
-    index: Option<index::Index>,
+    index: Option<index::WorkloadIndex>,
     /// Where a port of a service's address leads, by the service and the port with its protocol.
     leads: BTreeMap<(String, String), String>,
     /// Service that has each published port; `None` until all workloads are converted.
-    published: Option<service::Published>,
+    published: Option<service::PortOwners>,
 }
 
 /// Converts a manifest to a stack.
 pub fn import(text: &str) -> Result<Imported> {
-    let documents = read::documents(text).map_err(|error| if text.contains("{{") {
-error.hint("render the templates first: helm template … | skep import kube -")
-} else {
-error
-})?;
+    let documents = read::parse_documents(text).map_err(|error| {
+        if text.contains("{{") {
+            error.hint("render the templates first: helm template … | skep import kube -")
+        } else {
+            error
+        }
+    })?;
     let mut objects = Vec::new();
     for document in documents {
-        flatten(document, &mut objects, 0)?;
+        flatten_lists(document, &mut objects, 0)?;
     }
     for object in &objects {
         let selector = object.pointer("/spec/selector").unwrap_or(&Value::Null);
         selector::check_size(selector).map_err(|why| {
-            let who = [word(object, "/kind"), word(object, "/metadata/name")].join(" ");
+            let who = [text_at(object, "/kind"), text_at(object, "/metadata/name")].join(" ");
             Error::invalid(who, format!("its selector {why}"))
         })?;
     }
@@ -108,7 +110,7 @@ error
 }
 
 /// Converts one workload, with the objects around it, to a part of its namespace's stack.
-pub fn for_api(objects: Vec<Value>) -> Result<Imported> {
+pub fn import_for_api(objects: Vec<Value>) -> Result<Imported> {
     let import = Import {
         is_partial: true,
         ..Import::default()
@@ -117,7 +119,7 @@ pub fn for_api(objects: Vec<Value>) -> Result<Imported> {
 }
 
 fn convert(mut import: Import, mut objects: Vec<Value>) -> Result<Imported> {
-    import.name(&objects);
+    import.set_stack_name(&objects);
     import.bind_templates(&objects);
     // Imports data first, then workloads, then the objects that refer to both.
     let is_data = |kind: &str| ["ConfigMap", "Secret"].contains(&kind);
@@ -126,9 +128,9 @@ fn convert(mut import: Import, mut objects: Vec<Value>) -> Result<Imported> {
         kind if WORKLOADS.contains(&kind) => 1,
         _ => 2,
     };
-    objects.sort_by_key(|object| rank(word(object, "/kind")));
+    objects.sort_by_key(|object| rank(text_at(object, "/kind")));
     for object in &objects {
-        import.object(object)?;
+        import.convert_object(object)?;
     }
     import.finish();
     Ok(Imported {
@@ -137,8 +139,8 @@ fn convert(mut import: Import, mut objects: Vec<Value>) -> Result<Imported> {
     })
 }
 
-fn flatten(document: Value, objects: &mut Vec<Value>, depth: usize) -> Result<()> {
-    let kind = word(&document, "/kind");
+fn flatten_lists(document: Value, objects: &mut Vec<Value>, depth: usize) -> Result<()> {
+    let kind = text_at(&document, "/kind");
     if kind.is_empty() {
         return Err(Error::invalid(
             "FILE",
@@ -154,54 +156,55 @@ fn flatten(document: Value, objects: &mut Vec<Value>, depth: usize) -> Result<()
         && let Some(Value::Array(items)) = list.remove("items")
     {
         for item in items {
-            flatten(item, objects, depth + 1)?;
+            flatten_lists(item, objects, depth + 1)?;
         }
     }
     Ok(())
 }
 
-fn word<'a>(value: &'a Value, pointer: &str) -> &'a str {
+fn text_at<'a>(value: &'a Value, pointer: &str) -> &'a str {
     let found = value.pointer(pointer).and_then(Value::as_str);
     found.unwrap_or_default()
 }
 
 impl Import {
     /// Names the stack after the objects' namespace.
-    fn name(&mut self, objects: &[Value]) {
-        let spaces = objects.iter().map(|o| word(o, "/metadata/namespace"));
+    fn set_stack_name(&mut self, objects: &[Value]) {
+        let spaces = objects.iter().map(|o| text_at(o, "/metadata/namespace"));
         let spaces: BTreeSet<&str> = spaces.filter(|s| !s.is_empty()).collect();
         let mut names = spaces.iter();
         match (names.next(), names.next()) {
             (Some(&"default") | None, None) => self.space = Some(KUBE_DEFAULT_SPACE.to_owned()),
             (Some(one), None) => {
                 self.space = Some((*one).to_owned());
-                self.file.name = skep_compose::import::units::name(one).to_ascii_lowercase();
+                self.file.name =
+                    skep_compose::import::units::sanitize_name(one).to_ascii_lowercase();
             }
             _ => {
                 let all: Vec<&str> = spaces.into_iter().collect();
                 let text = "are merged into one stack: import them separately to keep them apart";
                 self.remarks
-                    .say(&format!("namespaces {}", all.join(" and ")), text);
+                    .add(&format!("namespaces {}", all.join(" and ")), text);
             }
         }
     }
 
-    fn object(&mut self, object: &Value) -> Result<()> {
-        let kind = word(object, "/kind");
-        let name = word(object, "/metadata/name");
+    fn convert_object(&mut self, object: &Value) -> Result<()> {
+        let kind = text_at(object, "/kind");
+        let name = text_at(object, "/metadata/name");
         let who = format!("{kind} {name}");
-        if WORKLOADS.contains(&kind) && self.is_elsewhen(&who, object) {
+        if WORKLOADS.contains(&kind) && self.is_skipped_hook(&who, object) {
             return Ok(());
         }
         match kind {
             "ConfigMap" | "Secret" => {
-                let data: types::Data = self.read(object, &who)?;
-                data.metadata.labels.settle();
-                self.annotations(&who, &data.metadata);
-                self.shelf.put(kind, &who, data)
+                let data: types::Data = self.read_object(object, &who)?;
+                data.metadata.labels.mark_handled();
+                self.report_annotations(&who, &data.metadata);
+                self.shelf.insert(kind, &who, data)
             }
             "Pod" => {
-                let pod: types::Pod = self.read(object, &who)?;
+                let pod: types::Pod = self.read_object(object, &who)?;
                 let workload = types::Workload {
                     metadata: pod.metadata.clone(),
                     spec: types::WorkloadSpec {
@@ -209,74 +212,74 @@ impl Import {
                         ..types::WorkloadSpec::default()
                     },
                 };
-                self.workload(kind, &who, workload)
+                self.convert_workload(kind, &who, workload)
             }
             kind if WORKLOADS.contains(&kind) => {
-                let workload = self.read(object, &who)?;
-                self.workload(kind, &who, workload)
+                let workload = self.read_object(object, &who)?;
+                self.convert_workload(kind, &who, workload)
             }
             "Service" => {
-                let service: types::Service = self.read(object, &who)?;
-                service.metadata.labels.settle();
-                self.annotations(&who, &service.metadata);
-                self.service(&who, &service);
+                let service: types::Service = self.read_object(object, &who)?;
+                service.metadata.labels.mark_handled();
+                self.report_annotations(&who, &service.metadata);
+                self.convert_service(&who, &service);
                 Ok(())
             }
             "HorizontalPodAutoscaler" => {
-                let autoscaler: types::Autoscaler = self.read(object, &who)?;
-                autoscaler.metadata.labels.settle();
-                self.annotations(&who, &autoscaler.metadata);
-                self.autoscaler(&who, &autoscaler);
+                let autoscaler: types::Autoscaler = self.read_object(object, &who)?;
+                autoscaler.metadata.labels.mark_handled();
+                self.report_annotations(&who, &autoscaler.metadata);
+                self.convert_autoscaler(&who, &autoscaler);
                 Ok(())
             }
             "PodDisruptionBudget" => {
-                let budget: types::Budget = self.read(object, &who)?;
-                budget.metadata.labels.settle();
-                self.annotations(&who, &budget.metadata);
-                self.budget(&who, &budget);
+                let budget: types::Budget = self.read_object(object, &who)?;
+                budget.metadata.labels.mark_handled();
+                self.report_annotations(&who, &budget.metadata);
+                self.convert_disruption_budget(&who, &budget);
                 Ok(())
             }
             "PersistentVolumeClaim" => {
                 let text = "is a volume on the node of its first task: its size, class and access \
                             modes have no effect";
-                self.remarks.say(&who, text);
+                self.remarks.add(&who, text);
                 Ok(())
             }
             kind => {
                 self.remarks
-                    .say(&who, format!("is left out: {}", instead(kind)));
+                    .add(&who, format!("is left out: {}", advice_for_kind(kind)));
                 Ok(())
             }
         }
     }
 
-    fn read<T: DeserializeOwned>(&mut self, object: &Value, who: &str) -> Result<T> {
+    fn read_object<T: DeserializeOwned>(&mut self, object: &Value, who: &str) -> Result<T> {
         self.objects.read(object, who)
     }
 
     /// Whether a Helm hook runs only at other times than an install or upgrade.
-    fn is_elsewhen(&mut self, who: &str, object: &Value) -> bool {
-        let when = word(object, "/metadata/annotations/helm.sh~1hook");
+    fn is_skipped_hook(&mut self, who: &str, object: &Value) -> bool {
+        let when = text_at(object, "/metadata/annotations/helm.sh~1hook");
         if when.is_empty() {
             return false;
         }
         let deploys = ["pre-install", "post-install", "pre-upgrade", "post-upgrade"];
         let is_elsewhen = !when.split(',').any(|w| deploys.contains(&w.trim()));
         let text = if is_elsewhen {
-format!("is left out: it is a Helm hook that runs at {when}, not on deploy")
-} else {
-format!(
+            format!("is left out: it is a Helm hook that runs at {when}, not on deploy")
+        } else {
+            format!(
                 "is a Helm hook that runs at {when}: here it runs when the stack is deployed; \
                  services that must wait for it need depends_on"
             )
-};
-        self.remarks.say(who, text);
+        };
+        self.remarks.add(who, text);
         is_elsewhen
     }
 
     /// Reports annotations that are left out, because some of them configure a controller.
-    fn annotations(&mut self, who: &str, meta: &Meta) {
-        meta.annotations.settle();
+    fn report_annotations(&mut self, who: &str, meta: &Meta) {
+        meta.annotations.mark_handled();
         let own = |key: &str| {
             let domain = key.split('/').next().unwrap_or_default();
             domain.ends_with("kubernetes.io") || domain.ends_with("helm.sh")
@@ -286,19 +289,18 @@ format!(
         if !names.is_empty() {
             let text = "annotations are left out, nobody here reads them";
             self.remarks
-                .say(who, format!("{text}: {}", names.join(", ")));
+                .add(who, format!("{text}: {}", names.join(", ")));
         }
     }
 
     fn finish(&mut self) {
-        self.headless();
-        std::mem::take(&mut self.objects).tell(UNSUPPORTED_KEYS, &mut self.remarks);
-        for who in self.shelf.unused() {
-            self.remarks
-                .say(&who, "is left out: no container uses it");
+        self.apply_headless_names();
+        std::mem::take(&mut self.objects).report_unused_keys(UNSUPPORTED_KEYS, &mut self.remarks);
+        for who in self.shelf.unused_objects() {
+            self.remarks.add(&who, "is left out: no container uses it");
         }
         if !self.file.secrets.is_empty() {
-            self.remarks.say(
+            self.remarks.add(
                 "secrets",
                 "are in the file in clear, as they were before: keep it as safe",
             );

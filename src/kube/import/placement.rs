@@ -3,24 +3,24 @@
 use skep_compose::import::file::{Placement, Preference, Service};
 
 use super::Import;
-use super::types::{Expression, Pod, Selector, Words};
+use super::types::{Expression, Pod, Selector, StringMap};
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Whether the label marks a control-plane node, which is a manager here.
-fn is_role(key: &str) -> bool {
+fn is_control_plane_label(key: &str) -> bool {
     let role = key.strip_prefix("node-role.kubernetes.io/");
     role.is_some_and(|role| ["control-plane", "master"].contains(&role))
 }
 
 /// Returns a label's key without its domain.
-fn short(key: &str) -> &str {
+fn strip_domain(key: &str) -> &str {
     key.rsplit('/').next().unwrap_or(key)
 }
 
 impl Selector {
     /// Whether the selector matches these labels.
-    pub fn selects(&self, labels: &Words) -> bool {
+    pub fn selects(&self, labels: &StringMap) -> bool {
         let has = |(key, value): (&String, _)| labels.get(key) == Some(value);
         let meets = |expression: &Expression| {
             let value = labels.get(&*expression.key);
@@ -40,7 +40,7 @@ impl Selector {
 
 impl Import {
     /// Converts the scheduling rules of a pod.
-    pub(super) fn placement(&mut self, who: &str, pod: &Pod, service: &mut Service) {
+    pub(super) fn convert_placement(&mut self, who: &str, pod: &Pod, service: &mut Service) {
         let spec = &pod.spec;
         let placement = &mut service.deploy.placement;
         if !spec.node_name.is_empty() {
@@ -48,35 +48,34 @@ impl Import {
             placement.constraints.push(constraint.into());
         }
         for (key, value) in &spec.node_selector {
-            self.constraint(who, key, "==", value, placement);
+            self.add_constraint(who, key, "==", value, placement);
         }
         let required = &spec.affinity.node_affinity.required.node_selector_terms;
         match required.as_slice() {
             [] => {}
             [term] => {
                 for expression in &term.match_expressions {
-                    self.expression(who, expression, placement);
+                    self.convert_expression(who, expression, placement);
                 }
             }
             _ => {
                 let text = "its node affinity is left out: it has alternatives, but constraints must all \
                      match; give the nodes a common label instead";
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
         }
         for term in &spec.affinity.pod_anti_affinity.required {
             let is_own = term.label_selector.selects(&pod.metadata.labels);
             // Omits the selector from the report, because a remark covers those of other workloads.
-            term.label_selector.settle();
+            term.label_selector.mark_handled();
             if !is_own {
-                let text =
-                    "its anti-affinity to other workloads is left out: list their services in \
+                let text = "its anti-affinity to other workloads is left out: list their services in \
                      x-skep.anti_affinity";
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             } else if *term.topology_key == *HOSTNAME {
                 placement.max_replicas_per_node = Some(1);
             } else {
-                let label = self.label(who, &term.topology_key, "VALUE");
+                let label = self.require_node_label(who, &term.topology_key, "VALUE");
                 let rule = format!("@node.labels.{label}").into();
                 service.skep.anti_affinity.push(rule);
             }
@@ -84,7 +83,7 @@ impl Import {
         for spread in &spec.topology_spread_constraints {
             // The scheduler spreads tasks over nodes by default.
             if *spread.topology_key != *HOSTNAME {
-                let label = self.label(who, &spread.topology_key, "VALUE");
+                let label = self.require_node_label(who, &spread.topology_key, "VALUE");
                 placement.preferences.push(Preference {
                     spread: format!("node.labels.{label}").into(),
                 });
@@ -92,33 +91,38 @@ impl Import {
             if *spread.when_unsatisfiable == *"DoNotSchedule" {
                 let text = "is spread as evenly as possible, but still runs if an even spread is \
                      impossible";
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
         }
     }
 
-    fn expression(&mut self, who: &str, expression: &Expression, placement: &mut Placement) {
+    fn convert_expression(
+        &mut self,
+        who: &str,
+        expression: &Expression,
+        placement: &mut Placement,
+    ) {
         let key = &*expression.key;
         match (&*expression.operator, expression.values.as_slice()) {
-            ("In", [value]) => self.constraint(who, key, "==", value, placement),
+            ("In", [value]) => self.add_constraint(who, key, "==", value, placement),
             ("NotIn", values) => {
                 for value in values {
-                    self.constraint(who, key, "!=", value, placement);
+                    self.add_constraint(who, key, "!=", value, placement);
                 }
             }
-            ("Exists", _) => self.constraint(who, key, "==", "", placement),
-            ("DoesNotExist", _) => self.constraint(who, key, "!=", "", placement),
+            ("Exists", _) => self.add_constraint(who, key, "==", "", placement),
+            ("DoesNotExist", _) => self.add_constraint(who, key, "!=", "", placement),
             (operator, _) => {
                 let text = format!(
                     "the node affinity on {key} ({operator}) is left out: a constraint can only \
                      compare against one value"
                 );
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
         }
     }
 
-    fn constraint(
+    fn add_constraint(
         &mut self,
         who: &str,
         key: &str,
@@ -132,11 +136,11 @@ impl Import {
             HOSTNAME => format!("node.hostname{operator}{value}"),
             "kubernetes.io/os" => format!("node.platform.os{operator}{value}"),
             "kubernetes.io/arch" => format!("node.platform.arch{operator}{value}"),
-            key if is_role(key) => format!("node.role{operator}manager"),
+            key if is_control_plane_label(key) => format!("node.role{operator}manager"),
             // Nodes without the label meet this as well, so nobody has to set it.
-            key if operator == "!=" => format!("node.labels.{}!={value}", short(key)),
+            key if operator == "!=" => format!("node.labels.{}!={value}", strip_domain(key)),
             _ => {
-                let label = self.label(who, key, value);
+                let label = self.require_node_label(who, key, value);
                 format!("node.labels.{label}{operator}{value}")
             }
         };
@@ -144,13 +148,13 @@ impl Import {
     }
 
     /// Returns the label's key without its domain, which constraints do not allow.
-    fn label(&mut self, who: &str, key: &str, value: &str) -> String {
-        let short = short(key);
+    fn require_node_label(&mut self, who: &str, key: &str, value: &str) -> String {
+        let short = strip_domain(key);
         let text = format!(
             "requires the node label {short}={value}: skep node update --label-add \
              {short}={value} NODE"
         );
-        self.remarks.say(who, text);
+        self.remarks.add(who, text);
         short.to_owned()
     }
 }

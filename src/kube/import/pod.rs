@@ -2,34 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use skep_proto::Result;
 use skep_compose::import::file::{Dependency, Service, Text};
 use skep_compose::import::units;
+use skep_proto::Result;
 
 use super::Import;
-use super::allowance::Allowance;
+use super::budget::ByteBudget;
 use super::types::{Container, ContainerPort, Pod};
-use super::volume::Volumes;
+use super::volume::PodVolumes;
 
 /// Default termination grace period of Kubernetes, seconds.
 const GRACE_PERIOD: i64 = 30;
 
 /// Context that all containers of a pod share.
-pub struct Common<'a> {
+pub struct PodContext<'a> {
     /// Name of the workload in remarks.
     pub who: &'a str,
     /// Pod that the containers belong to.
     pub pod: &'a Pod,
     /// Volumes of the pod.
-    pub volumes: Volumes<'a>,
+    pub volumes: PodVolumes<'a>,
     /// Bytes that the containers may have together.
-    pub allowance: Allowance<'a>,
+    pub allowance: ByteBudget<'a>,
 }
 
 impl Import {
     /// Converts a pod to a service, which has the workload's name. Returns the name with the ports
     /// of all containers.
-    pub(super) fn pod(
+    pub(super) fn convert_pod(
         &mut self,
         who: &str,
         kind: &str,
@@ -39,37 +39,37 @@ impl Import {
         claims: &[&str],
     ) -> Result<Vec<(String, Vec<ContainerPort>)>> {
         let spec = &pod.spec;
-        self.annotations(who, &pod.metadata);
-        let mut base = self.base(who, pod, workload);
+        self.report_annotations(who, &pod.metadata);
+        let mut base = self.base_service(who, pod, workload);
         if kind == "StatefulSet" && spec.hostname.is_empty() {
             // Pods of a StatefulSet are numbered from 0, and programs read their number there.
-            base.hostname = format!("{}-{{{{.Task.Index}}}}", units::name(name))
+            base.hostname = format!("{}-{{{{.Task.Index}}}}", units::sanitize_name(name))
                 .as_str()
                 .into();
         }
-        let common = Common {
+        let common = PodContext {
             who,
             pod,
-            volumes: Volumes::new(kind, name, spec, claims),
-            allowance: Allowance::new(who),
+            volumes: PodVolumes::new(kind, name, spec, claims),
+            allowance: ByteBudget::new(who),
         };
-        for (name, volume) in common.volumes.idle() {
-            volume.settle();
+        for (name, volume) in common.volumes.unmounted_volumes() {
+            volume.mark_handled();
             let text = format!("the volume {name} is left out: no container mounts it");
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
         let Some((first, beside)) = spec.containers.split_first() else {
             return Ok(Vec::new());
         };
         let mut service = base.clone();
-        self.container(&common, first, &mut service)?;
-        let main = units::free_name(&self.file.services, name);
+        self.convert_container(&common, first, &mut service)?;
+        let main = units::unused_name(&self.file.services, name);
         for topology in &mut service.skep.anti_affinity {
             *topology = Text::from(&main).followed_by(topology);
         }
         let of_host = *spec.host_network;
         if of_host {
-            on_its_node(&mut service, first);
+            publish_host_ports(&mut service, first);
         }
         self.file.services.insert(main.clone(), service);
         let mut ports = first.ports.clone();
@@ -98,11 +98,11 @@ impl Import {
                     "{} starts after {} has started, not before it",
                     container.name, first.name
                 );
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
-            self.container(&common, container, &mut service)?;
+            self.convert_container(&common, container, &mut service)?;
             if of_host {
-                on_its_node(&mut service, container);
+                publish_host_ports(&mut service, container);
             }
             let published = std::mem::take(&mut service.ports);
             if let Some(main) = self.file.services.get_mut(&main) {
@@ -110,7 +110,7 @@ impl Import {
             }
             ports.extend(container.ports.iter().cloned());
             let name = format!("{name}-{}", container.name);
-            let name = units::free_name(&self.file.services, &name);
+            let name = units::unused_name(&self.file.services, &name);
             self.file.services.insert(name.clone(), service);
             if is_init {
                 let condition = "service_completed_successfully".to_owned();
@@ -121,11 +121,11 @@ impl Import {
     }
 
     /// Converts the settings of the pod that apply to all of its containers.
-    fn base(&mut self, who: &str, pod: &Pod, workload: &Service) -> Service {
+    fn base_service(&mut self, who: &str, pod: &Pod, workload: &Service) -> Service {
         let spec = &pod.spec;
         let mut base = workload.clone();
         let grace = *spec.termination_grace_period_seconds;
-        base.stop_grace_period = units::seconds(grace.unwrap_or(GRACE_PERIOD))
+        base.stop_grace_period = units::format_seconds(grace.unwrap_or(GRACE_PERIOD))
             .as_str()
             .into();
         base.hostname = (&spec.hostname).into();
@@ -155,18 +155,18 @@ impl Import {
             .iter()
             .chain(&*security.fs_group);
         base.group_add = groups.map(|id| id.to_string().into()).collect();
-        self.placement(who, pod, &mut base);
+        self.convert_placement(who, pod, &mut base);
         if *spec.host_network {
             let text = "is on the stack's network and not on the host's: its ports are published \
                         on its node";
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
         base
     }
 }
 
 /// Publishes all ports of a container on its node, for a pod on the host's network.
-fn on_its_node(service: &mut Service, container: &Container) {
+fn publish_host_ports(service: &mut Service, container: &Container) {
     for port in &container.ports {
         let number = *port.container_port;
         let published = port.host_port.unwrap_or(number);

@@ -1,17 +1,17 @@
 //! Rollout strategies and the availability that they require.
 
-use skep_proto::defaults::UPDATE_MONITOR_NS_DEFAULT;
 use skep_compose::import::file::Rollout;
-use skep_compose::import::read::Word;
+use skep_compose::import::read::ScalarString;
 use skep_compose::import::units;
+use skep_proto::defaults::UPDATE_MONITOR_NS_DEFAULT;
 
 use super::types::{Rolling, WorkloadSpec};
 
 /// Returns the update policy for a workload of this kind; `None` for one task at a time, the
 /// default.
-pub fn rollout(kind: &str, spec: &WorkloadSpec) -> Option<Rollout> {
+pub fn convert_rollout(kind: &str, spec: &WorkloadSpec) -> Option<Rollout> {
     let mut rollout = match kind {
-        "Deployment" => deployment(spec),
+        "Deployment" => deployment_rollout(spec),
         "DaemonSet" => {
             let most = spec.update_strategy.rolling_update.max_unavailable.as_ref();
             Rollout {
@@ -23,15 +23,16 @@ pub fn rollout(kind: &str, spec: &WorkloadSpec) -> Option<Rollout> {
     };
     let least = *spec.min_ready_seconds;
     if least > 0 {
-        rollout.delay = units::seconds(least);
+        rollout.delay = units::format_seconds(least);
         // A pod that fails within that time has not become available. Updates never watch for less than they
         // do by default, because pods that fail a moment later would go unnoticed.
-        rollout.monitor = units::seconds(least.max(UPDATE_MONITOR_NS_DEFAULT / 1_000_000_000));
+        rollout.monitor =
+            units::format_seconds(least.max(UPDATE_MONITOR_NS_DEFAULT / 1_000_000_000));
     }
     (rollout != Rollout::default()).then_some(rollout)
 }
 
-fn deployment(spec: &WorkloadSpec) -> Rollout {
+fn deployment_rollout(spec: &WorkloadSpec) -> Rollout {
     if *spec.strategy.kind == *"Recreate" {
         return Rollout {
             parallelism: Some(0),
@@ -43,9 +44,9 @@ fn deployment(spec: &WorkloadSpec) -> Rollout {
         max_surge,
         max_unavailable,
     } = &spec.strategy.rolling_update;
-    let quarter = || Word::from("25%".to_owned());
-    let more = share(&max_surge.clone().unwrap_or_else(quarter), replicas, true);
-    let less = share(
+    let quarter = || ScalarString::from("25%".to_owned());
+    let more = resolve_int_or_percent(&max_surge.clone().unwrap_or_else(quarter), replicas, true);
+    let less = resolve_int_or_percent(
         &max_unavailable.clone().unwrap_or_else(quarter),
         replicas,
         false,
@@ -58,10 +59,10 @@ fn deployment(spec: &WorkloadSpec) -> Rollout {
         .iter()
         .any(|v| v.persistent_volume_claim.is_some());
     let (order, most) = if more > 0 && !has_volumes {
-("start-first", more)
-} else {
-("", less)
-};
+        ("start-first", more)
+    } else {
+        ("", less)
+    };
     Rollout {
         parallelism: Some(most).filter(|n| *n > 1),
         order: order.into(),
@@ -70,17 +71,17 @@ fn deployment(spec: &WorkloadSpec) -> Rollout {
 }
 
 /// Resolves an absolute number or a percentage of `all`.
-pub fn share(word: &str, all: u64, round_up: bool) -> u64 {
+pub fn resolve_int_or_percent(word: &str, all: u64, round_up: bool) -> u64 {
     let Some(percent) = word.strip_suffix('%') else {
         return word.parse().unwrap_or(0);
     };
     let percent: u64 = percent.trim().parse().unwrap_or(0);
     let hundredths = all.saturating_mul(percent);
     if round_up {
-hundredths.div_ceil(100)
-} else {
-hundredths / 100
-}
+        hundredths.div_ceil(100)
+    } else {
+        hundredths / 100
+    }
 }
 
 #[cfg(test)]
@@ -89,11 +90,23 @@ mod tests {
 
     #[test]
     fn a_share_is_a_number_or_a_percentage() {
-        assert_eq!(share("3", 10, true), 3);
-        assert_eq!((share("25%", 10, true), share("25%", 10, false)), (3, 2));
-        assert_eq!((share("x", 10, true), share("", 10, true)), (0, 0));
+        assert_eq!(resolve_int_or_percent("3", 10, true), 3);
         assert_eq!(
-            share("18446744073709551615%", u64::MAX, true),
+            (
+                resolve_int_or_percent("25%", 10, true),
+                resolve_int_or_percent("25%", 10, false)
+            ),
+            (3, 2)
+        );
+        assert_eq!(
+            (
+                resolve_int_or_percent("x", 10, true),
+                resolve_int_or_percent("", 10, true)
+            ),
+            (0, 0)
+        );
+        assert_eq!(
+            resolve_int_or_percent("18446744073709551615%", u64::MAX, true),
             u64::MAX.div_ceil(100)
         );
     }

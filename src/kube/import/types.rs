@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use skep_compose::import::field_use::Field;
-use skep_compose::import::read::Word;
+use skep_compose::import::read::ScalarString;
 
 /// Defines structs of manifests; absent fields have their defaults.
 macro_rules! objects {
@@ -21,15 +21,15 @@ macro_rules! objects {
 }
 
 /// String map, such as labels, annotations or data.
-pub type Words = BTreeMap<String, Word>;
+pub type StringMap = BTreeMap<String, ScalarString>;
 
 objects! {
     Meta {
-        name: Word,
-        generate_name: Word,
-        namespace: Word,
-        labels: Field<Words>,
-        annotations: Field<Words>,
+        name: ScalarString,
+        generate_name: ScalarString,
+        namespace: ScalarString,
+        labels: Field<StringMap>,
+        annotations: Field<StringMap>,
     }
 
     // ---- Workloads ----
@@ -46,15 +46,15 @@ objects! {
         progress_deadline_seconds: Field<Option<i64>>,
         strategy: Strategy,
         update_strategy: Strategy,
-        service_name: Word,
+        service_name: ScalarString,
         volume_claim_templates: Vec<Claim>,
         completions: Field<Option<u64>>,
         parallelism: Field<Option<u64>>,
         backoff_limit: Field<Option<u64>>,
         suspend: Field<bool>,
-        schedule: Word,
-        time_zone: Word,
-        concurrency_policy: Word,
+        schedule: ScalarString,
+        time_zone: ScalarString,
+        concurrency_policy: ScalarString,
         successful_jobs_history_limit: Field<Option<u64>>,
         job_template: Option<Box<Template>>,
         template: Pod,
@@ -64,11 +64,11 @@ objects! {
 
     Strategy {
         #[serde(rename = "type")]
-        kind: Word,
+        kind: ScalarString,
         rolling_update: Rolling,
     }
 
-    Rolling { max_surge: Option<Word>, max_unavailable: Option<Word>, }
+    Rolling { max_surge: Option<ScalarString>, max_unavailable: Option<ScalarString>, }
 
     Claim { metadata: Meta, }
 
@@ -80,23 +80,23 @@ objects! {
         containers: Vec<Container>,
         init_containers: Vec<Container>,
         volumes: Vec<Field<Volume>>,
-        restart_policy: Word,
+        restart_policy: ScalarString,
         termination_grace_period_seconds: Field<Option<i64>>,
-        node_selector: Words,
-        node_name: Word,
+        node_selector: StringMap,
+        node_name: ScalarString,
         affinity: Affinity,
         topology_spread_constraints: Vec<Spread>,
         security_context: PodSecurity,
-        hostname: Word,
+        hostname: ScalarString,
         host_network: Field<bool>,
         host_aliases: Vec<HostAlias>,
         dns_config: Dns,
     }
 
-    Named { name: Word, optional: Field<bool>, }
-    HostAlias { ip: Word, hostnames: Vec<Word>, }
-    Dns { nameservers: Vec<Word>, searches: Vec<Word>, options: Vec<Pair>, }
-    Pair { name: Word, value: Option<Word>, }
+    Named { name: ScalarString, optional: Field<bool>, }
+    HostAlias { ip: ScalarString, hostnames: Vec<ScalarString>, }
+    Dns { nameservers: Vec<ScalarString>, searches: Vec<ScalarString>, options: Vec<Pair>, }
+    Pair { name: ScalarString, value: Option<ScalarString>, }
 
     PodSecurity {
         run_as_user: Field<Option<i64>>,
@@ -110,15 +110,15 @@ objects! {
 
     Profile {
         #[serde(rename = "type")]
-        kind: Word,
+        kind: ScalarString,
     }
 
     Container {
-        name: Word,
-        image: Word,
-        command: Vec<Word>,
-        args: Vec<Word>,
-        working_dir: Word,
+        name: ScalarString,
+        image: ScalarString,
+        command: Vec<ScalarString>,
+        args: Vec<ScalarString>,
+        working_dir: ScalarString,
         env: Vec<Variable>,
         env_from: Vec<Variables>,
         ports: Vec<ContainerPort>,
@@ -128,12 +128,12 @@ objects! {
         readiness_probe: Field<Option<Probe>>,
         startup_probe: Field<Option<Probe>>,
         security_context: Security,
-        restart_policy: Word,
+        restart_policy: ScalarString,
         stdin: Field<bool>,
         tty: Field<bool>,
     }
 
-    Variable { name: Word, value: Word, value_from: Option<Source>, }
+    Variable { name: ScalarString, value: ScalarString, value_from: Option<Source>, }
 
     Source {
         config_map_key_ref: Option<KeyRef>,
@@ -141,27 +141,27 @@ objects! {
         field_ref: Option<FieldRef>,
     }
 
-    KeyRef { name: Word, key: Word, optional: Field<bool>, }
-    FieldRef { field_path: Word, }
-    Variables { prefix: Word, config_map_ref: Option<Named>, secret_ref: Option<Named>, }
+    KeyRef { name: ScalarString, key: ScalarString, optional: Field<bool>, }
+    FieldRef { field_path: ScalarString, }
+    Variables { prefix: ScalarString, config_map_ref: Option<Named>, secret_ref: Option<Named>, }
 
     ContainerPort {
-        name: Word,
+        name: ScalarString,
         container_port: Field<u16>,
         host_port: Field<Option<u16>>,
         #[serde(rename = "hostIP")]
-        host_ip: Word,
-        protocol: Word,
+        host_ip: ScalarString,
+        protocol: ScalarString,
     }
 
-    Resources { limits: Words, requests: Words, }
+    Resources { limits: StringMap, requests: StringMap, }
 
     VolumeMount {
-        name: Word,
-        mount_path: Word,
-        sub_path: Word,
+        name: ScalarString,
+        mount_path: ScalarString,
+        sub_path: ScalarString,
         read_only: Field<bool>,
-        mount_propagation: Word,
+        mount_propagation: ScalarString,
     }
 
     Probe {
@@ -174,9 +174,9 @@ objects! {
         failure_threshold: Field<Option<i64>>,
     }
 
-    Exec { command: Vec<Word>, }
-    Get { path: Word, port: Word, scheme: Word, }
-    Socket { port: Word, }
+    Exec { command: Vec<ScalarString>, }
+    Get { path: ScalarString, port: ScalarString, scheme: ScalarString, }
+    Socket { port: ScalarString, }
 
     Security {
         run_as_user: Field<Option<i64>>,
@@ -189,12 +189,12 @@ objects! {
         seccomp_profile: Profile,
     }
 
-    Capabilities { add: Vec<Word>, drop: Vec<Word>, }
+    Capabilities { add: Vec<ScalarString>, drop: Vec<ScalarString>, }
 
     // ---- Volumes ----
 
     Volume {
-        name: Word,
+        name: ScalarString,
         empty_dir: Option<EmptyDir>,
         host_path: Option<HostPath>,
         persistent_volume_claim: Option<ClaimRef>,
@@ -204,28 +204,28 @@ objects! {
         nfs: Option<Nfs>,
     }
 
-    EmptyDir { medium: Word, size_limit: Word, }
+    EmptyDir { medium: ScalarString, size_limit: ScalarString, }
 
     HostPath {
-        path: Word,
+        path: ScalarString,
         #[serde(rename = "type")]
-        kind: Word,
+        kind: ScalarString,
     }
 
-    ClaimRef { claim_name: Word, read_only: Field<bool>, }
-    Nfs { server: Word, path: Word, read_only: Field<bool>, }
+    ClaimRef { claim_name: ScalarString, read_only: Field<bool>, }
+    Nfs { server: ScalarString, path: ScalarString, read_only: Field<bool>, }
 
     // A ConfigMap sets `name`; a Secret sets `secretName`, except in `projected`, where it sets
     // `name`.
     Projection {
-        name: Word,
-        secret_name: Word,
+        name: ScalarString,
+        secret_name: ScalarString,
         items: Vec<Item>,
         default_mode: Field<Option<u32>>,
         optional: Field<bool>,
     }
 
-    Item { key: Word, path: Word, mode: Field<Option<u32>>, }
+    Item { key: ScalarString, path: ScalarString, mode: Field<Option<u32>>, }
     Projected { sources: Vec<ProjectedSource>, default_mode: Field<Option<u32>>, }
     ProjectedSource { config_map: Option<Projection>, secret: Option<Projection>, }
 
@@ -240,16 +240,16 @@ objects! {
 
     NodeTerms { node_selector_terms: Vec<NodeTerm>, }
     NodeTerm { match_expressions: Vec<Expression>, }
-    Expression { key: Word, operator: Word, values: Vec<Word>, }
+    Expression { key: ScalarString, operator: ScalarString, values: Vec<ScalarString>, }
 
     AntiAffinity {
         #[serde(rename = "requiredDuringSchedulingIgnoredDuringExecution")]
         required: Vec<AffinityTerm>,
     }
 
-    AffinityTerm { label_selector: Field<Selector>, topology_key: Word, }
-    Selector { match_labels: Words, match_expressions: Vec<Expression>, }
-    Spread { topology_key: Word, when_unsatisfiable: Word, }
+    AffinityTerm { label_selector: Field<Selector>, topology_key: ScalarString, }
+    Selector { match_labels: StringMap, match_expressions: Vec<Expression>, }
+    Spread { topology_key: ScalarString, when_unsatisfiable: ScalarString, }
 
     // ---- Around workloads ----
 
@@ -257,27 +257,27 @@ objects! {
 
     ServiceSpec {
         #[serde(rename = "type")]
-        kind: Word,
-        selector: Words,
+        kind: ScalarString,
+        selector: StringMap,
         ports: Vec<ServicePort>,
         #[serde(rename = "clusterIP")]
-        cluster_ip: Word,
-        external_name: Word,
+        cluster_ip: ScalarString,
+        external_name: ScalarString,
     }
 
     ServicePort {
         port: Field<u16>,
-        target_port: Option<Word>,
+        target_port: Option<ScalarString>,
         node_port: Field<Option<u16>>,
-        protocol: Word,
+        protocol: ScalarString,
     }
 
     // A ConfigMap or a Secret.
     Data {
         metadata: Meta,
-        data: Words,
-        binary_data: Words,
-        string_data: Words,
+        data: StringMap,
+        binary_data: StringMap,
+        string_data: StringMap,
     }
 
     Autoscaler { metadata: Meta, spec: Field<AutoscalerSpec>, }
@@ -290,15 +290,15 @@ objects! {
     }
     Behavior { scale_down: ScalingRules, scale_up: ScalingRules, }
     ScalingRules { stabilization_window_seconds: Option<i64>, policies: Vec<serde_json::Value>, }
-    Metric { r#type: Word, resource: MetricOfResource, }
-    MetricOfResource { name: Word, target: MetricTarget, }
-    MetricTarget { r#type: Word, average_utilization: Option<u64>, }
-    TargetRef { kind: Word, name: Word, }
+    Metric { r#type: ScalarString, resource: MetricOfResource, }
+    MetricOfResource { name: ScalarString, target: MetricTarget, }
+    MetricTarget { r#type: ScalarString, average_utilization: Option<u64>, }
+    TargetRef { kind: ScalarString, name: ScalarString, }
 
     Budget { metadata: Meta, spec: Field<BudgetSpec>, }
     BudgetSpec {
         selector: Selector,
-        min_available: Option<Word>,
-        max_unavailable: Option<Word>,
+        min_available: Option<ScalarString>,
+        max_unavailable: Option<ScalarString>,
     }
 }

@@ -1,159 +1,159 @@
 //! Kubernetes keys without an equivalent in a stack: which of them can be ignored, and advice for
 //! the others.
 
-use skep_compose::import::read::{LeftOut, silent, told};
+use skep_compose::import::read::{UnsupportedKey, ignore_silently, with_remark};
 
-pub const UNSUPPORTED_KEYS: &[LeftOut] = &[
-    silent("apiVersion", "*"),
-    silent("kind", "*"),
+pub const UNSUPPORTED_KEYS: &[UnsupportedKey] = &[
+    ignore_silently("apiVersion", "*"),
+    ignore_silently("kind", "*"),
     // Metadata that the cluster generates.
-    silent("status", "*"),
-    silent("metadata.uid", "*"),
-    silent("metadata.resourceVersion", "*"),
-    silent("metadata.creationTimestamp", "*"),
-    silent("metadata.generation", "*"),
-    silent("metadata.managedFields", "*"),
-    silent("metadata.selfLink", "*"),
-    silent("metadata.ownerReferences", "*"),
-    silent("metadata.finalizers", "*"),
+    ignore_silently("status", "*"),
+    ignore_silently("metadata.uid", "*"),
+    ignore_silently("metadata.resourceVersion", "*"),
+    ignore_silently("metadata.creationTimestamp", "*"),
+    ignore_silently("metadata.generation", "*"),
+    ignore_silently("metadata.managedFields", "*"),
+    ignore_silently("metadata.selfLink", "*"),
+    ignore_silently("metadata.ownerReferences", "*"),
+    ignore_silently("metadata.finalizers", "*"),
     // Namespaces, and names of objects other than workloads, do not name a service.
-    silent("metadata.namespace", "*"),
-    silent("metadata.name", "*"),
-    told(
+    ignore_silently("metadata.namespace", "*"),
+    ignore_silently("metadata.name", "*"),
+    with_remark(
         "emptyDir.sizeLimit",
         "volumes have no size limit other than their node's disk",
     ),
     // Fields of workloads.
-    silent("spec.selector", "*"),
-    LeftOut {
+    ignore_silently("spec.selector", "*"),
+    UnsupportedKey {
         key: "revisionHistoryLimit",
         usual: "10",
         why: "a service can roll back to its previous spec",
     },
     // That tasks start together has a remark of its own.
-    silent("podManagementPolicy", "*"),
-    silent("completionMode", "NonIndexed"),
-    silent("podReplacementPolicy", "*"),
-    silent("manualSelector", "*"),
-    silent("serviceName", "*"),
-    LeftOut {
+    ignore_silently("podManagementPolicy", "*"),
+    ignore_silently("completionMode", "NonIndexed"),
+    ignore_silently("podReplacementPolicy", "*"),
+    ignore_silently("manualSelector", "*"),
+    ignore_silently("serviceName", "*"),
+    UnsupportedKey {
         key: "spec.suspend",
         usual: "false",
         why: "use skep service stop NAME to suspend a job",
     },
-    told(
+    with_remark(
         "activeDeadlineSeconds",
         "jobs have no deadline: make the program time out itself",
     ),
-    told(
+    with_remark(
         "ttlSecondsAfterFinished",
         "the last runs are kept and the others removed",
     ),
-    told(
+    with_remark(
         "startingDeadlineSeconds",
         "a missed run is started late, once",
     ),
-    silent("failedJobsHistoryLimit", "*"),
-    told(
+    ignore_silently("failedJobsHistoryLimit", "*"),
+    with_remark(
         "volumeClaimTemplates.spec",
         "a volume is a folder of its node, or what its driver makes of it",
     ),
-    told(
+    with_remark(
         "persistentVolumeClaimRetentionPolicy",
         "volumes are kept until deleted with skep volume rm",
     ),
     // Fields of pods.
-    LeftOut {
+    UnsupportedKey {
         key: "dnsPolicy",
         usual: "ClusterFirst",
         why: "names are asked of the swarm, then of the node's resolver",
     },
-    silent("schedulerName", "default-scheduler"),
-    silent("enableServiceLinks", "*"),
-    silent("serviceAccount", "*"),
-    LeftOut {
+    ignore_silently("schedulerName", "default-scheduler"),
+    ignore_silently("enableServiceLinks", "*"),
+    ignore_silently("serviceAccount", "*"),
+    UnsupportedKey {
         key: "serviceAccountName",
         usual: "default",
         why: "tasks are given no access to the swarm that an account would be for",
     },
-    silent("automountServiceAccountToken", "*"),
-    told(
+    ignore_silently("automountServiceAccountToken", "*"),
+    with_remark(
         "imagePullSecrets",
         "log in to the registry and deploy with --with-registry-auth",
     ),
-    told(
+    with_remark(
         "tolerations",
         "nodes have no taints: constraints and a node's availability say who takes tasks",
     ),
-    told(
+    with_remark(
         "priorityClassName",
         "set x-skep.priority to a number; the highest is scheduled first",
     ),
-    silent("spec.priority", "0"),
-    silent("preemptionPolicy", "*"),
-    told("subdomain", "tasks are resolved by their service name"),
-    told(
+    ignore_silently("spec.priority", "0"),
+    ignore_silently("preemptionPolicy", "*"),
+    with_remark("subdomain", "tasks are resolved by their service name"),
+    with_remark(
         "shareProcessNamespace",
         "each container has its own process namespace",
     ),
-    silent("restartPolicy", "*"),
+    ignore_silently("restartPolicy", "*"),
     // Fields of containers.
-    silent("containers.name", "*"),
-    silent("initContainers.name", "*"),
-    silent("ports.containerPort", "*"),
-    silent("ports.protocol", "*"),
-    silent("ports.name", "*"),
-    silent("optional", "*"),
-    silent("imagePullPolicy", "*"),
-    silent("terminationMessagePath", "*"),
-    silent("terminationMessagePolicy", "*"),
-    silent("resizePolicy", "*"),
-    silent("stdinOnce", "*"),
-    told(
+    ignore_silently("containers.name", "*"),
+    ignore_silently("initContainers.name", "*"),
+    ignore_silently("ports.containerPort", "*"),
+    ignore_silently("ports.protocol", "*"),
+    ignore_silently("ports.name", "*"),
+    ignore_silently("optional", "*"),
+    ignore_silently("imagePullPolicy", "*"),
+    ignore_silently("terminationMessagePath", "*"),
+    ignore_silently("terminationMessagePolicy", "*"),
+    ignore_silently("resizePolicy", "*"),
+    ignore_silently("stdinOnce", "*"),
+    with_remark(
         "lifecycle",
         "services have no hooks; a task leaves load balancing before its stop signal, so a \
          preStop that only waits is not needed",
     ),
-    silent("successThreshold", "1"),
-    told("grpc", "write a healthcheck that the container can run"),
-    told(
+    ignore_silently("successThreshold", "1"),
+    with_remark("grpc", "write a healthcheck that the container can run"),
+    with_remark(
         "valueFrom.resourceFieldRef",
         "a container can read its limits from /sys/fs/cgroup",
     ),
-    told(
+    with_remark(
         "runAsNonRoot",
         "it is only a check: set user to choose the container's user",
     ),
-    silent("procMount", "Default"),
-    silent("fsGroupChangePolicy", "*"),
-    told("seLinuxOptions", "use security_opt: [\"label=…\"] instead"),
+    ignore_silently("procMount", "Default"),
+    ignore_silently("fsGroupChangePolicy", "*"),
+    with_remark("seLinuxOptions", "use security_opt: [\"label=…\"] instead"),
     // Fields of Kubernetes Services.
-    silent("spec.ports.nodePort", "*"),
-    silent("clusterIPs", "*"),
-    silent("ipFamilies", "*"),
-    silent("ipFamilyPolicy", "*"),
-    silent("internalTrafficPolicy", "Cluster"),
-    silent("externalTrafficPolicy", "*"),
-    silent("allocateLoadBalancerNodePorts", "*"),
-    silent("healthCheckNodePort", "*"),
-    silent("appProtocol", "*"),
-    LeftOut {
+    ignore_silently("spec.ports.nodePort", "*"),
+    ignore_silently("clusterIPs", "*"),
+    ignore_silently("ipFamilies", "*"),
+    ignore_silently("ipFamilyPolicy", "*"),
+    ignore_silently("internalTrafficPolicy", "Cluster"),
+    ignore_silently("externalTrafficPolicy", "*"),
+    ignore_silently("allocateLoadBalancerNodePorts", "*"),
+    ignore_silently("healthCheckNodePort", "*"),
+    ignore_silently("appProtocol", "*"),
+    UnsupportedKey {
         key: "sessionAffinity",
         usual: "None",
         why: "each connection from a client may reach a different task",
     },
-    silent("sessionAffinityConfig", "*"),
+    ignore_silently("sessionAffinityConfig", "*"),
     // Fields of ConfigMaps and Secrets.
-    silent("immutable", "*"),
-    silent("type", "*"),
+    ignore_silently("immutable", "*"),
+    ignore_silently("type", "*"),
     // Autoscalers are reported as a whole.
-    silent("spec.metrics", "*"),
-    silent("targetCPUUtilizationPercentage", "*"),
-    silent("unhealthyPodEvictionPolicy", "*"),
+    ignore_silently("spec.metrics", "*"),
+    ignore_silently("targetCPUUtilizationPercentage", "*"),
+    ignore_silently("unhealthyPodEvictionPolicy", "*"),
 ];
 
 /// Returns the recommended replacement for a kind without an equivalent in a stack.
-pub fn instead(kind: &str) -> &'static str {
+pub fn advice_for_kind(kind: &str) -> &'static str {
     match kind {
         "Ingress" | "IngressClass" | "Gateway" | "HTTPRoute" | "IngressRoute" => {
             "run a proxy such as Traefik or Caddy as a service and publish its port"

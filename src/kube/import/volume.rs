@@ -3,24 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL, KUBE_DEFAULT_SPACE};
-use skep_proto::{Error, Result};
 use skep_compose::import::field_use::Field;
 use skep_compose::import::file::{self, File, Mount, Reference, Service, Text};
 use skep_compose::import::units;
+use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL, KUBE_DEFAULT_SPACE};
+use skep_proto::{Error, Result};
 
 use super::claim::{self, Bindings, Owner};
 use super::data::{self, Kind};
-use super::pod::Common;
+use super::pod::PodContext;
 use super::types::{Container, Item, PodSpec, Projection, Volume, VolumeMount};
-use super::{Import, word};
+use super::{Import, text_at};
 
 /// Number of bytes of a mounted file that count as one byte of its workload. The service's spec has only
 /// the file's name, but the import may keep a copy of the file for each mount.
 const MOUNTED_PER_BYTE: usize = 32;
 
 /// Volumes of a pod, with statistics on how they are mounted.
-pub struct Volumes<'a> {
+pub struct PodVolumes<'a> {
     workload: &'a str,
     /// Whether the workload has a pod on every node.
     is_global: bool,
@@ -32,7 +32,7 @@ pub struct Volumes<'a> {
     mounts: BTreeMap<&'a str, usize>,
 }
 
-impl<'a> Volumes<'a> {
+impl<'a> PodVolumes<'a> {
     /// Collects the volumes of a workload's pod and counts their mounts.
     pub fn new(kind: &str, workload: &'a str, spec: &'a PodSpec, claims: &[&'a str]) -> Self {
         let mut folders: BTreeMap<(&str, &str), usize> = BTreeMap::new();
@@ -40,7 +40,9 @@ impl<'a> Volumes<'a> {
         for container in spec.containers.iter().chain(&spec.init_containers) {
             let mounts = &container.volume_mounts;
             for mount in mounts {
-                *folders.entry((&*mount.name, folder(mount))).or_default() += 1;
+                *folders
+                    .entry((&*mount.name, mounted_folder(mount)))
+                    .or_default() += 1;
                 *times.entry(&*mount.name).or_default() += 1;
             }
         }
@@ -55,22 +57,22 @@ impl<'a> Volumes<'a> {
     }
 
     /// Whether any container mounts the whole volume.
-    fn is_whole(&self, name: &str) -> bool {
+    fn is_mounted_whole(&self, name: &str) -> bool {
         self.folders.contains_key(&(name, ""))
     }
 
     /// Whether another mount has the same files as this one.
-    fn is_met(&self, mount: &VolumeMount) -> bool {
-        let times = if self.is_whole(&mount.name) {
-self.mounts.get(&*mount.name)
-} else {
-self.folders.get(&(&*mount.name, folder(mount)))
-};
+    fn is_shared(&self, mount: &VolumeMount) -> bool {
+        let times = if self.is_mounted_whole(&mount.name) {
+            self.mounts.get(&*mount.name)
+        } else {
+            self.folders.get(&(&*mount.name, mounted_folder(mount)))
+        };
         times.is_some_and(|times| *times > 1)
     }
 
     /// Returns the pod's volumes that no container mounts.
-    pub fn idle(&self) -> impl Iterator<Item = (&'a str, &'a Field<Volume>)> {
+    pub fn unmounted_volumes(&self) -> impl Iterator<Item = (&'a str, &'a Field<Volume>)> {
         let mounted: BTreeSet<&str> = self.folders.keys().map(|(name, _)| *name).collect();
         let known = self.known.iter().map(|(name, volume)| (*name, *volume));
         known.filter(move |(name, _)| !mounted.contains(name))
@@ -78,15 +80,15 @@ self.folders.get(&(&*mount.name, folder(mount)))
 }
 
 /// Returns the folder of a volume that is mounted; empty for the whole volume.
-fn folder(mount: &VolumeMount) -> &str {
+fn mounted_folder(mount: &VolumeMount) -> &str {
     mount.sub_path.trim_matches('/')
 }
 
 impl Import {
     /// Converts all mounts of a container.
-    pub(super) fn mounts(
+    pub(super) fn convert_mounts(
         &mut self,
-        common: &Common<'_>,
+        common: &PodContext<'_>,
         of: &Container,
         service: &mut Service,
     ) -> Result<()> {
@@ -97,15 +99,17 @@ impl Import {
                     set: common.volumes.workload.to_owned(),
                     name: name.to_owned(),
                 };
-                service.volumes.push(self.claim(common, &owner, mount)?);
+                service
+                    .volumes
+                    .push(self.mount_claim(common, &owner, mount)?);
                 continue;
             }
             match common.volumes.known.get(name) {
-                Some(volume) => self.mount(common, mount, volume, service)?,
+                Some(volume) => self.convert_mount(common, mount, volume, service)?,
                 None => {
                     let text =
                         format!("the mount of {name} is left out: the pod has no such volume");
-                    self.remarks.say(common.who, text);
+                    self.remarks.add(common.who, text);
                 }
             }
         }
@@ -113,7 +117,7 @@ impl Import {
     }
 
     /// Returns the namespace of an object that names this one, and the volumes of its claims.
-    fn bindings(&mut self, given: &str) -> (String, &mut Bindings) {
+    fn namespace_bindings(&mut self, given: &str) -> (String, &mut Bindings) {
         let space = match (given, &self.space) {
             ("", Some(space)) => space.as_str(),
             ("", None) => KUBE_DEFAULT_SPACE,
@@ -130,12 +134,13 @@ impl Import {
             let templates = object.pointer("/spec/volumeClaimTemplates");
             for template in templates.and_then(Value::as_array).into_iter().flatten() {
                 let owner = Owner::Template {
-                    set: word(object, "/metadata/name").to_owned(),
-                    name: word(template, "/metadata/name").to_owned(),
+                    set: text_at(object, "/metadata/name").to_owned(),
+                    name: text_at(template, "/metadata/name").to_owned(),
                 };
                 // A longer name is refused later, and would be copied for each template.
-                if units::check_given("", word(object, "/metadata/name")).is_ok() {
-                    let (_, bindings) = self.bindings(word(object, "/metadata/namespace"));
+                if units::check_name_length("", text_at(object, "/metadata/name")).is_ok() {
+                    let (_, bindings) =
+                        self.namespace_bindings(text_at(object, "/metadata/namespace"));
                     bindings.bind(&owner, |_| true);
                 }
             }
@@ -145,14 +150,19 @@ impl Import {
     /// Returns the key in the file of the volume that `identity` describes.
     fn volume_key(&mut self, wanted: &str, identity: String) -> String {
         let key = self.volume_keys.entry(identity);
-        let key = key.or_insert_with(|| units::free_name(&self.file.volumes, wanted));
+        let key = key.or_insert_with(|| units::unused_name(&self.file.volumes, wanted));
         key.clone()
     }
 
     /// Mounts a claim, or a folder of it.
-    fn claim(&mut self, common: &Common<'_>, owner: &Owner, mount: &VolumeMount) -> Result<Mount> {
+    fn mount_claim(
+        &mut self,
+        common: &PodContext<'_>,
+        owner: &Owner,
+        mount: &VolumeMount,
+    ) -> Result<Mount> {
         common.allowance.take(owner.name().len())?;
-        let (space, bindings) = self.bindings(&common.pod.metadata.namespace);
+        let (space, bindings) = self.namespace_bindings(&common.pod.metadata.namespace);
         let source = bindings.bind(owner, |_| true).ok_or_else(|| {
             let why = format!("its claims {}-N belong to other workloads", owner.name());
             Error::invalid(common.who, why).hint("rename its volumeClaimTemplates")
@@ -174,44 +184,47 @@ impl Import {
         let volume = self.file.volumes.entry(key.clone());
         let volume = volume.or_insert_with(|| file::Volume {
             name: name.into(),
-            labels: for_group(common),
+            labels: fs_group_labels(common),
             ..file::Volume::default()
         });
         if common.volumes.is_global {
             let text = "its pods do not share a claim: each node has its own volume, unless another \
                  workload also mounts the claim";
-            self.remarks.say(common.who, text);
+            self.remarks.add(common.who, text);
         } else {
             volume
                 .labels
                 .insert(file::VOLUME_KIND.into(), "single".into());
         }
-        let folder = claim::folder(&mount.sub_path);
-        let separate = if common.volumes.is_whole(&mount.name) {
-""
-} else {
-&folder
-};
+        let folder = claim::sub_path_folder(&mount.sub_path);
+        let separate = if common.volumes.is_mounted_whole(&mount.name) {
+            ""
+        } else {
+            &folder
+        };
         // Earlier imports put no namespace before the volumes of a StatefulSet.
         let (earlier, now) = match owner {
-            Owner::Claim(_) => (owner.earlier("STACK", separate), format!("STACK_{key}")),
-            Owner::Template { .. } => (owner.earlier(KUBE_DEFAULT_SPACE, separate), source),
+            Owner::Claim(_) => (
+                owner.legacy_source("STACK", separate),
+                format!("STACK_{key}"),
+            ),
+            Owner::Template { .. } => (owner.legacy_source(KUBE_DEFAULT_SPACE, separate), source),
         };
         if earlier != now {
             let text = format!(
                 "earlier versions of this import used {earlier} instead: if that has data, keep it \
                  in the file"
             );
-            self.remarks.say(&format!("volume {key}"), text);
+            self.remarks.add(&format!("volume {key}"), text);
         }
-        let mut made = mounted("volume", key.into(), mount);
+        let mut made = new_mount("volume", key.into(), mount);
         made.volume.subpath = folder.into();
         Ok(made)
     }
 
-    fn mount(
+    fn convert_mount(
         &mut self,
-        common: &Common<'_>,
+        common: &PodContext<'_>,
         mount: &VolumeMount,
         volume: &Field<Volume>,
         service: &mut Service,
@@ -230,13 +243,13 @@ impl Import {
         let name = format!("{}-{}", common.volumes.workload, mount.name);
         let made = if let Some(claim) = &volume.persistent_volume_claim {
             let owner = Owner::Claim(claim.claim_name.to_string());
-            let mut made = self.claim(common, &owner, mount)?;
+            let mut made = self.mount_claim(common, &owner, mount)?;
             made.read_only |= *claim.read_only;
             made
         } else if let Some(nfs) = &volume.nfs {
             common.allowance.take(nfs.server.len() + nfs.path.len())?;
             let mode = if *nfs.read_only { "ro" } else { "rw" };
-            let path = below(&nfs.path, folder(mount));
+            let path = join_path(&nfs.path, mounted_folder(mount));
             let options = [
                 ("type", "nfs".into()),
                 ("o", format!("addr={},{mode}", nfs.server).into()),
@@ -248,13 +261,13 @@ impl Import {
                 ..file::Volume::default()
             };
             // Another export is another volume, since the options of a volume cannot change.
-            let key = claim::hashed(&name, &["nfs", &nfs.server, &path, mode]);
+            let key = claim::hashed_name(&name, &["nfs", &nfs.server, &path, mode]);
             self.file.volumes.entry(key.clone()).or_insert(volume);
-            mounted("volume", Text::from(key), mount)
+            new_mount("volume", Text::from(key), mount)
         } else if let Some(path) = &volume.host_path {
             common.allowance.take(path.path.len())?;
-            let source = below(&path.path, folder(mount));
-            let mut made = mounted("bind", source.into(), mount);
+            let source = join_path(&path.path, mounted_folder(mount));
+            let mut made = new_mount("bind", source.into(), mount);
             made.bind.create_host_path = *path.kind == *"DirectoryOrCreate";
             made.bind.propagation = match &*mount.mount_propagation {
                 "HostToContainer" => "rslave",
@@ -264,59 +277,62 @@ impl Import {
             .into();
             made
         } else if let Some(empty) = &volume.empty_dir {
-            let is_met = common.volumes.is_met(mount);
+            let is_met = common.volumes.is_shared(mount);
             if *empty.medium == *"Memory" && !is_met {
-                let mut made = mounted("tmpfs", Text::default(), mount);
-                let size = units::quantity(&empty.size_limit);
-                made.tmpfs.size = size.map(units::bytes).unwrap_or_default();
+                let mut made = new_mount("tmpfs", Text::default(), mount);
+                let size = units::parse_quantity(&empty.size_limit);
+                made.tmpfs.size = size.map(units::format_bytes).unwrap_or_default();
                 made
             } else {
                 if *empty.medium == *"Memory" {
-                    let text = format!("{} is stored on disk, because several mounts share it", mount.name);
-                    self.remarks.say(who, text);
+                    let text = format!(
+                        "{} is stored on disk, because several mounts share it",
+                        mount.name
+                    );
+                    self.remarks.add(who, text);
                 }
                 // Unless the whole volume is mounted too, each folder is a volume.
-                let (own, subpath) = if common.volumes.is_whole(&mount.name) {
-("", folder(mount))
-} else {
-(folder(mount), "")
-};
+                let (own, subpath) = if common.volumes.is_mounted_whole(&mount.name) {
+                    ("", mounted_folder(mount))
+                } else {
+                    (mounted_folder(mount), "")
+                };
                 // With an underscore, like those of claims that set their name.
                 let identity = format!("{who}/{}/{own}", mount.name);
                 let key = self.volume_key(&format!("scratch_{name}-{own}"), identity);
                 // A write through Kubernetes' API may change one of the containers that share it and
                 // leave the others, so this name has to stay the same in all versions.
                 let volume = if is_met {
-of_task(&units::name(&format!("{name}-{own}")))
-} else {
-of_task(&key)
-};
+                    of_task(&units::sanitize_name(&format!("{name}-{own}")))
+                } else {
+                    of_task(&key)
+                };
                 self.file.volumes.insert(key.clone(), volume);
-                let mut made = mounted("volume", Text::from(key), mount);
+                let mut made = new_mount("volume", Text::from(key), mount);
                 made.volume.subpath = subpath.into();
                 // It begins empty, also where the image has files.
                 made.volume.nocopy = true;
                 made
             }
         } else {
-            return self.files(common, mount, volume, service);
+            return self.mount_files(common, mount, volume, service);
         };
         service.volumes.push(made);
         Ok(())
     }
 
     /// Mounts ConfigMaps and Secrets, as one file per key.
-    fn files(
+    fn mount_files(
         &mut self,
-        common: &Common<'_>,
+        common: &PodContext<'_>,
         mount: &VolumeMount,
         volume: &Field<Volume>,
         service: &mut Service,
     ) -> Result<()> {
         // Omits the volume from the report, because the remarks below cover it.
-        volume.settle();
+        volume.mark_handled();
         // Files from ConfigMaps and Secrets are read-only in any case.
-        mount.read_only.settle();
+        mount.read_only.mark_handled();
         let mut sources: Vec<(Kind, &Projection, Option<u32>)> = Vec::new();
         sources.extend(volume.config_map.iter().map(|p| (Kind::Config, p, None)));
         sources.extend(volume.secret.iter().map(|p| (Kind::Secret, p, None)));
@@ -333,18 +349,18 @@ of_task(&key)
                  can be mounted",
                 mount.name
             );
-            self.remarks.say(common.who, text);
+            self.remarks.add(common.who, text);
         }
         common.allowance.take(sources.len())?;
         for (kind, projection, mode) in sources {
-            self.project(common, mount, kind, projection, mode, service)?;
+            self.mount_projection(common, mount, kind, projection, mode, service)?;
         }
         Ok(())
     }
 
-    fn project(
+    fn mount_projection(
         &mut self,
-        common: &Common<'_>,
+        common: &PodContext<'_>,
         mount: &VolumeMount,
         kind: Kind,
         of: &Projection,
@@ -361,18 +377,18 @@ of_task(&key)
             if !*of.optional {
                 let text = format!(
                     "{} {name} is not in the file: its files at {} are missing",
-                    kind.word(),
+                    kind.kind_name(),
                     mount.mount_path
                 );
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
             return Ok(());
         };
         let count = if of.items.is_empty() {
-contents.len()
-} else {
-of.items.len()
-};
+            contents.len()
+        } else {
+            of.items.len()
+        };
         common.allowance.take(count)?;
         let whole = |key: &String| Item {
             key: key.clone().into(),
@@ -380,27 +396,27 @@ of.items.len()
             ..Item::default()
         };
         let items: Vec<Item> = if of.items.is_empty() {
-contents.keys().map(whole).collect()
-} else {
-of.items.clone()
-};
+            contents.keys().map(whole).collect()
+        } else {
+            of.items.clone()
+        };
         if mount.sub_path.is_empty() {
             let text = "files of configs and secrets are laid into folders of the image: what the \
                         image has there stays";
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
         for item in items {
-            let Some(target) = target(mount, &item.path) else {
+            let Some(target) = file_target(mount, &item.path) else {
                 continue;
             };
             let Some(data) = contents.get(&*item.key) else {
-                let text = format!("{} {name} has no key {}", kind.word(), item.key);
-                self.remarks.say(who, text);
+                let text = format!("{} {name} has no key {}", kind.kind_name(), item.key);
+                self.remarks.add(who, text);
                 continue;
             };
             let length = target.len() + data.len() / MOUNTED_PER_BYTE;
             common.allowance.take(length)?;
-            let source = self.keep(kind, name, &item.key, data);
+            let source = self.add_config_or_secret(kind, name, &item.key, data);
             let bits = item.mode.or(*of.default_mode).or(mode);
             let reference = Reference {
                 source,
@@ -417,7 +433,7 @@ of.items.clone()
     }
 
     /// Adds a config or secret to the stack file, and returns its key there.
-    fn keep(&mut self, kind: Kind, object: &str, key: &str, data: &[u8]) -> String {
+    fn add_config_or_secret(&mut self, kind: Kind, object: &str, key: &str, data: &[u8]) -> String {
         let (contents, word) = match kind {
             Kind::Config => (&mut self.file.configs, "config"),
             Kind::Secret => (&mut self.file.secrets, "secret"),
@@ -442,20 +458,20 @@ of.items.clone()
             Some(_) => return name,
             None => format!("is not text: create it with skep {word} create {name} FILE"),
         };
-        self.remarks.say(&format!("{word} {name}"), remark);
+        self.remarks.add(&format!("{word} {name}"), remark);
         name
     }
 }
 
 /// Returns the labels that let the pod's group write to a volume that lasts; none without a group.
-fn for_group(common: &Common<'_>) -> BTreeMap<String, Text> {
+fn fs_group_labels(common: &PodContext<'_>) -> BTreeMap<String, Text> {
     let group = *common.pod.spec.security_context.fs_group;
     let label = group.map(|group| (ACCESS_LABEL.to_owned(), format!("2775:{group}").into()));
     label.into_iter().collect()
 }
 
 /// Joins a path and a folder.
-fn below(path: &str, folder: &str) -> String {
+fn join_path(path: &str, folder: &str) -> String {
     match folder {
         "" => path.to_owned(),
         folder => format!("{}/{folder}", path.trim_end_matches('/')),
@@ -463,7 +479,7 @@ fn below(path: &str, folder: &str) -> String {
 }
 
 /// Returns a file's path in the container; `None` if the mount's `subPath` excludes it.
-fn target(mount: &VolumeMount, path: &str) -> Option<String> {
+fn file_target(mount: &VolumeMount, path: &str) -> Option<String> {
     let at = mount.mount_path.trim_end_matches('/');
     let below = match mount.sub_path.trim_matches('/') {
         "" => path,
@@ -473,7 +489,7 @@ fn target(mount: &VolumeMount, path: &str) -> Option<String> {
     Some(format!("{at}/{below}"))
 }
 
-fn mounted(kind: &str, source: Text, mount: &VolumeMount) -> Mount {
+fn new_mount(kind: &str, source: Text, mount: &VolumeMount) -> Mount {
     Mount {
         r#type: kind.to_owned(),
         source,

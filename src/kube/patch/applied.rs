@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{Refused, id, strategic, texts};
+use super::{Refused, merge_key_value, strategic, string_set};
 use crate::schema::{self, Field, Shape, Type};
 
 /// Applies `wanted`, the whole of a manager's wishes, to an object of the schema's `message`.
@@ -16,12 +16,12 @@ pub fn apply(
     before: &Value,
     wanted: &Value,
 ) -> Result<(), Refused> {
-    drop_former(message, target, before, wanted);
+    remove_dropped_fields(message, target, before, wanted);
     strategic(message, target, wanted)
 }
 
 /// Removes the fields of `before` that are not in `wanted`.
-fn drop_former(message: &str, target: &mut Value, before: &Value, wanted: &Value) {
+fn remove_dropped_fields(message: &str, target: &mut Value, before: &Value, wanted: &Value) {
     let (Value::Object(fields), Value::Object(before)) = (target, before) else {
         return;
     };
@@ -34,16 +34,18 @@ fn drop_former(message: &str, target: &mut Value, before: &Value, wanted: &Value
             continue;
         };
         match schema::field(message, name).map(|f: &Field| (f.shape, f.of, f.merge_key)) {
-            Some((Shape::One, Type::Message(inner), _)) => drop_former(inner, target, old, new),
-            Some((Shape::Map, ..)) => drop_former("", target, old, new),
+            Some((Shape::One, Type::Message(inner), _)) => {
+                remove_dropped_fields(inner, target, old, new)
+            }
+            Some((Shape::Map, ..)) => remove_dropped_fields("", target, old, new),
             Some((Shape::List, Type::Message(inner), Some(key))) => {
-                drop_items(inner, key, target, old, new);
+                remove_dropped_items(inner, key, target, old, new);
             }
             Some((Shape::List, _, Some(_))) => {
                 if let (Value::Array(items), Value::Array(old), Value::Array(new)) =
                     (target, old, new)
                 {
-                    let (old, new) = (texts(old), texts(new));
+                    let (old, new) = (string_set(old), string_set(new));
                     items.retain(|item| {
                         let item = item.to_string();
                         !old.contains(&item) || new.contains(&item)
@@ -56,20 +58,20 @@ fn drop_former(message: &str, target: &mut Value, before: &Value, wanted: &Value
     }
 }
 
-fn drop_items(message: &str, key: &str, target: &mut Value, old: &Value, new: &Value) {
+fn remove_dropped_items(message: &str, key: &str, target: &mut Value, old: &Value, new: &Value) {
     let (Value::Array(items), Value::Array(old), Value::Array(new)) = (target, old, new) else {
         return;
     };
-    let (mut old, new) = (by_key(old, key), by_key(new, key));
+    let (mut old, new) = (index_by_key(old, key), index_by_key(new, key));
     items.retain_mut(|item| {
-        let id = id(item, key);
+        let id = merge_key_value(item, key);
         let Some(before) = old.get(&id) else {
             return true;
         };
         let Some(after) = new.get(&id) else {
             return false;
         };
-        drop_former(message, item, before, after);
+        remove_dropped_fields(message, item, before, after);
         // A merge changes only the first item of a key. Others are not the manager's.
         old.remove(&id);
         true
@@ -77,9 +79,11 @@ fn drop_items(message: &str, key: &str, target: &mut Value, old: &Value, new: &V
 }
 
 /// Returns the first item of each key.
-fn by_key<'a>(items: &'a [Value], key: &str) -> BTreeMap<String, &'a Value> {
+fn index_by_key<'a>(items: &'a [Value], key: &str) -> BTreeMap<String, &'a Value> {
     let items = items.iter().rev();
-    items.map(|item| (id(item, key), item)).collect()
+    items
+        .map(|item| (merge_key_value(item, key), item))
+        .collect()
 }
 
 #[cfg(test)]

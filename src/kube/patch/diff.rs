@@ -7,14 +7,14 @@ use super::json::OPERATIONS_MAX;
 /// Returns the patch that turns `from` into `to`. Lists of different lengths are replaced as a whole.
 pub fn diff(from: &Value, to: &Value) -> Value {
     let mut operations = Vec::new();
-    collect(from, to, "", &mut operations);
+    collect_operations(from, to, "", &mut operations);
     if operations.len() > OPERATIONS_MAX {
         return json!([{"op": "replace", "path": "", "value": to}]);
     }
     Value::Array(operations)
 }
 
-fn collect(from: &Value, to: &Value, path: &str, operations: &mut Vec<Value>) {
+fn collect_operations(from: &Value, to: &Value, path: &str, operations: &mut Vec<Value>) {
     match (from, to) {
         (from, to) if from == to => {}
         (Value::Object(old), Value::Object(new)) => {
@@ -27,7 +27,7 @@ fn collect(from: &Value, to: &Value, path: &str, operations: &mut Vec<Value>) {
             }
             for (name, new) in new {
                 match old.get(name) {
-                    Some(old) => collect(old, new, &below(name), operations),
+                    Some(old) => collect_operations(old, new, &below(name), operations),
                     None => {
                         operations.push(json!({"op": "add", "path": below(name), "value": new}));
                     }
@@ -36,7 +36,7 @@ fn collect(from: &Value, to: &Value, path: &str, operations: &mut Vec<Value>) {
         }
         (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
             for (at, (old, new)) in old.iter().zip(new).enumerate() {
-                collect(old, new, &format!("{path}/{at}"), operations);
+                collect_operations(old, new, &format!("{path}/{at}"), operations);
             }
         }
         _ => operations.push(json!({"op": "replace", "path": path, "value": to})),

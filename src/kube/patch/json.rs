@@ -17,13 +17,13 @@ const SHIFTED_MAX: usize = 10_000_000;
 
 /// How much of its limits a patch has used.
 #[derive(Debug, Default)]
-struct Used {
+struct PatchBudget {
     carried_bytes: usize,
     shifted: usize,
 }
 
-impl Used {
-    fn carry(&mut self, value: &Value) -> Result<(), Refused> {
+impl PatchBudget {
+    fn charge_bytes(&mut self, value: &Value) -> Result<(), Refused> {
         self.carried_bytes += value.to_string().len();
         if self.carried_bytes > CARRIED_BYTES_MAX {
             return Err(Refused(format!(
@@ -34,7 +34,7 @@ impl Used {
         Ok(())
     }
 
-    fn shift(&mut self, path: &str, items: usize) -> Result<(), Refused> {
+    fn charge_shifts(&mut self, path: &str, items: usize) -> Result<(), Refused> {
         self.shifted += items;
         if self.shifted > SHIFTED_MAX {
             return Err(Refused(format!(
@@ -49,7 +49,9 @@ impl Used {
 /// Applies the operations in order. If one fails, `target` is unspecified.
 pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
     let Value::Array(operations) = patch else {
-        return Err(Refused("a JSON patch must be a list of operations".to_owned()));
+        return Err(Refused(
+            "a JSON patch must be a list of operations".to_owned(),
+        ));
     };
     if operations.len() > OPERATIONS_MAX {
         return Err(Refused(format!(
@@ -57,7 +59,7 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
             operations.len()
         )));
     }
-    let mut used = Used::default();
+    let mut used = PatchBudget::default();
     for operation in operations {
         let text = |name: &str| operation.get(name).and_then(Value::as_str);
         let need = |name: &str| {
@@ -78,7 +80,9 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
             }
             "test" => {
                 if *find(target, path)? != value()? {
-                    return Err(Refused(format!("{path}: test failed: the value does not match")));
+                    return Err(Refused(format!(
+                        "{path}: test failed: the value does not match"
+                    )));
                 }
             }
             "move" => {
@@ -87,30 +91,28 @@ pub fn json_patch(target: &mut Value, patch: &Value) -> Result<(), Refused> {
                     return Err(Refused(format!("{from} cannot be moved into itself")));
                 }
                 let moved = remove(target, from, &mut used)?;
-                used.carry(&moved)?;
+                used.charge_bytes(&moved)?;
                 add(target, path, moved, &mut used)?;
             }
             "copy" => {
                 let value = find(target, need("from")?)?.clone();
-                used.carry(&value)?;
+                used.charge_bytes(&value)?;
                 add(target, path, value, &mut used)?;
             }
             other => {
-                return Err(Refused(format!(
-                    "{other:?} is not a JSON patch operation"
-                )));
+                return Err(Refused(format!("{other:?} is not a JSON patch operation")));
             }
         }
     }
     Ok(())
 }
 
-fn nothing(path: &str) -> Refused {
+fn path_not_found(path: &str) -> Refused {
     Refused(format!("{path}: path not found"))
 }
 
 fn find<'a>(target: &'a mut Value, path: &str) -> Result<&'a mut Value, Refused> {
-    target.pointer_mut(path).ok_or_else(|| nothing(path))
+    target.pointer_mut(path).ok_or_else(|| path_not_found(path))
 }
 
 /// Refuses a value that would make the document too deep: functions on it recurse, and copies into
@@ -125,49 +127,56 @@ fn check_depth(path: &str, value: &Value) -> Result<(), Refused> {
 }
 
 /// Splits a path into the parent and the decoded last part.
-fn split<'a>(
+fn split_parent<'a>(
     target: &'a mut Value,
     path: &str,
 ) -> Result<Option<(&'a mut Value, String)>, Refused> {
     if path.is_empty() {
         return Ok(None);
     }
-    let (parent, last) = path.rsplit_once('/').ok_or_else(|| nothing(path))?;
+    let (parent, last) = path.rsplit_once('/').ok_or_else(|| path_not_found(path))?;
     let last = last.replace("~1", "/").replace("~0", "~");
     Ok(Some((find(target, parent)?, last)))
 }
 
-fn add(target: &mut Value, path: &str, value: Value, used: &mut Used) -> Result<(), Refused> {
+fn add(
+    target: &mut Value,
+    path: &str,
+    value: Value,
+    used: &mut PatchBudget,
+) -> Result<(), Refused> {
     check_depth(path, &value)?;
-    match split(target, path)? {
+    match split_parent(target, path)? {
         None => *target = value,
         Some((Value::Object(fields), last)) => drop(fields.insert(last, value)),
         Some((Value::Array(items), last)) => {
             let at = match last.as_str() {
                 "-" => items.len(),
-                number => number.parse().map_err(|_| nothing(path))?,
+                number => number.parse().map_err(|_| path_not_found(path))?,
             };
             let behind = items.len().checked_sub(at);
-            used.shift(path, behind.ok_or_else(|| nothing(path))?)?;
+            used.charge_shifts(path, behind.ok_or_else(|| path_not_found(path))?)?;
             items.insert(at, value);
         }
-        Some(_) => return Err(nothing(path)),
+        Some(_) => return Err(path_not_found(path)),
     }
     Ok(())
 }
 
-fn remove(target: &mut Value, path: &str, used: &mut Used) -> Result<Value, Refused> {
-    match split(target, path)? {
+fn remove(target: &mut Value, path: &str, used: &mut PatchBudget) -> Result<Value, Refused> {
+    match split_parent(target, path)? {
         None => Ok(target.take()),
-        Some((Value::Object(fields), last)) => fields.remove(&last).ok_or_else(|| nothing(path)),
+        Some((Value::Object(fields), last)) => {
+            fields.remove(&last).ok_or_else(|| path_not_found(path))
+        }
         Some((Value::Array(items), last)) => match last.parse() {
             Ok(at) if at < items.len() => {
-                used.shift(path, items.len() - at)?;
+                used.charge_shifts(path, items.len() - at)?;
                 Ok(items.remove(at))
             }
-            _ => Err(nothing(path)),
+            _ => Err(path_not_found(path)),
         },
-        Some(_) => Err(nothing(path)),
+        Some(_) => Err(path_not_found(path)),
     }
 }
 
@@ -202,10 +211,7 @@ mod tests {
     #[test]
     fn an_operation_that_fails_is_told() {
         for (operation, words) in [
-            (
-                json!({"op": "remove", "path": "/x"}),
-                "path not found",
-            ),
+            (json!({"op": "remove", "path": "/x"}), "path not found"),
             (
                 json!({"op": "add", "path": "/a/9", "value": 1}),
                 "path not found",
@@ -219,7 +225,10 @@ mod tests {
                 "into itself",
             ),
             (json!({"op": "add", "path": "/a"}), "no value"),
-            (json!({"op": "sing", "path": "/a"}), "not a JSON patch operation"),
+            (
+                json!({"op": "sing", "path": "/a"}),
+                "not a JSON patch operation",
+            ),
             (json!({"path": "/a"}), "no op"),
         ] {
             let said = patched(&json!([operation])).unwrap_err().0;
@@ -274,9 +283,9 @@ mod tests {
     #[test]
     fn changes_at_the_front_of_long_lists_are_limited() {
         let mut list = json!([1, 2, 3]);
-        let mut used = Used {
+        let mut used = PatchBudget {
             shifted: SHIFTED_MAX - 3,
-            ..Used::default()
+            ..PatchBudget::default()
         };
         add(&mut list, "/0", json!(0), &mut used).unwrap();
         let refused = add(&mut list, "/0", json!(0), &mut used).unwrap_err();

@@ -34,7 +34,7 @@ pub fn merge(target: &mut Value, patch: &Value) {
         target.clone_from(patch);
         return;
     };
-    let Some(fields) = object(target) else {
+    let Some(fields) = ensure_object(target) else {
         return;
     };
     for (name, change) in changes {
@@ -47,7 +47,7 @@ pub fn merge(target: &mut Value, patch: &Value) {
 }
 
 /// Returns the value as an object; any other value is replaced by an empty one.
-fn object(value: &mut Value) -> Option<&mut Map<String, Value>> {
+fn ensure_object(value: &mut Value) -> Option<&mut Map<String, Value>> {
     if !value.is_object() {
         *value = Value::Object(Map::new());
     }
@@ -55,13 +55,13 @@ fn object(value: &mut Value) -> Option<&mut Map<String, Value>> {
 }
 
 /// Returns the text by which an item is found in a map; empty if it has no such key.
-fn id(item: &Value, key: &str) -> String {
+fn merge_key_value(item: &Value, key: &str) -> String {
     let value = item.get(key);
     value.map(Value::to_string).unwrap_or_default()
 }
 
 /// Returns the values as a set of texts, to look items up without searching the list.
-fn texts(items: &[Value]) -> BTreeSet<String> {
+fn string_set(items: &[Value]) -> BTreeSet<String> {
     items.iter().map(Value::to_string).collect()
 }
 

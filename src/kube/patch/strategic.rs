@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::{Refused, id, merge, object, texts};
+use super::{Refused, ensure_object, merge, merge_key_value, string_set};
 use crate::schema::{self, Field, Shape, Type};
 
 const ORDER: &str = "$setElementOrder/";
@@ -17,9 +17,11 @@ const SAME_MAX: usize = 20;
 /// Applies a strategic merge patch to an object of the schema's `message`.
 pub fn strategic(message: &str, target: &mut Value, patch: &Value) -> Result<(), Refused> {
     let Value::Object(changes) = patch else {
-        return Err(Refused("a strategic merge patch must be an object".to_owned()));
+        return Err(Refused(
+            "a strategic merge patch must be an object".to_owned(),
+        ));
     };
-    let Some(fields) = object(target) else {
+    let Some(fields) = ensure_object(target) else {
         return Ok(());
     };
     match changes.get("$patch").and_then(Value::as_str) {
@@ -39,14 +41,14 @@ pub fn strategic(message: &str, target: &mut Value, patch: &Value) -> Result<(),
         if let Some(list) = name.strip_prefix(DELETE_ITEMS) {
             if let (Some(Value::Array(items)), Value::Array(gone)) = (fields.get_mut(list), change)
             {
-                let gone = texts(gone);
+                let gone = string_set(gone);
                 items.retain(|item| !gone.contains(&item.to_string()));
             }
         } else if change.is_null() {
             fields.remove(name);
         } else if !name.starts_with('$') {
             let target = fields.entry(name).or_insert(Value::Null);
-            one(schema::field(message, name), name, target, change)?;
+            merge_field(schema::field(message, name), name, target, change)?;
         }
     }
     for (name, order) in changes {
@@ -54,14 +56,14 @@ pub fn strategic(message: &str, target: &mut Value, patch: &Value) -> Result<(),
             && let Some(field) = schema::field(message, list)
             && let Some(Value::Array(items)) = fields.get_mut(list)
         {
-            sort(items, order, field.merge_key.unwrap_or_default());
+            sort_by_order(items, order, field.merge_key.unwrap_or_default());
         }
     }
     Ok(())
 }
 
 /// Applies the change of one field.
-fn one(
+fn merge_field(
     field: Option<&'static Field>,
     name: &str,
     target: &mut Value,
@@ -72,12 +74,12 @@ fn one(
             strategic(inner, target, change)
         }
         (Some((Shape::List, Type::Message(inner), Some(key))), Value::Array(changes)) => {
-            items(inner, key, name, target, changes)
+            merge_items(inner, key, name, target, changes)
         }
         (Some((Shape::List, _, Some(_))), Value::Array(new)) => {
             let old = target.as_array_mut().map(std::mem::take);
             let mut all = old.unwrap_or_default();
-            let mut known = texts(&all);
+            let mut known = string_set(&all);
             all.extend(new.iter().filter(|v| known.insert(v.to_string())).cloned());
             *target = Value::Array(all);
             Ok(())
@@ -91,14 +93,14 @@ fn one(
 
 /// The items of a list that have the same key.
 #[derive(Debug, Default)]
-struct Same {
+struct SameKeyItems {
     places: Vec<usize>,
     /// Changes that had this key so far.
     changes: usize,
 }
 
 /// Merges the items of a list by their key.
-fn items(
+fn merge_items(
     message: &str,
     key: &str,
     name: &str,
@@ -112,9 +114,13 @@ fn items(
     if changes.iter().any(directive) {
         old.clear();
     }
-    let mut known: BTreeMap<String, Same> = BTreeMap::new();
+    let mut known: BTreeMap<String, SameKeyItems> = BTreeMap::new();
     for (place, item) in old.iter().enumerate() {
-        known.entry(id(item, key)).or_default().places.push(place);
+        known
+            .entry(merge_key_value(item, key))
+            .or_default()
+            .places
+            .push(place);
     }
     // A deleted item leaves a gap until the end, so that all others keep their places.
     let mut all: Vec<Option<Value>> = old.into_iter().map(Some).collect();
@@ -124,11 +130,8 @@ fn items(
             continue;
         }
         let value = change.get(key).filter(|value| !value.is_null());
-        let value = value.ok_or_else(|| {
-            Refused(format!(
-                "{name}: an item is missing its merge key {key}"
-            ))
-        })?;
+        let value = value
+            .ok_or_else(|| Refused(format!("{name}: an item is missing its merge key {key}")))?;
         let same = known.entry(value.to_string()).or_default();
         same.changes += 1;
         if same.changes > SAME_MAX {
@@ -160,10 +163,10 @@ fn items(
 }
 
 /// Sorts the items that `order` lists. Each other one stays behind the item that it followed.
-fn sort(items: &mut Vec<Value>, order: &[Value], key: &str) {
+fn sort_by_order(items: &mut Vec<Value>, order: &[Value], key: &str) {
     let id = |item: &Value| match key {
         "" => item.to_string(),
-        key => id(item, key),
+        key => merge_key_value(item, key),
     };
     // From the back, so that the first place counts if an item is listed twice.
     let ranks = order.iter().enumerate().rev();
@@ -284,11 +287,11 @@ mod tests {
             .map(|name| json!({"name": name}))
             .into();
         let order = ["a", "b", "a", "none"].map(|name| json!({"name": name}));
-        sort(&mut items, &order, "name");
+        sort_by_order(&mut items, &order, "name");
         let names: Vec<&Value> = items.iter().map(|item| &item["name"]).collect();
         assert_eq!(names, ["x", "a", "b", "y"]);
         let mut items = vec![json!(1), json!(2), json!(3)];
-        sort(&mut items, &[json!(3), json!(1)], "");
+        sort_by_order(&mut items, &[json!(3), json!(1)], "");
         assert_eq!(items, [3, 1, 2]);
     }
 
@@ -297,7 +300,10 @@ mod tests {
         let mut target = json!({});
         let patch = json!({"spec": {"ports": [{"name": "http"}]}});
         let refused = strategic("Service", &mut target, &patch).unwrap_err();
-        assert!(refused.0.contains("missing its merge key port"), "{refused}");
+        assert!(
+            refused.0.contains("missing its merge key port"),
+            "{refused}"
+        );
     }
 
     proptest! {

@@ -132,12 +132,12 @@ impl std::fmt::Debug for Inflater {
 
 impl Inflater {
     /// Inflates the next header block. It has to end with a flush, as SPDY demands.
-    pub fn block(&mut self, input: &[u8]) -> Result<Vec<u8>, Malformed> {
+    pub fn inflate_block(&mut self, input: &[u8]) -> Result<Vec<u8>, Malformed> {
         let mut input = if self.has_begun {
-input
-} else {
-self.begin(input)?
-};
+            input
+        } else {
+            self.read_zlib_header(input)?
+        };
         let mut block = Vec::new();
         loop {
             let (state, window) = (&mut self.state, &mut self.window);
@@ -153,14 +153,16 @@ self.begin(input)?
             match status {
                 TINFLStatus::NeedsMoreInput if input.is_empty() => return Ok(block),
                 TINFLStatus::NeedsMoreInput | TINFLStatus::HasMoreOutput => {}
-                TINFLStatus::Done => return Err(Malformed("the compressed header stream ended unexpectedly")),
+                TINFLStatus::Done => {
+                    return Err(Malformed("the compressed header stream ended unexpectedly"));
+                }
                 _ => return Err(CORRUPT),
             }
         }
     }
 
     /// Reads the head of the zlib stream; returns what follows it.
-    fn begin<'a>(&mut self, input: &'a [u8]) -> Result<&'a [u8], Malformed> {
+    fn read_zlib_header<'a>(&mut self, input: &'a [u8]) -> Result<&'a [u8], Malformed> {
         self.has_begun = true;
         let [method, flags, rest @ ..] = input else {
             return Err(CORRUPT);
@@ -178,7 +180,9 @@ self.begin(input)?
         }
         self.position = dictionary.len();
         let rest = rest.strip_prefix(&DICTIONARY_ID);
-        rest.ok_or(Malformed("the headers use an unknown compression dictionary"))
+        rest.ok_or(Malformed(
+            "the headers use an unknown compression dictionary",
+        ))
     }
 }
 
@@ -225,11 +229,13 @@ mod tests {
         let mut inflater = Inflater::default();
         let first = "78f9e3c6a7c202253a48f95b044aab4c16064092b308125b99a054cc68004e872545a989b9d0\
                      a2863515141100000000ffff";
-        let first = inflater.block(&bytes(first)).unwrap();
+        let first = inflater.inflate_block(&bytes(first)).unwrap();
         let wanted = b"\0\0\0\x03\0\0\0\x04port\0\0\0\x0280\0\0\0\trequestid\0\0\0\x010\
                        \0\0\0\nstreamtype\0\0\0\x05error";
         assert_eq!(first, wanted);
-        let second = inflater.block(&bytes("224b2ba8944a04000000ffff")).unwrap();
+        let second = inflater
+            .inflate_block(&bytes("224b2ba8944a04000000ffff"))
+            .unwrap();
         assert!(second.ends_with(b"streamtype\0\0\0\x04data"));
         assert_eq!(first[..40], second[..40]);
     }
@@ -244,7 +250,7 @@ mod tests {
                      23b607975efce67b6a0e11434e9b47de1908e66059b57e03be2dfd8b867917fa531d28d84149\
                      37a9f2967a7f000000ffff";
         let squares: String = (0..100).map(|n| format!("{} ", n * n)).collect();
-        let inflated = Inflater::default().block(&bytes(block)).unwrap();
+        let inflated = Inflater::default().inflate_block(&bytes(block)).unwrap();
         assert_eq!(String::from_utf8(inflated).unwrap(), squares);
     }
 
@@ -259,7 +265,7 @@ mod tests {
 
     #[test]
     fn broken_and_boundless_blocks_are_refused() {
-        let refused = |bytes: &[u8]| Inflater::default().block(bytes).unwrap_err();
+        let refused = |bytes: &[u8]| Inflater::default().inflate_block(bytes).unwrap_err();
         assert_eq!(refused(b""), CORRUPT);
         assert_eq!(refused(b"GET / HTTP/1.1"), CORRUPT);
         let other = refused(&[0x78, 0xf9, 1, 2, 3, 4]);
@@ -276,15 +282,15 @@ mod tests {
         ) {
             let mut inflater = Inflater::default();
             for (index, data) in blocks.iter().enumerate() {
-                prop_assert_eq!(&inflater.block(&plain(data, index == 0)).unwrap(), data);
+                prop_assert_eq!(&inflater.inflate_block(&plain(data, index == 0)).unwrap(), data);
             }
         }
 
         #[test]
         fn any_bytes_are_inflated_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..256)) {
             let mut inflater = Inflater::default();
-            prop_assert_eq!(inflater.block(&[0x78, 1]).unwrap(), b"");
-            if let Ok(block) = inflater.block(&bytes) {
+            prop_assert_eq!(inflater.inflate_block(&[0x78, 1]).unwrap(), b"");
+            if let Ok(block) = inflater.inflate_block(&bytes) {
                 prop_assert!(block.len() <= BLOCK_BYTES_MAX);
             }
         }

@@ -8,6 +8,7 @@ mod inflate;
 
 use std::fmt;
 
+pub use crate::compat::spdy::*;
 use inflate::Inflater;
 
 /// Maximum size of a control frame, bytes. Those of Kubernetes' clients have about 100.
@@ -38,7 +39,7 @@ const NO_HEADERS: [u8; 14] = [0, 4, 0, 0xfb, 0xff, 0, 0, 0, 0, 0, 0, 0, 0xff, 0x
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A new stream, to be answered by [`Connection::accept`] or [`reset`].
-    Opened(Opened),
+    Opened(OpenedStream),
     /// Data of a stream, in pieces of any size.
     Data {
         stream: u32,
@@ -56,7 +57,7 @@ pub enum Event {
 
 /// A stream that a client opens.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Opened {
+pub struct OpenedStream {
     pub stream: u32,
     /// Names, in lower case, with their values.
     pub headers: Vec<(String, String)>,
@@ -64,7 +65,7 @@ pub struct Opened {
     pub is_last: bool,
 }
 
-impl Opened {
+impl OpenedStream {
     /// Returns the value of a header; empty if there is none.
     pub fn header(&self, name: &str) -> &str {
         let found = self.headers.iter().find(|(known, _)| known == name);
@@ -95,7 +96,7 @@ pub enum Reason {
 
 /// Data frame that has arrived in part.
 #[derive(Debug, Clone, Copy)]
-struct Body {
+struct PartialDataFrame {
     stream: u32,
     /// Bytes that are still to come.
     left: usize,
@@ -109,7 +110,7 @@ pub struct Connection {
     /// How many of the bytes have been read. They go when others come, because to remove some moves
     /// the rest, and a message may have thousands of frames.
     read: usize,
-    body: Option<Body>,
+    body: Option<PartialDataFrame>,
     inflater: Inflater,
     /// Latest stream of the client; their numbers are odd, and grow.
     latest: u32,
@@ -133,7 +134,7 @@ impl Connection {
     pub fn event(&mut self) -> Result<Option<Event>, Malformed> {
         loop {
             if let Some(body) = self.body.take() {
-                return Ok(self.data(body));
+                return Ok(self.read_data(body));
             }
             let Some(&head) = self.unread().first_chunk::<HEAD_BYTES>() else {
                 return Ok(None);
@@ -146,7 +147,7 @@ impl Connection {
             if a & 0x80 == 0 {
                 let stream = u32::from_be_bytes([a, b, c, d]);
                 self.read += HEAD_BYTES;
-                self.body = Some(Body {
+                self.body = Some(PartialDataFrame {
                     stream,
                     left: length,
                     is_last,
@@ -164,14 +165,14 @@ impl Connection {
                 return Ok(None);
             };
             self.read += end;
-            if let Some(event) = self.control(u16::from_be_bytes([c, d]), is_last, &frame)? {
+            if let Some(event) = self.read_control(u16::from_be_bytes([c, d]), is_last, &frame)? {
                 return Ok(Some(event));
             }
         }
     }
 
     /// Returns what has arrived of a data frame.
-    fn data(&mut self, mut body: Body) -> Option<Event> {
+    fn read_data(&mut self, mut body: PartialDataFrame) -> Option<Event> {
         let unread = self.unread();
         if body.left > 0 && unread.is_empty() {
             self.body = Some(body);
@@ -192,7 +193,7 @@ impl Connection {
         })
     }
 
-    fn control(
+    fn read_control(
         &mut self,
         kind: u16,
         is_last: bool,
@@ -201,7 +202,7 @@ impl Connection {
         if IGNORED.contains(&kind) {
             return Ok(None);
         }
-        let (whole, rest) = number(frame)?;
+        let (whole, rest) = split_u32(frame)?;
         // The first bit is reserved in all but pings.
         let number = whole & 0x7fff_ffff;
         Ok(Some(match kind {
@@ -212,8 +213,8 @@ impl Connection {
                 self.latest = number;
                 // Related stream and priority.
                 let headers = rest.get(6..).ok_or(SHORT)?;
-                let headers = headers_of(&self.inflater.block(headers)?)?;
-                Event::Opened(Opened {
+                let headers = parse_headers(&self.inflater.inflate_block(headers)?)?;
+                Event::Opened(OpenedStream {
                     stream: number,
                     headers,
                     is_last,
@@ -221,7 +222,7 @@ impl Connection {
             }
             HEADERS => {
                 // Inflated even though nobody needs them, because later ones may copy from them.
-                self.inflater.block(rest)?;
+                self.inflater.inflate_block(rest)?;
                 Event::Data {
                     stream: number,
                     data: Vec::new(),
@@ -238,43 +239,43 @@ impl Connection {
     /// Returns the frame that accepts a stream. To be sent in the order of the calls.
     pub fn accept(&mut self, stream: u32) -> Vec<u8> {
         let head = if self.has_replied {
-&[]
-} else {
-&ZLIB_HEAD[..]
-};
+            &[]
+        } else {
+            &ZLIB_HEAD[..]
+        };
         self.has_replied = true;
-        control(REPLY, &[&stream.to_be_bytes(), head, &NO_HEADERS])
+        control_frame(REPLY, &[&stream.to_be_bytes(), head, &NO_HEADERS])
     }
 }
 
 const SHORT: Malformed = Malformed("the frame is too short");
 
 /// Splits a number off the front.
-fn number(bytes: &[u8]) -> Result<(u32, &[u8]), Malformed> {
+fn split_u32(bytes: &[u8]) -> Result<(u32, &[u8]), Malformed> {
     let (number, rest) = bytes.split_first_chunk().ok_or(SHORT)?;
     Ok((u32::from_be_bytes(*number), rest))
 }
 
 /// Parses an inflated header block: a count, then names and values, each after its length.
-fn headers_of(block: &[u8]) -> Result<Vec<(String, String)>, Malformed> {
-    fn text(block: &[u8]) -> Result<(String, &[u8]), Malformed> {
-        let (length, rest) = number(block)?;
+fn parse_headers(block: &[u8]) -> Result<Vec<(String, String)>, Malformed> {
+    fn split_string(block: &[u8]) -> Result<(String, &[u8]), Malformed> {
+        let (length, rest) = split_u32(block)?;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         let (text, rest) = rest.split_at_checked(length).ok_or(SHORT)?;
         Ok((String::from_utf8_lossy(text).into_owned(), rest))
     }
-    let (count, mut rest) = number(block)?;
+    let (count, mut rest) = split_u32(block)?;
     let mut headers = Vec::new();
     for _ in 0..count {
-        let (name, after) = text(rest)?;
-        let (value, after) = text(after)?;
+        let (name, after) = split_string(rest)?;
+        let (value, after) = split_string(after)?;
         headers.push((name.to_ascii_lowercase(), value));
         rest = after;
     }
     Ok(headers)
 }
 
-fn frame(first: [u8; 4], flags: u8, parts: &[&[u8]]) -> Vec<u8> {
+fn encode_frame(first: [u8; 4], flags: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let [_, length @ ..] = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     let mut out = first.to_vec();
@@ -284,9 +285,9 @@ fn frame(first: [u8; 4], flags: u8, parts: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-fn control(kind: u16, parts: &[&[u8]]) -> Vec<u8> {
+fn control_frame(kind: u16, parts: &[&[u8]]) -> Vec<u8> {
     let [high, low] = kind.to_be_bytes();
-    frame([0x80, 3, high, low], 0, parts)
+    encode_frame([0x80, 3, high, low], 0, parts)
 }
 
 /// Returns the frames with data of a stream; `is_last` closes the server's side of it.
@@ -294,17 +295,17 @@ pub fn data(stream: u32, data: &[u8], is_last: bool) -> Vec<u8> {
     let stream = stream.to_be_bytes();
     let mut out = Vec::new();
     for piece in data.chunks(PIECE_BYTES) {
-        out.extend(frame(stream, 0, &[piece]));
+        out.extend(encode_frame(stream, 0, &[piece]));
     }
     if is_last {
-        out.extend(frame(stream, LAST, &[]));
+        out.extend(encode_frame(stream, LAST, &[]));
     }
     out
 }
 
 /// Returns the frame that ends both sides of a stream at once.
 pub fn reset(stream: u32, reason: Reason) -> Vec<u8> {
-    control(
+    control_frame(
         RESET,
         &[&stream.to_be_bytes(), &(reason as u32).to_be_bytes()],
     )
@@ -312,7 +313,7 @@ pub fn reset(stream: u32, reason: Reason) -> Vec<u8> {
 
 /// Returns a ping. The client answers even numbers, and expects its own odd ones back.
 pub fn ping(number: u32) -> Vec<u8> {
-    control(PING, &[&number.to_be_bytes()])
+    control_frame(PING, &[&number.to_be_bytes()])
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ fn open(stream: u32, headers: &[(&str, &str)], is_first: bool) -> Vec<u8> {
     let size = u16::try_from(block.len()).unwrap();
     let zlib = if is_first { &ZLIB_HEAD[..] } else { &[] };
     let stored = [&[0], &size.to_le_bytes()[..], &(!size).to_le_bytes()].concat();
-    control(
+    control_frame(
         OPEN,
         &[&stream.to_be_bytes(), &[0; 6], zlib, &stored, &block],
     )
@@ -62,10 +62,10 @@ fn streams_are_opened_used_and_closed() {
         data(1, b"", true),
         open(3, &[], false),
         ping(7),
-        control(9, &[&[0; 8]]),
+        control_frame(9, &[&[0; 8]]),
         data(3, &[5; 70_000], true),
         reset(3, Reason::Cancelled),
-        control(GO_AWAY, &[&[0; 8]]),
+        control_frame(GO_AWAY, &[&[0; 8]]),
     ]
     .concat();
     for piece in [1, 3, bytes.len()] {
@@ -116,7 +116,7 @@ fn replies_have_headers_that_can_be_inflated() {
         assert_eq!(reply[..4], [0x80, 3, 0, 2]);
         assert_eq!(reply[7] as usize, reply.len() - HEAD_BYTES);
         assert_eq!(reply[8..12], stream.to_be_bytes());
-        assert_eq!(inflater.block(&reply[12..]).unwrap(), [0; 4]);
+        assert_eq!(inflater.inflate_block(&reply[12..]).unwrap(), [0; 4]);
     }
 }
 
@@ -125,8 +125,8 @@ fn what_breaks_the_protocol_is_refused() {
     let refused = |bytes: &[u8]| events(bytes, 5).1.unwrap_err().0;
     assert!(refused(b"\x80\x02\0\x01\0\0\0\0").contains("SPDY/3"));
     assert!(refused(b"\x80\x03\0\x01\0\xff\0\0").contains("too long"));
-    assert!(refused(&control(REPLY, &[&[0; 4]])).contains("unknown frame type"));
-    assert!(refused(&control(RESET, &[&[0; 3]])).contains("too short"));
+    assert!(refused(&control_frame(REPLY, &[&[0; 4]])).contains("unknown frame type"));
+    assert!(refused(&control_frame(RESET, &[&[0; 3]])).contains("too short"));
     assert!(refused(&open(2, &[], true)).contains("reused stream id"));
     let twice = [open(3, &[], true), open(1, &[], false)].concat();
     assert!(refused(&twice).contains("reused stream id"));

@@ -2,33 +2,33 @@
 
 use serde_json::{Value, json};
 
-use super::{duration, or_none, since};
+use super::{format_age, format_duration, text_or_none};
 use crate::at;
 use crate::text;
 
 /// Maximum addresses or ports in a cell.
 const SHOWN_MAX: usize = 3;
 
-fn list<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+fn items_at<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     let found = at(object, pointer).and_then(Value::as_array);
     found.into_iter().flatten()
 }
 
-fn number(object: &Value, pointer: &str) -> i64 {
+fn number_at(object: &Value, pointer: &str) -> i64 {
     let found = at(object, pointer).and_then(Value::as_i64);
     found.unwrap_or_default()
 }
 
-pub(super) fn count(object: &Value, pointer: &str) -> Value {
-    json!(number(object, pointer))
+pub(super) fn count_cell(object: &Value, pointer: &str) -> Value {
+    json!(number_at(object, pointer))
 }
 
-pub(super) fn length(object: &Value, pointer: &str) -> usize {
-    list(object, pointer).count()
+pub(super) fn length_at(object: &Value, pointer: &str) -> usize {
+    items_at(object, pointer).count()
 }
 
 /// Returns a number or a percentage, or `N/A`.
-pub(super) fn amount(object: &Value, pointer: &str) -> String {
+pub(super) fn format_amount(object: &Value, pointer: &str) -> String {
     match at(object, pointer) {
         Some(Value::String(text)) => text.clone(),
         Some(Value::Number(number)) => number.to_string(),
@@ -37,7 +37,7 @@ pub(super) fn amount(object: &Value, pointer: &str) -> String {
 }
 
 /// Returns `True` or `False`.
-pub(super) fn is_set(object: &Value, pointer: &str) -> &'static str {
+pub(super) fn format_bool(object: &Value, pointer: &str) -> &'static str {
     match at(object, pointer) {
         Some(Value::Bool(true)) => "True",
         _ => "False",
@@ -45,29 +45,29 @@ pub(super) fn is_set(object: &Value, pointer: &str) -> &'static str {
 }
 
 /// Returns `1/3`: ready and desired replicas.
-pub(super) fn ready(object: &Value) -> String {
-    let ready = number(object, "/status/readyReplicas");
-    format!("{ready}/{}", number(object, "/spec/replicas"))
+pub(super) fn ready_replicas(object: &Value) -> String {
+    let ready = number_at(object, "/status/readyReplicas");
+    format!("{ready}/{}", number_at(object, "/spec/replicas"))
 }
 
 /// Returns a map as `a=b,c=d`, or `<none>`.
-pub(super) fn pairs(object: &Value, pointer: &str) -> String {
+pub(super) fn format_pairs(object: &Value, pointer: &str) -> String {
     let map = at(object, pointer).and_then(Value::as_object);
     let pairs = map.into_iter().flatten();
     let pairs: Vec<String> = pairs
         .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
         .collect();
     if pairs.is_empty() {
-"<none>".to_owned()
-} else {
-pairs.join(",")
-}
+        "<none>".to_owned()
+    } else {
+        pairs.join(",")
+    }
 }
 
 /// Returns a field of all containers of a workload's template.
-pub(super) fn containers(object: &Value, field: &str) -> String {
-    let of_job = list(object, "/spec/jobTemplate/spec/template/spec/containers");
-    let all = list(object, "/spec/template/spec/containers").chain(of_job);
+pub(super) fn join_container_field(object: &Value, field: &str) -> String {
+    let of_job = items_at(object, "/spec/jobTemplate/spec/template/spec/containers");
+    let all = items_at(object, "/spec/template/spec/containers").chain(of_job);
     let all: Vec<&str> = all
         .filter_map(|container| container.get(field)?.as_str())
         .collect();
@@ -76,14 +76,15 @@ pub(super) fn containers(object: &Value, field: &str) -> String {
 
 /// Returns the statuses of the containers that run on: the ordinary ones, and init containers that
 /// always restart.
-fn lasting(pod: &Value) -> impl Iterator<Item = &Value> {
-    let init = list(pod, "/status/initContainerStatuses").zip(list(pod, "/spec/initContainers"));
-    let init = init.filter(|(_, container)| goes_on(container));
+fn long_running_statuses(pod: &Value) -> impl Iterator<Item = &Value> {
+    let init =
+        items_at(pod, "/status/initContainerStatuses").zip(items_at(pod, "/spec/initContainers"));
+    let init = init.filter(|(_, container)| is_sidecar(container));
     let init = init.map(|(status, _)| status);
-    list(pod, "/status/containerStatuses").chain(init)
+    items_at(pod, "/status/containerStatuses").chain(init)
 }
 
-fn goes_on(container: &Value) -> bool {
+fn is_sidecar(container: &Value) -> bool {
     text(container, "/restartPolicy") == "Always"
 }
 
@@ -92,13 +93,17 @@ fn is_ready(status: &Value) -> bool {
 }
 
 pub(super) fn containers_ready(pod: &Value) -> String {
-    let ready = lasting(pod).filter(|status| is_ready(status));
-    let init = list(pod, "/spec/initContainers").filter(|container| goes_on(container));
-    let wanted = length(pod, "/spec/containers") + init.count();
-    format!("{}/{}", ready.count(), lasting(pod).count().max(wanted))
+    let ready = long_running_statuses(pod).filter(|status| is_ready(status));
+    let init = items_at(pod, "/spec/initContainers").filter(|container| is_sidecar(container));
+    let wanted = length_at(pod, "/spec/containers") + init.count();
+    format!(
+        "{}/{}",
+        ready.count(),
+        long_running_statuses(pod).count().max(wanted)
+    )
 }
 
-fn reason(status: &Value) -> &str {
+fn status_reason(status: &Value) -> &str {
     let reasons = ["/state/waiting/reason", "/state/terminated/reason"];
     let mut reasons = reasons.into_iter().map(|pointer| text(status, pointer));
     reasons
@@ -107,13 +112,14 @@ fn reason(status: &Value) -> &str {
 }
 
 /// Returns how far the init containers are, such as `Init:0/2`; `None` once they are done.
-fn initializing(pod: &Value) -> Option<String> {
-    let total = length(pod, "/spec/initContainers");
-    let all = list(pod, "/status/initContainerStatuses").zip(list(pod, "/spec/initContainers"));
+fn init_progress(pod: &Value) -> Option<String> {
+    let total = length_at(pod, "/spec/initContainers");
+    let all =
+        items_at(pod, "/status/initContainerStatuses").zip(items_at(pod, "/spec/initContainers"));
     let (done, (status, _)) = all
         .enumerate()
-        .find(|(_, (status, container))| !is_ready(status) && !goes_on(container))?;
-    Some(match reason(status) {
+        .find(|(_, (status, container))| !is_ready(status) && !is_sidecar(container))?;
+    Some(match status_reason(status) {
         "" | "PodInitializing" => format!("Init:{done}/{total}"),
         reason => format!("Init:{reason}"),
     })
@@ -126,13 +132,13 @@ pub(super) fn pod_status(pod: &Value) -> String {
     }
     let phase = text(pod, "/status/phase");
     if phase == "Pending"
-        && let Some(progress) = initializing(pod)
+        && let Some(progress) = init_progress(pod)
     {
         return progress;
     }
     let runs = |status: &Value| at(status, "/state/running").is_some();
-    let is_up = lasting(pod).any(runs);
-    let reasons = lasting(pod).map(reason);
+    let is_up = long_running_statuses(pod).any(runs);
+    let reasons = long_running_statuses(pod).map(status_reason);
     let reason = reasons
         .chain([text(pod, "/status/reason")])
         // A container that is done does not end the others.
@@ -140,47 +146,47 @@ pub(super) fn pod_status(pod: &Value) -> String {
     reason.unwrap_or(phase).to_owned()
 }
 
-pub(super) fn restarts(pod: &Value) -> String {
-    let all = lasting(pod).map(|status| number(status, "/restartCount"));
+pub(super) fn restart_count(pod: &Value) -> String {
+    let all = long_running_statuses(pod).map(|status| number_at(status, "/restartCount"));
     all.sum::<i64>().to_string()
 }
 
-pub(super) fn external(service: &Value) -> String {
+pub(super) fn external_ip(service: &Value) -> String {
     if text(service, "/spec/type") == "ExternalName" {
-        return or_none(service, "/spec/externalName");
+        return text_or_none(service, "/spec/externalName");
     }
-    let ingress = list(service, "/status/loadBalancer/ingress").map(|i| text(i, "/ip"));
-    let fixed = list(service, "/spec/externalIPs").filter_map(Value::as_str);
+    let ingress = items_at(service, "/status/loadBalancer/ingress").map(|i| text(i, "/ip"));
+    let fixed = items_at(service, "/spec/externalIPs").filter_map(Value::as_str);
     let all: Vec<&str> = ingress.chain(fixed).collect();
     if all.is_empty() {
-"<none>".to_owned()
-} else {
-all.join(",")
-}
+        "<none>".to_owned()
+    } else {
+        all.join(",")
+    }
 }
 
 /// Returns `80:31009/TCP` for a port with a node port, else `80/TCP`.
-pub(super) fn ports(service: &Value) -> String {
-    let ports = list(service, "/spec/ports").map(|port| {
+pub(super) fn service_ports(service: &Value) -> String {
+    let ports = items_at(service, "/spec/ports").map(|port| {
         let protocol = match text(port, "/protocol") {
             "" => "TCP",
             protocol => protocol,
         };
-        match (number(port, "/port"), number(port, "/nodePort")) {
+        match (number_at(port, "/port"), number_at(port, "/nodePort")) {
             (port, 0) => format!("{port}/{protocol}"),
             (port, node) => format!("{port}:{node}/{protocol}"),
         }
     });
     let ports: Vec<String> = ports.collect();
     if ports.is_empty() {
-"<none>".to_owned()
-} else {
-ports.join(",")
-}
+        "<none>".to_owned()
+    } else {
+        ports.join(",")
+    }
 }
 
 /// Returns the number of entries of a ConfigMap or Secret.
-pub(super) fn entries(object: &Value) -> usize {
+pub(super) fn entry_count(object: &Value) -> usize {
     let length = |name| {
         object
             .get(name)
@@ -191,14 +197,14 @@ pub(super) fn entries(object: &Value) -> usize {
 }
 
 /// Returns the status of a condition; empty if there is none.
-fn condition<'a>(object: &'a Value, wanted: &str) -> &'a str {
-    let mut all = list(object, "/status/conditions");
+fn condition_status<'a>(object: &'a Value, wanted: &str) -> &'a str {
+    let mut all = items_at(object, "/status/conditions");
     let found = all.find(|c| text(c, "/type") == wanted);
     found.map_or("", |c| text(c, "/status"))
 }
 
 pub(super) fn node_status(node: &Value) -> String {
-    let ready = match condition(node, "Ready") {
+    let ready = match condition_status(node, "Ready") {
         "True" => "Ready",
         "False" => "NotReady",
         _ => "Unknown",
@@ -209,30 +215,33 @@ pub(super) fn node_status(node: &Value) -> String {
     }
 }
 
-pub(super) fn roles(node: &Value) -> String {
+pub(super) fn node_roles(node: &Value) -> String {
     let labels = at(node, "/metadata/labels").and_then(Value::as_object);
     let roles = labels.into_iter().flat_map(|labels| labels.keys());
     let roles: Vec<&str> = roles
         .filter_map(|label| label.strip_prefix("node-role.kubernetes.io/"))
         .collect();
     if roles.is_empty() {
-"<none>".to_owned()
-} else {
-roles.join(",")
-}
+        "<none>".to_owned()
+    } else {
+        roles.join(",")
+    }
 }
 
-pub(super) fn address(node: &Value, kind: &str) -> String {
-    let mut all = list(node, "/status/addresses");
+pub(super) fn node_address(node: &Value, kind: &str) -> String {
+    let mut all = items_at(node, "/status/addresses");
     let found = all.find(|a| text(a, "/type") == kind);
     found.map_or_else(|| "<none>".to_owned(), |a| text(a, "/address").to_owned())
 }
 
 pub(super) fn job_status(job: &Value) -> &'static str {
-    match (condition(job, "Complete"), condition(job, "Failed")) {
+    match (
+        condition_status(job, "Complete"),
+        condition_status(job, "Failed"),
+    ) {
         ("True", _) => "Complete",
         (_, "True") => "Failed",
-        _ if is_set(job, "/spec/suspend") == "True" => "Suspended",
+        _ if format_bool(job, "/spec/suspend") == "True" => "Suspended",
         _ => "Running",
     }
 }
@@ -241,7 +250,7 @@ pub(super) fn completions(job: &Value) -> String {
     let wanted = at(job, "/spec/completions").and_then(Value::as_i64);
     format!(
         "{}/{}",
-        number(job, "/status/succeeded"),
+        number_at(job, "/status/succeeded"),
         wanted.unwrap_or(1)
     )
 }
@@ -249,25 +258,27 @@ pub(super) fn completions(job: &Value) -> String {
 pub(super) fn job_duration(job: &Value, now: i64) -> String {
     let time = |name| text(job, name).parse::<jiff::Timestamp>().ok();
     let end = time("/status/completionTime").map_or(now, |end| end.as_second());
-    time("/status/startTime").map_or_else(String::new, |start| duration(end - start.as_second()))
+    time("/status/startTime").map_or_else(String::new, |start| {
+        format_duration(end - start.as_second())
+    })
 }
 
 pub(super) fn last_schedule(job: &Value, now: i64) -> String {
     match text(job, "/status/lastScheduleTime") {
         "" => "<none>".to_owned(),
-        at => since(at, now),
+        at => format_age(at, now),
     }
 }
 
 /// Joins the first texts of a list, and counts the others, as in `a,b,c + 2 more...`.
-fn some(all: impl Iterator<Item = String>) -> String {
+fn join_truncated(all: impl Iterator<Item = String>) -> String {
     let (mut shown, mut others) = (Vec::new(), 0);
     for text in all {
         if shown.len() < SHOWN_MAX {
-shown.push(text)
-} else {
-others += 1;
-}
+            shown.push(text)
+        } else {
+            others += 1;
+        }
     }
     match others {
         0 => shown.join(","),
@@ -277,47 +288,52 @@ others += 1;
 
 /// Returns the ready addresses of Endpoints, each with each of its ports.
 pub(super) fn endpoints(object: &Value) -> String {
-    if length(object, "/subsets") == 0 {
+    if length_at(object, "/subsets") == 0 {
         return "<none>".to_owned();
     }
-    some(list(object, "/subsets").flat_map(|subset| {
-        let ports = list(subset, "/ports").map(|port| format!(":{}", number(port, "/port")));
+    join_truncated(items_at(object, "/subsets").flat_map(|subset| {
+        let ports = items_at(subset, "/ports").map(|port| format!(":{}", number_at(port, "/port")));
         let mut ports: Vec<String> = ports.collect();
         if ports.is_empty() {
             ports.push(String::new());
         }
         ports.into_iter().flat_map(move |port| {
-            let addresses = list(subset, "/addresses").map(|addr| text(addr, "/ip"));
-            addresses.map(move |ip| if ip.contains(':') && !port.is_empty() {
-format!("[{ip}]{port}")
-} else {
-format!("{ip}{port}")
-})
+            let addresses = items_at(subset, "/addresses").map(|addr| text(addr, "/ip"));
+            addresses.map(move |ip| {
+                if ip.contains(':') && !port.is_empty() {
+                    format!("[{ip}]{port}")
+                } else {
+                    format!("{ip}{port}")
+                }
+            })
         })
     }))
 }
 
 pub(super) fn slice_ports(slice: &Value) -> String {
-    let ports = list(slice, "/ports").map(|port| number(port, "/port").to_string());
-    or_unset(some(ports))
+    let ports = items_at(slice, "/ports").map(|port| number_at(port, "/port").to_string());
+    or_unset(join_truncated(ports))
 }
 
 pub(super) fn slice_addresses(slice: &Value) -> String {
-    let addresses = list(slice, "/endpoints").flat_map(|endpoint| list(endpoint, "/addresses"));
-    or_unset(some(addresses.filter_map(Value::as_str).map(str::to_owned)))
+    let addresses =
+        items_at(slice, "/endpoints").flat_map(|endpoint| items_at(endpoint, "/addresses"));
+    or_unset(join_truncated(
+        addresses.filter_map(Value::as_str).map(str::to_owned),
+    ))
 }
 
 fn or_unset(text: String) -> String {
     if text.is_empty() {
-"<unset>".to_owned()
-} else {
-text
-}
+        "<unset>".to_owned()
+    } else {
+        text
+    }
 }
 
 /// Returns the short forms of a claim's access modes, such as `RWO`.
 pub(super) fn access_modes(claim: &Value) -> String {
-    let modes = list(claim, "/status/accessModes").filter_map(Value::as_str);
+    let modes = items_at(claim, "/status/accessModes").filter_map(Value::as_str);
     let modes: Vec<&str> = modes
         .map(|mode| match mode {
             "ReadWriteOnce" => "RWO",
@@ -331,8 +347,8 @@ pub(super) fn access_modes(claim: &Value) -> String {
 }
 
 /// Returns the present and the wanted value of each metric of an autoscaler, such as `cpu: 5%/80%`.
-pub(super) fn targets(scaler: &Value) -> String {
-    let metrics = list(scaler, "/spec/metrics")
+pub(super) fn autoscaler_targets(scaler: &Value) -> String {
+    let metrics = items_at(scaler, "/spec/metrics")
         .enumerate()
         .map(|(at, metric)| {
             let name = text(metric, "/resource/name");
@@ -355,32 +371,32 @@ pub(super) fn targets(scaler: &Value) -> String {
         });
     let metrics: Vec<String> = metrics.collect();
     if metrics.is_empty() {
-"<none>".to_owned()
-} else {
-metrics.join(", ")
-}
+        "<none>".to_owned()
+    } else {
+        metrics.join(", ")
+    }
 }
 
 /// Returns the hosts of an Ingress; `*` stands for all.
-pub(super) fn hosts(ingress: &Value) -> String {
-    let hosts = list(ingress, "/spec/rules").map(|rule| text(rule, "/host"));
+pub(super) fn ingress_hosts(ingress: &Value) -> String {
+    let hosts = items_at(ingress, "/spec/rules").map(|rule| text(rule, "/host"));
     let hosts: Vec<&str> = hosts.filter(|host| !host.is_empty()).collect();
     if hosts.is_empty() {
-"*".to_owned()
-} else {
-hosts.join(",")
-}
+        "*".to_owned()
+    } else {
+        hosts.join(",")
+    }
 }
 
 pub(super) fn ingress_ports(ingress: &Value) -> &'static str {
-    match length(ingress, "/spec/tls") {
+    match length_at(ingress, "/spec/tls") {
         0 => "80",
         _ => "80, 443",
     }
 }
 
 /// Lists what is used of the quotas on limits, or of all others: `pods: 2/10`.
-pub(super) fn quotas(object: &Value, of_limits: bool) -> String {
+pub(super) fn quota_usage(object: &Value, of_limits: bool) -> String {
     let hard = object.pointer("/status/hard").and_then(Value::as_object);
     let selected = hard
         .into_iter()

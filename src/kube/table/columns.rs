@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::cells::*;
-use super::{Column, or_none, since};
+use super::{Column, format_age, text_or_none};
 use crate::text;
 
 const fn column(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
@@ -16,14 +16,14 @@ const fn column(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
 }
 
 /// Column that `-o wide` adds.
-const fn wide(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
+const fn wide_column(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
     Column {
         is_wide: true,
         ..column(name, cell)
     }
 }
 
-const fn number(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
+const fn number_column(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
     Column {
         of: "integer",
         ..column(name, cell)
@@ -32,16 +32,16 @@ const fn number(name: &'static str, cell: fn(&Value, i64) -> Value) -> Column {
 
 const NAME: Column = column("Name", |o, _| json!(text(o, "/metadata/name")));
 const AGE: Column = column("Age", |o, now| {
-    json!(since(text(o, "/metadata/creationTimestamp"), now))
+    json!(format_age(text(o, "/metadata/creationTimestamp"), now))
 });
-const CONTAINERS: Column = wide("Containers", |o, _| json!(containers(o, "name")));
-const IMAGES: Column = wide("Images", |o, _| json!(containers(o, "image")));
-const SELECTOR: Column = wide("Selector", |o, _| {
-    json!(pairs(o, "/spec/selector/matchLabels"))
+const CONTAINERS: Column = wide_column("Containers", |o, _| json!(join_container_field(o, "name")));
+const IMAGES: Column = wide_column("Images", |o, _| json!(join_container_field(o, "image")));
+const SELECTOR: Column = wide_column("Selector", |o, _| {
+    json!(format_pairs(o, "/spec/selector/matchLabels"))
 });
 
 /// Returns the columns of a kind; its name and age for one without columns of its own.
-pub(super) fn of(kind: &str) -> &'static [Column] {
+pub(super) fn for_kind(kind: &str) -> &'static [Column] {
     let found = ALL.iter().find(|(name, _)| *name == kind);
     found.map_or(OTHERS, |(_, columns)| columns)
 }
@@ -62,9 +62,13 @@ const ALL: &[(&str, &[Column])] = &[
         "Deployment",
         &[
             NAME,
-            column("Ready", |o, _| json!(ready(o))),
-            number("Up-to-date", |o, _| count(o, "/status/updatedReplicas")),
-            number("Available", |o, _| count(o, "/status/availableReplicas")),
+            column("Ready", |o, _| json!(ready_replicas(o))),
+            number_column("Up-to-date", |o, _| {
+                count_cell(o, "/status/updatedReplicas")
+            }),
+            number_column("Available", |o, _| {
+                count_cell(o, "/status/availableReplicas")
+            }),
             AGE,
             CONTAINERS,
             IMAGES,
@@ -79,7 +83,7 @@ const ALL: &[(&str, &[Column])] = &[
                 let of = |name: &str| text(o, &format!("/metadata/ownerReferences/0/{name}"));
                 json!(format!("{}/{}", of("kind").to_lowercase(), of("name")))
             }),
-            number("Revision", |o, _| o["revision"].clone()),
+            number_column("Revision", |o, _| o["revision"].clone()),
             AGE,
         ],
     ),
@@ -87,9 +91,9 @@ const ALL: &[(&str, &[Column])] = &[
         "ReplicaSet",
         &[
             NAME,
-            number("Desired", |o, _| count(o, "/spec/replicas")),
-            number("Current", |o, _| count(o, "/status/replicas")),
-            number("Ready", |o, _| count(o, "/status/readyReplicas")),
+            number_column("Desired", |o, _| count_cell(o, "/spec/replicas")),
+            number_column("Current", |o, _| count_cell(o, "/status/replicas")),
+            number_column("Ready", |o, _| count_cell(o, "/status/readyReplicas")),
             AGE,
             CONTAINERS,
             IMAGES,
@@ -100,7 +104,7 @@ const ALL: &[(&str, &[Column])] = &[
         "StatefulSet",
         &[
             NAME,
-            column("Ready", |o, _| json!(ready(o))),
+            column("Ready", |o, _| json!(ready_replicas(o))),
             AGE,
             CONTAINERS,
             IMAGES,
@@ -110,15 +114,19 @@ const ALL: &[(&str, &[Column])] = &[
         "DaemonSet",
         &[
             NAME,
-            number("Desired", |o, _| count(o, "/status/desiredNumberScheduled")),
-            number("Current", |o, _| count(o, "/status/currentNumberScheduled")),
-            number("Ready", |o, _| count(o, "/status/numberReady")),
-            number("Up-to-date", |o, _| {
-                count(o, "/status/updatedNumberScheduled")
+            number_column("Desired", |o, _| {
+                count_cell(o, "/status/desiredNumberScheduled")
             }),
-            number("Available", |o, _| count(o, "/status/numberAvailable")),
+            number_column("Current", |o, _| {
+                count_cell(o, "/status/currentNumberScheduled")
+            }),
+            number_column("Ready", |o, _| count_cell(o, "/status/numberReady")),
+            number_column("Up-to-date", |o, _| {
+                count_cell(o, "/status/updatedNumberScheduled")
+            }),
+            number_column("Available", |o, _| count_cell(o, "/status/numberAvailable")),
             column("Node Selector", |o, _| {
-                json!(pairs(o, "/spec/template/spec/nodeSelector"))
+                json!(format_pairs(o, "/spec/template/spec/nodeSelector"))
             }),
             AGE,
             CONTAINERS,
@@ -132,12 +140,12 @@ const ALL: &[(&str, &[Column])] = &[
             NAME,
             column("Ready", |o, _| json!(containers_ready(o))),
             column("Status", |o, _| json!(pod_status(o))),
-            column("Restarts", |o, _| json!(restarts(o))),
+            column("Restarts", |o, _| json!(restart_count(o))),
             AGE,
-            wide("IP", |o, _| json!(or_none(o, "/status/podIP"))),
-            wide("Node", |o, _| json!(or_none(o, "/spec/nodeName"))),
-            wide("Nominated Node", |_, _| json!("<none>")),
-            wide("Readiness Gates", |_, _| json!("<none>")),
+            wide_column("IP", |o, _| json!(text_or_none(o, "/status/podIP"))),
+            wide_column("Node", |o, _| json!(text_or_none(o, "/spec/nodeName"))),
+            wide_column("Nominated Node", |_, _| json!("<none>")),
+            wide_column("Readiness Gates", |_, _| json!("<none>")),
         ],
     ),
     (
@@ -145,23 +153,29 @@ const ALL: &[(&str, &[Column])] = &[
         &[
             NAME,
             column("Type", |o, _| json!(text(o, "/spec/type"))),
-            column("Cluster-IP", |o, _| json!(or_none(o, "/spec/clusterIP"))),
-            column("External-IP", |o, _| json!(external(o))),
-            column("Port(s)", |o, _| json!(ports(o))),
+            column("Cluster-IP", |o, _| {
+                json!(text_or_none(o, "/spec/clusterIP"))
+            }),
+            column("External-IP", |o, _| json!(external_ip(o))),
+            column("Port(s)", |o, _| json!(service_ports(o))),
             AGE,
-            wide("Selector", |o, _| json!(pairs(o, "/spec/selector"))),
+            wide_column("Selector", |o, _| json!(format_pairs(o, "/spec/selector"))),
         ],
     ),
     (
         "ConfigMap",
-        &[NAME, number("Data", |o, _| json!(entries(o))), AGE],
+        &[
+            NAME,
+            number_column("Data", |o, _| json!(entry_count(o))),
+            AGE,
+        ],
     ),
     (
         "Secret",
         &[
             NAME,
             column("Type", |o, _| json!(text(o, "/type"))),
-            number("Data", |o, _| json!(entries(o))),
+            number_column("Data", |o, _| json!(entry_count(o))),
             AGE,
         ],
     ),
@@ -178,21 +192,21 @@ const ALL: &[(&str, &[Column])] = &[
         &[
             NAME,
             column("Status", |o, _| json!(node_status(o))),
-            column("Roles", |o, _| json!(roles(o))),
+            column("Roles", |o, _| json!(node_roles(o))),
             AGE,
             column("Version", |o, _| {
                 json!(text(o, "/status/nodeInfo/kubeletVersion"))
             }),
-            wide("Internal-IP", |o, _| json!(address(o, "InternalIP"))),
-            wide("External-IP", |o, _| json!(address(o, "ExternalIP"))),
-            wide("OS-Image", |o, _| {
-                json!(or_none(o, "/status/nodeInfo/osImage"))
+            wide_column("Internal-IP", |o, _| json!(node_address(o, "InternalIP"))),
+            wide_column("External-IP", |o, _| json!(node_address(o, "ExternalIP"))),
+            wide_column("OS-Image", |o, _| {
+                json!(text_or_none(o, "/status/nodeInfo/osImage"))
             }),
-            wide("Kernel-Version", |o, _| {
-                json!(or_none(o, "/status/nodeInfo/kernelVersion"))
+            wide_column("Kernel-Version", |o, _| {
+                json!(text_or_none(o, "/status/nodeInfo/kernelVersion"))
             }),
-            wide("Container-Runtime", |o, _| {
-                json!(or_none(o, "/status/nodeInfo/containerRuntimeVersion"))
+            wide_column("Container-Runtime", |o, _| {
+                json!(text_or_none(o, "/status/nodeInfo/containerRuntimeVersion"))
             }),
         ],
     ),
@@ -214,9 +228,9 @@ const ALL: &[(&str, &[Column])] = &[
         &[
             NAME,
             column("Schedule", |o, _| json!(text(o, "/spec/schedule"))),
-            column("Timezone", |o, _| json!(or_none(o, "/spec/timeZone"))),
-            column("Suspend", |o, _| json!(is_set(o, "/spec/suspend"))),
-            number("Active", |o, _| json!(length(o, "/status/active"))),
+            column("Timezone", |o, _| json!(text_or_none(o, "/spec/timeZone"))),
+            column("Suspend", |o, _| json!(format_bool(o, "/spec/suspend"))),
+            number_column("Active", |o, _| json!(length_at(o, "/status/active"))),
             column("Last Schedule", |o, now| json!(last_schedule(o, now))),
             AGE,
             CONTAINERS,
@@ -235,10 +249,10 @@ const ALL: &[(&str, &[Column])] = &[
                     of("/spec/scaleTargetRef/name")
                 ))
             }),
-            column("Targets", |o, _| json!(targets(o))),
-            number("MinPods", |o, _| count(o, "/spec/minReplicas")),
-            number("MaxPods", |o, _| count(o, "/spec/maxReplicas")),
-            number("Replicas", |o, _| count(o, "/status/currentReplicas")),
+            column("Targets", |o, _| json!(autoscaler_targets(o))),
+            number_column("MinPods", |o, _| count_cell(o, "/spec/minReplicas")),
+            number_column("MaxPods", |o, _| count_cell(o, "/spec/maxReplicas")),
+            number_column("Replicas", |o, _| count_cell(o, "/status/currentReplicas")),
             AGE,
         ],
     ),
@@ -246,8 +260,8 @@ const ALL: &[(&str, &[Column])] = &[
         "ResourceQuota",
         &[
             NAME,
-            column("Request", |o, _| json!(quotas(o, false))),
-            column("Limit", |o, _| json!(quotas(o, true))),
+            column("Request", |o, _| json!(quota_usage(o, false))),
+            column("Limit", |o, _| json!(quota_usage(o, true))),
             AGE,
         ],
     ),
@@ -256,13 +270,13 @@ const ALL: &[(&str, &[Column])] = &[
         &[
             NAME,
             column("Min Available", |o, _| {
-                json!(amount(o, "/spec/minAvailable"))
+                json!(format_amount(o, "/spec/minAvailable"))
             }),
             column("Max Unavailable", |o, _| {
-                json!(amount(o, "/spec/maxUnavailable"))
+                json!(format_amount(o, "/spec/maxUnavailable"))
             }),
-            number("Allowed Disruptions", |o, _| {
-                count(o, "/status/disruptionsAllowed")
+            number_column("Allowed Disruptions", |o, _| {
+                count_cell(o, "/status/disruptionsAllowed")
             }),
             AGE,
         ],
@@ -282,15 +296,17 @@ const ALL: &[(&str, &[Column])] = &[
             }),
             column("VolumeAttributesClass", |_, _| json!("<unset>")),
             AGE,
-            wide("VolumeMode", |o, _| json!(text(o, "/spec/volumeMode"))),
+            wide_column("VolumeMode", |o, _| json!(text(o, "/spec/volumeMode"))),
         ],
     ),
     (
         "Ingress",
         &[
             NAME,
-            column("Class", |o, _| json!(or_none(o, "/spec/ingressClassName"))),
-            column("Hosts", |o, _| json!(hosts(o))),
+            column("Class", |o, _| {
+                json!(text_or_none(o, "/spec/ingressClassName"))
+            }),
+            column("Hosts", |o, _| json!(ingress_hosts(o))),
             column("Address", |o, _| {
                 json!(text(o, "/status/loadBalancer/ingress/0/ip"))
             }),
@@ -304,7 +320,7 @@ const ALL: &[(&str, &[Column])] = &[
             NAME,
             column("Controller", |o, _| json!(text(o, "/spec/controller"))),
             column("Parameters", |o, _| {
-                json!(or_none(o, "/spec/parameters/name"))
+                json!(text_or_none(o, "/spec/parameters/name"))
             }),
             AGE,
         ],
@@ -314,7 +330,7 @@ const ALL: &[(&str, &[Column])] = &[
         &[
             NAME,
             column("Pod-Selector", |o, _| {
-                json!(pairs(o, "/spec/podSelector/matchLabels"))
+                json!(format_pairs(o, "/spec/podSelector/matchLabels"))
             }),
             AGE,
         ],
@@ -339,7 +355,7 @@ const ALL: &[(&str, &[Column])] = &[
         "Event",
         &[
             column("Last Seen", |o, now| {
-                json!(since(text(o, "/lastTimestamp"), now))
+                json!(format_age(text(o, "/lastTimestamp"), now))
             }),
             column("Type", |o, _| json!(text(o, "/type"))),
             column("Reason", |o, _| json!(text(o, "/reason"))),
@@ -347,16 +363,16 @@ const ALL: &[(&str, &[Column])] = &[
                 let kind = text(o, "/involvedObject/kind").to_lowercase();
                 json!(format!("{kind}/{}", text(o, "/involvedObject/name")))
             }),
-            wide("Subobject", |o, _| {
+            wide_column("Subobject", |o, _| {
                 json!(text(o, "/involvedObject/fieldPath"))
             }),
-            wide("Source", |o, _| json!(text(o, "/source/component"))),
+            wide_column("Source", |o, _| json!(text(o, "/source/component"))),
             column("Message", |o, _| json!(text(o, "/message"))),
-            wide("First Seen", |o, now| {
-                json!(since(text(o, "/firstTimestamp"), now))
+            wide_column("First Seen", |o, now| {
+                json!(format_age(text(o, "/firstTimestamp"), now))
             }),
-            wide("Count", |o, _| count(o, "/count")),
-            wide("Name", |o, _| json!(text(o, "/metadata/name"))),
+            wide_column("Count", |o, _| count_cell(o, "/count")),
+            wide_column("Name", |o, _| json!(text(o, "/metadata/name"))),
         ],
     ),
 ];

@@ -28,7 +28,7 @@ fn objects(file: &str, key: &Identity) -> BTreeMap<String, Object> {
     let input = Input::open(Path::new(file)).unwrap();
     let mut objects = BTreeMap::new();
     let content = input.content(Some(&opener)).unwrap();
-    let read = content.items(|item| {
+    let read = content.for_each_item(|item| {
         if let Item::Object(object) = item {
             let kind = object.kind().unwrap();
             objects.insert(format!("{} {}", kind.word(), object.id()), kept(*object));

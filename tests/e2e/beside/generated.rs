@@ -115,10 +115,10 @@ impl Pair {
             let [swarm, skep] = self.both().map(|api| api.lines(&read(api)));
             let found = unlisted(&swarm, &skep, &intended).join("\n");
             if found.is_empty() || began.elapsed() >= patience {
-Ok(found)
-} else {
-Err(found)
-}
+                Ok(found)
+            } else {
+                Err(found)
+            }
         });
         if !found.is_empty() {
             self.differences.update(|count| count + 1);

@@ -72,11 +72,13 @@ impl Plain {
         }
         // Short matches without a digit are words, not ids.
         let is_id = |text: &str| text.len() > 12 || text.bytes().any(|b| b.is_ascii_digit());
-        let id = |found: &Captures<'_>| if is_id(&found[0]) {
-"<id>".to_owned()
-} else {
-found[0].to_owned()
-};
+        let id = |found: &Captures<'_>| {
+            if is_id(&found[0]) {
+                "<id>".to_owned()
+            } else {
+                found[0].to_owned()
+            }
+        };
         let text = self.ids.replace_all(&text, id);
         let addr = |found: &Captures<'_>| match &found[0] {
             everyone @ ("0.0.0.0" | "127.0.0.1") => everyone.to_owned(),

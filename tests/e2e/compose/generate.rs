@@ -113,10 +113,10 @@ impl Generator {
             !is_keyed || self.used.insert(entry)
         });
         let mark = if is_keyed {
-format!("/{}", self.used.len())
-} else {
-String::new()
-};
+            format!("/{}", self.used.len())
+        } else {
+            String::new()
+        };
         let value = match form.kind {
             "one" => values[0].to_owned(),
             "list" => format!("[{}]", values.join(", ")),

@@ -74,7 +74,8 @@ pub fn a_stacks_volume_is_backed_up_and_comes_back(lab: &Lab) {
     assert!(said.err.contains(&problem), "{said}");
     assert!(lab.skep(1, &["explain"]).out.contains(&problem));
     let now = ["swarm", "backup", "--now"];
-    lab.skep(1, &now).expect_refusal(1, &["does not exist on this host"]);
+    lab.skep(1, &now)
+        .expect_refusal(1, &["does not exist on this host"]);
     let other = folder.path().join("swarm");
     fs::create_dir(&other).unwrap();
     let said = lab.skep(1, &["swarm", "update", "--backup-to", &path("swarm")]);
@@ -100,8 +101,8 @@ pub fn a_stacks_volume_is_backed_up_and_comes_back(lab: &Lab) {
     fs::rename(&to, folder.path().join("away")).unwrap();
     eventually(CONVERGE, "the reason is told", || {
         let told = lab.skep(1, &["explain"]).out;
-        let is_told =
-            told.contains("backups of volume shop_data: ") && told.contains("does not exist on this host");
+        let is_told = told.contains("backups of volume shop_data: ")
+            && told.contains("does not exist on this host");
         is_told.then_some(()).ok_or(told)
     });
     let shown = lab.ok(1, &["service", "inspect", "--pretty", "shop_db"]);

@@ -62,7 +62,10 @@ pub async fn a_worker_reads_no_image_by_its_id(manager: &Manager<'_>) {
         }
         Ok::<_, Status>(())
     };
-    let (what, words) = ("a worker reads an image by its id", "no manager has authorised");
+    let (what, words) = (
+        "a worker reads an image by its id",
+        "no manager has authorised",
+    );
     manager.daemon.refuses(what, words, read).await;
 }
 
@@ -92,7 +95,11 @@ pub async fn a_part_has_the_size_that_its_manifest_says(manager: &Manager<'_>) {
 
     let mut peer = ImagePeerClient::new(manager.connect_as_peer(&manager.credentials).await);
     for (what, image_id, words) in [
-        ("a layer of 64 MiB for 7 bytes", image_id, "expected at most 7"),
+        (
+            "a layer of 64 MiB for 7 bytes",
+            image_id,
+            "expected at most 7",
+        ),
         ("a manifest of 64 MiB", layer, "expected at most 8388608"),
     ] {
         let request = TakeImageRequest {

@@ -28,7 +28,7 @@ pub async fn run(args: &Args) -> io::Result<bool> {
     let seeds = seeds.take_while(|_| limit.is_none_or(|limit| began.elapsed() < limit));
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let mut runs = stream::iter(seeds)
-        .map(|seed| async move { (seed, checked(args, seed).await) })
+        .map(|seed| async move { (seed, run_and_compare(args, seed).await) })
         .buffer_unordered(args.jobs.map_or(cores, usize::from));
     let (mut done, mut simulated, mut failed) = (0u64, 0, Vec::new());
     let mut counts = BTreeMap::<String, u64>::new();
@@ -86,10 +86,10 @@ fn print_outline(story: &[String]) {
 }
 
 /// Runs a seed, and again if the traces are to be compared.
-async fn checked(args: &Args, seed: u64) -> io::Result<Report> {
-    let mut report = child(args, seed).await?;
+async fn run_and_compare(args: &Args, seed: u64) -> io::Result<Report> {
+    let mut report = run_in_child(args, seed).await?;
     if args.twice && report.violation.is_none() {
-        let again = child(args, seed).await?;
+        let again = run_in_child(args, seed).await?;
         if again.trace != report.trace {
             let mut lines = report.story.iter().zip(&again.story);
             let what = match lines.find(|(first, second)| first != second) {
@@ -102,7 +102,7 @@ async fn checked(args: &Args, seed: u64) -> io::Result<Report> {
     Ok(report)
 }
 
-async fn child(args: &Args, seed: u64) -> io::Result<Report> {
+async fn run_in_child(args: &Args, seed: u64) -> io::Result<Report> {
     // In memory if possible, as the stores are written all the time.
     let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
     let output = Command::new(std::env::current_exe()?)

@@ -59,7 +59,7 @@ impl Host {
     }
 
     /// Returns the data directory, which is relative so that messages are the same in every run.
-    pub fn folder(&self) -> PathBuf {
+    pub fn data_dir(&self) -> PathBuf {
         self.name().into()
     }
 
@@ -86,15 +86,15 @@ impl Host {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        disk::with(self.index, |disk| disk.is_dead = false);
-        system::enter(self.index, self.clock);
+        disk::with_disk(self.index, |disk| disk.is_dead = false);
+        system::begin_turn(self.index, self.clock);
         let idle = Arc::new(Notify::new());
         let parks = idle.clone();
         let runtime = Builder::new_current_thread()
             .enable_time()
             .on_thread_park(move || parks.notify_waiters())
             .build();
-        system::leave();
+        system::end_turn();
         let (runtime, terminate) = (runtime?, CancellationToken::new());
         self.process = Some(Process {
             main: runtime.spawn(main(terminate.clone())),
@@ -107,19 +107,19 @@ impl Host {
     }
 
     /// Runs the process until all its tasks wait. No time passes meanwhile.
-    pub fn turn(&mut self, network: &Network) {
+    pub fn run_turn(&mut self, network: &Network) {
         let Some(process) = self.process.as_ref().filter(|_| !self.is_paused) else {
             return;
         };
         self.is_woken = false;
-        network.enter(self.index);
-        system::enter(self.index, self.clock);
+        network.select_host(self.index);
+        system::begin_turn(self.index, self.clock);
         process.runtime.block_on(async {
             // Lets the runtime fire the timers that are due.
             tokio::task::yield_now().await;
             process.idle.notified().await;
         });
-        system::leave();
+        system::end_turn();
     }
 
     /// Asks the process to stop, as SIGTERM does.
@@ -134,13 +134,13 @@ impl Host {
     pub fn kill(&mut self, network: &mut Network) {
         let has_power = !network.powered_off.contains(&self.index);
         network.disconnect(self.index, has_power);
-        disk::with(self.index, |disk| {
+        disk::with_disk(self.index, |disk| {
             (disk.is_dead, disk.calls_left, disk.awaits_snapshot) = (true, None, false);
         });
-        network.enter(self.index);
-        system::enter(self.index, self.clock);
+        network.select_host(self.index);
+        system::begin_turn(self.index, self.clock);
         self.process = None;
-        system::leave();
+        system::end_turn();
         self.is_paused = false;
     }
 }

@@ -5,7 +5,6 @@
 #![allow(clippy::indexing_slicing)]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod board;
 mod campaign;
 mod check;
 mod daemon;
@@ -15,6 +14,7 @@ mod faults;
 mod host;
 mod outline;
 mod run;
+mod shared_state;
 mod story;
 mod swarm;
 mod system;
@@ -24,8 +24,8 @@ use std::io;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
-use parking_lot::{Mutex, MutexGuard};
 use clap::Parser;
+use parking_lot::{Mutex, MutexGuard};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -79,7 +79,7 @@ fn main() -> ExitCode {
     }
     let args = Args::parse();
     let passed = match args.seed.filter(|_| args.child) {
-        Some(seed) => child(seed, &args.log),
+        Some(seed) => run_as_child(seed, &args.log),
         None => tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -95,7 +95,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn child(seed: u64, log: &str) -> io::Result<bool> {
+fn run_as_child(seed: u64, log: &str) -> io::Result<bool> {
     let log = log.parse().map_err(io::Error::other)?;
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     let simulation = thread.spawn(move || {

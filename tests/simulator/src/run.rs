@@ -7,10 +7,10 @@ use std::io;
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::filter::Targets;
 
-use crate::board::Phase;
 use crate::check::{Checkers, convergence};
 use crate::dice::Dice;
 use crate::faults::Faults;
+use crate::shared_state::Phase;
 use crate::story::{self, FAULT, PHASE, Violation};
 use crate::swarm::Swarm;
 use crate::system::{self, Millis, SECOND, now};
@@ -53,17 +53,17 @@ pub fn run(seed: u64, log: Targets) -> io::Result<Report> {
         dice.choose([3, 3, 3, 4, 5]),
         dice.choose([2, 3, 4, 6, 10, 20]),
     );
-    story::tell(PHASE, format!("{managers} managers and {workers} workers"));
+    story::record_line(PHASE, format!("{managers} managers and {workers} workers"));
     let mut run = Run {
         swarm: Swarm::new(managers, workers, dice.fork())?,
         faults: Faults::new(dice.fork()),
         checkers: Checkers::default(),
         dice,
     };
-    run.live()?;
+    run.run_phases()?;
     lock(&run.swarm.board).history.check();
     if story::has_failed() {
-        outline::state(&run.swarm.world());
+        outline::log_state(&run.swarm.world());
     }
     let story = story::end();
     let mut trace = run.swarm.network.trace.clone();
@@ -80,54 +80,54 @@ pub fn run(seed: u64, log: Targets) -> io::Result<Report> {
 }
 
 impl Run {
-    fn live(&mut self) -> io::Result<()> {
-        self.until("a swarm forms", FORMING_MAX, |run| {
+    fn run_phases(&mut self) -> io::Result<()> {
+        self.run_until("a swarm forms", FORMING_MAX, |run| {
             let is_founded = lock(&run.swarm.board).credentials.is_some();
             let is_known = run.swarm.world().cluster().is_some();
             require(is_founded && is_known, "the first manager has not started")
         })?;
-        for host in 2..self.swarm.spare() {
+        for host in 2..self.swarm.spare_host() {
             self.swarm.boot(host)?;
         }
-        self.until("a swarm forms", FORMING_MAX, |run| {
-            convergence::nodes(&run.swarm, &run.checkers, &run.swarm.world())
+        self.run_until("a swarm forms", FORMING_MAX, |run| {
+            convergence::check_nodes(&run.swarm, &run.checkers, &run.swarm.world())
         })?;
 
-        self.enter(Phase::Deploying);
+        self.enter_phase(Phase::Deploying);
         let services = self.dice.between(1, 3) as usize;
-        self.until("a swarm forms", FORMING_MAX, |run| {
+        self.run_until("a swarm forms", FORMING_MAX, |run| {
             let exist = run.swarm.world().service_count() >= services;
             require(exist, "failed to create a service")
         })?;
 
-        self.enter(Phase::Chaos);
+        self.enter_phase(Phase::Chaos);
         let end = now() + self.dice.choose([10, 20, 30, 50]) * SECOND;
-        self.until("time passes", Millis::MAX, |_| require(now() >= end, ""))?;
+        self.run_until("time passes", Millis::MAX, |_| require(now() >= end, ""))?;
 
         if story::has_failed() {
             return Ok(());
         }
         let (swarm, checkers) = (&mut self.swarm, &mut self.checkers);
         self.faults.end(swarm, checkers, Millis::MAX)?;
-        self.enter(Phase::Healing);
-        self.until("the swarm converges", HEALING_MAX, |run| {
+        self.enter_phase(Phase::Healing);
+        self.run_until("the swarm converges", HEALING_MAX, |run| {
             convergence::check(&run.swarm, &run.checkers)
         })?;
 
         if story::has_failed() {
             return Ok(());
         }
-        self.enter(Phase::Proof);
+        self.enter_phase(Phase::Proof);
         self.lose_managers()?;
         let lost_at = now();
-        self.until("quorum survives as promised", FAILOVER_MAX, |run| {
+        self.run_until("quorum survives as promised", FAILOVER_MAX, |run| {
             let is_written = lock(&run.swarm.board).written_at > lost_at;
             require(is_written, "no write was acknowledged")
         })
     }
 
-    fn enter(&mut self, phase: Phase) {
-        story::tell(PHASE, format!("{phase:?}"));
+    fn enter_phase(&mut self, phase: Phase) {
+        story::record_line(PHASE, format!("{phase:?}"));
         lock(&self.swarm.board).phase = phase;
     }
 
@@ -136,7 +136,7 @@ impl Run {
         let mut managers = self.swarm.managers();
         for _ in 0..managers.len().saturating_sub(1) / 2 {
             let host = managers.remove(self.dice.roll(managers.len() as u64) as usize);
-            story::tell(FAULT, format!("{} is lost", story::host_name(host)));
+            story::record_line(FAULT, format!("{} is lost", story::host_name(host)));
             self.swarm.power_off(host, &mut self.checkers)?;
         }
         for host in &mut self.swarm.hosts {
@@ -146,7 +146,7 @@ impl Run {
     }
 
     /// Runs until a condition holds or something is violated. Exceeding `limit` violates `property`.
-    fn until(
+    fn run_until(
         &mut self,
         property: &str,
         limit: Millis,
@@ -158,7 +158,7 @@ impl Run {
             if !now().is_multiple_of(CHECK_INTERVAL) {
                 continue;
             }
-            self.swarm.tend();
+            self.swarm.advance_engines();
             self.checkers.observe(&self.swarm);
             match condition(self) {
                 Ok(()) => break,
@@ -176,7 +176,7 @@ impl Run {
     fn step(&mut self) -> io::Result<()> {
         let (swarm, checkers) = (&mut self.swarm, &mut self.checkers);
         for host in swarm.step(checkers) {
-            self.faults.bury(swarm, checkers, host)?;
+            self.faults.handle_process_exit(swarm, checkers, host)?;
         }
         swarm.transmit();
         if now().is_multiple_of(FAULT_INTERVAL) && lock(&swarm.board).phase == Phase::Chaos {

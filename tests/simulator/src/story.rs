@@ -40,7 +40,7 @@ pub struct Story {
 
 static STORY: Mutex<Option<Story>> = Mutex::new(None);
 
-fn with<T>(change: impl FnOnce(&mut Story) -> T) -> T {
+fn with_story<T>(change: impl FnOnce(&mut Story) -> T) -> T {
     change(lock(&STORY).get_or_insert_default())
 }
 
@@ -52,7 +52,7 @@ pub fn begin(filter: Targets) {
 
 /// Returns the story, with the names of hosts in place of ids.
 pub fn end() -> Story {
-    let mut story = with(std::mem::take);
+    let mut story = with_story(std::mem::take);
     let what = story.violation.iter_mut().map(|v| &mut v.what);
     for text in story.lines.iter_mut().chain(what) {
         for (id, name) in &story.names {
@@ -73,17 +73,17 @@ pub fn host_name(host: usize) -> String {
 
 /// Has the story call `id` by the name of its host.
 pub fn alias(id: impl ToString, host: usize) {
-    with(|story| story.names.insert(id.to_string(), host_name(host)));
+    with_story(|story| story.names.insert(id.to_string(), host_name(host)));
 }
 
-pub fn tell(who: &str, what: impl std::fmt::Display) {
+pub fn record_line(who: &str, what: impl std::fmt::Display) {
     let now = system::now();
     let line = format!("{:4}.{:03} {who:6} {what}", now / SECOND, now % SECOND);
-    with(|story| story.lines.push(line));
+    with_story(|story| story.lines.push(line));
 }
 
 pub fn count(kind: &str) {
-    with(|story| *story.counts.entry(kind.to_owned()).or_default() += 1);
+    with_story(|story| *story.counts.entry(kind.to_owned()).or_default() += 1);
 }
 
 /// Records a violation, which ends the run.
@@ -92,18 +92,18 @@ pub fn fail(property: &str, what: impl Into<String>) {
         property: property.to_owned(),
         what: what.into(),
     };
-    with(|story| _ = story.violation.get_or_insert(violation));
+    with_story(|story| _ = story.violation.get_or_insert(violation));
 }
 
 pub fn has_failed() -> bool {
-    with(|story| story.violation.is_some())
+    with_story(|story| story.violation.is_some())
 }
 
 struct Recorder;
 
 impl<S: Subscriber> Layer<S> for Recorder {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let Some(host) = system::current().filter(|host| !disk::is_dead(*host)) else {
+        let Some(host) = system::current_host().filter(|host| !disk::is_dead(*host)) else {
             return;
         };
         let mut text = match *event.metadata().level() {
@@ -116,6 +116,6 @@ impl<S: Subscriber> Layer<S> for Recorder {
                 name => write!(text, " {name}={value:?}"),
             };
         });
-        tell(&host_name(host), text);
+        record_line(&host_name(host), text);
     }
 }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use skep_core::state::World;
 use skep_proto::v1::Role;
 
-use crate::board::Shared;
 use crate::check::Checkers;
 use crate::daemon::{Daemon, Node};
 pub use crate::dice::Dice;
 use crate::engine::{Condition, Engine};
 use crate::host::Host;
+use crate::shared_state::SharedHandle;
 use crate::system::network::Network;
 use crate::system::sockets::Platform;
 use crate::system::{self, Clock, Millis, SECOND, disk, now};
@@ -30,7 +30,7 @@ pub struct Swarm {
     pub hosts: Vec<Host>,
     pub network: Network,
     pub platform: Rc<Platform>,
-    pub board: Shared,
+    pub board: SharedHandle,
     /// When each host was last unable to stop a container.
     unfenced_at: Vec<Option<Millis>>,
     next_packet: Option<Millis>,
@@ -65,7 +65,7 @@ impl Swarm {
             unfenced_at: vec![None; hosts.len()],
             hosts,
             platform,
-            board: Shared::default(),
+            board: SharedHandle::default(),
             next_packet: None,
             dice: dice.fork(),
         };
@@ -77,11 +77,11 @@ impl Swarm {
 
     /// Returns the hosts of the swarm's nodes.
     pub fn nodes(&self) -> &[Host] {
-        &self.hosts[1..self.spare()]
+        &self.hosts[1..self.spare_host()]
     }
 
     /// Returns the host for a clone.
-    pub fn spare(&self) -> usize {
+    pub fn spare_host(&self) -> usize {
         self.hosts.len() - 1
     }
 
@@ -119,10 +119,10 @@ impl Swarm {
         if host.is_running() {
             return Ok(());
         }
-        std::fs::create_dir_all(host.folder())?;
+        std::fs::create_dir_all(host.data_dir())?;
         let daemon = Daemon {
             host: index,
-            folder: host.folder(),
+            folder: host.data_dir(),
             node: host.node.clone(),
             engine: host.engine.clone(),
             board: self.board.clone(),
@@ -157,7 +157,7 @@ impl Swarm {
         system::advance_to(next.max(now() + 1));
         let hosts = &mut self.hosts;
         let mut wake = |host: usize| hosts[host].is_woken = true;
-        self.platform.complete(&mut wake);
+        self.platform.complete_due_work(&mut wake);
         self.next_packet = self.network.deliver(&mut wake);
         let mut ended = Vec::new();
         for index in 0..self.hosts.len() {
@@ -167,7 +167,7 @@ impl Swarm {
                     || index == 0
                     || lock(&host.node).raft_id.is_some());
             if host.is_woken || is_due {
-                host.turn(&self.network);
+                host.run_turn(&self.network);
                 ended.extend(host.has_ended().then_some(index));
                 checkers.after_turn(self, index);
             }
@@ -183,7 +183,7 @@ impl Swarm {
     }
 
     /// Lets the engines catch up with the time, and notes which hosts exist and can stop containers.
-    pub fn tend(&mut self) {
+    pub fn advance_engines(&mut self) {
         for host in &self.hosts {
             let mut engine = host.engine.state();
             engine.advance();

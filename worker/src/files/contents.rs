@@ -26,7 +26,7 @@ impl Contents {
     }
 
     /// Returns the requested secrets and configs, or describes the first one that is missing.
-    pub fn of(&self, wanted: &[(Kind, &FileReference)]) -> Result<Vec<Arc<File>>, String> {
+    pub fn get_all(&self, wanted: &[(Kind, &FileReference)]) -> Result<Vec<Arc<File>>, String> {
         wanted
             .iter()
             .map(|(kind, reference)| {
@@ -45,13 +45,13 @@ impl Contents {
 }
 
 /// Data that the templates of one task can read.
-struct Task {
+struct TemplateData {
     secrets: BTreeMap<String, Arc<File>>,
     configs: BTreeMap<String, Arc<File>>,
     env: BTreeMap<String, String>,
 }
 
-impl template::Contents for Task {
+impl template::Contents for TemplateData {
     fn secret(&self, target: &str) -> Option<Vec<u8>> {
         self.secrets.get(target).map(|file| file.data.clone())
     }
@@ -66,7 +66,7 @@ impl template::Contents for Task {
 }
 
 /// Returns the data of each secret or config, with templates expanded.
-pub fn fill_in(
+pub fn expand_templates(
     context: Context<'_>,
     wanted: &[(Kind, &FileReference)],
     files: Vec<Arc<File>>,
@@ -81,10 +81,10 @@ pub fn fill_in(
             .map(|((_, reference), file)| (reference.target.clone(), file.clone()))
             .collect()
     };
-    let task = Rc::new(Task {
+    let task = Rc::new(TemplateData {
         secrets: by_target(Kind::Secret),
         configs: by_target(Kind::Config),
-        env: environment(context)?,
+        env: task_environment(context)?,
     });
     let facts = context.facts();
     let fill = |((kind, reference), file): (&(Kind, &FileReference), &Arc<File>)| {
@@ -102,7 +102,7 @@ pub fn fill_in(
     wanted.iter().zip(&files).map(fill).collect()
 }
 
-fn environment(context: Context<'_>) -> Result<BTreeMap<String, String>> {
+fn task_environment(context: Context<'_>) -> Result<BTreeMap<String, String>> {
     let spec = context.assignment.spec.as_ref();
     let container = spec.and_then(|s| s.container.as_ref());
     let env = container.map(|c| c.env.as_slice()).unwrap_or_default();

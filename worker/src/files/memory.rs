@@ -7,9 +7,9 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use parking_lot::Mutex;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use parking_lot::Mutex;
 use skep_proto::companions;
 use skep_proto::v1::FileReference;
 
@@ -21,14 +21,14 @@ const OPTIONS: [&str; 2] = ["mode=0700,noswap", "mode=0700"];
 
 /// In-memory folder for tasks' secrets and configs.
 #[derive(Debug)]
-pub struct Memory {
+pub struct TmpfsDir {
     folder: PathBuf,
     /// Whether the folder has been verified to be in memory.
     ready: Mutex<bool>,
 }
 
-impl Memory {
-    /// Creates nothing on disk until [`Memory::open`].
+impl TmpfsDir {
+    /// Creates nothing on disk until [`TmpfsDir::ensure_mounted`].
     pub fn new(folder: PathBuf) -> Self {
         Self {
             folder,
@@ -42,7 +42,7 @@ impl Memory {
     }
 
     /// Mounts the tmpfs, unless the folder is in memory already. Idempotent.
-    pub fn open(&self) -> io::Result<()> {
+    pub fn ensure_mounted(&self) -> io::Result<()> {
         let mut ready = self.ready.lock();
         if *ready {
             return Ok(());
@@ -51,7 +51,7 @@ impl Memory {
             .recursive(true)
             .mode(0o700)
             .create(&self.folder)?;
-        if !is_own(&self.folder)? {
+        if !is_tmpfs_mount(&self.folder)? {
             let mut result = Ok(());
             for options in OPTIONS {
                 result = mount(
@@ -86,13 +86,13 @@ impl Memory {
         reference: &FileReference,
         data: &[u8],
     ) -> io::Result<PathBuf> {
-        let folder = self.task(task_id)?;
+        let folder = self.task_dir(task_id)?;
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&folder)?;
         let path = folder.join(name);
-        absent(fs::remove_file(&path))?;
+        ignore_not_found(fs::remove_file(&path))?;
         let mut file: File = OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -112,8 +112,8 @@ impl Memory {
     /// Removes a task's secrets and configs.
     pub fn remove(&self, task_id: &str) {
         let removed = self
-            .task(task_id)
-            .and_then(|folder| absent(fs::remove_dir_all(folder)));
+            .task_dir(task_id)
+            .and_then(|folder| ignore_not_found(fs::remove_dir_all(folder)));
         if let Err(error) = removed {
             tracing::warn!(
                 %error,
@@ -144,11 +144,11 @@ impl Memory {
     }
 
     /// Removes all secrets and configs, and unmounts the tmpfs.
-    pub fn close(&self) {
+    pub fn unmount(&self) {
         let mut ready = self.ready.lock();
         *ready = false;
         self.sweep(&BTreeSet::new());
-        if is_own(&self.folder).unwrap_or(false) {
+        if is_tmpfs_mount(&self.folder).unwrap_or(false) {
             let _ = umount2(&self.folder, MntFlags::MNT_DETACH);
         }
         let _ = fs::remove_dir(&self.folder);
@@ -156,7 +156,7 @@ impl Memory {
 
     /// Returns the folder of a task, or of its companion (`TASK/NAME`). Validates the id to prevent
     /// path traversal.
-    fn task(&self, task_id: &str) -> io::Result<PathBuf> {
+    fn task_dir(&self, task_id: &str) -> io::Result<PathBuf> {
         let is_sound = |name: &str| {
             name.bytes()
                 .all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
@@ -181,7 +181,7 @@ fn is_in_memory(folder: &Path) -> io::Result<bool> {
 }
 
 /// Whether a tmpfs is mounted at the folder itself.
-fn is_own(folder: &Path) -> io::Result<bool> {
+fn is_tmpfs_mount(folder: &Path) -> io::Result<bool> {
     let Some(parent) = folder.parent() else {
         return Ok(false);
     };
@@ -189,7 +189,7 @@ fn is_own(folder: &Path) -> io::Result<bool> {
     Ok(apart && is_in_memory(folder)?)
 }
 
-fn absent(result: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),

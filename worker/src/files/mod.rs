@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use parking_lot::{Mutex, MutexGuard};
-use skep_proto::files::Holdings;
+use skep_proto::files::FileRefCounts;
 use skep_proto::v1::{Assignment, Assignments, File, FileReference, Kind};
 
 use self::contents::Contents;
-use self::memory::Memory;
+use self::memory::TmpfsDir;
 use crate::runtime::template::Context;
 use crate::runtime::{FileMount, Owner, Result, RuntimeError};
 
@@ -27,13 +27,13 @@ pub const RESOLV_CONF_NAME: &str = "resolv.conf";
 pub struct Files {
     owner: Owner,
     architecture: String,
-    memory: Memory,
+    memory: TmpfsDir,
     inner: Mutex<Inner>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    held: Holdings,
+    held: FileRefCounts,
     contents: Contents,
     /// Whether a leader has sent its full state, so that a secret or config missing here does not
     /// exist.
@@ -46,7 +46,7 @@ impl Files {
     /// Starts without contents; tasks' secrets and configs are written below `folder`. Removes
     /// those of tasks that are not `known`, left by an earlier run.
     pub fn new(folder: PathBuf, owner: Owner, known: &BTreeSet<String>) -> Self {
-        let memory = Memory::new(folder);
+        let memory = TmpfsDir::new(folder);
         let placed = memory.sweep(known);
         Self {
             owner,
@@ -64,7 +64,7 @@ impl Files {
     }
 
     /// Stores secrets and configs from a leader, for the assignments that follow.
-    pub fn take(&self, files: Vec<File>) {
+    pub fn store_contents(&self, files: Vec<File>) {
         let mut inner = self.lock();
         for file in files {
             inner.contents.put(file);
@@ -72,16 +72,16 @@ impl Files {
     }
 
     /// Applies changed assignments: drops secrets and configs that none needs any more.
-    pub fn told(&self, change: &Assignments) {
+    pub fn apply_assignments(&self, change: &Assignments) {
         let mut inner = self.lock();
-        for id in inner.held.told(change) {
+        for id in inner.held.apply_assignments(change) {
             inner.contents.remove(&id);
         }
         inner.complete |= change.full;
     }
 
     /// Writes the secrets and configs that a task needs; returns where to mount them. Idempotent.
-    pub fn place(&self, assignment: &Assignment) -> Result<Vec<FileMount>> {
+    pub fn write_task_files(&self, assignment: &Assignment) -> Result<Vec<FileMount>> {
         let Some(container) = assignment.spec.as_ref().and_then(|s| s.container.as_ref()) else {
             return Ok(Vec::new());
         };
@@ -93,7 +93,7 @@ impl Files {
         let wanted: Vec<(Kind, &FileReference)> = secrets.chain(configs).collect();
         let (complete, contents) = {
             let inner = self.lock();
-            (inner.complete, inner.contents.of(&wanted))
+            (inner.complete, inner.contents.get_all(&wanted))
         };
         let contents = contents.map_err(|missing| {
             if complete {
@@ -107,7 +107,7 @@ impl Files {
             owner: &self.owner,
             architecture: &self.architecture,
         };
-        let ready = contents::fill_in(context, &wanted, contents)?;
+        let ready = contents::expand_templates(context, &wanted, contents)?;
         let mut mounts = Vec::new();
         for (n, ((kind, reference), data)) in wanted.into_iter().zip(ready).enumerate() {
             mounts.push(FileMount {
@@ -122,7 +122,7 @@ impl Files {
     }
 
     /// Writes a task's own resolv.conf; returns where to mount it. Idempotent.
-    pub fn place_resolv_conf(&self, task_id: &str, text: &str) -> Result<FileMount> {
+    pub fn write_resolv_conf(&self, task_id: &str, text: &str) -> Result<FileMount> {
         let reference = FileReference {
             mode: 0o644,
             ..FileReference::default()
@@ -147,7 +147,7 @@ impl Files {
                 self.memory.folder().display()
             ))
         };
-        self.memory.open().map_err(unusable)?;
+        self.memory.ensure_mounted().map_err(unusable)?;
         self.lock().placed.insert(task_id.to_owned());
         let path = self.memory.write(task_id, name, reference, data);
         Ok(path.map_err(unusable)?.display().to_string())
@@ -163,7 +163,7 @@ impl Files {
     /// Removes all secrets and configs from this host, because it leaves the swarm.
     pub fn destroy(&self) {
         *self.lock() = Inner::default();
-        self.memory.close();
+        self.memory.unmount();
     }
 }
 

@@ -86,7 +86,7 @@ fn told(full: bool, put: Vec<Assignment>) -> Assignments {
 #[test]
 fn a_task_has_its_files_as_its_spec_says_until_it_ends() {
     let host = Host::new();
-    host.files.take(vec![
+    host.files.store_contents(vec![
         file("key", Kind::Secret, "hunter2", ""),
         file(
             "site",
@@ -95,8 +95,9 @@ fn a_task_has_its_files_as_its_spec_says_until_it_ends() {
             "golang",
         ),
     ]);
-    host.files.told(&told(true, vec![assignment()]));
-    let mounts = host.files.place(&assignment()).unwrap();
+    host.files
+        .apply_assignments(&told(true, vec![assignment()]));
+    let mounts = host.files.write_task_files(&assignment()).unwrap();
     assert_eq!(mounts[0].target, "/run/secrets/key");
     assert_eq!(mounts[1].target, "/etc/site");
     assert_eq!(
@@ -112,7 +113,7 @@ fn a_task_has_its_files_as_its_spec_says_until_it_ends() {
         (meta.uid(), meta.gid(), meta.mode() & 0o7777),
         (7, 8, 0o440)
     );
-    assert_eq!(host.files.place(&assignment()).unwrap(), mounts);
+    assert_eq!(host.files.write_task_files(&assignment()).unwrap(), mounts);
     host.files.release("t1");
     assert!(!std::path::Path::new(&mounts[0].source).exists());
 }
@@ -120,13 +121,15 @@ fn a_task_has_its_files_as_its_spec_says_until_it_ends() {
 #[test]
 fn what_is_not_sent_yet_is_waited_for_and_what_is_gone_is_refused() {
     let host = Host::new();
-    let Err(RuntimeError::Unavailable(why)) = host.files.place(&assignment()) else {
+    let Err(RuntimeError::Unavailable(why)) = host.files.write_task_files(&assignment()) else {
         panic!("placed without contents");
     };
     assert!(why.contains("secret key"), "{why}");
-    host.files.take(vec![file("key", Kind::Secret, "x", "")]);
-    host.files.told(&told(true, vec![assignment()]));
-    let Err(RuntimeError::Refused(why)) = host.files.place(&assignment()) else {
+    host.files
+        .store_contents(vec![file("key", Kind::Secret, "x", "")]);
+    host.files
+        .apply_assignments(&told(true, vec![assignment()]));
+    let Err(RuntimeError::Refused(why)) = host.files.write_task_files(&assignment()) else {
         panic!("placed without contents");
     };
     assert!(
@@ -138,21 +141,22 @@ fn what_is_not_sent_yet_is_waited_for_and_what_is_gone_is_refused() {
 #[test]
 fn contents_go_with_the_last_assignment() {
     let host = Host::new();
-    host.files.take(vec![
+    host.files.store_contents(vec![
         file("key", Kind::Secret, "x", ""),
         file("site", Kind::Config, "y", ""),
     ]);
-    host.files.told(&told(true, vec![assignment()]));
+    host.files
+        .apply_assignments(&told(true, vec![assignment()]));
     let mut ends = assignment();
     ends.set_desired(TaskState::Shutdown);
-    host.files.told(&told(false, vec![ends]));
-    assert!(host.files.place(&assignment()).is_err());
+    host.files.apply_assignments(&told(false, vec![ends]));
+    assert!(host.files.write_task_files(&assignment()).is_err());
 }
 
 #[test]
 fn a_template_that_fails_is_named_without_what_it_read() {
     let host = Host::new();
-    host.files.take(vec![
+    host.files.store_contents(vec![
         file("key", Kind::Secret, "hunter2", ""),
         file(
             "site",
@@ -161,7 +165,7 @@ fn a_template_that_fails_is_named_without_what_it_read() {
             "golang",
         ),
     ]);
-    let Err(RuntimeError::Refused(why)) = host.files.place(&assignment()) else {
+    let Err(RuntimeError::Refused(why)) = host.files.write_task_files(&assignment()) else {
         panic!("filled in");
     };
     assert!(why.contains("config site: template line 2"), "{why}");
@@ -177,11 +181,11 @@ fn a_restarted_agent_removes_what_no_task_owns() {
             file("site", Kind::Config, "y", ""),
         ]
     };
-    host.files.take(contents());
+    host.files.store_contents(contents());
     let mut other = assignment();
     other.task_id = "t2".into();
-    let stays = host.files.place(&assignment()).unwrap();
-    let goes = host.files.place(&other).unwrap();
+    let stays = host.files.write_task_files(&assignment()).unwrap();
+    let goes = host.files.write_task_files(&other).unwrap();
     let next = Host::files(&host.folder, &["t1".to_owned()].into());
     assert!(std::path::Path::new(&stays[0].source).exists());
     assert!(!std::path::Path::new(&goes[0].source).exists());

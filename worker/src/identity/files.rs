@@ -9,7 +9,7 @@ use skep_proto::seal::Key;
 use skep_proto::transport::Credentials;
 use skep_proto::{Error, Result};
 
-use super::wrapped;
+use super::key_wrap;
 
 const DIRECTORY: &str = "certificates";
 const ROOT: &str = "swarm-root-ca.crt";
@@ -37,7 +37,7 @@ impl std::fmt::Debug for CertificateFiles {
     }
 }
 
-fn failed<'a>(what: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Error + 'a {
+fn io_error<'a>(what: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Error + 'a {
     move |e| {
         let error = Error::internal(format!("cannot {what} {}: {e}", path.display()));
         match e.kind() {
@@ -76,13 +76,13 @@ impl CertificateFiles {
         // one may need them. Key and certificate share one file, so that one rename replaces both.
         replace(&directory.join(ROOT), &self.root_pem, CERT_MODE)?;
         let key_pem = match wrap {
-            Some(wrap) => wrapped::wrap(&self.key_pem, wrap)?,
+            Some(wrap) => key_wrap::wrap(&self.key_pem, wrap)?,
             None => self.key_pem.clone(),
         };
         let both = [key_pem, self.cert_pem.clone()].concat();
         replace(&directory.join(KEY), &both, KEY_MODE)?;
         replace(&directory.join(CERT), &self.cert_pem, CERT_MODE)?;
-        sync(&directory)
+        sync_directory(&directory)
     }
 
     /// Loads the files; `None` if this host is not a node of any swarm. If other users have access
@@ -102,24 +102,24 @@ impl CertificateFiles {
         let both = match fs::read(&key) {
             Ok(both) => both,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(failed("read", &key)(e)),
+            Err(e) => return Err(io_error("read", &key)(e)),
         };
-        narrow(&directory, DIRECTORY_MODE)?;
-        narrow(&key, KEY_MODE)?;
+        restrict_permissions(&directory, DIRECTORY_MODE)?;
+        restrict_permissions(&key, KEY_MODE)?;
         let root = directory.join(ROOT);
         let root_pem = fs::read(&root).map_err(|e| {
-            failed("read", &root)(e).hint(
+            io_error("read", &root)(e).hint(
                 "copy swarm-root-ca.crt from another node of this swarm, or leave and join again",
             )
         })?;
-        let (key_pem, cert_pem) = split(&both).ok_or_else(|| {
+        let (key_pem, cert_pem) = split_key_and_certs(&both).ok_or_else(|| {
             Error::internal(format!(
                 "{} does not contain a private key and its certificate",
                 key.display()
             ))
             .hint("restore it, or move the certificates away and join again")
         })?;
-        let (key_pem, wrap) = wrapped::unwrap(key_pem, wraps, &key)?;
+        let (key_pem, wrap) = key_wrap::unwrap(key_pem, wraps, &key)?;
         let files = Self {
             cert_pem,
             key_pem,
@@ -137,18 +137,18 @@ impl CertificateFiles {
     pub fn remove(data_dir: &Path) -> Result<()> {
         let directory = directory(data_dir);
         match fs::remove_dir_all(&directory) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(failed("remove", &directory)(e)),
+            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_error("remove", &directory)(e)),
             _ => Ok(()),
         }
     }
 }
 
 /// Splits the key file into the private key and the certificates that follow it.
-fn split(both: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+fn split_key_and_certs(both: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let text = std::str::from_utf8(both).ok()?;
     let at = text.find("-----BEGIN CERTIFICATE-----")?;
     let (key, cert) = text.split_at(at);
-    (key.contains("PRIVATE KEY-----") || key.contains(wrapped::BEGIN))
+    (key.contains("PRIVATE KEY-----") || key.contains(key_wrap::BEGIN))
         .then(|| (key.as_bytes().to_vec(), cert.as_bytes().to_vec()))
 }
 
@@ -157,24 +157,24 @@ fn ensure_directory(directory: &Path) -> Result<()> {
         .recursive(true)
         .mode(DIRECTORY_MODE)
         .create(directory)
-        .map_err(failed("create", directory))?;
+        .map_err(io_error("create", directory))?;
     if let Some(parent) = directory.parent() {
-        sync(parent)?;
+        sync_directory(parent)?;
     }
-    narrow(directory, DIRECTORY_MODE)
+    restrict_permissions(directory, DIRECTORY_MODE)
 }
 
 /// Syncs `directory`, so that renames and new files in it survive a power failure.
-fn sync(directory: &Path) -> Result<()> {
+fn sync_directory(directory: &Path) -> Result<()> {
     File::open(directory)
         .and_then(|d| d.sync_all())
-        .map_err(failed("sync", directory))
+        .map_err(io_error("sync", directory))
 }
 
 /// Removes every permission of the file that `mode` does not grant.
-fn narrow(path: &Path, mode: u32) -> Result<()> {
+fn restrict_permissions(path: &Path, mode: u32) -> Result<()> {
     let now = fs::metadata(path)
-        .map_err(failed("examine", path))?
+        .map_err(io_error("examine", path))?
         .permissions()
         .mode()
         & 0o7777;
@@ -187,7 +187,7 @@ fn narrow(path: &Path, mode: u32) -> Result<()> {
         "file was accessible to other users: fixed its permissions"
     );
     fs::set_permissions(path, Permissions::from_mode(now & mode))
-        .map_err(failed("set permissions on", path))
+        .map_err(io_error("set permissions on", path))
 }
 
 /// Replaces a file atomically: it has all of the old or all of the new content, even after a power
@@ -210,7 +210,7 @@ pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<()> {
     };
     write().map_err(|e| {
         let _ = fs::remove_file(&temporary);
-        failed("write", path)(e)
+        io_error("write", path)(e)
     })
 }
 

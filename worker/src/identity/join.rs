@@ -50,8 +50,10 @@ pub async fn join(
     deadline: Instant,
 ) -> Result<Joined> {
     if remote_addrs.is_empty() {
-        return Err(Error::invalid("remote_addrs", "must include a manager address")
-            .hint("skep swarm join --token TOKEN HOST:2377, with the address of any manager"));
+        return Err(
+            Error::invalid("remote_addrs", "must include a manager address")
+                .hint("skep swarm join --token TOKEN HOST:2377, with the address of any manager"),
+        );
     }
     let checked = JoinToken::parse(token)?;
     let key = KeyRequest::generate()?;
@@ -62,25 +64,28 @@ pub async fn join(
         availability: availability.into(),
         description: Some(description),
     };
-    let mut places: Vec<Place> = remote_addrs.iter().map(|addr| Place::new(addr)).collect();
+    let mut places: Vec<ManagerAttempt> = remote_addrs
+        .iter()
+        .map(|addr| ManagerAttempt::new(addr))
+        .collect();
     let mut pause = PAUSE;
     loop {
         for place in places.iter_mut().filter(|place| !place.hopeless) {
             if Instant::now() >= deadline {
                 break;
             }
-            match ask(&place.addr, checked.digest(), &request, deadline).await {
-                Ok(response) => return joined(&key, response),
-                Err(Refusal::Swarm(error)) => return Err(error),
-                Err(Refusal::Place(error)) => {
-                    place.hopeless = !may_pass(&error);
+            match request_certificate(&place.addr, checked.digest(), &request, deadline).await {
+                Ok(response) => return complete_join(&key, response),
+                Err(JoinFailure::Swarm(error)) => return Err(error),
+                Err(JoinFailure::Place(error)) => {
+                    place.hopeless = !is_transient(&error);
                     place.error = Some(error);
                 }
             }
         }
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() || places.iter().all(|place| place.hopeless) {
-            return Err(failure(places));
+            return Err(combine_failures(places));
         }
         tokio::time::sleep(pause.min(left)).await;
         pause = (pause * 2).min(PAUSE_MAX);
@@ -88,14 +93,14 @@ pub async fn join(
 }
 
 /// Address of a manager, and its last error.
-struct Place {
+struct ManagerAttempt {
     addr: String,
     error: Option<Error>,
     /// Whether the last error is permanent, so that a retry cannot help.
     hopeless: bool,
 }
 
-impl Place {
+impl ManagerAttempt {
     fn new(addr: &str) -> Self {
         Self {
             addr: with_port(addr),
@@ -107,24 +112,24 @@ impl Place {
 
 /// Scope of a failure: the whole swarm, so that every other manager would refuse too, or a single
 /// address.
-enum Refusal {
+enum JoinFailure {
     Swarm(Error),
     Place(Error),
 }
 
-fn may_pass(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     matches!(
         error.code(),
         Code::Unavailable | Code::Timeout | Code::Internal | Code::Exhausted
     )
 }
 
-async fn ask(
+async fn request_certificate(
     addr: &str,
     digest: &str,
     request: &IssueRequest,
     deadline: Instant,
-) -> Result<IssueResponse, Refusal> {
+) -> Result<IssueResponse, JoinFailure> {
     let left = || deadline.saturating_duration_since(Instant::now());
     let options = DialOptions {
         connect_timeout: CONNECT_TIMEOUT.min(left()),
@@ -132,10 +137,10 @@ async fn ask(
     };
     let root_pem = fetch_root(addr, digest, &options, CALL_TIMEOUT.min(left()))
         .await
-        .map_err(Refusal::Place)?;
+        .map_err(JoinFailure::Place)?;
     let channel = dial(addr, &Trust::Root(root_pem), &options)
         .await
-        .map_err(Refusal::Place)?;
+        .map_err(JoinFailure::Place)?;
     let mut call = tonic::Request::new(request.clone());
     call.set_timeout(CALL_TIMEOUT);
     let mut client = IdentityClient::new(channel);
@@ -144,13 +149,13 @@ async fn ask(
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => {
             let error = Error::from(status);
-            Err(if may_pass(&error) {
-                Refusal::Place(error)
+            Err(if is_transient(&error) {
+                JoinFailure::Place(error)
             } else {
-                Refusal::Swarm(error)
+                JoinFailure::Swarm(error)
             })
         }
-        Err(_) => Err(Refusal::Place(no_answer())),
+        Err(_) => Err(JoinFailure::Place(timeout_error())),
     }
 }
 
@@ -167,7 +172,7 @@ async fn fetch_root(
     let root_pem =
         tokio::time::timeout(timeout, client.root_certificate(RootCertificateRequest {}))
             .await
-            .map_err(|_| no_answer())??
+            .map_err(|_| timeout_error())??
             .into_inner()
             .cert_pem;
     let got = root_digest(&root_pem);
@@ -185,12 +190,15 @@ async fn fetch_root(
     Ok(root_pem)
 }
 
-fn no_answer() -> Error {
-    Error::new(Code::Timeout, "connected, but timed out waiting for a response")
+fn timeout_error() -> Error {
+    Error::new(
+        Code::Timeout,
+        "connected, but timed out waiting for a response",
+    )
 }
 
-fn joined(key: &KeyRequest, response: IssueResponse) -> Result<Joined> {
-    let files = key.issued(&response)?;
+fn complete_join(key: &KeyRequest, response: IssueResponse) -> Result<Joined> {
+    let files = key.to_certificate_files(&response)?;
     Ok(Joined {
         role: response.role(),
         node_id: response.node_id,
@@ -201,10 +209,10 @@ fn joined(key: &KeyRequest, response: IssueResponse) -> Result<Joined> {
 }
 
 /// Combines the failures of all addresses into one error; a single failure keeps its code.
-fn failure(places: Vec<Place>) -> Error {
+fn combine_failures(places: Vec<ManagerAttempt>) -> Error {
     let mut failures = Vec::with_capacity(places.len());
     for place in places {
-        let error = place.error.unwrap_or_else(no_answer);
+        let error = place.error.unwrap_or_else(timeout_error);
         // Connection errors already contain the address.
         let mut error = if error.message.contains(&place.addr) {
             error
@@ -213,12 +221,12 @@ fn failure(places: Vec<Place>) -> Error {
             Error { message, ..error }
         };
         if error.hint.is_empty() {
-            error.hint = hint(&error).to_owned();
+            error.hint = hint_for(&error).to_owned();
         }
         failures.push(error);
     }
     if failures.len() == 1 {
-        return failures.pop().unwrap_or_else(no_answer);
+        return failures.pop().unwrap_or_else(timeout_error);
     }
     let lines: Vec<&str> = failures
         .iter()
@@ -231,11 +239,10 @@ fn failure(places: Vec<Place>) -> Error {
     .hint(failures.first().map_or(REACH, |error| error.hint.as_str()))
 }
 
-const REACH: &str =
-    "use the address of a running manager, and check that its port (2377/tcp) is reachable from \
+const REACH: &str = "use the address of a running manager, and check that its port (2377/tcp) is reachable from \
      this host";
 
-fn hint(error: &Error) -> &'static str {
+fn hint_for(error: &Error) -> &'static str {
     let about = |what: &str| error.message.contains(what);
     if about("not valid yet") || about("certificate expired") {
         "this host's clock differs from the manager's by more than an hour, or the manager's \

@@ -15,11 +15,11 @@ use super::files::CertificateFiles;
 #[derive(Debug)]
 pub struct Keeper {
     data_dir: PathBuf,
-    wrap: Mutex<Wrap>,
+    wrap: Mutex<WrapState>,
 }
 
 #[derive(Debug, Default)]
-struct Wrap {
+struct WrapState {
     /// Wrapping key for the next save; `None` for plaintext.
     wanted: Option<Key>,
     /// Wrapping key of the private key on disk; `None` if that is plaintext or not known.
@@ -37,11 +37,11 @@ impl Keeper {
 
     /// Loads the certificate files, if any; one of `wraps` may have wrapped the private key.
     pub fn load(&self, wraps: &[Key]) -> Result<Option<CertificateFiles>> {
-        let mut wrap = self.wrap();
+        let mut wrap = self.lock_wrap();
         let loaded = CertificateFiles::load_wrapped(&self.data_dir, wraps)?;
         let (files, on_disk) = loaded.unzip();
         let on_disk = on_disk.flatten();
-        *wrap = Wrap {
+        *wrap = WrapState {
             wanted: on_disk.clone(),
             on_disk,
         };
@@ -50,7 +50,7 @@ impl Keeper {
 
     /// Saves the certificate files, with the private key wrapped if required.
     pub fn save(&self, files: &CertificateFiles) -> Result<()> {
-        let mut wrap = self.wrap();
+        let mut wrap = self.lock_wrap();
         files.save_wrapped(&self.data_dir, wrap.wanted.as_ref())?;
         wrap.on_disk = wrap.wanted.clone();
         Ok(())
@@ -60,7 +60,7 @@ impl Keeper {
     ///
     /// Returns true if a plaintext key on disk was wrapped; it was exposed and should be replaced.
     pub fn wrap_with(&self, wanted: Option<&Key>) -> Result<bool> {
-        let mut wrap = self.wrap();
+        let mut wrap = self.lock_wrap();
         let known: Vec<Key> = [&wrap.on_disk, &wrap.wanted]
             .into_iter()
             .flatten()
@@ -81,10 +81,10 @@ impl Keeper {
     /// Forgets the wrapping keys, after the node has left its swarm. The next private key is saved
     /// as plaintext unless [`Self::wrap_with`] sets a new one.
     pub fn forget(&self) {
-        *self.wrap() = Wrap::default();
+        *self.lock_wrap() = WrapState::default();
     }
 
-    fn wrap(&self) -> parking_lot::MutexGuard<'_, Wrap> {
+    fn lock_wrap(&self) -> parking_lot::MutexGuard<'_, WrapState> {
         self.wrap.lock()
     }
 }

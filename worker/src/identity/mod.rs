@@ -6,10 +6,10 @@
 pub mod files;
 mod join;
 mod keeper;
+mod key_wrap;
 mod managers;
 mod renew;
 mod request;
-mod wrapped;
 
 pub use files::CertificateFiles;
 pub use join::{Joined, join};

@@ -35,7 +35,7 @@ const LOOK: Duration = Duration::from_secs(600);
 const ROLE_TRIES_MAX: u32 = 20;
 
 /// Request to renew at once: its number, and the expected role.
-type Wish = (u64, Option<Role>);
+type RenewalRequest = (u64, Option<Role>);
 
 /// Issues a certificate on this host for a signing request (PEM), if a manager runs here that may.
 /// The duration is how long the managers have been asked in vain.
@@ -44,7 +44,7 @@ pub type Own = Arc<dyn Fn(&[u8], Duration) -> Option<Result<IssueResponse>> + Se
 /// Handle of the Tokio task that renews the certificate; it ends on its shutdown token.
 #[derive(Debug)]
 pub struct Renewer {
-    wish: watch::Sender<Wish>,
+    wish: watch::Sender<RenewalRequest>,
     role: watch::Receiver<Role>,
     trouble: watch::Receiver<Option<Error>>,
     task: JoinHandle<()>,
@@ -80,7 +80,7 @@ impl Renewer {
         let (role_sender, role) = watch::channel(role_of(&credentials));
         let (trouble_sender, trouble) = watch::channel(None);
         let (wish, wishes) = watch::channel((0, None));
-        let work = Work {
+        let work = RenewalLoop {
             credentials,
             keeper,
             managers: managers.into(),
@@ -134,7 +134,7 @@ fn role_of(credentials: &Credentials) -> Role {
     }
 }
 
-fn nanos(ns: i64) -> Duration {
+fn duration_from_ns(ns: i64) -> Duration {
     Duration::from_nanos(u64::try_from(ns).unwrap_or(0))
 }
 
@@ -149,10 +149,10 @@ fn renew_at_ns(not_before_ns: i64, not_after_ns: i64, at: f64) -> i64 {
     };
     let life_ns = not_after_ns.saturating_sub(from_ns).max(0);
     let part = RENEW_FROM + (RENEW_UNTIL - RENEW_FROM) * at.clamp(0.0, 1.0);
-    from_ns.saturating_add(nanos(life_ns).mul_f64(part).as_nanos() as i64)
+    from_ns.saturating_add(duration_from_ns(life_ns).mul_f64(part).as_nanos() as i64)
 }
 
-struct Work {
+struct RenewalLoop {
     credentials: Credentials,
     keeper: Arc<Keeper>,
     managers: Managers,
@@ -165,17 +165,17 @@ struct Work {
 }
 
 /// A new certificate.
-struct Renewed {
+struct RenewedCertificate {
     role: Role,
     /// Whether the swarm has recorded all of it. Otherwise it is exchanged at once: it replaces an
     /// expired certificate and is short-lived, or the swarm waits to hear that new roots were saved.
     is_recorded: bool,
 }
 
-impl Work {
-    async fn run(mut self, mut wishes: watch::Receiver<Wish>) {
+impl RenewalLoop {
+    async fn run(mut self, mut wishes: watch::Receiver<RenewalRequest>) {
         loop {
-            self.wait(&mut wishes).await;
+            self.wait_until_due(&mut wishes).await;
             let mut expected = wishes.borrow_and_update().1;
             let (mut failures, mut role_tries) = (0u32, 0u32);
             let began = Instant::now();
@@ -187,16 +187,16 @@ impl Work {
                 let again = match &outcome {
                     Err(error) => {
                         failures = failures.saturating_add(1);
-                        self.complain(error);
+                        self.report_failure(error);
                         true
                     }
-                    Ok(Renewed {
+                    Ok(RenewedCertificate {
                         is_recorded: false, ..
                     }) => {
                         failures = 1;
                         true
                     }
-                    Ok(Renewed { role, .. }) => {
+                    Ok(RenewedCertificate { role, .. }) => {
                         self.trouble.send_replace(None);
                         role_tries += 1;
                         expected.is_some_and(|e| e != *role) && role_tries < ROLE_TRIES_MAX
@@ -221,11 +221,11 @@ impl Work {
     }
 
     /// Waits until the renewal time, or until a renewal is requested.
-    async fn wait(&self, wishes: &mut watch::Receiver<Wish>) {
+    async fn wait_until_due(&self, wishes: &mut watch::Receiver<RenewalRequest>) {
         let (from_ns, until_ns) = self.validity();
         let at_ns = renew_at_ns(from_ns, until_ns, rand::random());
         loop {
-            let left = nanos(at_ns.saturating_sub(now_ns()));
+            let left = duration_from_ns(at_ns.saturating_sub(now_ns()));
             if left.is_zero() {
                 return;
             }
@@ -256,7 +256,7 @@ impl Work {
     /// Returns an exponential backoff with jitter, capped at a tenth of the remaining validity, so
     /// that retries are more frequent shortly before the certificate expires.
     fn backoff(&self, tries: u32) -> Duration {
-        let left = nanos(
+        let left = duration_from_ns(
             self.credentials
                 .peer()
                 .not_after_ns
@@ -276,7 +276,7 @@ impl Work {
         self.credentials.peer().not_after_ns <= now_ns()
     }
 
-    fn complain(&self, error: &Error) {
+    fn report_failure(&self, error: &Error) {
         let is_news = self.trouble.send_if_modified(|trouble| {
             let is_news = trouble.as_ref() != Some(error);
             *trouble = Some(error.clone());
@@ -295,15 +295,15 @@ impl Work {
     /// Tries the managers one by one until one renews the certificate. If it has expired and none does,
     /// this host's own manager may. `asked_for`: how long that has been tried. One that `is_new`
     /// counts as valid, because this host's clock may be far ahead.
-    async fn renew(&mut self, asked_for: Duration, is_new: bool) -> Result<Renewed> {
+    async fn renew(&mut self, asked_for: Duration, is_new: bool) -> Result<RenewedCertificate> {
         let has_expired = !is_new && self.has_expired();
         let mut failed = Error::unavailable("no known manager to request a certificate from");
         for addr in self.managers.in_order(is_new || has_expired) {
             let key = KeyRequest::generate()?;
-            match self.ask(&addr, &key, has_expired).await {
+            match self.request_certificate(&addr, &key, has_expired).await {
                 Ok(response) => {
-                    let role = self.take(&key, &response)?;
-                    return Ok(Renewed {
+                    let role = self.install_certificate(&key, &response)?;
+                    return Ok(RenewedCertificate {
                         role,
                         is_recorded: !has_expired && !response.confirm,
                     });
@@ -319,12 +319,12 @@ impl Work {
         if has_expired {
             let key = KeyRequest::generate()?;
             if let Some(response) = (self.own)(&key.csr_pem, asked_for) {
-                let role = self.take(&key, &response?)?;
+                let role = self.install_certificate(&key, &response?)?;
                 tracing::warn!(
                     "this manager's certificate expired and no other manager responded: using a \
                      self-issued one until the swarm has a leader"
                 );
-                return Ok(Renewed {
+                return Ok(RenewedCertificate {
                     role,
                     is_recorded: false,
                 });
@@ -334,7 +334,12 @@ impl Work {
     }
 
     /// Asks a manager for a new certificate.
-    async fn ask(&self, addr: &str, key: &KeyRequest, has_expired: bool) -> Result<IssueResponse> {
+    async fn request_certificate(
+        &self,
+        addr: &str,
+        key: &KeyRequest,
+        has_expired: bool,
+    ) -> Result<IssueResponse> {
         let options = DialOptions::default();
         let csr_pem = key.csr_pem.clone();
         let late = |_| Error::new(Code::Timeout, "request timed out");
@@ -365,8 +370,8 @@ impl Work {
     }
 
     /// Saves and uses the certificate that was issued for `key`.
-    fn take(&mut self, key: &KeyRequest, response: &IssueResponse) -> Result<Role> {
-        let files = key.issued(response)?;
+    fn install_certificate(&mut self, key: &KeyRequest, response: &IssueResponse) -> Result<Role> {
+        let files = key.to_certificate_files(response)?;
         // A certificate that cannot be saved still serves this process. The one on disk is older
         // but valid, and the next renewal tries to save again.
         let saved = self.keeper.save(&files);

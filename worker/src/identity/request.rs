@@ -15,7 +15,8 @@ pub(super) struct KeyRequest {
 
 impl KeyRequest {
     pub fn generate() -> Result<Self> {
-        let failed = |e: rcgen::Error| Error::internal(format!("failed to generate a private key: {e}"));
+        let failed =
+            |e: rcgen::Error| Error::internal(format!("failed to generate a private key: {e}"));
         let key = KeyPair::generate().map_err(failed)?;
         // Managers ignore the subject, and assign the identity themselves.
         let csr = CertificateParams::default()
@@ -29,7 +30,7 @@ impl KeyRequest {
     }
 
     /// Combines the key with the certificate issued for it; fails if they do not match.
-    pub fn issued(&self, response: &IssueResponse) -> Result<CertificateFiles> {
+    pub fn to_certificate_files(&self, response: &IssueResponse) -> Result<CertificateFiles> {
         let files = CertificateFiles {
             cert_pem: response.cert_pem.clone(),
             key_pem: self.key_pem.clone(),

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use bollard::query_parameters::RemoveImageOptionsBuilder;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use skep_proto::v1::NeededImages;
 
@@ -24,14 +24,14 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An image that was brought to this host for a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Brought {
+struct TrackedImage {
     /// Names by which tasks refer to the image.
     names: BTreeSet<String>,
     /// Last time a spec named the image, as far as this host knows. Unix nanoseconds.
     needed_at_ns: i64,
 }
 
-type Book = BTreeMap<String, Brought>;
+type TrackedImages = BTreeMap<String, TrackedImage>;
 
 /// Records which images were brought here, and removes those that are unused.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub struct Collector {
     client: Arc<Client>,
     file: PathBuf,
     after: Duration,
-    book: Mutex<Book>,
+    book: Mutex<TrackedImages>,
 }
 
 impl Collector {
@@ -62,11 +62,11 @@ impl Collector {
     }
 
     /// Records that the image of this name was pulled or fetched for a task.
-    pub async fn came(&self, name: &str) -> Result<()> {
+    pub async fn track_image(&self, name: &str) -> Result<()> {
         let Some(id) = engine::id_of(&self.client, name).await? else {
             return Ok(());
         };
-        self.write(|book| {
+        self.update_and_save(|book| {
             let brought = book.entry(id.to_string()).or_default();
             brought.names.insert(name.to_owned());
             brought.needed_at_ns = now_ns();
@@ -74,7 +74,7 @@ impl Collector {
         Ok(())
     }
 
-    fn write(&self, change: impl FnOnce(&mut Book)) {
+    fn update_and_save(&self, change: impl FnOnce(&mut TrackedImages)) {
         let mut book = self.book.lock();
         change(&mut book);
         let text = serde_json::to_vec(&*book).unwrap_or_default();
@@ -87,10 +87,10 @@ impl Collector {
     }
 
     /// Removes the images that have been unused for too long.
-    pub async fn look(&self, needed: &NeededImages) {
+    pub async fn remove_unused(&self, needed: &NeededImages) {
         let after_ns = i64::try_from(self.after.as_nanos()).unwrap_or(i64::MAX);
         let mut due = Vec::new();
-        self.write(|book| due = outdated(book, needed, now_ns(), after_ns));
+        self.update_and_save(|book| due = expired_images(book, needed, now_ns(), after_ns));
         for (id, brought) in due {
             match self.remove(&id, &brought).await {
                 Ok(()) => {
@@ -99,7 +99,7 @@ impl Collector {
                         names = ?brought.names,
                         "removed an image that no service uses"
                     );
-                    self.write(|book| drop(book.remove(&id)));
+                    self.update_and_save(|book| drop(book.remove(&id)));
                 }
                 // A container uses the image, so the next garbage collection retries.
                 Err(error) => {
@@ -113,7 +113,7 @@ impl Collector {
         }
     }
 
-    async fn remove(&self, id: &str, brought: &Brought) -> Result<()> {
+    async fn remove(&self, id: &str, brought: &TrackedImage) -> Result<()> {
         let Some(image) = engine::inspect(&self.client, id).await? else {
             return Ok(());
         };
@@ -152,12 +152,12 @@ impl Collector {
 }
 
 /// Updates the last use of `needed` images; returns those unused for more than `after_ns`.
-fn outdated(
-    book: &mut Book,
+fn expired_images(
+    book: &mut TrackedImages,
     needed: &NeededImages,
     now_ns: i64,
     after_ns: i64,
-) -> Vec<(String, Brought)> {
+) -> Vec<(String, TrackedImage)> {
     let mut due = Vec::new();
     for (id, brought) in book.iter_mut() {
         let is_needed = needed.image_ids.contains(id)
@@ -177,11 +177,11 @@ mod tests {
 
     #[test]
     fn what_a_spec_names_stays_and_the_rest_has_its_time() {
-        let brought = |name: &str| Brought {
+        let brought = |name: &str| TrackedImage {
             names: BTreeSet::from([name.to_owned()]),
             needed_at_ns: 100,
         };
-        let mut book = Book::from([
+        let mut book = TrackedImages::from([
             ("sha256:1".to_owned(), brought("web:1")),
             ("sha256:2".to_owned(), brought("web:2")),
             ("sha256:3".to_owned(), brought("old:1")),
@@ -190,11 +190,11 @@ mod tests {
             names: vec!["web:1".to_owned()],
             image_ids: vec!["sha256:2".to_owned()],
         };
-        assert!(outdated(&mut book, &needed, 150, 50).is_empty());
-        let due = outdated(&mut book, &needed, 151, 50);
+        assert!(expired_images(&mut book, &needed, 150, 50).is_empty());
+        let due = expired_images(&mut book, &needed, 151, 50);
         assert_eq!(due, [("sha256:3".to_owned(), brought("old:1"))]);
         assert_eq!(book["sha256:1"].needed_at_ns, 151);
-        let due = outdated(&mut book, &NeededImages::default(), 202, 50);
+        let due = expired_images(&mut book, &NeededImages::default(), 202, 50);
         assert_eq!(due.len(), 3);
     }
 }

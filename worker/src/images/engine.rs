@@ -19,7 +19,7 @@ use tokio::sync::mpsc::error::SendTimeoutError;
 
 use super::digest::{Digest, Hasher};
 use super::manifest;
-use super::spool::{CHUNK_BYTES, Part, Spool};
+use super::spool::{CHUNK_BYTES, Spool, SpooledBlob};
 use crate::runtime::docker::Client;
 use crate::runtime::{Result, RuntimeError};
 
@@ -60,7 +60,7 @@ pub async fn id_of(client: &Client, reference: &str) -> Result<Option<Digest>> {
 }
 
 /// Lists all images that have a name, or only the one that `reference` refers to.
-pub async fn held(client: &Client, reference: &str) -> Result<Vec<HeldImage>> {
+pub async fn list_images(client: &Client, reference: &str) -> Result<Vec<HeldImage>> {
     let id = match reference {
         "" => None,
         reference => match id_of(client, reference).await? {
@@ -123,7 +123,7 @@ fn repo_and_tag(name: &str) -> Option<(&str, &str)> {
 
 /// Counts the leading `layers` that the engine already has and can build on, so they need not be
 /// sent. Always 0 with the containerd image store, which requires every layer in an archive.
-pub async fn shared(client: &Client, layers: &[Digest]) -> Result<usize> {
+pub async fn count_shared_layers(client: &Client, layers: &[Digest]) -> Result<usize> {
     let options = ListImagesOptionsBuilder::default().all(true).build();
     let images = client
         .call(ASK_TIMEOUT, |docker| async move {
@@ -173,15 +173,18 @@ pub async fn export(client: &Client, ids: [Digest; 2], spool: Arc<Spool>) -> Res
     let mut exported = std::pin::pin!(docker.export_image(&name));
     let (chunks, waiting) = mpsc::channel(WAITING_MAX);
     let owners = ids.clone();
-    let split =
-        tokio::task::spawn_blocking(move || split(waiting, wanted, in_containerd, &owners, &spool));
+    let split = tokio::task::spawn_blocking(move || {
+        extract_blobs(waiting, wanted, in_containerd, &owners, &spool)
+    });
     loop {
         let next = tokio::time::timeout(SILENCE_MAX, exported.next()).await;
         let chunk = match next {
             Ok(None) => break,
             Ok(Some(Ok(chunk))) => Ok(chunk),
-            Ok(Some(Err(error))) => Err(io::Error::other(client.error(error).to_string())),
-            Err(_) => Err(io::Error::other("timed out waiting for the engine to export the image")),
+            Ok(Some(Err(error))) => Err(io::Error::other(client.convert_error(error).to_string())),
+            Err(_) => Err(io::Error::other(
+                "timed out waiting for the engine to export the image",
+            )),
         };
         let failed = chunk.is_err();
         if chunks.send(chunk).await.is_err() || failed {
@@ -208,14 +211,14 @@ const BLOBS: &str = "blobs/sha256/";
 
 /// Extracts the `wanted` blobs of an archive into the spool; returns those that it lacks. With
 /// `all_blobs`, keeps every blob in the archive's blob directory as well. All belong to `images`.
-fn split(
+fn extract_blobs(
     chunks: mpsc::Receiver<io::Result<Bytes>>,
     mut wanted: BTreeSet<Digest>,
     all_blobs: bool,
     images: &[Digest],
     spool: &Spool,
 ) -> io::Result<BTreeSet<Digest>> {
-    let source = Chunks {
+    let source = ChunkReader {
         chunks,
         rest: Bytes::new(),
     };
@@ -227,7 +230,7 @@ fn split(
             continue;
         }
         let is_blob = all_blobs && entry.path_bytes().starts_with(BLOBS.as_bytes());
-        let (path, mut file) = spool.draft()?;
+        let (path, mut file) = spool.create_draft()?;
         let copied = (|| {
             let mut hasher = Hasher::default();
             loop {
@@ -241,10 +244,10 @@ fn split(
         })();
         match copied {
             Ok(digest) if wanted.remove(&digest) || is_blob => {
-                spool.adopt(&path, &digest, entry.size())?;
+                spool.commit_draft(&path, &digest, entry.size())?;
                 images
                     .iter()
-                    .for_each(|image| spool.belongs(&digest, image));
+                    .for_each(|image| spool.link_to_image(&digest, image));
             }
             Ok(_) => std::fs::remove_file(&path)?,
             Err(error) => {
@@ -257,12 +260,12 @@ fn split(
 }
 
 /// Blocking reader over the chunks that the engine sends.
-struct Chunks {
+struct ChunkReader {
     chunks: mpsc::Receiver<io::Result<Bytes>>,
     rest: Bytes,
 }
 
-impl Read for Chunks {
+impl Read for ChunkReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() {
             match self.chunks.blocking_recv() {
@@ -286,7 +289,7 @@ pub struct Archive {
     /// requested by its configuration.
     pub manifests: Vec<(Digest, Bytes)>,
     /// All layers in order; `None` for those that the engine already has.
-    pub layers: Vec<(Digest, Option<Arc<Part>>)>,
+    pub layers: Vec<(Digest, Option<Arc<SpooledBlob>>)>,
 }
 
 /// Imports an image into the engine while its blobs are still arriving. Returns the engine's id of
@@ -302,7 +305,7 @@ pub async fn load(client: &Client, id: &Digest, archive: Archive) -> Result<Dige
     let mut answer = std::pin::pin!(docker.import_image_stream(options, body, None));
     let packing = async {
         if let Some(chunks) = &open {
-            let body = Body {
+            let body = RequestBody {
                 chunks,
                 pause_max: SILENCE_MAX,
             };
@@ -317,19 +320,20 @@ pub async fn load(client: &Client, id: &Digest, archive: Archive) -> Result<Dige
             match answer.next().await {
                 None => {
                     let what = format!("the {} failed to load image {id}: {said}", client.name());
-                    return loaded(&said).ok_or(RuntimeError::Refused(what));
+                    return parse_loaded_id(&said).ok_or(RuntimeError::Refused(what));
                 }
                 Some(Ok(info)) => said.extend(info.stream),
-                Some(Err(error)) => return Err(client.error(error)),
+                Some(Err(error)) => return Err(client.convert_error(error)),
             }
         }
     };
-    let taken = taken(packing, taking, SILENCE_MAX).await;
+    let taken = upload_with_timeout(packing, taking, SILENCE_MAX).await;
     taken.unwrap_or_else(|error| {
         Err(match error.kind() {
-            io::ErrorKind::TimedOut => {
-                RuntimeError::Unavailable(format!("the {} timed out loading image {id}", client.name()))
-            }
+            io::ErrorKind::TimedOut => RuntimeError::Unavailable(format!(
+                "the {} timed out loading image {id}",
+                client.name()
+            )),
             _ => {
                 let what = format!("incomplete transfer of image {id}: {error}");
                 RuntimeError::Refused(what)
@@ -340,7 +344,7 @@ pub async fn load(client: &Client, id: &Digest, archive: Archive) -> Result<Dige
 
 /// Sends an archive (`packing`) and returns the engine's answer (`taking`), for which it has
 /// `silence_max` after the last byte. An engine may answer earlier, and then reads no further.
-async fn taken<T>(
+async fn upload_with_timeout<T>(
     packing: impl Future<Output = io::Result<()>>,
     taking: impl Future<Output = T>,
     silence_max: Duration,
@@ -358,7 +362,7 @@ async fn taken<T>(
 }
 
 /// Parses the image id from the engine's output of an import; `None` if the import failed.
-fn loaded(said: &str) -> Option<Digest> {
+fn parse_loaded_id(said: &str) -> Option<Digest> {
     if said.contains("Error unpacking image") {
         return None;
     }
@@ -367,13 +371,13 @@ fn loaded(said: &str) -> Option<Digest> {
 }
 
 /// Body of a request to the engine.
-struct Body<'a> {
+struct RequestBody<'a> {
     chunks: &'a mpsc::Sender<io::Result<Bytes>>,
     /// Maximum time in which the engine takes nothing.
     pause_max: Duration,
 }
 
-async fn pack(archive: Archive, body: &Body<'_>) -> io::Result<()> {
+async fn pack(archive: Archive, body: &RequestBody<'_>) -> io::Result<()> {
     let Archive {
         config: (config_digest, config),
         mut manifests,
@@ -392,21 +396,27 @@ async fn pack(archive: Archive, body: &Body<'_>) -> io::Result<()> {
         if !given.insert(digest.clone()) {
             continue;
         }
-        give(body, header(&name(&digest), size)?).await?;
+        send_chunk(body, tar_header(&name(&digest), size)?).await?;
         let mut data = std::pin::pin!(part.read(0));
         while let Some(data) = data.try_next().await? {
-            give(body, data).await?;
+            send_chunk(body, data).await?;
         }
-        give(body, padding(size)).await?;
+        send_chunk(body, tar_padding(size)).await?;
     }
     // Engines without the containerd image store read this file.
     let list = serde_json::json!([{ "Config": name(&config_digest), "Layers": names }]);
     let mut files = vec![("manifest.json".to_owned(), Bytes::from(list.to_string()))];
     if is_whole {
         if manifests.is_empty() {
-            manifests.push(manifest::make(&config_digest, config.len(), &sizes));
+            manifests.push(manifest::build_manifest(
+                &config_digest,
+                config.len(),
+                &sizes,
+            ));
         }
-        let list = manifests.first().map(|(id, data)| manifest::list(id, data));
+        let list = manifests
+            .first()
+            .map(|(id, data)| manifest::build_index(id, data));
         files.extend(manifests.into_iter().map(|(id, data)| (name(&id), data)));
         files.extend(list.map(|list| ("index.json".to_owned(), list.into())));
         let layout = Bytes::from_static(br#"{"imageLayoutVersion":"1.0.0"}"#);
@@ -415,17 +425,17 @@ async fn pack(archive: Archive, body: &Body<'_>) -> io::Result<()> {
     files.push((name(&config_digest), config));
     for (name, data) in files {
         let size = u64::try_from(data.len()).unwrap_or(u64::MAX);
-        give(body, header(&name, size)?).await?;
-        give(body, data).await?;
-        give(body, padding(size)).await?;
+        send_chunk(body, tar_header(&name, size)?).await?;
+        send_chunk(body, data).await?;
+        send_chunk(body, tar_padding(size)).await?;
     }
     // Two zero blocks end a tar archive.
-    give(body, Bytes::from_static(&[0; 1024])).await
+    send_chunk(body, Bytes::from_static(&[0; 1024])).await
 }
 
 /// Sends data to the engine. `BrokenPipe`: the engine stopped reading, and its answer says why.
 /// `TimedOut`: it takes nothing, although the connection is open.
-async fn give(body: &Body<'_>, data: Bytes) -> io::Result<()> {
+async fn send_chunk(body: &RequestBody<'_>, data: Bytes) -> io::Result<()> {
     let sent = body.chunks.send_timeout(Ok(data), body.pause_max).await;
     sent.map_err(|error| match error {
         SendTimeoutError::Timeout(_) => io::ErrorKind::TimedOut.into(),
@@ -433,7 +443,7 @@ async fn give(body: &Body<'_>, data: Bytes) -> io::Result<()> {
     })
 }
 
-fn header(name: &str, size: u64) -> io::Result<Bytes> {
+fn tar_header(name: &str, size: u64) -> io::Result<Bytes> {
     let mut header = tar::Header::new_gnu();
     header.set_path(name)?;
     header.set_size(size);
@@ -442,7 +452,7 @@ fn header(name: &str, size: u64) -> io::Result<Bytes> {
     Ok(Bytes::copy_from_slice(header.as_bytes()))
 }
 
-fn padding(size: u64) -> Bytes {
+fn tar_padding(size: u64) -> Bytes {
     let over = usize::try_from(size % 512).unwrap_or(0);
     Bytes::from(vec![0; (512 - over) % 512])
 }
@@ -466,18 +476,18 @@ mod tests {
     #[test]
     fn an_engine_says_what_it_has_loaded() {
         let id = format!("sha256:{}", "0a".repeat(32));
-        let found = loaded(&format!("Loaded image ID: {id}\n"));
+        let found = parse_loaded_id(&format!("Loaded image ID: {id}\n"));
         assert_eq!(found.unwrap().to_string(), id);
         let broken = format!("Loaded image ID: {id}\nError unpacking image {id}: no space left");
-        assert_eq!(loaded(&broken), None);
-        assert_eq!(loaded(""), None);
+        assert_eq!(parse_loaded_id(&broken), None);
+        assert_eq!(parse_loaded_id(""), None);
     }
 
     #[tokio::test]
     async fn an_engine_that_takes_or_says_nothing_is_given_up() {
         let moment = Duration::from_millis(50);
         let (chunks, _unread) = mpsc::channel(1);
-        let body = Body {
+        let body = RequestBody {
             chunks: &chunks,
             pause_max: moment,
         };
@@ -486,22 +496,22 @@ mod tests {
         let cases = async {
             let endless = async {
                 loop {
-                    give(&body, Bytes::from_static(b"layer")).await?;
+                    send_chunk(&body, Bytes::from_static(b"layer")).await?;
                 }
             };
-            let stuck = taken(endless, silent(), moment).await;
+            let stuck = upload_with_timeout(endless, silent(), moment).await;
             assert_eq!(
                 kind(stuck),
                 Err(io::ErrorKind::TimedOut),
                 "it does not read"
             );
-            let stuck = taken(async { Ok(()) }, silent(), moment).await;
+            let stuck = upload_with_timeout(async { Ok(()) }, silent(), moment).await;
             assert_eq!(
                 kind(stuck),
                 Err(io::ErrorKind::TimedOut),
                 "it does not answer"
             );
-            let refused = taken(std::future::pending(), async {}, moment).await;
+            let refused = upload_with_timeout(std::future::pending(), async {}, moment).await;
             assert_eq!(kind(refused), Ok(()), "its answer comes before the end");
         };
         let cases = tokio::time::timeout(Duration::from_secs(20), cases);
@@ -519,22 +529,23 @@ mod tests {
         };
         let (layer, config) = (vec![3; 70_000], Bytes::from_static(b"{}"));
         let (id, layer_id) = (digest(&config), digest(&layer));
-        let (path, mut file) = spool.draft().unwrap();
+        let (path, mut file) = spool.create_draft().unwrap();
         file.write_all(&layer).unwrap();
-        spool.adopt(&path, &layer_id, 70_000).unwrap();
+        spool.commit_draft(&path, &layer_id, 70_000).unwrap();
         let part = spool.get(&layer_id);
         let (body, waiting) = mpsc::channel(WAITING_MAX);
         let other = tempfile::tempdir().unwrap();
         let there = Spool::open(other.path().to_owned());
         let wanted = BTreeSet::from([id.clone(), layer_id.clone(), digest(b"absent")]);
         let spool = there.clone();
-        let taken = tokio::task::spawn_blocking(move || split(waiting, wanted, false, &[], &spool));
+        let taken =
+            tokio::task::spawn_blocking(move || extract_blobs(waiting, wanted, false, &[], &spool));
         let archive = Archive {
             config: (id.clone(), config),
             manifests: Vec::new(),
             layers: vec![(digest(b"held"), None), (layer_id.clone(), part)],
         };
-        let chunks = Body {
+        let chunks = RequestBody {
             chunks: &body,
             pause_max: SILENCE_MAX,
         };

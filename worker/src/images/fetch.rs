@@ -19,10 +19,10 @@ use tonic::transport::Channel;
 
 use super::digest::Digest;
 use super::engine::{self, Archive};
-use super::flights::Progress;
-use super::ids::Ids;
+use super::ids::IdAliases;
+use super::in_flight::Progress;
 use super::manifest::Description;
-use super::spool::{Claim, Part, Spool, Writer};
+use super::spool::{Spool, SpooledBlob, WriteClaim, Writer};
 use crate::describe::architecture;
 use crate::runtime::docker::Client;
 use crate::runtime::{Result, RuntimeError};
@@ -49,16 +49,16 @@ const CONFIG_BYTES_MAX: u64 = 8 << 20;
 
 /// Resources of this host that an image fetch uses.
 #[derive(Clone)]
-pub struct Means {
+pub struct FetchContext {
     pub client: Arc<Client>,
-    pub ids: Arc<Ids>,
+    pub ids: Arc<IdAliases>,
     pub spool: Arc<Spool>,
     pub credentials: Credentials,
 }
 
 /// Digests by which layers are requested.
 #[derive(Clone, Copy, PartialEq)]
-enum Form {
+enum LayerDigestKind {
     /// Digests in the image's manifest, with which the engine then has the image under the same id.
     Stored,
     /// Digests of the uncompressed layers, as engines without the containerd image store export
@@ -69,21 +69,21 @@ enum Form {
 /// Fetches the image into the engine. A source that sent corrupt data is not asked again. `native`:
 /// refuses an image for another architecture, because a registry has the right variant.
 pub async fn fetch(
-    means: Means,
+    means: FetchContext,
     id: Digest,
     native: bool,
     sources: Vec<ImageSource>,
     progress: Arc<watch::Sender<Progress>>,
 ) -> Result<()> {
-    if means.ids.local(&means.client, &id).await?.is_some() {
+    if means.ids.local_id(&means.client, &id).await?.is_some() {
         return Ok(());
     }
     let mut sources = Sources::new(&sources, &means.credentials);
     let mut again = SHARED_ATTEMPTS;
-    let mut form = Form::Stored;
+    let mut form = LayerDigestKind::Stored;
     loop {
-        match attempt(&means, &id, (form, native), &sources, &progress).await {
-            Err(Failure::Wrong(who, why)) if sources.without(&who) => {
+        match try_fetch(&means, &id, (form, native), &sources, &progress).await {
+            Err(FetchError::Wrong(who, why)) if sources.exclude_hosts(&who) => {
                 tracing::warn!(
                     image = %id,
                     %who,
@@ -91,20 +91,20 @@ pub async fn fetch(
                     "a node sent an image part with the wrong digest: fetching from other nodes"
                 );
             }
-            Err(Failure::Wrong(who, why)) => {
+            Err(FetchError::Wrong(who, why)) => {
                 return Err(RuntimeError::Refused(format!(
                     "{who} sent an invalid image part: {why}"
                 )));
             }
-            Err(Failure::NotStored) => form = Form::Plain,
-            Err(Failure::Others(_)) if again > 0 => again -= 1,
-            Err(Failure::Other(error) | Failure::Others(error)) => return Err(error),
+            Err(FetchError::NotStored) => form = LayerDigestKind::Plain,
+            Err(FetchError::Others(_)) if again > 0 => again -= 1,
+            Err(FetchError::Other(error) | FetchError::Others(error)) => return Err(error),
             Ok(()) => return Ok(()),
         }
     }
 }
 
-enum Failure {
+enum FetchError {
     /// Hostnames of the sources that sent a blob with a wrong digest, and the error.
     Wrong(String, String),
     Other(RuntimeError),
@@ -115,21 +115,21 @@ enum Failure {
     Others(RuntimeError),
 }
 
-impl From<RuntimeError> for Failure {
+impl From<RuntimeError> for FetchError {
     fn from(error: RuntimeError) -> Self {
         Self::Other(error)
     }
 }
 
-async fn attempt(
-    means: &Means,
+async fn try_fetch(
+    means: &FetchContext,
     id: &Digest,
-    (form, native): (Form, bool),
+    (form, native): (LayerDigestKind, bool),
     sources: &Sources,
     progress: &watch::Sender<Progress>,
-) -> Result<(), Failure> {
+) -> Result<(), FetchError> {
     let refused = |why: String| RuntimeError::Refused(format!("image {id}: {why}"));
-    let mut image = describe(means, id, sources).await?;
+    let mut image = fetch_description(means, id, sources).await?;
     if native && !image.is_for(&architecture()) {
         let why = format!(
             "image {id} is for another architecture: {}",
@@ -139,12 +139,12 @@ async fn attempt(
     }
     let (config, layers) = (image.config.take(), std::mem::take(&mut image.layers));
     let config = config.ok_or_else(|| refused("image config is missing".to_owned()))?;
-    let shared = engine::shared(&means.client, &layers).await?;
+    let shared = engine::count_shared_layers(&means.client, &layers).await?;
     let stored = std::mem::take(&mut image.stored);
     let sizes = std::mem::take(&mut image.sizes);
     // Image id and layer digests to request from the other nodes.
     let (asked, layers, manifests) = match form {
-        Form::Stored if !stored.is_empty() => (id, stored, image.manifests.clone()),
+        LayerDigestKind::Stored if !stored.is_empty() => (id, stored, image.manifests.clone()),
         _ => (&config.0, layers, Vec::new()),
     };
 
@@ -156,14 +156,14 @@ async fn attempt(
         }
         let (part, claim) = means.spool.claim(layer);
         for image in [id, &config.0] {
-            means.spool.belongs(layer, image);
+            means.spool.link_to_image(layer, image);
         }
         claims.extend(claim.map(|claim| (layer.clone(), claim)));
         parts.insert(layer.clone(), part);
     }
     let all_ours = claims.len() == parts.len();
     progress.send_modify(|progress| progress.began = true);
-    let needed: Vec<Arc<Part>> = parts.values().cloned().collect();
+    let needed: Vec<Arc<SpooledBlob>> = parts.values().cloned().collect();
     let layers = layers.into_iter().enumerate().map(|(at, layer)| {
         let part = parts.get(&layer).filter(|_| at >= shared).cloned();
         (layer, part)
@@ -178,43 +178,49 @@ async fn attempt(
         .map(|(at, (layer, claim))| {
             // Only the manifest gives sizes, those of the stored (compressed) layers.
             let most = sizes.get(&layer).copied().unwrap_or(u64::MAX);
-            async move { sources.obtain(asked, &layer, at, claim, most).await }
+            async move { sources.download_blob(asked, &layer, at, claim, most).await }
         })
         .buffer_unordered(LAYERS_MAX)
         .try_collect::<()>();
     // If either fails, the other is cancelled, because a truncated archive cannot be imported.
     let taking = async {
         let taken = engine::load(&means.client, id, archive).await;
-        taken.map_err(|error| if all_ours {
-Failure::Other(error)
-} else {
-Failure::Others(error)
-})
+        taken.map_err(|error| {
+            if all_ours {
+                FetchError::Other(error)
+            } else {
+                FetchError::Others(error)
+            }
+        })
     };
     let both = async { tokio::try_join!(coming, taking).map(|((), engine_id)| engine_id) };
     let telling = async {
         let mut interval = tokio::time::interval(TELL_INTERVAL);
         loop {
             interval.tick().await;
-            count(&needed, progress);
+            publish_progress(&needed, progress);
         }
     };
     let engine_id = tokio::select! {
         done = both => done,
         never = telling => never,
     };
-    count(&needed, progress);
+    publish_progress(&needed, progress);
     let engine_id = engine_id.map_err(|failure| match failure {
-        Failure::Other(RuntimeError::NoSuchImage(_)) if by_manifest => Failure::NotStored,
+        FetchError::Other(RuntimeError::NoSuchImage(_)) if by_manifest => FetchError::NotStored,
         other => other,
     })?;
     image.config = Some(config);
-    means.ids.note(&image, &engine_id);
+    means.ids.record_image(&image, &engine_id);
     Ok(())
 }
 
 /// Reads the image's manifests and configuration, from other nodes if necessary.
-async fn describe(means: &Means, id: &Digest, sources: &Sources) -> Result<Description, Failure> {
+async fn fetch_description(
+    means: &FetchContext,
+    id: &Digest,
+    sources: &Sources,
+) -> Result<Description, FetchError> {
     let refused = |why: String| RuntimeError::Refused(format!("image {id}: {why}"));
     let machine = architecture();
     let mut image = Description::default();
@@ -224,30 +230,34 @@ async fn describe(means: &Means, id: &Digest, sources: &Sources) -> Result<Descr
             Some(data) => data,
             None => {
                 let (part, claim) = means.spool.claim(&digest);
-                means.spool.belongs(&digest, id);
+                means.spool.link_to_image(&digest, id);
                 if let Some(claim) = claim {
-                    let obtained = sources.obtain(id, &digest, 0, claim, CONFIG_BYTES_MAX);
+                    let obtained = sources.download_blob(id, &digest, 0, claim, CONFIG_BYTES_MAX);
                     obtained.await?;
                 }
-                whole(&part).await.map_err(|e| refused(e.to_string()))?
+                read_to_end(&part)
+                    .await
+                    .map_err(|e| refused(e.to_string()))?
             }
         };
-        next = image.read(digest, data, &machine).map_err(refused)?;
+        next = image
+            .add_document(digest, data, &machine)
+            .map_err(refused)?;
     }
     Ok(image)
 }
 
 /// Records the other ids of an image that was just exported, because other nodes may know it by one
 /// of them.
-pub async fn learn(means: &Means, engine_id: &Digest) {
+pub async fn record_aliases(means: &FetchContext, engine_id: &Digest) {
     let nobody = Sources(Vec::new());
-    if let Ok(image) = describe(means, engine_id, &nobody).await {
-        means.ids.note(&image, engine_id);
+    if let Ok(image) = fetch_description(means, engine_id, &nobody).await {
+        means.ids.record_image(&image, engine_id);
     }
 }
 
 /// Publishes the total progress of all blobs.
-fn count(parts: &[Arc<Part>], progress: &watch::Sender<Progress>) {
+fn publish_progress(parts: &[Arc<SpooledBlob>], progress: &watch::Sender<Progress>) {
     let (mut done_bytes, mut total_bytes) = (0, 0);
     for part in parts {
         let state = part.state();
@@ -263,7 +273,7 @@ fn count(parts: &[Arc<Part>], progress: &watch::Sender<Progress>) {
     });
 }
 
-async fn whole(part: &Arc<Part>) -> io::Result<Bytes> {
+async fn read_to_end(part: &Arc<SpooledBlob>) -> io::Result<Bytes> {
     let size = part.size().await?;
     if size > CONFIG_BYTES_MAX {
         return Err(io::Error::other(format!(
@@ -308,7 +318,7 @@ impl Sources {
     }
 
     /// Removes sources by their comma-separated hostnames; returns whether any are left.
-    fn without(&mut self, who: &str) -> bool {
+    fn exclude_hosts(&mut self, who: &str) -> bool {
         let names: Vec<&str> = who.split(", ").collect();
         self.0
             .retain(|source| !names.contains(&source.hostname.as_str()));
@@ -318,7 +328,7 @@ impl Sources {
     /// Returns the sources in the order in which to try them for blob number `at`. Relays come
     /// first, so that a holder sends the image only once. Holders are rotated, so that several send
     /// in parallel.
-    fn order(&self, at: usize) -> Vec<&Source> {
+    fn order_for_blob(&self, at: usize) -> Vec<&Source> {
         let (relays, mut holders): (Vec<&Source>, Vec<&Source>) =
             self.0.iter().partition(|source| source.relay);
         let turn = at.checked_rem(holders.len()).unwrap_or(0);
@@ -331,14 +341,14 @@ impl Sources {
 
     /// Downloads one blob, of at most `most` bytes, from the first source that has it; the next
     /// source resumes where one stops.
-    async fn obtain(
+    async fn download_blob(
         &self,
         id: &Digest,
         digest: &Digest,
         at: usize,
-        claim: Claim,
+        claim: WriteClaim,
         most: u64,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), FetchError> {
         let broken = |error: io::Error| {
             RuntimeError::Refused(format!("cannot store {digest} on this host: {error}"))
         };
@@ -348,24 +358,24 @@ impl Sources {
         loop {
             let mut reasons = Vec::new();
             let mut may_come = false;
-            for source in self.order(at) {
-                let before = writer.written();
-                let came = read(source.client.clone(), (id, digest), &mut writer, most).await;
-                if writer.written() > before {
+            for source in self.order_for_blob(at) {
+                let before = writer.bytes_written();
+                let came =
+                    download_from(source.client.clone(), (id, digest), &mut writer, most).await;
+                if writer.bytes_written() > before {
                     gave.push(&source.hostname);
                     give_up_at = Instant::now() + ROUNDS_MAX;
                 }
                 let Err(error) = came else {
                     source.late.store(false, Ordering::Relaxed);
                     let who = gave.join(", ");
-                    return writer
-                        .finish()
-                        .await
-                        .map_err(|error| if gave.is_empty() {
-broken(error).into()
-} else {
-Failure::Wrong(who, error.to_string())
-});
+                    return writer.finish().await.map_err(|error| {
+                        if gave.is_empty() {
+                            broken(error).into()
+                        } else {
+                            FetchError::Wrong(who, error.to_string())
+                        }
+                    });
                 };
                 tracing::debug!(
                     part = %digest,
@@ -383,27 +393,28 @@ Failure::Wrong(who, error.to_string())
                 continue;
             }
             let why = if reasons.is_empty() {
-"no node has it".to_owned()
-} else {
-reasons.join("; ")
-};
+                "no node has it".to_owned()
+            } else {
+                reasons.join("; ")
+            };
             let why = format!("image {id} is not available: {why}");
             return Err(RuntimeError::NoSuchImage(why).into());
         }
     }
 }
 
-async fn read(
+async fn download_from(
     mut client: ImagePeerClient<Channel>,
     (id, digest): (&Digest, &Digest),
     writer: &mut Writer,
     most: u64,
 ) -> skep_proto::Result<()> {
-    let late = |limit: Duration| Error::new(Code::Timeout, format!("no data received for {limit:?}"));
+    let late =
+        |limit: Duration| Error::new(Code::Timeout, format!("no data received for {limit:?}"));
     let request = ReadPartRequest {
         image_id: id.to_string(),
         digest: digest.to_string(),
-        offset: writer.written(),
+        offset: writer.bytes_written(),
     };
     let mut chunks = tokio::time::timeout(SILENCE_MAX, client.read_part(request))
         .await
@@ -418,7 +429,7 @@ async fn read(
             .map_err(|_| late(SILENCE_MAX))??;
         let Some(chunk) = chunk else {
             return match size {
-                Some(size) if writer.written() == size => Ok(()),
+                Some(size) if writer.bytes_written() == size => Ok(()),
                 // The source gave up on this host, which was slow to store it. After a timeout it is
                 // asked for the rest.
                 Some(_) => Err(Error::new(Code::Timeout, "transfer ended early")),
@@ -428,11 +439,14 @@ async fn read(
         let told = |error: io::Error| Error::unavailable(error.to_string());
         if chunk.size > 0 && size.is_none() {
             if chunk.size > most {
-                let text = format!("the source reports {} bytes, expected at most {most}", chunk.size);
+                let text = format!(
+                    "the source reports {} bytes, expected at most {most}",
+                    chunk.size
+                );
                 return Err(Error::precondition(text));
             }
             size = Some(chunk.size);
-            writer.expect(chunk.size).map_err(told)?;
+            writer.set_expected_size(chunk.size).map_err(told)?;
         }
         if chunk.held {
             patience = EXPORT_MAX;
@@ -465,7 +479,7 @@ mod tests {
             ),
         };
         let names = |sources: &Sources, at| -> Vec<String> {
-            let order = sources.order(at).into_iter();
+            let order = sources.order_for_blob(at).into_iter();
             order.map(|s| s.hostname.clone()).collect()
         };
         let mut sources = Sources(vec![source("a", false), source("b", false)]);
@@ -479,9 +493,9 @@ mod tests {
             ["b", "a", "r"],
             "it kept others waiting"
         );
-        assert!(sources.without("r, b"));
+        assert!(sources.exclude_hosts("r, b"));
         assert_eq!(names(&sources, 1), ["a"]);
-        assert!(!sources.without("a"));
+        assert!(!sources.exclude_hosts("a"));
         assert!(names(&sources, 1).is_empty());
     }
 }

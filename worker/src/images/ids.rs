@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use parking_lot::Mutex;
 use bollard::models::ImageInspect;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::digest::Digest;
@@ -33,16 +33,16 @@ struct Entry {
     noted_at_ns: i64,
 }
 
-type Book = BTreeMap<String, Entry>;
+type AliasTable = BTreeMap<String, Entry>;
 
 /// Cache of the ids of one engine's images, persisted in a file.
 #[derive(Debug)]
-pub struct Ids {
+pub struct IdAliases {
     file: PathBuf,
-    book: Mutex<Book>,
+    book: Mutex<AliasTable>,
 }
 
-impl Ids {
+impl IdAliases {
     /// Loads the cache from `file`; starts with an empty one if it cannot be read.
     pub fn open(file: PathBuf) -> Self {
         let text = std::fs::read(&file).unwrap_or_default();
@@ -53,12 +53,12 @@ impl Ids {
         }
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Book> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, AliasTable> {
         self.book.lock()
     }
 
     /// Returns the engine's own id of the image `id`, if the engine has it.
-    pub async fn local(&self, client: &Client, id: &Digest) -> Result<Option<Digest>> {
+    pub async fn local_id(&self, client: &Client, id: &Digest) -> Result<Option<Digest>> {
         if let Some(id) = engine::id_of(client, &id.to_string()).await? {
             return Ok(Some(id));
         }
@@ -73,7 +73,7 @@ impl Ids {
     }
 
     /// Whether `id` is one of the ids of an image of the engine.
-    pub fn is_of(&self, image: &ImageInspect, id: &str) -> bool {
+    pub fn is_alias_of(&self, image: &ImageInspect, id: &str) -> bool {
         let own = image.id.as_deref().unwrap_or_default();
         let in_registry = |digest: &String| digest.rsplit('@').next() == Some(id);
         own == id
@@ -82,7 +82,7 @@ impl Ids {
     }
 
     /// Returns the other ids of the image that the engine calls `engine_id`.
-    pub fn others(&self, engine_id: &str) -> Vec<String> {
+    pub fn other_ids(&self, engine_id: &str) -> Vec<String> {
         let book = self.lock();
         let same = book
             .iter()
@@ -91,7 +91,7 @@ impl Ids {
     }
 
     /// Returns all known ids of the image `id`, itself included.
-    pub fn all(&self, id: &Digest) -> BTreeSet<Digest> {
+    pub fn all_ids(&self, id: &Digest) -> BTreeSet<Digest> {
         let book = self.lock();
         let named = book.get(&id.to_string()).map(|e| e.engine_id.clone());
         let engine_id = named.unwrap_or_else(|| id.to_string());
@@ -112,7 +112,7 @@ impl Ids {
     }
 
     /// Records that the engine has the image as `engine_id`.
-    pub fn note(&self, image: &Description, engine_id: &Digest) {
+    pub fn record_image(&self, image: &Description, engine_id: &Digest) {
         let manifests = image
             .manifests
             .iter()
@@ -128,10 +128,10 @@ impl Ids {
         let mut book = self.lock();
         for (digest, document) in others {
             let document = if document.len() <= DOCUMENT_BYTES_MAX {
-String::from_utf8(document.to_vec()).unwrap_or_default()
-} else {
-String::new()
-};
+                String::from_utf8(document.to_vec()).unwrap_or_default()
+            } else {
+                String::new()
+            };
             let entry = Entry {
                 engine_id: engine_id.to_string(),
                 document,
@@ -168,21 +168,24 @@ mod tests {
             config: Some((config.clone(), Bytes::from_static(b"{\"rootfs\": 0}"))),
             ..Description::default()
         };
-        Ids::open(file.clone()).note(&described, &config);
-        let ids = Ids::open(file);
+        IdAliases::open(file.clone()).record_image(&described, &config);
+        let ids = IdAliases::open(file);
         let image = ImageInspect {
             id: Some(config.to_string()),
             repo_digests: Some(vec![format!("r:5000/web@{registry}")]),
             ..ImageInspect::default()
         };
         for id in [&manifest, &config, &registry] {
-            assert!(ids.is_of(&image, &id.to_string()));
+            assert!(ids.is_alias_of(&image, &id.to_string()));
         }
-        assert!(!ids.is_of(&image, &digest("4").to_string()));
-        assert_eq!(ids.others(&config.to_string()), [manifest.to_string()]);
+        assert!(!ids.is_alias_of(&image, &digest("4").to_string()));
+        assert_eq!(ids.other_ids(&config.to_string()), [manifest.to_string()]);
         let all = BTreeSet::from([manifest.clone(), config.clone()]);
-        assert_eq!((ids.all(&manifest), ids.all(&config)), (all.clone(), all));
-        assert_eq!(ids.all(&registry).len(), 1);
+        assert_eq!(
+            (ids.all_ids(&manifest), ids.all_ids(&config)),
+            (all.clone(), all)
+        );
+        assert_eq!(ids.all_ids(&registry).len(), 1);
         assert_eq!(ids.document(&manifest).unwrap(), "{}");
         assert_eq!(ids.document(&config), None);
     }

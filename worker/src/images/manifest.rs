@@ -76,7 +76,7 @@ pub struct Description {
 impl Description {
     /// Reads the next document. Returns the digest of the one that follows; `None` after the last.
     /// `machine` is the kernel's name (`uname -m`) for the architecture that runs the image.
-    pub fn read(
+    pub fn add_document(
         &mut self,
         digest: Digest,
         data: Bytes,
@@ -99,7 +99,7 @@ impl Description {
             return Ok(None);
         }
         let next = match (&read.manifests, &read.layers) {
-            (Some(manifests), _) => choose(manifests, machine).map(|m| m.digest.clone()),
+            (Some(manifests), _) => select_manifest(manifests, machine).map(|m| m.digest.clone()),
             (None, Some(layers)) => {
                 let stored = layers.iter().map(|layer| Digest::parse(&layer.digest));
                 self.stored = stored.collect::<Option<_>>().ok_or_else(unnamed)?;
@@ -119,14 +119,14 @@ impl Description {
 
     /// Whether a kernel of architecture `machine` runs the image's programs natively.
     pub fn is_for(&self, machine: &str) -> bool {
-        let (own, _) = architecture(machine);
+        let (own, _) = oci_architecture(machine);
         let wanted = self.architecture.as_str();
         wanted.is_empty() || wanted == own || (own, wanted) == ("amd64", "386")
     }
 }
 
 /// Maps the kernel's architecture name to the one in images, and its newest variant.
-fn architecture(machine: &str) -> (&str, u32) {
+fn oci_architecture(machine: &str) -> (&str, u32) {
     match machine {
         "x86_64" => ("amd64", 1),
         "aarch64" => ("arm64", 8),
@@ -138,8 +138,8 @@ fn architecture(machine: &str) -> (&str, u32) {
 }
 
 /// Chooses the manifest for this architecture, with the newest variant that it runs.
-fn choose<'a>(manifests: &'a [Descriptor], machine: &str) -> Option<&'a Descriptor> {
-    let (architecture, newest) = architecture(machine);
+fn select_manifest<'a>(manifests: &'a [Descriptor], machine: &str) -> Option<&'a Descriptor> {
+    let (architecture, newest) = oci_architecture(machine);
     let variant = |platform: &Platform| -> u32 {
         let digits = platform.variant.trim_start_matches('v');
         digits.parse().unwrap_or_default()
@@ -155,7 +155,11 @@ fn choose<'a>(manifests: &'a [Descriptor], machine: &str) -> Option<&'a Descript
 
 /// Generates a manifest for an image that was fetched by its configuration, from the digests and
 /// sizes of its `layers`. Deterministic: the same on every host.
-pub fn make(config: &Digest, config_size: usize, layers: &[(Digest, u64)]) -> (Digest, Bytes) {
+pub fn build_manifest(
+    config: &Digest,
+    config_size: usize,
+    layers: &[(Digest, u64)],
+) -> (Digest, Bytes) {
     let layers: Vec<_> = layers
         .iter()
         .map(|(digest, size)| {
@@ -183,14 +187,14 @@ pub fn make(config: &Digest, config_size: usize, layers: &[(Digest, u64)]) -> (D
 }
 
 /// Generates an archive's `index.json` with one image, by its index or manifest.
-pub fn list(digest: &Digest, data: &[u8]) -> String {
+pub fn build_index(digest: &Digest, data: &[u8]) -> String {
     #[derive(Deserialize)]
-    struct Typed {
+    struct MediaTypeProbe {
         #[serde(rename = "mediaType")]
         media_type: Option<String>,
         manifests: Option<serde::de::IgnoredAny>,
     }
-    let typed = serde_json::from_slice::<Typed>(data).ok();
+    let typed = serde_json::from_slice::<MediaTypeProbe>(data).ok();
     let is_index = typed.as_ref().is_some_and(|t| t.manifests.is_some());
     let by_kind = if is_index { INDEX } else { MANIFEST };
     let media_type = typed.and_then(|t| t.media_type);
@@ -226,7 +230,7 @@ mod tests {
         let mut next = Some(id.clone());
         while let Some(digest) = next {
             let (_, data) = all.iter().find(|(d, _)| *d == digest).unwrap();
-            next = image.read(digest, data.clone(), machine)?;
+            next = image.add_document(digest, data.clone(), machine)?;
         }
         Ok(image)
     }
@@ -242,8 +246,8 @@ mod tests {
             )
         };
         let (amd, arm) = (config("amd64"), config("arm64"));
-        let by_amd = make(&amd.0, amd.1.len(), &[(layer.clone(), 5)]);
-        let by_arm = make(&arm.0, arm.1.len(), &[(layer.clone(), 5)]);
+        let by_amd = build_manifest(&amd.0, amd.1.len(), &[(layer.clone(), 5)]);
+        let by_arm = build_manifest(&arm.0, arm.1.len(), &[(layer.clone(), 5)]);
         let entry = |manifest: &Digest, arch: &str| {
             json!({"digest": manifest.to_string(),
                 "platform": {"architecture": arch, "os": "linux"}})
@@ -277,8 +281,8 @@ mod tests {
         }
         let error = describe(&all, &index.0, "riscv64").unwrap_err();
         assert_eq!(error, "it has no variant for riscv64");
-        assert!(list(&index.0, &index.1).contains(INDEX));
-        assert!(list(&by_amd.0, &by_amd.1).contains(MANIFEST));
+        assert!(build_index(&index.0, &index.1).contains(INDEX));
+        assert!(build_index(&by_amd.0, &by_amd.1).contains(MANIFEST));
     }
 
     #[test]
@@ -292,7 +296,7 @@ mod tests {
             }),
         };
         let all = [manifest("v5"), manifest("v7"), manifest("v6")];
-        let chosen = |machine| choose(&all, machine).map(|m| m.digest.as_str());
+        let chosen = |machine| select_manifest(&all, machine).map(|m| m.digest.as_str());
         assert_eq!(chosen("armv7l"), Some("v7"));
         assert_eq!(chosen("armv6l"), Some("v6"));
         assert_eq!(chosen("x86_64"), None);
@@ -307,7 +311,11 @@ mod tests {
                 r#"{{"config": {settings}, "rootfs": {{"diff_ids": []}}}}"#
             ));
             let mut image = Description::default();
-            assert_eq!(image.read(digest, data, "x86_64"), Ok(None), "{settings}");
+            assert_eq!(
+                image.add_document(digest, data, "x86_64"),
+                Ok(None),
+                "{settings}"
+            );
         }
     }
 
@@ -323,7 +331,7 @@ mod tests {
         ] {
             let (digest, data) = named(bad);
             let mut image = Description::default();
-            assert!(image.read(digest, data, "x86_64").is_err(), "{bad}");
+            assert!(image.add_document(digest, data, "x86_64").is_err(), "{bad}");
         }
     }
 }

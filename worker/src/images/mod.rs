@@ -9,8 +9,8 @@ mod collect;
 pub(crate) mod digest;
 mod engine;
 mod fetch;
-mod flights;
 mod ids;
+mod in_flight;
 pub(crate) mod manifest;
 mod offer;
 mod permit;
@@ -39,15 +39,15 @@ use tonic::{Response, Status};
 
 use self::collect::Collector;
 use self::digest::Digest;
-use self::fetch::Means;
-use self::flights::{Flights, Progress, follow};
-use self::ids::Ids;
+use self::fetch::FetchContext;
+use self::ids::IdAliases;
+use self::in_flight::{InFlight, Progress, wait_for_result};
 use self::permit::Permits;
 use self::spool::Spool;
 use crate::runtime::docker::Client;
 use crate::runtime::{Result, RuntimeError};
 use crate::session::{SessionState, options};
-use crate::volumes::Peers;
+use crate::volumes::VolumePeers;
 
 /// Timeout for a manager's answer about images.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,7 +56,7 @@ const KNOWN_MAX: usize = 256;
 
 /// Cluster state that this node received from the newest leader.
 #[derive(Debug, Clone)]
-pub struct Heard {
+pub struct ClusterView {
     /// Connection to the leader.
     pub session: watch::Receiver<SessionState>,
     /// All managers, which are asked in turn after the leader.
@@ -65,7 +65,7 @@ pub struct Heard {
     pub removed: watch::Receiver<Vec<String>>,
 }
 
-impl Heard {
+impl ClusterView {
     /// Whether there is a manager to ask. Just after the worker's start, waits for the first one.
     async fn has_manager(&self) -> bool {
         if !self.managers.borrow().is_empty() {
@@ -80,12 +80,12 @@ impl Heard {
 
 /// Transfers of images to and from this host.
 pub struct Images {
-    means: Means,
-    fetches: Flights,
-    exports: Flights,
+    means: FetchContext,
+    fetches: InFlight,
+    exports: InFlight,
     permits: Permits,
     hostname: String,
-    heard: OnceLock<Heard>,
+    heard: OnceLock<ClusterView>,
     /// Garbage collector of unused images, if enabled.
     collector: Option<Collector>,
     /// Image ids by name, for names with a digest, because the engine cannot tag images with those.
@@ -110,14 +110,14 @@ impl Images {
         let book = folder.with_extension("json");
         let collector = remove_after.map(|after| Collector::open(client.clone(), book, after));
         Arc::new(Self {
-            means: Means {
+            means: FetchContext {
                 client,
-                ids: Arc::new(Ids::open(folder.with_extension("ids.json"))),
+                ids: Arc::new(IdAliases::open(folder.with_extension("ids.json"))),
                 spool: Spool::open(folder),
                 credentials,
             },
-            fetches: Flights::default(),
-            exports: Flights::default(),
+            fetches: InFlight::default(),
+            exports: InFlight::default(),
             permits: Permits::default(),
             hostname,
             heard: OnceLock::new(),
@@ -127,7 +127,7 @@ impl Images {
     }
 
     /// Sets the cluster state: which managers to ask, and which nodes to refuse.
-    pub fn know(&self, heard: Heard) {
+    pub fn set_cluster_view(&self, heard: ClusterView) {
         let _ = self.heard.set(heard);
     }
 
@@ -139,11 +139,13 @@ impl Images {
 
     /// Returns an error for certificates of another swarm, and of nodes that the newest known
     /// leader has listed as removed.
-    fn refuse(&self, peer: &Peer) -> skep_proto::Result<()> {
+    fn check_peer(&self, peer: &Peer) -> skep_proto::Result<()> {
         if peer.cluster_id != self.means.credentials.peer().cluster_id {
-            return Err(Error::permission("the certificate belongs to another swarm"));
+            return Err(Error::permission(
+                "the certificate belongs to another swarm",
+            ));
         }
-        let removed = |heard: &Heard| heard.removed.borrow().contains(&peer.node_id);
+        let removed = |heard: &ClusterView| heard.removed.borrow().contains(&peer.node_id);
         if self.heard.get().is_some_and(removed) {
             let text = format!("node {} was removed from the swarm", peer.node_id);
             return Err(Error::permission(text));
@@ -152,18 +154,18 @@ impl Images {
     }
 
     /// Serves images to the other nodes, and the volumes of `peers`, until it is aborted.
-    pub async fn run(self: Arc<Self>, listener: TcpListener, peers: Arc<Peers>) {
-        let cleaning = self.means.spool.clone().clean();
+    pub async fn run(self: Arc<Self>, listener: TcpListener, peers: Arc<VolumePeers>) {
+        let cleaning = self.means.spool.clone().run_cleanup();
         let images = self.clone();
         tokio::select! {
             () = cleaning => {}
-            () = images.collect() => {}
+            () = images.collect_garbage() => {}
             () = serve::serve(self, &peers, listener) => {}
         }
     }
 
     /// Removes unused images periodically, if enabled.
-    async fn collect(&self) {
+    async fn collect_garbage(&self) {
         let Some(collector) = &self.collector else {
             return std::future::pending().await;
         };
@@ -173,16 +175,16 @@ impl Images {
             let ask = |mut client: ImagesClient<Channel>| async move {
                 client.needed(NeededImagesRequest {}).await
             };
-            if let Some(needed) = ask_manager(heard, &self.means.credentials, ask).await {
-                collector.look(&needed).await;
+            if let Some(needed) = query_managers(heard, &self.means.credentials, ask).await {
+                collector.remove_unused(&needed).await;
             }
         }
     }
 
     /// Records that a task's image is on this host, from whichever source.
-    pub async fn came(&self, name: &str) {
+    pub async fn track_image(&self, name: &str) {
         if let Some(collector) = &self.collector
-            && let Err(error) = collector.came(name).await
+            && let Err(error) = collector.track_image(name).await
         {
             tracing::debug!(image = name, %error, "cannot record an image for later removal");
         }
@@ -190,7 +192,7 @@ impl Images {
 
     /// Fetches a task's image from other nodes. `false`: no node has it, or none knows which image
     /// its name refers to.
-    pub async fn bring(
+    pub async fn fetch_from_peers(
         &self,
         task_id: &str,
         container: &ContainerSpec,
@@ -218,7 +220,7 @@ impl Images {
         };
         // With a digest in the name, every host gets the variant for its architecture.
         let flight = self.fetch(&id, name.contains('@'), sources, asked);
-        let came = follow(flight, |progress| tell(words(name, progress))).await;
+        let came = wait_for_result(flight, |progress| tell(progress_message(name, progress))).await;
         match came {
             Ok(()) => {}
             Err(RuntimeError::NoSuchImage(why)) => {
@@ -230,15 +232,15 @@ impl Images {
         // Tags the image so that users find it by name, unless the name is taken.
         if engine::id_of(&self.means.client, name).await?.is_none() {
             self.tag(&id, name).await?;
-            self.remember(name, id);
+            self.cache_id(name, id);
         }
         Ok(true)
     }
 
     /// Tags an image that the engine has; moves the tag if another image has it.
     async fn tag(&self, id: &Digest, name: &str) -> Result<()> {
-        let Means { client, ids, .. } = &self.means;
-        match ids.local(client, id).await? {
+        let FetchContext { client, ids, .. } = &self.means;
+        match ids.local_id(client, id).await? {
             Some(engine_id) => engine::tag(client, &engine_id, name).await,
             None => Err(RuntimeError::NoSuchImage(format!("no such image: {id}"))),
         }
@@ -275,62 +277,62 @@ impl Images {
     /// Returns the reference by which the engine finds exactly the container's image: its name if
     /// that refers to this image, otherwise the id.
     pub async fn reference(&self, container: &ContainerSpec) -> Result<String> {
-        let Means { client, ids, .. } = &self.means;
+        let FetchContext { client, ids, .. } = &self.means;
         let name = &container.image;
         let found = engine::inspect(client, name).await?;
         let meant = match container.image_id.as_str() {
-            "" => self.known().get(name).cloned(),
+            "" => self.lock_known_ids().get(name).cloned(),
             id => Digest::parse(id),
         };
         let Some(meant) = meant else {
             return Ok(name.clone());
         };
         // A name with a digest refers to the same image in every engine that knows it.
-        if found.is_some_and(|i| name.contains('@') || ids.is_of(&i, &meant.to_string())) {
+        if found.is_some_and(|i| name.contains('@') || ids.is_alias_of(&i, &meant.to_string())) {
             return Ok(name.clone());
         }
-        let engine_id = ids.local(client, &meant).await?;
+        let engine_id = ids.local_id(client, &meant).await?;
         Ok(engine_id.unwrap_or(meant).to_string())
     }
 
     /// Whether the engine has the image that a container is to run.
-    pub async fn has(&self, container: &ContainerSpec) -> Result<bool> {
-        let Means { client, ids, .. } = &self.means;
+    pub async fn has_image(&self, container: &ContainerSpec) -> Result<bool> {
+        let FetchContext { client, ids, .. } = &self.means;
         let found = engine::inspect(client, &container.image).await?;
         let Some(id) = Digest::parse(&container.image_id) else {
             return Ok(found.is_some());
         };
-        let by_name =
-            found.is_some_and(|i| container.image.contains('@') || ids.is_of(&i, &id.to_string()));
-        Ok(by_name || ids.local(client, &id).await?.is_some())
+        let by_name = found
+            .is_some_and(|i| container.image.contains('@') || ids.is_alias_of(&i, &id.to_string()));
+        Ok(by_name || ids.local_id(client, &id).await?.is_some())
     }
 
     /// Lists all images that have a name, or only the one that `reference` refers to.
-    async fn held(&self, reference: &str) -> Result<Vec<HeldImage>> {
-        let Means { client, ids, .. } = &self.means;
+    async fn list_images(&self, reference: &str) -> Result<Vec<HeldImage>> {
+        let FetchContext { client, ids, .. } = &self.means;
         let reference = match Digest::parse(reference) {
             None => reference.to_owned(),
-            Some(id) => match ids.local(client, &id).await? {
+            Some(id) => match ids.local_id(client, &id).await? {
                 Some(engine_id) => engine_id.to_string(),
                 None => return Ok(Vec::new()),
             },
         };
-        let mut images = engine::held(client, &reference).await?;
+        let mut images = engine::list_images(client, &reference).await?;
         for image in &mut images {
-            image.other_ids = ids.others(&image.image_id);
+            image.other_ids = ids.other_ids(&image.image_id);
         }
         Ok(images)
     }
 
-    fn known(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Digest>> {
+    fn lock_known_ids(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Digest>> {
         self.known.lock()
     }
 
-    fn remember(&self, name: &str, id: Digest) {
+    fn cache_id(&self, name: &str, id: Digest) {
         if !name.contains('@') {
             return;
         }
-        let mut known = self.known();
+        let mut known = self.lock_known_ids();
         if known.len() >= KNOWN_MAX {
             // The cache is safe to clear, because missing entries are looked up again.
             known.clear();
@@ -340,7 +342,7 @@ impl Images {
 }
 
 async fn locate(
-    heard: Option<Heard>,
+    heard: Option<ClusterView>,
     credentials: &Credentials,
     asked: LocateImageRequest,
 ) -> Option<ImageSources> {
@@ -348,12 +350,12 @@ async fn locate(
         let asked = asked.clone();
         async move { client.locate(asked).await }
     };
-    ask_manager(heard, credentials, ask).await
+    query_managers(heard, credentials, ask).await
 }
 
 /// Asks the leader first, then the other managers in turn.
-async fn ask_manager<T, F: Future<Output = Result<Response<T>, Status>>>(
-    heard: Option<Heard>,
+async fn query_managers<T, F: Future<Output = Result<Response<T>, Status>>>(
+    heard: Option<ClusterView>,
     credentials: &Credentials,
     ask: impl Fn(ImagesClient<Channel>) -> F,
 ) -> Option<T> {
@@ -384,7 +386,7 @@ async fn ask_manager<T, F: Future<Output = Result<Response<T>, Status>>>(
     None
 }
 
-fn words(name: &str, progress: &Progress) -> String {
+fn progress_message(name: &str, progress: &Progress) -> String {
     let percent = progress
         .done_bytes
         .saturating_mul(100)
@@ -409,7 +411,7 @@ pub fn bind(addr: SocketAddr) -> std::io::Result<TcpListener> {
 }
 
 /// Converts an engine error to the one that other nodes receive.
-pub(crate) fn told(error: RuntimeError) -> Error {
+pub(crate) fn to_peer_error(error: RuntimeError) -> Error {
     match error {
         RuntimeError::NoSuchImage(why) => Error::new(Code::NotFound, why),
         RuntimeError::Unavailable(why) => Error::unavailable(why),
@@ -418,6 +420,6 @@ pub(crate) fn told(error: RuntimeError) -> Error {
 }
 
 /// Whether the engine has the image with this id.
-pub async fn holds(client: &Client, id: &str) -> Result<bool> {
+pub async fn engine_has_image(client: &Client, id: &str) -> Result<bool> {
     Ok(engine::id_of(client, id).await?.is_some())
 }

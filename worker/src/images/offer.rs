@@ -10,16 +10,16 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::watch;
 
 use super::digest::Digest;
-use super::fetch::{self, Means};
-use super::flights::{Progress, follow};
-use super::spool::Part;
-use super::{Images, engine, told};
+use super::fetch::{self, FetchContext};
+use super::in_flight::{Progress, wait_for_result};
+use super::spool::SpooledBlob;
+use super::{Images, engine, to_peer_error};
 use crate::runtime::RuntimeError;
 
 /// Source of a blob for another node.
-pub enum Offer {
+pub enum BlobSource {
     /// The blob can be read now.
-    Ready(Arc<Part>),
+    Ready(Arc<SpooledBlob>),
     /// This node is fetching the image; the other node may wait for the blob.
     Arriving(watch::Receiver<Progress>),
     /// This host's engine is exporting the image.
@@ -28,9 +28,14 @@ pub enum Offer {
 
 impl Images {
     /// Chooses the source of the blob for the node `reader`.
-    pub(super) fn offer(&self, id: &Digest, digest: &Digest, reader: &str) -> Result<Offer> {
-        let Means { spool, ids, .. } = &self.means;
-        let all = ids.all(id);
+    pub(super) fn choose_source(
+        &self,
+        id: &Digest,
+        digest: &Digest,
+        reader: &str,
+    ) -> Result<BlobSource> {
+        let FetchContext { spool, ids, .. } = &self.means;
+        let all = ids.all_ids(id);
         if all.contains(digest)
             && spool.get(digest).is_none()
             && let Some(document) = ids.document(digest)
@@ -39,57 +44,60 @@ impl Images {
                 .put(digest, &document)
                 .map_err(|e| Error::unavailable(format!("cannot write {digest}: {e}")))?;
         }
-        if let Some(part) = spool.part_of(&all, digest).filter(|part| part.is_whole()) {
-            return Ok(Offer::Ready(part));
+        if let Some(part) = spool
+            .find_in_image(&all, digest)
+            .filter(|part| part.is_complete())
+        {
+            return Ok(BlobSource::Ready(part));
         }
-        match self.fetches.of(id) {
-            Some(_) if !self.may_wait(reader) => Err(arriving(id)),
-            Some(fetch) => Ok(Offer::Arriving(fetch)),
-            None => Ok(Offer::Export(self.export(id))),
+        match self.fetches.subscribe(id) {
+            Some(_) if !self.may_wait(reader) => Err(still_downloading(id)),
+            Some(fetch) => Ok(BlobSource::Arriving(fetch)),
+            None => Ok(BlobSource::Export(self.export(id))),
         }
     }
 
     /// Waits until at least the beginning of the blob is readable.
-    pub(super) async fn readable(
+    pub(super) async fn wait_until_readable(
         &self,
-        offer: Offer,
+        offer: BlobSource,
         id: &Digest,
         digest: &Digest,
         reader: &str,
-    ) -> Result<Arc<Part>> {
-        let Means { spool, ids, .. } = &self.means;
-        let all = ids.all(id);
+    ) -> Result<Arc<SpooledBlob>> {
+        let FetchContext { spool, ids, .. } = &self.means;
+        let all = ids.all_ids(id);
         let absent = || Error::new(Code::NotFound, format!("image {id} has no part {digest}"));
         let export = match offer {
-            Offer::Ready(part) => return Ok(part),
-            Offer::Export(export) => export,
-            Offer::Arriving(mut fetch) => {
+            BlobSource::Ready(part) => return Ok(part),
+            BlobSource::Export(export) => export,
+            BlobSource::Arriving(mut fetch) => {
                 let known = fetch.wait_for(|progress| progress.began || progress.end.is_some());
                 tokio::select! {
-                    part = spool.appears(&all, digest) => return Ok(part),
+                    part = spool.wait_for_blob(&all, digest) => return Ok(part),
                     _ = known => {}
                 }
-                if let Some(part) = spool.part_of(&all, digest) {
+                if let Some(part) = spool.find_in_image(&all, digest) {
                     return Ok(part);
                 }
-                if self.fetches.of(id).is_some() {
+                if self.fetches.subscribe(id).is_some() {
                     // The engine already had this layer, so it can be exported once the whole image
                     // is here.
-                    return Err(arriving(id));
+                    return Err(still_downloading(id));
                 }
                 self.export(id)
             }
         };
         let exported = tokio::select! {
-            part = spool.is_adopted(&all, digest) => return Ok(part),
-            exported = follow(export, |_| {}) => exported,
+            part = spool.wait_for_complete_blob(&all, digest) => return Ok(part),
+            exported = wait_for_result(export, |_| {}) => exported,
         };
         // The blob may also be arriving for another image that contains it.
-        match (spool.part_of(&ids.all(id), digest), exported) {
-            (Some(part), _) if part.is_whole() || self.may_wait(reader) => Ok(part),
-            (Some(_), _) => Err(arriving(id)),
+        match (spool.find_in_image(&ids.all_ids(id), digest), exported) {
+            (Some(part), _) if part.is_complete() || self.may_wait(reader) => Ok(part),
+            (Some(_), _) => Err(still_downloading(id)),
             (None, Ok(())) => Err(absent()),
-            (None, Err(error)) => Err(told(error)),
+            (None, Err(error)) => Err(to_peer_error(error)),
         }
     }
 
@@ -104,20 +112,20 @@ impl Images {
             // Keeps the export running to its end, although each reader waits only for its own
             // blob.
             let _reader = open.subscribe();
-            let Some(engine_id) = means.ids.local(&means.client, &exported).await? else {
+            let Some(engine_id) = means.ids.local_id(&means.client, &exported).await? else {
                 let why = format!("no such image: {exported}");
                 return Err(RuntimeError::NoSuchImage(why));
             };
             let ids = [engine_id.clone(), exported];
             engine::export(&means.client, ids, means.spool.clone()).await?;
-            fetch::learn(&means, &engine_id).await;
+            fetch::record_aliases(&means, &engine_id).await;
             Ok(())
         })
     }
 }
 
 /// Error that tells the reader to ask another node.
-fn arriving(id: &Digest) -> Error {
+fn still_downloading(id: &Digest) -> Error {
     Error::new(
         Code::Exhausted,
         format!("this node is still downloading image {id}"),

@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response};
 
 use super::digest::Digest;
-use super::{Images, ask_manager};
+use super::{Images, query_managers};
 
 /// Lifetime of a read permission; long, because a large image takes many requests.
 const HOLDS: Duration = Duration::from_secs(600);
@@ -24,13 +24,13 @@ const PERMITS_MAX: usize = 4_096;
 pub struct Permits(Mutex<BTreeMap<(String, Digest), Instant>>);
 
 impl Permits {
-    fn holds(&self, reader: &str, id: &Digest, now: Instant) -> bool {
+    fn is_granted(&self, reader: &str, id: &Digest, now: Instant) -> bool {
         let permits = self.0.lock();
         let until = permits.get(&(reader.to_owned(), id.clone()));
         until.is_some_and(|until| *until > now)
     }
 
-    fn give(&self, reader: &str, id: &Digest, now: Instant) {
+    fn grant(&self, reader: &str, id: &Digest, now: Instant) {
         let mut permits = self.0.lock();
         if permits.len() >= PERMITS_MAX {
             permits.retain(|_, until| *until > now);
@@ -44,11 +44,11 @@ impl Permits {
 impl Images {
     /// Returns an error unless a manager permits the node `reader` to read the image. Managers may
     /// read every image. A manager of an older version, which lacks this call, does not object.
-    pub(super) async fn permit(&self, reader: &str, id: &Digest) -> Result<()> {
-        if self.is_manager(reader) || self.permits.holds(reader, id, Instant::now()) {
+    pub(super) async fn authorise_read(&self, reader: &str, id: &Digest) -> Result<()> {
+        if self.is_manager(reader) || self.permits.is_granted(reader, id, Instant::now()) {
             return Ok(());
         }
-        let all = self.means.ids.all(id);
+        let all = self.means.ids.all_ids(id);
         let request = MayReadRequest {
             node_id: reader.to_owned(),
             image_ids: all.iter().map(Digest::to_string).collect(),
@@ -75,9 +75,9 @@ impl Images {
             let text = "this node has not heard from a manager yet";
             return Err(Error::new(skep_proto::Code::Exhausted, text));
         }
-        match ask_manager(heard, &self.means.credentials, ask).await {
+        match query_managers(heard, &self.means.credentials, ask).await {
             Some(_) => {
-                self.permits.give(reader, id, Instant::now());
+                self.permits.grant(reader, id, Instant::now());
                 Ok(())
             }
             None => Err(Error::permission(format!(
@@ -95,13 +95,13 @@ mod tests {
     fn a_permit_is_for_one_reader_and_one_image_and_ends() {
         let id = |digit: &str| Digest::parse(&format!("sha256:{}", digit.repeat(64))).unwrap();
         let (permits, now) = (Permits::default(), Instant::now());
-        permits.give("a", &id("1"), now);
-        assert!(permits.holds("a", &id("1"), now));
-        assert!(!permits.holds("b", &id("1"), now));
-        assert!(!permits.holds("a", &id("2"), now));
-        assert!(!permits.holds("a", &id("1"), now + HOLDS));
+        permits.grant("a", &id("1"), now);
+        assert!(permits.is_granted("a", &id("1"), now));
+        assert!(!permits.is_granted("b", &id("1"), now));
+        assert!(!permits.is_granted("a", &id("2"), now));
+        assert!(!permits.is_granted("a", &id("1"), now + HOLDS));
         for n in 0..2 * PERMITS_MAX {
-            permits.give(&n.to_string(), &id("1"), now);
+            permits.grant(&n.to_string(), &id("1"), now);
         }
         assert_eq!(permits.0.lock().len(), PERMITS_MAX);
     }

@@ -8,7 +8,7 @@ use bollard::models::{DistributionInspect, ImageInspect, OciPlatform};
 use skep_proto::v1::{Platform, ResolvedImage};
 
 use super::engine;
-use super::fetch::Means;
+use super::fetch::FetchContext;
 use crate::runtime::docker::Client;
 use crate::runtime::{Result, RuntimeError};
 
@@ -19,17 +19,17 @@ const FURTHER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Resolves a name in this engine and, unless the image was never in a registry, in its registry.
 pub async fn resolve(
-    means: &Means,
+    means: &FetchContext,
     reference: &str,
     ask_registry: bool,
     credentials: Option<DockerCredentials>,
 ) -> Result<ResolvedImage> {
     let client = &means.client;
     let image = engine::inspect(client, reference).await?;
-    let mut resolved = image.as_ref().map(here).unwrap_or_default();
+    let mut resolved = image.as_ref().map(resolve_locally).unwrap_or_default();
     resolved
         .other_ids
-        .extend(means.ids.others(&resolved.image_id));
+        .extend(means.ids.other_ids(&resolved.image_id));
     let in_containerd = image.as_ref().is_some_and(engine::is_in_containerd);
     let mut digests = image.and_then(|i| i.repo_digests).unwrap_or_default();
     let (name, digest) = match reference.split_once('@') {
@@ -38,24 +38,29 @@ pub async fn resolve(
     };
     // An image without a digest for that repository was only tagged with its name, never pulled
     // from or pushed to it.
-    let own = familiar(repository(name));
-    digests.retain(|digest| digest.split('@').next().map(familiar) == Some(own));
+    let own = familiar_name(repository(name));
+    digests.retain(|digest| digest.split('@').next().map(familiar_name) == Some(own));
     let is_only_here = !resolved.image_id.is_empty() && digests.is_empty();
     if !ask_registry || is_only_here {
         return Ok(match digest {
-            Some(_) => by_digest(resolved, reference, None),
+            Some(_) => resolve_by_digest(resolved, reference, None),
             None => resolved,
         });
     }
-    let found = match ask(client, reference, credentials.clone(), REGISTRY_TIMEOUT).await {
+    let found = match query_registry(client, reference, credentials.clone(), REGISTRY_TIMEOUT).await
+    {
         Ok(found) if digest.is_some() => {
-            return Ok(by_digest(resolved, reference, Some(&found.platforms)));
+            return Ok(resolve_by_digest(
+                resolved,
+                reference,
+                Some(&found.platforms),
+            ));
         }
         Ok(found) => found,
         Err(error) => {
             resolved.registry_error = error.to_string();
             return Ok(match digest {
-                Some(_) => by_digest(resolved, reference, None),
+                Some(_) => resolve_by_digest(resolved, reference, None),
                 None => resolved,
             });
         }
@@ -71,7 +76,7 @@ pub async fn resolve(
         // Only if the registry knows that digest has the tag moved; otherwise the registry has an
         // unrelated image of the same name.
         let own = format!("{}@{}", repository(reference), resolved.image_id);
-        if let Err(error) = ask(client, &own, credentials, FURTHER_TIMEOUT).await {
+        if let Err(error) = query_registry(client, &own, credentials, FURTHER_TIMEOUT).await {
             tracing::info!(
                 image = reference,
                 %error,
@@ -88,7 +93,7 @@ pub async fn resolve(
     }
     resolved.pinned = pinned;
     // Some registries do not name the platform of an image that has only one.
-    let found = platforms(&found.platforms);
+    let found = convert_platforms(&found.platforms);
     if !found.is_empty() || !is_this {
         resolved.platforms = found;
     }
@@ -97,7 +102,7 @@ pub async fn resolve(
 
 /// Resolves a name with a digest, which refers to the same image everywhere. An engine knows only
 /// one of its platforms; the registry's `answer`, if there is one, names all.
-fn by_digest(
+fn resolve_by_digest(
     mut resolved: ResolvedImage,
     reference: &str,
     answer: Option<&[OciPlatform]>,
@@ -107,7 +112,7 @@ fn by_digest(
         Some(found) => {
             reference.clone_into(&mut resolved.pinned);
             // Some registries do not name the platform of an image that has only one.
-            let found = platforms(found);
+            let found = convert_platforms(found);
             if !found.is_empty() {
                 resolved.platforms = found;
             }
@@ -117,7 +122,7 @@ fn by_digest(
 }
 
 /// Resolves the name from the engine's data alone.
-fn here(image: &ImageInspect) -> ResolvedImage {
+fn resolve_locally(image: &ImageInspect) -> ResolvedImage {
     let digests = image.repo_digests.iter().flatten();
     let digests = digests.filter_map(|digest| digest.rsplit('@').next());
     let platform = OciPlatform {
@@ -129,12 +134,12 @@ fn here(image: &ImageInspect) -> ResolvedImage {
         image_id: image.id.clone().unwrap_or_default(),
         other_ids: digests.map(str::to_owned).collect(),
         size_bytes: image.size.unwrap_or_default(),
-        platforms: platforms(&[platform]),
+        platforms: convert_platforms(&[platform]),
         ..ResolvedImage::default()
     }
 }
 
-async fn ask(
+async fn query_registry(
     client: &Client,
     reference: &str,
     credentials: Option<DockerCredentials>,
@@ -143,7 +148,7 @@ async fn ask(
     let docker = client.docker().await?;
     let asked = docker.inspect_registry_image(reference, credentials);
     match tokio::time::timeout(limit, asked).await {
-        Ok(answer) => answer.map_err(|error| client.error(error)),
+        Ok(answer) => answer.map_err(|error| client.convert_error(error)),
         Err(_) => Err(RuntimeError::Unavailable(format!(
             "the registry for {reference} did not respond within {} s",
             limit.as_secs()
@@ -161,13 +166,13 @@ fn repository(reference: &str) -> &str {
 }
 
 /// Strips the default registry and namespace, as engines do.
-fn familiar(name: &str) -> &str {
+fn familiar_name(name: &str) -> &str {
     let name = name.strip_prefix("docker.io/").unwrap_or(name);
     name.strip_prefix("library/").unwrap_or(name)
 }
 
 /// Converts an image's platforms to the form in which nodes report theirs.
-fn platforms(found: &[OciPlatform]) -> Vec<Platform> {
+fn convert_platforms(found: &[OciPlatform]) -> Vec<Platform> {
     let known = found.iter().filter_map(|platform| {
         let os = platform.os.clone().unwrap_or_default();
         let architecture = platform.architecture.clone().unwrap_or_default();
@@ -207,9 +212,12 @@ mod tests {
             architecture: architecture.to_owned(),
             os: "linux".to_owned(),
         };
-        assert_eq!(platforms(&all), [platform("amd64"), platform("arm64")]);
-        assert_eq!(platforms(&[found("arm", "linux")]), [platform("")]);
-        assert!(platforms(&[found("", "")]).is_empty());
+        assert_eq!(
+            convert_platforms(&all),
+            [platform("amd64"), platform("arm64")]
+        );
+        assert_eq!(convert_platforms(&[found("arm", "linux")]), [platform("")]);
+        assert!(convert_platforms(&[found("", "")]).is_empty());
     }
 
     #[test]
@@ -221,17 +229,20 @@ mod tests {
         };
         let held = ResolvedImage {
             image_id: "sha256:c1".to_owned(),
-            platforms: platforms(&[on("amd64")]),
+            platforms: convert_platforms(&[on("amd64")]),
             ..ResolvedImage::default()
         };
         let name = "r:5000/web@sha256:d1";
         let asked = |answer: Option<&[OciPlatform]>| {
-            let found = by_digest(held.clone(), name, answer);
+            let found = resolve_by_digest(held.clone(), name, answer);
             assert_eq!(found.image_id, "sha256:c1");
             (found.pinned, found.platforms)
         };
         let both = [on("amd64"), on("arm64")];
-        assert_eq!(asked(Some(&both)), (name.to_owned(), platforms(&both)));
+        assert_eq!(
+            asked(Some(&both)),
+            (name.to_owned(), convert_platforms(&both))
+        );
         assert_eq!(asked(Some(&[])), (name.to_owned(), held.platforms.clone()));
         assert_eq!(asked(None), (String::new(), Vec::new()));
     }
@@ -245,7 +256,7 @@ mod tests {
         ] {
             assert_eq!(repository(reference), name);
         }
-        assert_eq!(familiar("docker.io/library/web"), "web");
-        assert_eq!(familiar("r:5000/library/web"), "r:5000/library/web");
+        assert_eq!(familiar_name("docker.io/library/web"), "web");
+        assert_eq!(familiar_name("r:5000/library/web"), "r:5000/library/web");
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use skep_proto::access::AccessLayer;
-use skep_proto::answer::{Writer, queue};
+use skep_proto::response_queue::{Writer, queue};
 use skep_proto::transport::{AcceptOptions, PeerRole, accept_with, caller};
 use skep_proto::v1::image_peer_server::{ImagePeer, ImagePeerServer};
 use skep_proto::v1::{
@@ -19,13 +19,13 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::digest::Digest;
-use super::flights::follow;
-use super::offer::Offer;
+use super::in_flight::wait_for_result;
+use super::offer::BlobSource;
 use super::resolve::resolve;
-use super::{Images, told};
+use super::{Images, to_peer_error};
 use crate::runtime::RuntimeError;
 use crate::runtime::docker::registry_credentials;
-use crate::volumes::Peers;
+use crate::volumes::VolumePeers;
 
 /// Maximum concurrent blob transfers; further readers are told to ask another node.
 const READS_MAX: usize = 256;
@@ -38,11 +38,11 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Interval of keepalives to a waiting reader.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Serves requests for images and volumes until the Tokio task is aborted.
-pub async fn serve(images: Arc<Images>, peers: &Peers, listener: TcpListener) {
+pub async fn serve(images: Arc<Images>, peers: &VolumePeers, listener: TcpListener) {
     let options = AcceptOptions {
         pending_max: 1_024,
         // Callers without a certificate get no answer on this port.
@@ -52,7 +52,7 @@ pub async fn serve(images: Arc<Images>, peers: &Peers, listener: TcpListener) {
     };
     let incoming = accept_with(listener, images.means.credentials.clone(), options);
     let own = images.clone();
-    let access = AccessLayer::new(move |peer| own.refuse(peer));
+    let access = AccessLayer::new(move |peer| own.check_peer(peer));
     let volumes = peers.server(images.means.client.clone());
     let service = Service {
         images,
@@ -96,13 +96,13 @@ impl Service {
     }
 }
 
-fn digest(field: &str, text: &str) -> Result<Digest> {
+fn parse_digest(field: &str, text: &str) -> Result<Digest> {
     Digest::parse(text)
         .ok_or_else(|| Error::invalid(field, format!("{text:?} is not a sha256 digest")))
 }
 
-fn status(error: RuntimeError) -> Status {
-    told(error).into()
+fn to_status(error: RuntimeError) -> Status {
+    to_peer_error(error).into()
 }
 
 #[tonic::async_trait]
@@ -110,11 +110,14 @@ impl ImagePeer for Service {
     type ReadPartStream = BoxStream<PartChunk>;
     type TakeStream = BoxStream<TakenImage>;
 
-    async fn read_part(&self, request: Request<ReadPartRequest>) -> Answer<Self::ReadPartStream> {
+    async fn read_part(
+        &self,
+        request: Request<ReadPartRequest>,
+    ) -> RpcResult<Self::ReadPartStream> {
         let reader = self.admit(&request, &[PeerRole::Worker, PeerRole::Manager])?;
         let asked = request.into_inner();
-        let id = digest("image_id", &asked.image_id)?;
-        let part = digest("digest", &asked.digest)?;
+        let id = parse_digest("image_id", &asked.image_id)?;
+        let part = parse_digest("digest", &asked.digest)?;
         let place = self.reads.clone().try_acquire_owned().map_err(|_| {
             Error::new(
                 skep_proto::Code::Exhausted,
@@ -125,7 +128,7 @@ impl ImagePeer for Service {
         let images = self.images.clone();
         tokio::spawn(async move {
             let _place = place;
-            let sending = send(&images, &reader, &id, &part, asked.offset, &chunks);
+            let sending = send_blob(&images, &reader, &id, &part, asked.offset, &chunks);
             let sent = tokio::select! {
                 sent = sending => sent,
                 () = chunks.closed() => return,
@@ -137,36 +140,36 @@ impl ImagePeer for Service {
         Ok(Response::new(answer.boxed()))
     }
 
-    async fn held(&self, request: Request<HeldRequest>) -> Answer<NodeImages> {
+    async fn held(&self, request: Request<HeldRequest>) -> RpcResult<NodeImages> {
         self.admit_manager(&request)?;
-        let held = self.images.held(&request.get_ref().reference);
+        let held = self.images.list_images(&request.get_ref().reference);
         Ok(Response::new(NodeImages {
-            images: held.await.map_err(status)?,
+            images: held.await.map_err(to_status)?,
             hostname: self.images.hostname.clone(),
             ..NodeImages::default()
         }))
     }
 
-    async fn lookup(&self, request: Request<ResolveImageRequest>) -> Answer<ResolvedImage> {
+    async fn lookup(&self, request: Request<ResolveImageRequest>) -> RpcResult<ResolvedImage> {
         self.admit_manager(&request)?;
         let asked = request.into_inner();
-        let credentials = registry_credentials(&asked.registry_auth).map_err(status)?;
+        let credentials = registry_credentials(&asked.registry_auth).map_err(to_status)?;
         let means = &self.images.means;
         let resolved = resolve(means, &asked.reference, !asked.local, credentials);
         Ok(Response::new(ResolvedImage {
             hostname: self.images.hostname.clone(),
-            ..resolved.await.map_err(status)?
+            ..resolved.await.map_err(to_status)?
         }))
     }
 
-    async fn take(&self, request: Request<TakeImageRequest>) -> Answer<Self::TakeStream> {
+    async fn take(&self, request: Request<TakeImageRequest>) -> RpcResult<Self::TakeStream> {
         self.admit_manager(&request)?;
         let asked = request.into_inner();
-        let id = digest("image_id", &asked.image_id)?;
+        let id = parse_digest("image_id", &asked.image_id)?;
         let client = self.images.means.client.clone();
-        let has_it = self.images.means.ids.local(&client, &id).await;
+        let has_it = self.images.means.ids.local_id(&client, &id).await;
         let (news, answer) = queue(WAITING_MAX, PAUSE_MAX);
-        let flight = match has_it.map_err(status)? {
+        let flight = match has_it.map_err(to_status)? {
             Some(_) => None,
             None => Some(self.images.fetch(
                 &id,
@@ -180,11 +183,11 @@ impl ImagePeer for Service {
             let mut last = TakenImage::default();
             let taken = async {
                 if let Some(flight) = flight {
-                    follow(flight, |progress| {
+                    wait_for_result(flight, |progress| {
                         last.done_bytes = progress.done_bytes;
                         last.total_bytes = progress.total_bytes;
                         // A slow reader skips this update and gets a later one.
-                        news.offer(Ok(last.clone()));
+                        news.try_send(Ok(last.clone()));
                     })
                     .await?;
                 }
@@ -205,23 +208,23 @@ impl ImagePeer for Service {
     }
 }
 
-type Chunks = Writer<Result<PartChunk, Status>>;
+type ChunkSender = Writer<Result<PartChunk, Status>>;
 
-async fn send(
+async fn send_blob(
     images: &Images,
     reader: &str,
     id: &Digest,
     digest: &Digest,
     offset: u64,
-    chunks: &Chunks,
+    chunks: &ChunkSender,
 ) -> Result<(), Status> {
-    patiently(images.permit(reader, id), false, chunks).await?;
-    let offer = images.offer(id, digest, reader)?;
-    let held = matches!(offer, Offer::Export(_));
-    let readable = images.readable(offer, id, digest, reader);
-    let part = patiently(readable, held, chunks).await?;
+    with_keepalives(images.authorise_read(reader, id), false, chunks).await?;
+    let offer = images.choose_source(id, digest, reader)?;
+    let held = matches!(offer, BlobSource::Export(_));
+    let readable = images.wait_until_readable(offer, id, digest, reader);
+    let part = with_keepalives(readable, held, chunks).await?;
     let broken = |error: std::io::Error| Status::from(Error::unavailable(error.to_string()));
-    let size = patiently(part.size(), false, chunks)
+    let size = with_keepalives(part.size(), false, chunks)
         .await
         .map_err(broken)?;
     let first = PartChunk {
@@ -232,7 +235,7 @@ async fn send(
         return Ok(());
     }
     let mut data = std::pin::pin!(part.read(offset));
-    while let Some(data) = patiently(data.next(), false, chunks).await {
+    while let Some(data) = with_keepalives(data.next(), false, chunks).await {
         let data = data.map_err(broken)?;
         let chunk = PartChunk {
             size,
@@ -248,13 +251,13 @@ async fn send(
 
 /// Waits, and sends the reader periodic keepalives. `held`: this node has the blob, so the reader
 /// should wait instead of asking another one.
-async fn patiently<T>(wait: impl Future<Output = T>, held: bool, chunks: &Chunks) -> T {
+async fn with_keepalives<T>(wait: impl Future<Output = T>, held: bool, chunks: &ChunkSender) -> T {
     tokio::pin!(wait);
     loop {
         match tokio::time::timeout(PATIENCE, &mut wait).await {
             Ok(done) => return done,
             Err(_) => {
-                chunks.offer(Ok(PartChunk {
+                chunks.try_send(Ok(PartChunk {
                     held,
                     ..PartChunk::default()
                 }));

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::try_unfold;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ const KEEP_LEFTOVERS: Duration = Duration::from_secs(3600);
 
 /// Progress of writing a blob.
 #[derive(Debug, Clone, Default)]
-pub struct State {
+pub struct WriteProgress {
     /// Total size in bytes, once it is known.
     pub size: Option<u64>,
     /// Bytes that can be read.
@@ -42,24 +42,24 @@ pub struct State {
 
 /// Spool file of one blob: a layer, or an image's configuration.
 #[derive(Debug)]
-pub struct Part {
+pub struct SpooledBlob {
     path: PathBuf,
-    state: watch::Sender<State>,
+    state: watch::Sender<WriteProgress>,
 }
 
-impl Part {
-    fn new(path: PathBuf, state: State) -> Arc<Self> {
+impl SpooledBlob {
+    fn new(path: PathBuf, state: WriteProgress) -> Arc<Self> {
         let state = watch::Sender::new(state);
         Arc::new(Self { path, state })
     }
 
     /// Whether the blob is complete and matches its digest.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         matches!(self.state.borrow().end, Some(Ok(())))
     }
 
     /// Subscribes to the blob's progress.
-    pub fn state(&self) -> watch::Receiver<State> {
+    pub fn state(&self) -> watch::Receiver<WriteProgress> {
         self.state.subscribe()
     }
 
@@ -71,9 +71,9 @@ impl Part {
             Ok(state) => match (&state.end, state.size) {
                 (Some(Err(why)), _) => Err(io::Error::other(why.clone())),
                 (_, Some(size)) => Ok(size),
-                (_, None) => Err(gone()),
+                (_, None) => Err(gone_error()),
             },
-            Err(_) => Err(gone()),
+            Err(_) => Err(gone_error()),
         }
     }
 
@@ -84,7 +84,7 @@ impl Part {
             let now = state
                 .wait_for(|s| s.written > offset || s.end.is_some())
                 .await
-                .map_err(|_| gone())?
+                .map_err(|_| gone_error())?
                 .clone();
             if let Some(Err(why)) = now.end {
                 return Err(io::Error::other(why));
@@ -110,7 +110,7 @@ impl Part {
     }
 }
 
-fn gone() -> io::Error {
+fn gone_error() -> io::Error {
     io::Error::other("the image part no longer exists")
 }
 
@@ -120,7 +120,7 @@ fn len(data: &[u8]) -> u64 {
 
 #[derive(Debug)]
 struct Entry {
-    part: Arc<Part>,
+    part: Arc<SpooledBlob>,
     /// Images that contain the blob; other nodes may read it only as part of one of them.
     images: BTreeSet<Digest>,
     used: Instant,
@@ -167,7 +167,7 @@ impl Spool {
     }
 
     /// Returns the blob's spool file, complete or still arriving.
-    pub fn get(&self, digest: &Digest) -> Option<Arc<Part>> {
+    pub fn get(&self, digest: &Digest) -> Option<Arc<SpooledBlob>> {
         let mut parts = self.lock();
         let entry = parts.get_mut(digest)?;
         entry.used = Instant::now();
@@ -175,7 +175,7 @@ impl Spool {
     }
 
     /// Records that the image contains the blob.
-    pub fn belongs(&self, digest: &Digest, image: &Digest) {
+    pub fn link_to_image(&self, digest: &Digest, image: &Digest) {
         if let Some(entry) = self.lock().get_mut(digest)
             && entry.images.insert(image.clone())
         {
@@ -184,7 +184,11 @@ impl Spool {
     }
 
     /// Returns the blob's spool file, if an image with one of these ids contains the blob.
-    pub fn part_of(&self, ids: &BTreeSet<Digest>, digest: &Digest) -> Option<Arc<Part>> {
+    pub fn find_in_image(
+        &self,
+        ids: &BTreeSet<Digest>,
+        digest: &Digest,
+    ) -> Option<Arc<SpooledBlob>> {
         let is_id = ids.contains(digest);
         let is_part = |entry: &Entry| is_id || !entry.images.is_disjoint(ids);
         let known = self.lock().get(digest).is_some_and(is_part);
@@ -192,24 +196,29 @@ impl Spool {
     }
 
     /// Waits until the blob exists in an image with one of these ids, complete or still arriving.
-    pub async fn appears(&self, ids: &BTreeSet<Digest>, digest: &Digest) -> Arc<Part> {
-        self.appears_as(ids, digest, |_| true).await
+    pub async fn wait_for_blob(&self, ids: &BTreeSet<Digest>, digest: &Digest) -> Arc<SpooledBlob> {
+        self.wait_for_matching(ids, digest, |_| true).await
     }
 
     /// Waits until the blob is complete, in an image with one of these ids.
-    pub async fn is_adopted(&self, ids: &BTreeSet<Digest>, digest: &Digest) -> Arc<Part> {
-        self.appears_as(ids, digest, Part::is_whole).await
-    }
-
-    async fn appears_as(
+    pub async fn wait_for_complete_blob(
         &self,
         ids: &BTreeSet<Digest>,
         digest: &Digest,
-        fits: impl Fn(&Part) -> bool,
-    ) -> Arc<Part> {
+    ) -> Arc<SpooledBlob> {
+        self.wait_for_matching(ids, digest, SpooledBlob::is_complete)
+            .await
+    }
+
+    async fn wait_for_matching(
+        &self,
+        ids: &BTreeSet<Digest>,
+        digest: &Digest,
+        fits: impl Fn(&SpooledBlob) -> bool,
+    ) -> Arc<SpooledBlob> {
         let mut added = self.added.subscribe();
         loop {
-            if let Some(part) = self.part_of(ids, digest).filter(|part| fits(part)) {
+            if let Some(part) = self.find_in_image(ids, digest).filter(|part| fits(part)) {
                 return part;
             }
             if added.changed().await.is_err() {
@@ -218,7 +227,7 @@ impl Spool {
         }
     }
 
-    fn insert(&self, digest: &Digest, part: &Arc<Part>) {
+    fn insert(&self, digest: &Digest, part: &Arc<SpooledBlob>) {
         let mut parts = self.lock();
         let before = parts.remove(digest);
         let entry = Entry {
@@ -232,13 +241,13 @@ impl Spool {
     }
 
     /// Returns the blob's spool file, and the sole right to write it if this call created it.
-    pub fn claim(self: &Arc<Self>, digest: &Digest) -> (Arc<Part>, Option<Claim>) {
+    pub fn claim(self: &Arc<Self>, digest: &Digest) -> (Arc<SpooledBlob>, Option<WriteClaim>) {
         if let Some(part) = self.get(digest) {
             return (part, None);
         }
-        let part = Part::new(self.folder.join(digest.hex()), State::default());
+        let part = SpooledBlob::new(self.folder.join(digest.hex()), WriteProgress::default());
         self.insert(digest, &part);
-        let claim = Claim {
+        let claim = WriteClaim {
             spool: self.clone(),
             digest: digest.clone(),
             part: part.clone(),
@@ -247,7 +256,7 @@ impl Spool {
     }
 
     /// Creates a file for a blob whose digest is only known at its end.
-    pub fn draft(&self) -> io::Result<(PathBuf, File)> {
+    pub fn create_draft(&self) -> io::Result<(PathBuf, File)> {
         std::fs::create_dir_all(&self.folder)?;
         let path = self
             .folder
@@ -258,30 +267,30 @@ impl Spool {
 
     /// Turns a draft into the blob with this digest. Replaces a blob that is still arriving, so
     /// that no reader waits for data that this host already has.
-    pub fn adopt(&self, draft: &Path, digest: &Digest, size: u64) -> io::Result<()> {
-        if self.get(digest).is_some_and(|part| part.is_whole()) {
+    pub fn commit_draft(&self, draft: &Path, digest: &Digest, size: u64) -> io::Result<()> {
+        if self.get(digest).is_some_and(|part| part.is_complete()) {
             return std::fs::remove_file(draft);
         }
         let path = self.folder.join(digest.hex());
         std::fs::rename(draft, &path)?;
-        let state = State {
+        let state = WriteProgress {
             size: Some(size),
             written: size,
             end: Some(Ok(())),
         };
-        self.insert(digest, &Part::new(path, state));
+        self.insert(digest, &SpooledBlob::new(path, state));
         Ok(())
     }
 
     /// Adds a small blob whose content is known.
     pub fn put(&self, digest: &Digest, data: &[u8]) -> io::Result<()> {
-        let (path, mut file) = self.draft()?;
+        let (path, mut file) = self.create_draft()?;
         file.write_all(data)?;
-        self.adopt(&path, digest, len(data))
+        self.commit_draft(&path, digest, len(data))
     }
 
     /// Removes unused blobs periodically, until it is aborted.
-    pub async fn clean(self: Arc<Self>) {
+    pub async fn run_cleanup(self: Arc<Self>) {
         loop {
             tokio::time::sleep(KEEP / 4).await;
             self.remove_unused(KEEP);
@@ -303,13 +312,13 @@ impl Spool {
 /// Exclusive right to write a blob. If dropped before the blob is complete, all readers fail; the
 /// data stays on disk, to be resumed.
 #[derive(Debug)]
-pub struct Claim {
+pub struct WriteClaim {
     spool: Arc<Spool>,
     digest: Digest,
-    part: Arc<Part>,
+    part: Arc<SpooledBlob>,
 }
 
-impl Drop for Claim {
+impl Drop for WriteClaim {
     fn drop(&mut self) {
         let gave_up = self.part.state.send_if_modified(|state| {
             let open = state.end.is_none();
@@ -329,7 +338,7 @@ impl Drop for Claim {
     }
 }
 
-impl Claim {
+impl WriteClaim {
     /// Removes the blob's file, unless a complete blob has replaced it.
     fn discard(&self) {
         let parts = self.spool.lock();
@@ -370,7 +379,7 @@ impl Claim {
 }
 
 /// Returns the free space for files in `folder`, bytes.
-fn room(folder: &Path) -> io::Result<u64> {
+fn free_space(folder: &Path) -> io::Result<u64> {
     let disk = nix::sys::statvfs::statvfs(folder)?;
     Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
 }
@@ -397,7 +406,7 @@ fn reopen(path: &Path) -> io::Result<(File, Hasher, u64)> {
 
 /// Writes and hashes a blob on its own thread.
 pub struct Writer {
-    claim: Claim,
+    claim: WriteClaim,
     written: u64,
     chunks: mpsc::Sender<Bytes>,
     thread: JoinHandle<io::Result<Digest>>,
@@ -405,13 +414,13 @@ pub struct Writer {
 
 impl Writer {
     /// Returns the number of bytes written, including those of earlier attempts.
-    pub fn written(&self) -> u64 {
+    pub fn bytes_written(&self) -> u64 {
         self.written
     }
 
     /// Sets the blob's size as stated by the sender; fails if the disk has no room for it.
-    pub fn expect(&self, size: u64) -> io::Result<()> {
-        let room = self.claim.part.path.parent().map(room).transpose()?;
+    pub fn set_expected_size(&self, size: u64) -> io::Result<()> {
+        let room = self.claim.part.path.parent().map(free_space).transpose()?;
         if size.saturating_sub(self.written) > room.unwrap_or(u64::MAX) {
             let text = format!("not enough disk space for {size} bytes");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));

@@ -8,7 +8,7 @@ fn digest(data: &[u8]) -> Digest {
     hasher.finish()
 }
 
-async fn read(part: &Arc<Part>, offset: u64) -> io::Result<Vec<u8>> {
+async fn read(part: &Arc<SpooledBlob>, offset: u64) -> io::Result<Vec<u8>> {
     let chunks: Vec<Bytes> = part.read(offset).try_collect().await?;
     Ok(chunks.concat())
 }
@@ -25,7 +25,7 @@ async fn a_part_is_read_while_it_is_written() {
         async move { read(&part, 5).await }
     });
     let mut writer = claim.unwrap().open().await.unwrap();
-    writer.expect(len(&data)).unwrap();
+    writer.set_expected_size(len(&data)).unwrap();
     for piece in data.chunks(10_000) {
         writer.write(Bytes::copy_from_slice(piece)).await.unwrap();
     }
@@ -46,11 +46,11 @@ fn a_part_is_given_out_as_one_of_its_images_only() {
     let spool = Spool::open(folder.path().to_owned());
     let [layer, own, other] = [b"layer", b"owner", b"other"].map(|data| digest(data));
     spool.put(&layer, b"layer").unwrap();
-    spool.belongs(&layer, &own);
-    let of = |id: &Digest| spool.part_of(&BTreeSet::from([id.clone()]), &layer);
+    spool.link_to_image(&layer, &own);
+    let of = |id: &Digest| spool.find_in_image(&BTreeSet::from([id.clone()]), &layer);
     assert!(of(&own).is_some());
     assert!(of(&other).is_none());
-    spool.belongs(&layer, &other);
+    spool.link_to_image(&layer, &other);
     assert!(of(&own).is_some() && of(&other).is_some());
 }
 
@@ -60,7 +60,7 @@ async fn a_part_that_the_disk_has_no_room_for_is_not_begun() {
     let spool = Spool::open(folder.path().to_owned());
     let (_part, claim) = spool.claim(&digest(b"huge"));
     let writer = claim.unwrap().open().await.unwrap();
-    let error = writer.expect(1 << 60).unwrap_err();
+    let error = writer.set_expected_size(1 << 60).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
 }
 
@@ -81,7 +81,7 @@ async fn what_was_given_up_is_gone_on_with() {
     let spool = Spool::open(folder.path().to_owned());
     let (part, claim) = spool.claim(&digest);
     let mut writer = claim.unwrap().open().await.unwrap();
-    assert_eq!(writer.written(), 6);
+    assert_eq!(writer.bytes_written(), 6);
     writer.write(Bytes::from_static(b"world")).await.unwrap();
     writer.finish().await.unwrap();
     assert_eq!(read(&part, 0).await.unwrap(), b"hello world");
@@ -112,7 +112,7 @@ async fn what_is_not_what_it_should_be_is_removed() {
     let digest = digest(b"good");
     let (part, claim) = spool.claim(&digest);
     let mut writer = claim.unwrap().open().await.unwrap();
-    writer.expect(4).unwrap();
+    writer.set_expected_size(4).unwrap();
     writer.write(Bytes::from_static(b"evil")).await.unwrap();
     let error = writer.finish().await.unwrap_err().to_string();
     assert!(error.contains(&digest.to_string()), "{error}");
@@ -122,7 +122,7 @@ async fn what_is_not_what_it_should_be_is_removed() {
 
     let (_part, claim) = spool.claim(&digest);
     let mut writer = claim.unwrap().open().await.unwrap();
-    writer.expect(4).unwrap();
-    assert!(writer.expect(5).is_err());
+    writer.set_expected_size(4).unwrap();
+    assert!(writer.set_expected_size(5).is_err());
     assert!(writer.write(Bytes::from_static(b"endless")).await.is_err());
 }

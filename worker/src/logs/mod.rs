@@ -12,7 +12,7 @@ use skep_proto::v1::{LogSubscription, LogsPublished};
 use tokio::sync::mpsc;
 
 use crate::runtime::Runtime;
-use crate::task::Board;
+use crate::task::StatusBoard;
 
 pub use publish::{Client, client};
 
@@ -21,7 +21,7 @@ const SUBSCRIPTIONS_MAX: usize = 64;
 
 /// Tasks of one log subscription, and the Tokio tasks that send their logs.
 #[derive(Debug, Default)]
-struct Open {
+struct ActiveSubscription {
     tasks: BTreeSet<String>,
     publishers: Vec<tokio::task::AbortHandle>,
 }
@@ -30,11 +30,11 @@ struct Open {
 #[derive(Clone)]
 pub struct Publishers {
     credentials: Credentials,
-    open: Arc<Mutex<BTreeMap<String, Open>>>,
-    start: Arc<Start>,
+    open: Arc<Mutex<BTreeMap<String, ActiveSubscription>>>,
+    start: Arc<SpawnPublisher>,
 }
 
-type Start = dyn Fn(&str, LogSubscription) -> tokio::task::AbortHandle + Send + Sync;
+type SpawnPublisher = dyn Fn(&str, LogSubscription) -> tokio::task::AbortHandle + Send + Sync;
 
 impl std::fmt::Debug for Publishers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -44,7 +44,7 @@ impl std::fmt::Debug for Publishers {
     }
 }
 
-impl Drop for Open {
+impl Drop for ActiveSubscription {
     fn drop(&mut self) {
         for publisher in &self.publishers {
             publisher.abort();
@@ -54,7 +54,11 @@ impl Drop for Open {
 
 impl Publishers {
     /// Starts without log subscriptions; reads logs from `runtime`.
-    pub fn new<R: Runtime>(runtime: Arc<R>, board: Arc<Board>, credentials: Credentials) -> Self {
+    pub fn new<R: Runtime>(
+        runtime: Arc<R>,
+        board: Arc<StatusBoard>,
+        credentials: Credentials,
+    ) -> Self {
         let trust = credentials.clone();
         let start = move |addr: &str, subscription: LogSubscription| {
             let (runtime, board) = (runtime.clone(), board.clone());
@@ -76,7 +80,7 @@ impl Publishers {
         open.retain(|_, o| o.publishers.iter().any(|p| !p.is_finished()));
         if open.len() >= SUBSCRIPTIONS_MAX && !open.contains_key(&subscription.id) {
             tracing::warn!(id = %subscription.id, "refused a log subscription: too many are open");
-            tokio::spawn(publish::refuse(
+            tokio::spawn(publish::reject_subscription(
                 publish::client(addr, &self.credentials),
                 subscription.id,
                 format!("this host is already serving {SUBSCRIPTIONS_MAX} log streams; close some"),
@@ -104,7 +108,7 @@ impl Publishers {
         self.lock().clear();
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Open>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, ActiveSubscription>> {
         self.open.lock()
     }
 }

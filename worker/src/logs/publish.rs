@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
-use skep_proto::turns::Turns;
+use skep_proto::turns::MergeOrder;
 use skep_proto::v1::dispatch_client::DispatchClient;
 use skep_proto::v1::{LogLine, LogSubscription, LogsPublished, TaskState};
 use tokio::sync::mpsc;
@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 
 use super::Sender;
 use crate::runtime::{Line, LogOptions, Result, Runtime, RuntimeError};
-use crate::task::Board;
+use crate::task::StatusBoard;
 
 /// Maximum queued messages to the manager; beyond it the engine's logs are not read (backpressure).
 const MESSAGES_MAX: usize = 8;
@@ -59,14 +59,14 @@ pub fn client(addr: &str, credentials: &Credentials) -> Client {
 /// Sends log lines until all are sent, or nobody reads them.
 pub async fn publish<R: Runtime>(
     runtime: Arc<R>,
-    board: Arc<Board>,
+    board: Arc<StatusBoard>,
     mut client: Client,
     subscription: LogSubscription,
 ) {
     let (messages, stream) = mpsc::channel(MESSAGES_MAX);
     let id = subscription.id.clone();
     let call = client.publish_logs(ReceiverStream::new(stream));
-    let told = tell(runtime, board, messages, subscription);
+    let told = stream_logs(runtime, board, messages, subscription);
     // The manager ends the call when it wants no more, which also ends the reading.
     tokio::pin!(call);
     tokio::select! {
@@ -82,7 +82,7 @@ pub async fn publish<R: Runtime>(
 }
 
 /// Tells the manager why a log subscription is not served.
-pub async fn refuse(mut client: Client, id: String, why: String) {
+pub async fn reject_subscription(mut client: Client, id: String, why: String) {
     let message = LogsPublished {
         subscription_id: id,
         error: why,
@@ -93,14 +93,14 @@ pub async fn refuse(mut client: Client, id: String, why: String) {
     let _ = tokio::time::timeout(SEND_TIMEOUT, call).await;
 }
 
-async fn tell<R: Runtime>(
+async fn stream_logs<R: Runtime>(
     runtime: Arc<R>,
-    board: Arc<Board>,
+    board: Arc<StatusBoard>,
     messages: Sender,
     subscription: LogSubscription,
 ) {
     let (lines, mut received) = mpsc::channel(LINES_MAX);
-    let turns = Arc::new(Turns::new(subscription.follow.then_some(ORDER_WAIT)));
+    let turns = Arc::new(MergeOrder::new(subscription.follow.then_some(ORDER_WAIT)));
     for task_id in &subscription.task_ids {
         turns.join(task_id);
     }
@@ -117,7 +117,8 @@ async fn tell<R: Runtime>(
             details: subscription.details,
         };
         readers.spawn(async move {
-            let read = read(runtime.as_ref(), &board, &task_id, options, &turns, &lines).await;
+            let read =
+                read_task_logs(runtime.as_ref(), &board, &task_id, options, &turns, &lines).await;
             turns.leave(&task_id);
             match read {
                 // A task record may outlive its container, whose logs are then gone.
@@ -134,10 +135,10 @@ async fn tell<R: Runtime>(
         subscription_id: subscription.id.clone(),
         ..LogsPublished::default()
     };
-    let mut rate = Rate::new();
+    let mut rate = RateLimiter::new();
     let mut bytes = 0;
     // An empty first message tells the manager that this host responds.
-    if !send(&messages, &mut message, &mut bytes).await {
+    if !send_batch(&messages, &mut message, &mut bytes).await {
         return;
     }
     let mut since = Instant::now();
@@ -148,7 +149,7 @@ async fn tell<R: Runtime>(
             false => MESSAGE_WAIT,
         };
         let Ok(item) = tokio::time::timeout_at(since + wait, received.recv()).await else {
-            if !send(&messages, &mut message, &mut bytes).await {
+            if !send_batch(&messages, &mut message, &mut bytes).await {
                 return;
             }
             since = Instant::now();
@@ -160,7 +161,7 @@ async fn tell<R: Runtime>(
                 if message.lines.is_empty() {
                     since = Instant::now();
                 }
-                let size = size(&line);
+                let size = line_size(&line);
                 if let Some(until) = rate.spend(size, Instant::now()) {
                     tokio::time::sleep_until(until).await;
                 }
@@ -170,25 +171,25 @@ async fn tell<R: Runtime>(
             Some(Err(why)) => message.error = why,
             None => {
                 message.end = true;
-                send(&messages, &mut message, &mut bytes).await;
+                send_batch(&messages, &mut message, &mut bytes).await;
                 return;
             }
         }
         let full = bytes >= MESSAGE_BYTES_MAX || !message.error.is_empty();
-        if full && !send(&messages, &mut message, &mut bytes).await {
+        if full && !send_batch(&messages, &mut message, &mut bytes).await {
             return;
         }
     }
 }
 
 /// Returns the bytes of a log line that count towards the limits.
-fn size(line: &LogLine) -> usize {
+fn line_size(line: &LogLine) -> usize {
     let details = line.details.iter().map(|(k, v)| k.len() + v.len());
     line.data.len() + details.sum::<usize>()
 }
 
 /// Sends the collected log lines; `false` if the manager does not accept them.
-async fn send(messages: &Sender, message: &mut LogsPublished, bytes: &mut usize) -> bool {
+async fn send_batch(messages: &Sender, message: &mut LogsPublished, bytes: &mut usize) -> bool {
     *bytes = 0;
     let empty = LogsPublished {
         subscription_id: message.subscription_id.clone(),
@@ -198,15 +199,15 @@ async fn send(messages: &Sender, message: &mut LogsPublished, bytes: &mut usize)
     messages.send_timeout(full, SEND_TIMEOUT).await.is_ok()
 }
 
-async fn read<R: Runtime>(
+async fn read_task_logs<R: Runtime>(
     runtime: &R,
-    board: &Board,
+    board: &StatusBoard,
     task_id: &str,
     options: LogOptions,
-    turns: &Turns,
+    turns: &MergeOrder,
     lines: &mpsc::Sender<std::result::Result<LogLine, String>>,
 ) -> Result<()> {
-    let Some(container) = container(board, task_id, options.follow).await else {
+    let Some(container) = find_container(board, task_id, options.follow).await else {
         return Ok(());
     };
     let follow = options.follow;
@@ -214,10 +215,10 @@ async fn read<R: Runtime>(
     let mut until_ns = i64::MIN;
     loop {
         let next = if follow {
-stream.next().await
-} else {
-next(runtime, &mut stream, QUIET).await?
-};
+            stream.next().await
+        } else {
+            next_line(runtime, &mut stream, QUIET).await?
+        };
         let Some(line) = next else { return Ok(()) };
         let Line {
             stream,
@@ -246,7 +247,7 @@ next(runtime, &mut stream, QUIET).await?
 
 /// Returns the next line of a log that has an end; fails if the engine does not send it. Lines of other
 /// containers wait for this one.
-async fn next<R: Runtime>(
+async fn next_line<R: Runtime>(
     runtime: &R,
     lines: &mut BoxStream<'static, Result<Line>>,
     quiet: Duration,
@@ -265,7 +266,7 @@ async fn next<R: Runtime>(
 }
 
 /// Returns the task's container; with `follow`, waits until it is started.
-async fn container(board: &Board, task_id: &str, follow: bool) -> Option<String> {
+async fn find_container(board: &StatusBoard, task_id: &str, follow: bool) -> Option<String> {
     loop {
         let (container, state) = board.container(task_id)?;
         if state >= TaskState::Starting {
@@ -279,12 +280,12 @@ async fn container(board: &Board, task_id: &str, follow: bool) -> Option<String>
 }
 
 /// Rate limiter: at most [`RATE_BYTES`] per second.
-struct Rate {
+struct RateLimiter {
     start: Instant,
     spent: usize,
 }
 
-impl Rate {
+impl RateLimiter {
     fn new() -> Self {
         Self {
             start: Instant::now(),
@@ -321,7 +322,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_removed_container_is_no_gap_in_the_logs() {
-        let board = Arc::new(Board::default());
+        let board = Arc::new(StatusBoard::default());
         let ended = TaskStatus {
             state: TaskState::Complete.into(),
             ..TaskStatus::default()
@@ -336,7 +337,7 @@ mod tests {
         let options = LogOptions::default();
         let missing = runtime.logs("removed", options).await.err().unwrap();
         assert!(matches!(missing, RuntimeError::NotFound(_)), "{missing}");
-        tell(runtime, board, messages, subscription).await;
+        stream_logs(runtime, board, messages, subscription).await;
         let mut has_ended = false;
         while let Some(message) = sent.recv().await {
             assert_eq!(message.error, "");
@@ -361,7 +362,7 @@ mod tests {
             (hangs, "is not responding"),
         ] {
             let runtime = Simulated::new(behaviour);
-            let read = async { next(&runtime, &mut silent(), moment).await };
+            let read = async { next_line(&runtime, &mut silent(), moment).await };
             let read = tokio::time::timeout(Duration::from_secs(20), read).await;
             let error = read.expect("it is given up").unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
@@ -371,7 +372,7 @@ mod tests {
     #[test]
     fn a_flood_is_slowed_down() {
         let start = Instant::now();
-        let mut rate = Rate::new();
+        let mut rate = RateLimiter::new();
         let mut now = start;
         for _ in 0..30 * RATE_BYTES / (1 << 20) {
             now = rate.spend(1 << 20, now).unwrap_or(now).max(now);

@@ -58,7 +58,7 @@ impl Mounts {
             let (name, options) = (kind.next(), kind.nth(1).unwrap_or_default());
             let found = Mount {
                 root: root.to_owned(),
-                point: PathBuf::from(unescaped(point)),
+                point: PathBuf::from(unescape_path(point)),
             };
             // A hierarchy can be mounted more than once. The mount of its root has all cgroups.
             let is_better = |known: Option<&Mount>| {
@@ -85,11 +85,13 @@ impl Mounts {
 
     /// Returns the cgroups of a container, from the `/proc/PID/cgroup` of one of its processes.
     /// `None` if the process belongs to no cgroup of that container, so its pid was reused.
-    pub fn of_container(&self, cgroup: &str, container_id: &str) -> Option<Cgroup> {
+    pub fn container_cgroup(&self, cgroup: &str, container_id: &str) -> Option<Cgroup> {
         let lines: Vec<(&str, &str)> = cgroup
             .lines()
             .filter_map(|line| line.split_once(':')?.1.split_once(':'))
-            .filter_map(|(controllers, path)| Some((controllers, own(path, container_id)?)))
+            .filter_map(|(controllers, path)| {
+                Some((controllers, container_cgroup_path(path, container_id)?))
+            })
             .collect();
         let in_v1 = |controller: &str| {
             let mut lines = lines.iter();
@@ -114,7 +116,7 @@ impl Mounts {
 
 /// Cuts a cgroup's path after the component that names the container, because its processes may
 /// have created child cgroups.
-fn own<'a>(path: &'a str, container_id: &str) -> Option<&'a str> {
+fn container_cgroup_path<'a>(path: &'a str, container_id: &str) -> Option<&'a str> {
     if container_id.len() < ID_LEN_MIN {
         return None;
     }
@@ -124,7 +126,7 @@ fn own<'a>(path: &'a str, container_id: &str) -> Option<&'a str> {
 }
 
 /// Undoes the kernel's escapes in a path: `\040` is a space.
-fn unescaped(path: &str) -> String {
+fn unescape_path(path: &str) -> String {
     let escapes = [
         ("\\040", " "),
         ("\\011", "\t"),
@@ -158,7 +160,7 @@ pub enum Cgroup {
 
 impl Cgroup {
     /// Reads the container's current resource use; `None` if it is gone.
-    pub fn read(&self, files: &mut Files) -> Option<TaskLoad> {
+    pub fn read(&self, files: &mut FileReader) -> Option<TaskLoad> {
         match self {
             Self::V2(folder) => read_v2(folder, files),
             Self::V1 {
@@ -187,7 +189,7 @@ impl Cgroup {
                     load.memory_rss_bytes = parse::value(stat, "total_rss").unwrap_or(0);
                 }
                 if let Some(text) = pids.as_ref().and_then(|p| files.text(p, "pids.current")) {
-                    load.pids = count(text);
+                    load.pids = parse_count(text);
                 }
                 let file = "blkio.throttle.io_service_bytes";
                 if let Some(text) = blkio.as_ref().and_then(|blkio| files.text(blkio, file)) {
@@ -199,7 +201,7 @@ impl Cgroup {
     }
 }
 
-fn read_v2(folder: &Path, files: &mut Files) -> Option<TaskLoad> {
+fn read_v2(folder: &Path, files: &mut FileReader) -> Option<TaskLoad> {
     let stat = files.text(folder, "cpu.stat")?;
     let ns = |key| parse::value(stat, key).map(|us| us.saturating_mul(1000));
     let mut load = TaskLoad {
@@ -214,12 +216,12 @@ fn read_v2(folder: &Path, files: &mut Files) -> Option<TaskLoad> {
     let cache = parse::value(stat, "inactive_file").unwrap_or(0);
     load.memory_bytes = load.memory_usage_bytes.saturating_sub(cache);
     load.memory_rss_bytes = parse::value(stat, "anon").unwrap_or(0);
-    load.pids = count(files.read(folder, "pids.current"));
+    load.pids = parse_count(files.read(folder, "pids.current"));
     (load.read_bytes, load.written_bytes) = parse::io_v2(files.read(folder, "io.stat"));
     Some(load)
 }
 
-fn count(text: &str) -> u32 {
+fn parse_count(text: &str) -> u32 {
     let number = parse::number(text).unwrap_or(0);
     u32::try_from(number).unwrap_or(u32::MAX)
 }
@@ -227,9 +229,9 @@ fn count(text: &str) -> u32 {
 /// Reads small files into one buffer. Opens them each time, because an open file of a container's
 /// network namespace would keep that from being removed.
 #[derive(Debug, Default)]
-pub struct Files(String);
+pub struct FileReader(String);
 
-impl Files {
+impl FileReader {
     /// Returns the text of a file in a folder, if it can be read.
     pub fn text(&mut self, folder: &Path, name: &str) -> Option<&str> {
         self.0.clear();
@@ -260,7 +262,7 @@ mod tests {
             "22 28 0:21 / /proc rw,nosuid - proc proc rw\n\
              29 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n",
         );
-        let found = |line: String| mounts.of_container(&line, ID);
+        let found = |line: String| mounts.container_cgroup(&line, ID);
         assert_eq!(
             found(format!("0::/system.slice/docker-{ID}.scope\n")),
             v2(&format!("/sys/fs/cgroup/system.slice/docker-{ID}.scope"))
@@ -271,8 +273,8 @@ mod tests {
             v2(&format!("/sys/fs/cgroup/docker/{ID}"))
         );
         assert_eq!(found("0::/system.slice/cron.service\n".into()), None);
-        assert_eq!(mounts.of_container("0::/docker/abc\n", "abc"), None);
-        assert_eq!(mounts.of_container("0::/docker/abc\n", ""), None);
+        assert_eq!(mounts.container_cgroup("0::/docker/abc\n", "abc"), None);
+        assert_eq!(mounts.container_cgroup("0::/docker/abc\n", ""), None);
     }
 
     #[test]
@@ -295,7 +297,7 @@ mod tests {
             pids: None,
             blkio: None,
         };
-        assert_eq!(mounts.of_container(&cgroup, ID), Some(wanted));
+        assert_eq!(mounts.container_cgroup(&cgroup, ID), Some(wanted));
     }
 
     #[test]
@@ -303,13 +305,13 @@ mod tests {
         let nested = "40 35 0:26 /docker/outer /sys/fs/cgroup\\040x ro - cgroup2 cgroup rw\n";
         let mounts = Mounts::parse(nested);
         let cgroup = format!("0::/docker/outer/docker/{ID}\n");
-        let found = mounts.of_container(&cgroup, ID);
+        let found = mounts.container_cgroup(&cgroup, ID);
         assert_eq!(found, v2(&format!("/sys/fs/cgroup x/docker/{ID}")));
         // Cgroups outside this process's cgroup namespace cannot be read.
         let whole = Mounts::parse("40 35 0:26 / /sys/fs/cgroup ro - cgroup2 cgroup rw\n");
-        assert_eq!(whole.of_container(&format!("0::/../{ID}\n"), ID), None);
+        assert_eq!(whole.container_cgroup(&format!("0::/../{ID}\n"), ID), None);
         assert_eq!(
-            mounts.of_container(&format!("0::/docker/outermost/{ID}\n"), ID),
+            mounts.container_cgroup(&format!("0::/docker/outermost/{ID}\n"), ID),
             None
         );
     }
@@ -365,9 +367,9 @@ mod tests {
             written_bytes: 20,
             ..TaskLoad::default()
         };
-        assert_eq!(cgroup.read(&mut Files::default()), Some(wanted));
+        assert_eq!(cgroup.read(&mut FileReader::default()), Some(wanted));
         drop(folder);
-        assert_eq!(cgroup.read(&mut Files::default()), None, "it is gone");
+        assert_eq!(cgroup.read(&mut FileReader::default()), None, "it is gone");
     }
 
     #[test]
@@ -389,7 +391,7 @@ mod tests {
             pids: None,
             blkio: None,
         };
-        let load = cgroup.read(&mut Files::default()).unwrap();
+        let load = cgroup.read(&mut FileReader::default()).unwrap();
         assert_eq!((load.cpu_ns, load.throttled_ns), (1_500_000, 0));
         assert_eq!((load.memory_bytes, load.memory_rss_bytes), (700_000, 5));
         assert_eq!((load.memory_limit_bytes, load.pids), (64 << 20, 0));

@@ -5,12 +5,12 @@ use std::path::Path;
 use nix::sys::statvfs::statvfs;
 use skep_proto::v1::HostLoad;
 
-use super::cgroup::Files;
+use super::cgroup::FileReader;
 use super::parse;
 
 /// Reads the host's resource use; values that the kernel does not provide are 0. `folder` is on the
 /// disk to measure.
-pub fn read(folder: &Path, files: &mut Files) -> HostLoad {
+pub fn read(folder: &Path, files: &mut FileReader) -> HostLoad {
     let mut host = HostLoad::default();
     let proc = Path::new("/proc");
     parse::stat(files.read(proc, "stat"), &mut host);

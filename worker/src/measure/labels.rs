@@ -47,13 +47,13 @@ pub struct Labels(RwLock<BTreeMap<String, Arc<Named>>>);
 
 impl Labels {
     /// Adds the names of tasks that were restored after a restart.
-    pub fn keep<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
+    pub fn add_restored<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
         let mut held = self.0.write();
         held.extend(assignments.map(|a| (a.task_id.clone(), Arc::new(a.into()))));
     }
 
     /// Updates the tasks' names from changed assignments.
-    pub fn told(&self, change: &Assignments) {
+    pub fn apply_assignments(&self, change: &Assignments) {
         let mut held = self.0.write();
         if change.full {
             held.clear();
@@ -65,7 +65,7 @@ impl Labels {
     }
 
     /// Returns a task's names.
-    pub fn of(&self, task_id: &str) -> Option<Arc<Named>> {
+    pub fn names_for(&self, task_id: &str) -> Option<Arc<Named>> {
         let held = self.0.read();
         held.get(task_id).cloned()
     }

@@ -4,12 +4,12 @@
 //! Readings are cumulative counters with a monotonic timestamp, so a missed reading or a restarted
 //! container only costs detail.
 
+mod aggregate;
 mod cgroup;
 mod host;
 mod labels;
-mod made_up;
 mod parse;
-mod together;
+mod synthetic;
 mod traffic;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,13 +24,13 @@ use skep_proto::v1::{ConnectionCount, LoadBatch, LoadReading, TaskLoad, TaskRepo
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::cgroup::{Cgroup, Files, Mounts};
+use self::cgroup::{Cgroup, FileReader, Mounts};
 pub use self::labels::{Labels, Named};
-use self::traffic::Traffic;
+use self::traffic::TrafficMeter;
 use crate::network::Networks;
 use crate::network::tables::Tables;
 use crate::runtime::{Meter, Runtime};
-use crate::task::Board;
+use crate::task::StatusBoard;
 
 /// Shortest interval between two load readings.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -86,14 +86,14 @@ impl Loads {
 
     /// Returns the newest load reading.
     pub fn newest(&self) -> Option<Arc<LoadReading>> {
-        self.kept().back().cloned()
+        self.lock_readings().back().cloned()
     }
 
     /// Returns the readings after number `sent`, as far as they are kept and fit into one message,
     /// and the number of the newest.
     pub fn since(&self, sent: u64) -> Option<(LoadBatch, u64)> {
         let now_ns = self.now_ns();
-        let kept = self.kept();
+        let kept = self.lock_readings();
         let taken = *self.taken.borrow();
         let count = usize::try_from(taken.saturating_sub(sent)).unwrap_or(usize::MAX);
         let (mut readings, mut bytes) = (Vec::new(), 0);
@@ -111,8 +111,8 @@ impl Loads {
         (!readings.is_empty()).then_some((LoadBatch { readings }, taken))
     }
 
-    fn put(&self, reading: LoadReading) {
-        let mut kept = self.kept();
+    fn push_reading(&self, reading: LoadReading) {
+        let mut kept = self.lock_readings();
         kept.push_back(Arc::new(reading));
         let mut tasks: usize = kept.iter().map(|reading| reading.tasks.len()).sum();
         while kept.len() > READINGS_MAX || (tasks > TASKS_MAX && kept.len() > 1) {
@@ -126,7 +126,7 @@ impl Loads {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    fn kept(&self) -> MutexGuard<'_, VecDeque<Arc<LoadReading>>> {
+    fn lock_readings(&self) -> MutexGuard<'_, VecDeque<Arc<LoadReading>>> {
         self.kept.lock()
     }
 }
@@ -135,22 +135,22 @@ impl Loads {
 pub async fn run<R: Runtime>(
     loads: Arc<Loads>,
     runtime: Arc<R>,
-    board: Arc<Board>,
+    board: Arc<StatusBoard>,
     networks: Arc<Networks>,
     folder: PathBuf,
 ) {
-    let mut kernel = Kernel::new(folder);
+    let mut kernel = KernelMeter::new(folder);
     // Starts at a random time, so that hosts that start together do not report together.
     let mut wait = INTERVAL_MIN.mul_f64(rand::random());
     loop {
         tokio::time::sleep(wait).await;
         let start = Instant::now();
-        let tasks = running(board.all());
+        let tasks = running_containers(board.all_reports());
         let tables = networks.tables().borrow().clone();
         let mut reading = match runtime.meter() {
             Meter::Simulated(simulated) => LoadReading {
                 count: Some(ConnectionCount {
-                    forwarded: traffic::forwarded(&tables).collect(),
+                    forwarded: traffic::forwarded_services(&tables).collect(),
                     ..ConnectionCount::default()
                 }),
                 ..simulated.read(&tasks, loads.start.elapsed())
@@ -171,10 +171,10 @@ pub async fn run<R: Runtime>(
                 reading
             }
         };
-        reading.tasks = together::by_task(reading.tasks);
+        reading.tasks = aggregate::sum_by_task(reading.tasks);
         reading.run = loads.run;
         reading.at_ns = loads.now_ns();
-        loads.put(reading);
+        loads.push_reading(reading);
         let interval = *loads.interval.borrow();
         wait = interval.saturating_sub(start.elapsed());
     }
@@ -182,7 +182,7 @@ pub async fn run<R: Runtime>(
 
 /// A container of a running task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Running {
+pub struct RunningContainer {
     /// Id of the task, or `TASK/NAME` for a companion.
     pub task_id: String,
     /// Id of the task's container.
@@ -191,7 +191,7 @@ pub struct Running {
     pub pid: i64,
 }
 
-fn running(reports: Vec<TaskReport>) -> Vec<Running> {
+fn running_containers(reports: Vec<TaskReport>) -> Vec<RunningContainer> {
     let mut running = Vec::new();
     for TaskReport {
         task_id, status, ..
@@ -203,7 +203,7 @@ fn running(reports: Vec<TaskReport>) -> Vec<Running> {
         let others = status.companions.into_iter().map(|c| (c.name, c.container));
         for (name, container) in std::iter::once((String::new(), status.container)).chain(others) {
             let container = container.filter(|container| container.pid > 0);
-            running.extend(container.map(|container| Running {
+            running.extend(container.map(|container| RunningContainer {
                 task_id: companions::reference(&task_id, &name),
                 container_id: container.container_id,
                 pid: container.pid,
@@ -215,7 +215,7 @@ fn running(reports: Vec<TaskReport>) -> Vec<Running> {
 
 /// Load of a simulated runtime's containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Simulated {
+pub struct SimulatedMeter {
     /// Seed of the random numbers that determine every task's load.
     pub seed: u64,
     /// Number of the host's CPUs.
@@ -224,14 +224,14 @@ pub struct Simulated {
     pub memory_bytes: u64,
 }
 
-impl Simulated {
-    fn read(self, running: &[Running], passed: Duration) -> LoadReading {
+impl SimulatedMeter {
+    fn read(self, running: &[RunningContainer], passed: Duration) -> LoadReading {
         let tasks = running.iter();
         let tasks: Vec<TaskLoad> = tasks
-            .map(|task| made_up::task(self.seed, &task.task_id, passed))
+            .map(|task| synthetic::task_load(self.seed, &task.task_id, passed))
             .collect();
         LoadReading {
-            host: Some(made_up::host(self.cpus, self.memory_bytes, &tasks)),
+            host: Some(synthetic::host_load(self.cpus, self.memory_bytes, &tasks)),
             tasks,
             ..LoadReading::default()
         }
@@ -240,34 +240,39 @@ impl Simulated {
 
 /// Reads the kernel's counters, and caches the cgroups of tasks.
 #[derive(Debug)]
-struct Kernel {
+struct KernelMeter {
     folder: PathBuf,
     mounts: Mounts,
-    files: Files,
+    files: FileReader,
     /// Each task's first process and cgroups.
     cgroups: BTreeMap<String, (i64, Cgroup)>,
-    traffic: Traffic,
+    traffic: TrafficMeter,
 }
 
-impl Kernel {
+impl KernelMeter {
     fn new(folder: PathBuf) -> Self {
         Self {
             folder,
             mounts: Mounts::default(),
-            files: Files::default(),
+            files: FileReader::default(),
             cgroups: BTreeMap::new(),
-            traffic: Traffic::default(),
+            traffic: TrafficMeter::default(),
         }
     }
 
-    fn read(&mut self, running: &[Running], tables: &Tables, is_applied: bool) -> LoadReading {
+    fn read(
+        &mut self,
+        running: &[RunningContainer],
+        tables: &Tables,
+        is_applied: bool,
+    ) -> LoadReading {
         let mut before = std::mem::take(&mut self.cgroups);
         let mut tasks = Vec::with_capacity(running.len());
         for task in running {
             let known = before.remove(&task.task_id);
             let known = known.filter(|(pid, _)| *pid == task.pid);
             let known = known.map(|(_, cgroup)| cgroup);
-            let Some(cgroup) = known.or_else(|| self.find(task)) else {
+            let Some(cgroup) = known.or_else(|| self.find_cgroup(task)) else {
                 continue;
             };
             if let Some(mut load) = cgroup.read(&mut self.files) {
@@ -285,19 +290,19 @@ impl Kernel {
             host: Some(host::read(&self.folder, &mut self.files)),
             tasks,
             traffic: self.traffic.read(tables, is_applied),
-            count: self.traffic.count(),
+            count: self.traffic.last_count(),
             ..LoadReading::default()
         }
     }
 
-    fn find(&mut self, task: &Running) -> Option<Cgroup> {
+    fn find_cgroup(&mut self, task: &RunningContainer) -> Option<Cgroup> {
         if self.mounts == Mounts::default() {
             let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
             self.mounts = Mounts::parse(&mounts);
         }
         let process = PathBuf::from(format!("/proc/{}", task.pid));
         let cgroup = self.files.text(&process, "cgroup")?;
-        self.mounts.of_container(cgroup, &task.container_id)
+        self.mounts.container_cgroup(cgroup, &task.container_id)
     }
 }
 

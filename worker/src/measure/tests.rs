@@ -22,11 +22,11 @@ fn times(loads: &Loads, sent: u64) -> Vec<u64> {
 fn what_was_sent_is_not_sent_again_and_a_new_leader_gets_all() {
     let loads = Loads::default();
     assert!(loads.since(0).is_none());
-    (1..=3).for_each(|at| loads.put(reading(at, 1)));
+    (1..=3).for_each(|at| loads.push_reading(reading(at, 1)));
     let (batch, newest) = loads.since(0).unwrap();
     assert_eq!((batch.readings.len(), newest), (3, 3));
     assert!(batch.readings[0].age_ns > 0);
-    loads.put(reading(4, 1));
+    loads.push_reading(reading(4, 1));
     assert_eq!(times(&loads, newest), [4]);
     assert!(times(&loads, 4).is_empty());
     assert_eq!(times(&loads, 0), [1, 2, 3, 4]);
@@ -35,13 +35,13 @@ fn what_was_sent_is_not_sent_again_and_a_new_leader_gets_all() {
 #[test]
 fn few_readings_are_kept_and_fewer_of_many_tasks() {
     let loads = Loads::default();
-    (1..=100).for_each(|at| loads.put(reading(at, 1)));
+    (1..=100).for_each(|at| loads.push_reading(reading(at, 1)));
     assert_eq!(times(&loads, 0).len(), READINGS_MAX);
     assert_eq!(times(&loads, 98), [99, 100]);
     let loads = Loads::default();
-    (1..=9).for_each(|at| loads.put(reading(at, TASKS_MAX / 2)));
+    (1..=9).for_each(|at| loads.push_reading(reading(at, TASKS_MAX / 2)));
     assert_eq!(times(&loads, 0), [8, 9]);
-    loads.put(reading(10, TASKS_MAX * 2));
+    loads.push_reading(reading(10, TASKS_MAX * 2));
     assert_eq!(times(&loads, 0), [10]);
 }
 
@@ -56,7 +56,7 @@ fn a_batch_fits_into_a_message() {
         });
         reading
     };
-    (1..=5).for_each(|at| loads.put(large(at)));
+    (1..=5).for_each(|at| loads.push_reading(large(at)));
     assert_eq!(times(&loads, 0), [5]);
 }
 
@@ -96,7 +96,7 @@ fn only_running_containers_are_measured() {
             ..CompanionStatus::default()
         })
         .into();
-    let found = running(vec![
+    let found = running_containers(vec![
         with_sidecar,
         report("b", TaskState::Running, 0),
         report("c", TaskState::Complete, 8),
@@ -108,8 +108,8 @@ fn only_running_containers_are_measured() {
 
 #[test]
 fn this_host_is_measured_and_a_foreign_process_is_not() {
-    let mut kernel = Kernel::new("/".into());
-    let stranger = Running {
+    let mut kernel = KernelMeter::new("/".into());
+    let stranger = RunningContainer {
         task_id: "t".into(),
         container_id: "0123456789abcdef".into(),
         pid: i64::from(std::process::id()),

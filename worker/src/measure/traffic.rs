@@ -39,15 +39,15 @@ type Port = Option<(u8, u16)>;
 
 /// Addresses and ports at which clients reach services through this host.
 #[derive(Debug, Default)]
-struct Places {
+struct ServiceAddresses {
     virtual_addrs: HashMap<IpAddr, String>,
     published: HashMap<(u8, u16), String>,
     /// Addresses of the tasks of services that scale to zero.
     tasks: HashMap<IpAddr, String>,
 }
 
-impl Places {
-    fn of(tables: &Tables) -> Self {
+impl ServiceAddresses {
+    fn from_tables(tables: &Tables) -> Self {
         let mut places = Self::default();
         for ((network_id, service_id), group) in &tables.backends {
             let virtual_addrs = &group.service.virtual_addrs;
@@ -83,7 +83,7 @@ impl Places {
     }
 
     /// Returns the service that a connection uses, by whichever way.
-    fn used_by(&self, connection: &Connection) -> Option<&str> {
+    fn service_for(&self, connection: &Connection) -> Option<&str> {
         let direct = || self.tasks.get(&connection.answering?).map(String::as_str);
         self.find(connection).map(|(id, _)| id).or_else(direct)
     }
@@ -120,13 +120,13 @@ struct Connection {
 impl Connection {
     fn parse(attributes: &[u8]) -> Option<Self> {
         let asked = Asked::parse(attributes)?;
-        let source = |family| within(attributes, &[REPLY, ADDRESSES, family]);
+        let source = |family| nested_attribute(attributes, &[REPLY, ADDRESSES, family]);
         let v4 = source(SOURCE_V4).and_then(|addr| Some(IpAddr::from(*addr.first_chunk::<4>()?)));
         let v6 = || Some(IpAddr::from(*source(SOURCE_V6)?.first_chunk::<16>()?));
-        let state = within(attributes, &[PROTOCOL_STATE, TCP, TCP_STATE]);
+        let state = nested_attribute(attributes, &[PROTOCOL_STATE, TCP, TCP_STATE]);
         let state = state.and_then(|state| state.first());
         let bytes = |counters| {
-            let bytes = within(attributes, &[counters, BYTES])?;
+            let bytes = nested_attribute(attributes, &[counters, BYTES])?;
             Some(u64::from_be_bytes(*bytes.first_chunk()?))
         };
         Some(Self {
@@ -143,14 +143,14 @@ impl Connection {
 }
 
 /// Returns the content of a nested netlink attribute, by the types that lead to it.
-fn within<'a>(attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
+fn nested_attribute<'a>(attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
     let inner = |content, kind: &u16| Some(attribute(content, *kind)?.1);
     path.iter().try_fold(attributes, inner)
 }
 
 /// Traffic counters by service and port. Pure.
 #[derive(Debug, Default)]
-struct Tally {
+struct TrafficCounters {
     counters: BTreeMap<(String, Port), TrafficLoad>,
     /// Connections of the last count with their bytes, by connection id; `None` before the first.
     seen: Option<HashMap<u32, (u64, u64)>>,
@@ -158,10 +158,14 @@ struct Tally {
     used: BTreeSet<String>,
 }
 
-impl Tally {
+impl TrafficCounters {
     /// Counts the current connections. Those of the first count do not count as new, because they
     /// may have begun long before.
-    fn count(&mut self, places: &Places, connections: impl IntoIterator<Item = Connection>) {
+    fn count(
+        &mut self,
+        places: &ServiceAddresses,
+        connections: impl IntoIterator<Item = Connection>,
+    ) {
         for counters in self.counters.values_mut() {
             counters.open = 0;
         }
@@ -170,7 +174,7 @@ impl Tally {
         let mut seen = HashMap::with_capacity(before.len());
         let mut used = BTreeSet::new();
         for connection in connections {
-            let Some(service_id) = places.used_by(&connection) else {
+            let Some(service_id) = places.service_for(&connection) else {
                 continue;
             };
             seen.insert(connection.id, connection.bytes);
@@ -213,11 +217,11 @@ impl Tally {
 
 /// Measures the traffic to services.
 #[derive(Debug, Default)]
-pub struct Traffic {
-    places: Places,
+pub struct TrafficMeter {
+    places: ServiceAddresses,
     /// Revision of the network tables that `places` is from.
     revision: u64,
-    tally: Tally,
+    tally: TrafficCounters,
     rest_until: Option<Instant>,
     is_accounting: bool,
     /// Start of the last count that succeeded.
@@ -227,7 +231,7 @@ pub struct Traffic {
 }
 
 /// Returns the services that scale to zero, and to which these tables forward new connections.
-pub fn forwarded(tables: &Tables) -> impl Iterator<Item = String> {
+pub fn forwarded_services(tables: &Tables) -> impl Iterator<Item = String> {
     let groups = tables.backends.iter();
     groups
         .filter(|(_, group)| group.service.hold_ns > 0)
@@ -235,23 +239,23 @@ pub fn forwarded(tables: &Tables) -> impl Iterator<Item = String> {
         .map(|((_, service_id), _)| service_id.clone())
 }
 
-impl Traffic {
+impl TrafficMeter {
     /// Returns the traffic counters, updated unless the last count was too recent (see `SHARE`).
     /// `is_applied`: whether the kernel's rules are those of `tables` already.
     pub fn read(&mut self, tables: &Tables, is_applied: bool) -> Vec<TrafficLoad> {
         let start = Instant::now();
         if self.revision != tables.revision {
-            self.places = Places::of(tables);
+            self.places = ServiceAddresses::from_tables(tables);
             self.revision = tables.revision;
         }
         if self.places.is_empty() {
-            self.tally = Tally::default();
-            self.counted(start, tables, is_applied);
+            self.tally = TrafficCounters::default();
+            self.record_count(start, tables, is_applied);
             return Vec::new();
         }
         if !self.is_accounting {
             self.is_accounting = true;
-            if let Err(error) = account() {
+            if let Err(error) = enable_accounting() {
                 tracing::debug!(%error, "cannot enable conntrack byte counters");
             }
         }
@@ -259,12 +263,12 @@ impl Traffic {
             let mut connections = Vec::new();
             let listed = each_connection(|all| {
                 let connection = Connection::parse(all);
-                connections.extend(connection.filter(|c| self.places.used_by(c).is_some()));
+                connections.extend(connection.filter(|c| self.places.service_for(c).is_some()));
             });
             match listed {
                 Ok(()) => {
                     self.tally.count(&self.places, connections);
-                    self.counted(start, tables, is_applied);
+                    self.record_count(start, tables, is_applied);
                 }
                 Err(error) => tracing::debug!(%error, "cannot list tracked connections"),
             }
@@ -274,16 +278,16 @@ impl Traffic {
         self.tally.counters.values().cloned().collect()
     }
 
-    fn counted(&mut self, at: Instant, tables: &Tables, is_applied: bool) {
+    fn record_count(&mut self, at: Instant, tables: &Tables, is_applied: bool) {
         self.counted_at = Some(at);
         if is_applied {
             self.forwarded.clear();
         }
-        self.forwarded.extend(forwarded(tables));
+        self.forwarded.extend(forwarded_services(tables));
     }
 
     /// Returns the result of the last count, with its age.
-    pub fn count(&self) -> Option<ConnectionCount> {
+    pub fn last_count(&self) -> Option<ConnectionCount> {
         let age = self.counted_at?.elapsed();
         Some(ConnectionCount {
             age_ns: u64::try_from(age.as_nanos()).unwrap_or(u64::MAX),
@@ -294,7 +298,7 @@ impl Traffic {
 }
 
 /// Makes the kernel count the bytes of connections that begin from now on.
-fn account() -> std::io::Result<()> {
+fn enable_accounting() -> std::io::Result<()> {
     match std::fs::read_to_string(ACCOUNTING)?.trim() {
         "0" => std::fs::write(ACCOUNTING, "1"),
         _ => Ok(()),
@@ -333,7 +337,7 @@ mod tests {
             ..HostNetwork::default()
         };
         let mut tables = Tables::default();
-        let told = tables.tell(NetworkTables {
+        let told = tables.apply_change(NetworkTables {
             full: true,
             revision: 1,
             networks: vec![network("own", false), network("ingress", true)],
@@ -362,9 +366,9 @@ mod tests {
 
     #[test]
     fn a_connection_is_new_once_and_its_bytes_are_added_up() {
-        let places = Places::of(&tables());
-        let mut tally = Tally::default();
-        let count = |tally: &mut Tally, connections: &[Connection]| {
+        let places = ServiceAddresses::from_tables(&tables());
+        let mut tally = TrafficCounters::default();
+        let count = |tally: &mut TrafficCounters, connections: &[Connection]| {
             tally.count(&places, connections.iter().copied());
             let counters = tally.counters.values();
             let of = |load: &TrafficLoad| {
@@ -394,14 +398,14 @@ mod tests {
             count(&mut tally, &[]),
             [(0, 0, 1, 10, 1), (8080, 0, 1, 10, 205)]
         );
-        tally.count(&Places::default(), []);
+        tally.count(&ServiceAddresses::default(), []);
         assert!(tally.counters.is_empty(), "the service is gone");
     }
 
     #[test]
     fn a_connection_to_a_task_is_a_use_while_it_is_open_or_new() {
-        let places = Places::of(&tables());
-        let mut tally = Tally::default();
+        let places = ServiceAddresses::from_tables(&tables());
+        let mut tally = TrafficCounters::default();
         let mut is_used = |id, is_open| {
             let direct = Connection {
                 is_translated: false,
@@ -421,11 +425,11 @@ mod tests {
 
     #[test]
     fn a_service_counts_as_forwarded_until_the_kernel_has_the_new_rules() {
-        let mut traffic = Traffic::default();
-        assert_eq!(traffic.count(), None);
+        let mut traffic = TrafficMeter::default();
+        assert_eq!(traffic.last_count(), None);
         let mut forwarded = |tables: &Tables, is_applied| {
-            traffic.counted(Instant::now(), tables, is_applied);
-            traffic.count().unwrap().forwarded
+            traffic.record_count(Instant::now(), tables, is_applied);
+            traffic.last_count().unwrap().forwarded
         };
         assert_eq!(forwarded(&tables(), true), ["web"]);
         assert_eq!(forwarded(&Tables::default(), false), ["web"]);

@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use super::answer::{Reply, refusal, reply};
-use super::book::{Asker, Book};
+use super::index::{NameIndex, QuerySource};
+use super::response::{Reply, error_response, handle_query};
 use super::upstream::{read_message, write_message};
 use super::{Faults, Shared};
 
@@ -42,11 +42,11 @@ pub struct Listener(#[expect(dead_code, reason = "aborts its tasks on drop")] Jo
 
 /// Answers the queries that arrive at a socket.
 pub trait Resolver: Send + Sync + 'static {
-    /// Answers a UDP query without waiting; [`Reply::Forward`] leaves it to [`Self::answer`].
-    fn at_once(&self, from: IpAddr, question: &[u8]) -> Reply;
+    /// Answers a UDP query without waiting; [`Reply::Forward`] leaves it to [`Self::resolve_query`].
+    fn try_resolve(&self, from: IpAddr, question: &[u8]) -> Reply;
 
     /// Answers a query, waiting as long as necessary; `None`: there is nothing to send.
-    fn answer(
+    fn resolve_query(
         &self,
         from: IpAddr,
         question: &[u8],
@@ -56,7 +56,7 @@ pub trait Resolver: Send + Sync + 'static {
 
 /// Answers the queries of one network's containers.
 #[derive(Debug)]
-pub(super) struct Desk {
+pub(super) struct NetworkResolver {
     network: String,
     shared: Arc<Shared>,
 }
@@ -69,23 +69,23 @@ impl Listener {
         shared: Arc<Shared>,
         faults: watch::Sender<Faults>,
     ) -> Self {
-        let desk = Arc::new(Desk::new(network, shared));
+        let desk = Arc::new(NetworkResolver::new(network, shared));
         let mut both = JoinSet::new();
         both.spawn({
             let (desk, faults) = (desk.clone(), faults.clone());
             async move {
-                let socket = bound((addr, UDP), &faults).await;
+                let socket = bind_with_retry((addr, UDP), &faults).await;
                 match UdpSocket::from_std(socket.into()) {
                     Ok(socket) => serve_udp(desk, Arc::new(socket)).await,
-                    Err(error) => say(&faults, (addr, UDP), Some(&error)),
+                    Err(error) => report_fault(&faults, (addr, UDP), Some(&error)),
                 }
             }
         });
         both.spawn(async move {
-            let socket = bound((addr, TCP), &faults).await;
+            let socket = bind_with_retry((addr, TCP), &faults).await;
             match TcpListener::from_std(socket.into()) {
                 Ok(listener) => serve_tcp(desk, listener).await,
-                Err(error) => say(&faults, (addr, TCP), Some(&error)),
+                Err(error) => report_fault(&faults, (addr, TCP), Some(&error)),
             }
         });
         Self(both)
@@ -107,7 +107,7 @@ pub async fn serve_udp(resolver: Arc<impl Resolver>, socket: Arc<UdpSocket>) {
             }
         };
         let question = buffer.get(..length).unwrap_or_default();
-        match resolver.at_once(from.ip(), question) {
+        match resolver.try_resolve(from.ip(), question) {
             Reply::Answer(answer) => {
                 let _ = socket.send_to(&answer, from).await;
             }
@@ -117,7 +117,7 @@ pub async fn serve_udp(resolver: Arc<impl Resolver>, socket: Arc<UdpSocket>) {
                 let (resolver, socket) = (resolver.clone(), socket.clone());
                 let question = question.to_vec();
                 forwarded.spawn(async move {
-                    if let Some(answer) = resolver.answer(from.ip(), &question, true).await {
+                    if let Some(answer) = resolver.resolve_query(from.ip(), &question, true).await {
                         let _ = socket.send_to(&answer, from).await;
                     }
                 });
@@ -146,16 +146,16 @@ pub async fn serve_tcp(resolver: Arc<impl Resolver>, listener: TcpListener) {
         };
         let resolver = resolver.clone();
         connections.spawn(async move {
-            converse(&*resolver, stream, from.ip()).await;
+            serve_connection(&*resolver, stream, from.ip()).await;
             drop(permit);
         });
     }
 }
 
 /// Answers the queries of one TCP connection in order, until the client closes it.
-async fn converse(resolver: &impl Resolver, mut stream: TcpStream, from: IpAddr) {
+async fn serve_connection(resolver: &impl Resolver, mut stream: TcpStream, from: IpAddr) {
     while let Ok(Ok(question)) = tokio::time::timeout(IDLE, read_message(&mut stream)).await {
-        let Some(answer) = resolver.answer(from, &question, false).await else {
+        let Some(answer) = resolver.resolve_query(from, &question, false).await else {
             return;
         };
         let sent = tokio::time::timeout(IDLE, write_message(&mut stream, &answer)).await;
@@ -165,17 +165,17 @@ async fn converse(resolver: &impl Resolver, mut stream: TcpStream, from: IpAddr)
     }
 }
 
-impl Resolver for Desk {
-    fn at_once(&self, from: IpAddr, question: &[u8]) -> Reply {
-        if self.is_new(from) {
-Reply::Forward
-} else {
-self.reply(from, question, true)
-}
+impl Resolver for NetworkResolver {
+    fn try_resolve(&self, from: IpAddr, question: &[u8]) -> Reply {
+        if self.is_new_client(from) {
+            Reply::Forward
+        } else {
+            self.reply(from, question, true)
+        }
     }
 
-    async fn answer(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
-        self.introduced(from).await;
+    async fn resolve_query(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
+        self.wait_for_client(from).await;
         match self.reply(from, question, is_udp) {
             Reply::Answer(answer) => Some(answer),
             Reply::Forward => self.forward(from, question, is_udp).await,
@@ -184,41 +184,46 @@ self.reply(from, question, true)
     }
 }
 
-impl Desk {
+impl NetworkResolver {
     pub fn new(network: String, shared: Arc<Shared>) -> Self {
         Self { network, shared }
     }
 
-    fn asker(&self, addr: IpAddr) -> Asker<'_> {
-        Asker {
+    fn query_source(&self, addr: IpAddr) -> QuerySource<'_> {
+        QuerySource {
             network: &self.network,
             addr,
         }
     }
 
-    fn book(&self) -> RwLockReadGuard<'_, Book> {
+    fn read_index(&self) -> RwLockReadGuard<'_, NameIndex> {
         self.shared.book.read()
     }
 
     pub fn reply(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Reply {
-        reply(&self.book(), self.asker(from), question, is_udp)
+        handle_query(
+            &self.read_index(),
+            self.query_source(from),
+            question,
+            is_udp,
+        )
     }
 
     /// Waits until the network tables list the client and the kernel has the routes for the answer,
     /// because a container that has just started may take a first NXDOMAIN as final.
-    pub async fn introduced(&self, from: IpAddr) {
-        if !self.is_new(from) {
+    pub async fn wait_for_client(&self, from: IpAddr) {
+        if !self.is_new_client(from) {
             return;
         }
         let mut news = self.shared.news.subscribe();
         let mut report = self.shared.report.clone();
         let heard = async {
-            while self.book().expects(self.asker(from)) {
+            while self.read_index().is_pending_client(self.query_source(from)) {
                 if news.changed().await.is_err() {
                     return;
                 }
             }
-            let revision = self.book().revision();
+            let revision = self.read_index().revision();
             let _ = report.wait_for(|report| report.revision >= revision).await;
         };
         // Without a leader there are no updates, so the network tables are used as they are.
@@ -226,26 +231,30 @@ impl Desk {
             .await
             .is_err()
         {
-            self.in_vain().insert(from);
+            self.timed_out_clients().insert(from);
         }
     }
 
-    fn is_new(&self, from: IpAddr) -> bool {
-        self.book().expects(self.asker(from)) && !self.in_vain().contains(&from)
+    fn is_new_client(&self, from: IpAddr) -> bool {
+        self.read_index().is_pending_client(self.query_source(from))
+            && !self.timed_out_clients().contains(&from)
     }
 
-    fn in_vain(&self) -> MutexGuard<'_, BTreeSet<IpAddr>> {
+    fn timed_out_clients(&self) -> MutexGuard<'_, BTreeSet<IpAddr>> {
         self.shared.in_vain.lock()
     }
 
     async fn forward(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
-        let task_id = self.book().task(self.asker(from)).map(str::to_owned);
-        let theirs = self.shared.nameservers.of(task_id.as_deref());
-        let answer = self.shared.upstream.ask(question, is_udp, theirs).await;
+        let task_id = self
+            .read_index()
+            .client_task(self.query_source(from))
+            .map(str::to_owned);
+        let theirs = self.shared.nameservers.servers_for(task_id.as_deref());
+        let answer = self.shared.upstream.forward(question, is_udp, theirs).await;
         if answer.is_some() {
             return answer;
         }
-        match refusal(question, RCODE::ServerFailure) {
+        match error_response(question, RCODE::ServerFailure) {
             Reply::Answer(answer) => Some(answer),
             _ => None,
         }
@@ -253,14 +262,14 @@ impl Desk {
 }
 
 /// Binds a socket to the gateway address, with retries until it succeeds.
-async fn bound(at: (SocketAddr, &'static str), faults: &watch::Sender<Faults>) -> Socket {
+async fn bind_with_retry(at: (SocketAddr, &'static str), faults: &watch::Sender<Faults>) -> Socket {
     loop {
         match bind(at) {
             Ok(socket) => {
-                say(faults, at, None);
+                report_fault(faults, at, None);
                 return socket;
             }
-            Err(error) => say(faults, at, Some(&error)),
+            Err(error) => report_fault(faults, at, Some(&error)),
         }
         tokio::time::sleep(RETRY).await;
     }
@@ -290,7 +299,7 @@ fn bind((addr, protocol): (SocketAddr, &str)) -> std::io::Result<Socket> {
     Ok(socket)
 }
 
-fn say(
+fn report_fault(
     faults: &watch::Sender<Faults>,
     at: (SocketAddr, &'static str),
     error: Option<&std::io::Error>,

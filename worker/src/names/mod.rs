@@ -10,11 +10,11 @@
 //!
 //! Nothing is cached: every answer reflects the current tables.
 
-pub(crate) mod answer;
-pub(crate) mod book;
+pub(crate) mod index;
 mod listener;
 mod nameservers;
 pub(crate) mod relay;
+pub(crate) mod response;
 mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ use parking_lot::{Mutex, RwLock};
 use skep_proto::v1::NetworkReport;
 use tokio::sync::watch;
 
-use self::book::Book;
+use self::index::NameIndex;
 use self::listener::Listener;
 pub use self::nameservers::Nameservers;
 use self::relay::Containers;
@@ -39,7 +39,7 @@ const PORT: u16 = 53;
 /// State shared by all DNS listeners.
 #[derive(Debug)]
 struct Shared {
-    book: RwLock<Book>,
+    book: RwLock<NameIndex>,
     /// Notifies of changes of the index of names.
     news: watch::Sender<()>,
     /// Clients that waited for their entry in the index until the timeout. They do not wait again
@@ -98,10 +98,7 @@ async fn serve_gateways(
     loop {
         let now = tables.borrow_and_update().clone();
         let wanted = gateways(&now, port);
-        shared
-            .book
-            .write()
-            .update(now);
+        shared.book.write().update(now);
         shared.in_vain.lock().clear();
         shared.news.send_replace(());
         // Old listeners stop first, because another network may have the same address.

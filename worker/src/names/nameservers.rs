@@ -16,13 +16,13 @@ pub struct Nameservers {
 
 impl Nameservers {
     /// Adds the DNS servers of tasks restored after a restart.
-    pub fn keep<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
+    pub fn add_restored<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
         let mut held = self.tasks.write();
-        held.extend(assignments.filter_map(named));
+        held.extend(assignments.filter_map(task_servers));
     }
 
     /// Updates the tasks' DNS servers from changed assignments.
-    pub fn told(&self, change: &Assignments) {
+    pub fn apply_assignments(&self, change: &Assignments) {
         let mut held = self.tasks.write();
         if change.full {
             held.clear();
@@ -31,7 +31,7 @@ impl Nameservers {
             held.remove(task_id);
         }
         for assignment in &change.put {
-            match named(assignment) {
+            match task_servers(assignment) {
                 Some((task_id, servers)) => held.insert(task_id, servers),
                 None => held.remove(&assignment.task_id),
             };
@@ -39,18 +39,21 @@ impl Nameservers {
     }
 
     /// Sets the DNS servers of a container that is no task; removes them once it is on no network.
-    pub fn of_container(&self, id: &str, servers: &[String], is_there: bool) {
-        let servers: Vec<SocketAddr> = servers.iter().filter_map(|text| server(text)).collect();
+    pub fn set_for_container(&self, id: &str, servers: &[String], is_there: bool) {
+        let servers: Vec<SocketAddr> = servers
+            .iter()
+            .filter_map(|text| parse_server(text))
+            .collect();
         let mut held = self.containers.write();
         if servers.is_empty() || !is_there {
-held.remove(id)
-} else {
-held.insert(id.to_owned(), servers)
-};
+            held.remove(id)
+        } else {
+            held.insert(id.to_owned(), servers)
+        };
     }
 
     /// Returns the DNS servers of a task or another container; empty: use the host's.
-    pub(super) fn of(&self, id: Option<&str>) -> Vec<SocketAddr> {
+    pub(super) fn servers_for(&self, id: Option<&str>) -> Vec<SocketAddr> {
         let found = |held: &RwLock<HashMap<String, Vec<SocketAddr>>>| {
             let held = held.read();
             held.get(id?).cloned()
@@ -60,15 +63,15 @@ held.insert(id.to_owned(), servers)
     }
 }
 
-fn named(assignment: &Assignment) -> Option<(String, Vec<SocketAddr>)> {
+fn task_servers(assignment: &Assignment) -> Option<(String, Vec<SocketAddr>)> {
     let container = assignment.spec.as_ref()?.container.as_ref()?;
     let servers = container.dns.iter().flat_map(|dns| &dns.nameservers);
-    let servers: Vec<SocketAddr> = servers.filter_map(|text| server(text)).collect();
+    let servers: Vec<SocketAddr> = servers.filter_map(|text| parse_server(text)).collect();
     (!servers.is_empty()).then(|| (assignment.task_id.clone(), servers))
 }
 
 /// Parses a DNS server's address; accepts a port too, which Docker does not.
-pub(super) fn server(text: &str) -> Option<SocketAddr> {
+pub(super) fn parse_server(text: &str) -> Option<SocketAddr> {
     let addr = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53));
     addr.or_else(|_| text.parse()).ok()
 }

@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Shared;
-use super::answer::{PROBE, Reply, asked_name};
-use super::listener::{Desk, Resolver, serve_tcp, serve_udp};
+use super::listener::{NetworkResolver, Resolver, serve_tcp, serve_udp};
+use super::response::{PROBE, Reply, queried_name};
 use super::upstream::{exchange_udp, read_message, write_message};
 use crate::network::namespace::{BYPASS, ENGINE_RESOLVER, Namespace, Process, RELAY};
 
@@ -38,7 +38,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A running container on the swarm's networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct NetworkMember {
     pub name: String,
     /// One of its networks, and its address there. The index of names knows the others.
     pub network_id: String,
@@ -52,23 +52,23 @@ pub struct Member {
 
 /// A container that may need a relay.
 #[derive(Debug)]
-pub enum Arrival {
+pub enum RelayCandidate {
     /// A standalone container whose command is about to run.
     Starting(Process),
     /// A running task. It needs a relay only if the engine has an `ndots` option for it: the engine's
     /// own default, or that of a container from an older version.
-    Task(Process, Member),
+    Task(Process, NetworkMember),
 }
 
 /// This host's containers, as the engine reports them.
 #[derive(Debug)]
 pub struct Containers {
     /// Running containers that are not tasks.
-    pub standalone: watch::Sender<BTreeMap<Process, Member>>,
+    pub standalone: watch::Sender<BTreeMap<Process, NetworkMember>>,
     /// Why containers cannot resolve the swarm's names.
     pub faults: watch::Sender<BTreeMap<Process, String>>,
-    arrive: mpsc::Sender<Arrival>,
-    arrivals: Mutex<mpsc::Receiver<Arrival>>,
+    arrive: mpsc::Sender<RelayCandidate>,
+    arrivals: Mutex<mpsc::Receiver<RelayCandidate>>,
 }
 
 impl Default for Containers {
@@ -85,13 +85,13 @@ impl Default for Containers {
 
 impl Containers {
     /// Reports a container that may need a relay.
-    pub fn announce(&self, arrival: Arrival) {
+    pub fn announce(&self, arrival: RelayCandidate) {
         if let Err(error) = self.arrive.try_send(arrival) {
             tracing::warn!(%error, "cannot check a container's DNS");
         }
     }
 
-    fn report(&self, process: &Process, fault: Option<String>) {
+    fn report_fault(&self, process: &Process, fault: Option<String>) {
         self.faults.send_if_modified(|faults| {
             let before = match fault.clone() {
                 Some(fault) => faults.insert(process.clone(), fault),
@@ -113,10 +113,10 @@ pub(super) async fn serve(shared: Arc<Shared>, containers: Arc<Containers>) {
     standalone.mark_changed();
     let mut running: BTreeMap<Process, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
-        let found: Vec<(Process, Option<Member>)> = tokio::select! {
+        let found: Vec<(Process, Option<NetworkMember>)> = tokio::select! {
             Some(arrival) = arrivals.recv() => match arrival {
-                Arrival::Starting(process) => vec![(process, None)],
-                Arrival::Task(process, member) => vec![(process, Some(member))],
+                RelayCandidate::Starting(process) => vec![(process, None)],
+                RelayCandidate::Task(process, member) => vec![(process, Some(member))],
             },
             Ok(()) = standalone.changed() => {
                 let members = standalone.borrow_and_update();
@@ -133,7 +133,7 @@ pub(super) async fn serve(shared: Arc<Shared>, containers: Arc<Containers>) {
                     containers: containers.clone(),
                     known_by: Instant::now() + START_TIMEOUT,
                 };
-                AbortOnDropHandle::new(tokio::spawn(attend(client, shared.clone())))
+                AbortOnDropHandle::new(tokio::spawn(supervise_relay(client, shared.clone())))
             });
         }
     }
@@ -144,7 +144,7 @@ pub(super) async fn serve(shared: Arc<Shared>, containers: Arc<Containers>) {
 struct Client {
     process: Process,
     /// Set for a task, whose networks never change.
-    task: Option<Member>,
+    task: Option<NetworkMember>,
     containers: Arc<Containers>,
     /// When to stop waiting for its networks.
     known_by: Instant,
@@ -152,7 +152,7 @@ struct Client {
 
 impl Client {
     /// Returns its place on the swarm's networks; `None` if it is on none.
-    fn member(&self) -> Option<Member> {
+    fn member(&self) -> Option<NetworkMember> {
         let standalone = self.containers.standalone.borrow();
         let found = self.task.as_ref().or_else(|| standalone.get(&self.process));
         found.cloned()
@@ -160,7 +160,7 @@ impl Client {
 
     /// Like [`Self::member`], but waits for a container that is starting, because it may take a first
     /// NXDOMAIN as final.
-    async fn member_once_started(&self) -> Option<Member> {
+    async fn wait_for_member(&self) -> Option<NetworkMember> {
         if self.task.is_none() {
             let mut standalone = self.containers.standalone.subscribe();
             let listed = standalone.wait_for(|members| members.contains_key(&self.process));
@@ -171,38 +171,38 @@ impl Client {
 }
 
 /// Keeps a container's relay working until the container ends, and reports when it does not.
-async fn attend(client: Client, shared: Arc<Shared>) {
+async fn supervise_relay(client: Client, shared: Arc<Shared>) {
     let Client {
         process,
         containers,
         ..
     } = &client;
-    if client.task.is_some() && !is_withheld(process).await {
+    if client.task.is_some() && !engine_withholds_queries(process).await {
         return;
     }
     let mut open = None;
     let mut has_failed = false;
     while process.is_alive() || containers.standalone.borrow().contains_key(process) {
-        let error = repair(&mut open, &client, &shared).await.err();
+        let error = ensure_relay(&mut open, &client, &shared).await.err();
         // The first failure may be the container's end.
         let lasting = error.as_ref().filter(|_| has_failed).zip(client.member());
-        let fault = lasting.map(|(error, Member { name, .. })| {
+        let fault = lasting.map(|(error, NetworkMember { name, .. })| {
             format!("container {name} cannot resolve the swarm's names: {error}")
         });
-        containers.report(process, fault);
+        containers.report_fault(process, fault);
         has_failed = error.is_some();
         let pause = if has_failed {
-RETRY_INTERVAL
-} else {
-PROBE_INTERVAL
-};
+            RETRY_INTERVAL
+        } else {
+            PROBE_INTERVAL
+        };
         tokio::time::sleep(pause).await;
     }
-    containers.report(process, None);
+    containers.report_fault(process, None);
 }
 
 /// Opens a relay, or probes the open one and restores its rules.
-async fn repair(
+async fn ensure_relay(
     open: &mut Option<(Namespace, JoinSet<()>)>,
     client: &Client,
     shared: &Arc<Shared>,
@@ -212,12 +212,12 @@ async fn repair(
         let servers = listen(&namespace, client, shared).await?;
         return open.insert((namespace, servers)).0.redirect_dns().await;
     };
-    if client.member().is_none() || matches!(probe(namespace).await, Ok(Probed::Answered)) {
+    if client.member().is_none() || matches!(probe(namespace).await, Ok(ProbeResult::Answered)) {
         return Ok(());
     }
     namespace.redirect_dns().await?;
     let why = match probe(namespace).await {
-        Ok(Probed::Answered) => return Ok(()),
+        Ok(ProbeResult::Answered) => return Ok(()),
         Ok(_) => "another server responded".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -259,14 +259,14 @@ async fn udp_socket(namespace: &Namespace, addr: (IpAddr, u16)) -> io::Result<Ud
 
 /// Result of asking for [`PROBE`] as a container's processes would.
 #[derive(Debug, PartialEq, Eq)]
-enum Probed {
+enum ProbeResult {
     Answered,
     /// An empty answer, which the engine gives instead of forwarding the query.
     Withheld,
     Unknown,
 }
 
-async fn probe(namespace: &Namespace) -> io::Result<Probed> {
+async fn probe(namespace: &Namespace) -> io::Result<ProbeResult> {
     let mut query = Packet::new_query(0);
     let name = Name::new_unchecked(PROBE);
     let question = Question::new(name, TYPE::A.into(), CLASS::IN.into(), false);
@@ -278,16 +278,16 @@ async fn probe(namespace: &Namespace) -> io::Result<Probed> {
     let answer = answer.map_err(|_| io::Error::other("no response"))??;
     let answer = Packet::parse(&answer).map_err(io::Error::other)?;
     Ok(match (answer.rcode(), answer.answers.is_empty()) {
-        (RCODE::NoError, false) => Probed::Answered,
-        (RCODE::NoError, true) => Probed::Withheld,
-        _ => Probed::Unknown,
+        (RCODE::NoError, false) => ProbeResult::Answered,
+        (RCODE::NoError, true) => ProbeResult::Withheld,
+        _ => ProbeResult::Unknown,
     })
 }
 
 /// Whether the engine keeps a container's queries for plain names to itself.
-async fn is_withheld(process: &Process) -> bool {
+async fn engine_withholds_queries(process: &Process) -> bool {
     match Namespace::open(process) {
-        Ok(namespace) => matches!(probe(&namespace).await, Ok(Probed::Withheld)),
+        Ok(namespace) => matches!(probe(&namespace).await, Ok(ProbeResult::Withheld)),
         Err(_) => false,
     }
 }
@@ -303,13 +303,13 @@ struct Relay {
 
 impl Relay {
     /// Returns the swarm's answer; `None` if the query is for the engine.
-    async fn ask_swarm(&self, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
-        let member = self.client.member_once_started().await?;
-        if asked_name(question).is_some_and(|name| member.neighbours.contains(&name)) {
+    async fn query_swarm(&self, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
+        let member = self.client.wait_for_member().await?;
+        if queried_name(question).is_some_and(|name| member.neighbours.contains(&name)) {
             return None;
         }
-        let desk = Desk::new(member.network_id, self.shared.clone());
-        desk.introduced(member.addr).await;
+        let desk = NetworkResolver::new(member.network_id, self.shared.clone());
+        desk.wait_for_client(member.addr).await;
         let Reply::Answer(answer) = desk.reply(member.addr, question, is_udp) else {
             return None;
         };
@@ -321,7 +321,7 @@ impl Relay {
         }
     }
 
-    async fn ask_engine(&self, question: &[u8], is_udp: bool) -> io::Result<Vec<u8>> {
+    async fn query_engine(&self, question: &[u8], is_udp: bool) -> io::Result<Vec<u8>> {
         let _room = self.room.try_acquire().map_err(io::Error::other)?;
         if is_udp {
             let socket = udp_socket(&self.namespace, (BYPASS.into(), 0)).await?;
@@ -336,15 +336,15 @@ impl Relay {
 }
 
 impl Resolver for Relay {
-    fn at_once(&self, _from: IpAddr, _question: &[u8]) -> Reply {
+    fn try_resolve(&self, _from: IpAddr, _question: &[u8]) -> Reply {
         Reply::Forward
     }
 
-    async fn answer(&self, _from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
-        if let Some(answer) = self.ask_swarm(question, is_udp).await {
+    async fn resolve_query(&self, _from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
+        if let Some(answer) = self.query_swarm(question, is_udp).await {
             return Some(answer);
         }
-        let answer = timeout(QUERY_TIMEOUT, self.ask_engine(question, is_udp)).await;
+        let answer = timeout(QUERY_TIMEOUT, self.query_engine(question, is_udp)).await;
         answer.ok()?.ok()
     }
 }

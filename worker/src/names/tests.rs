@@ -154,7 +154,7 @@ impl Host {
             backends,
             ..NetworkTables::default()
         };
-        self.held.tell(tables).unwrap();
+        self.held.apply_change(tables).unwrap();
     }
 
     /// Queries over UDP until there is an answer.
@@ -262,7 +262,7 @@ async fn who_has_just_joined_is_answered_once_the_swarm_knows_of_him() {
             backends,
             ..NetworkTables::default()
         };
-        host.held.tell(tables).unwrap();
+        host.held.apply_change(tables).unwrap();
     };
     tell(Vec::new());
     let asked = question("web", TYPE::A);
@@ -398,7 +398,7 @@ async fn an_address_that_is_taken_is_said_and_tried_again() {
         }],
         ..NetworkTables::default()
     };
-    host.held.tell(tables).unwrap();
+    host.held.apply_change(tables).unwrap();
     let mut faults = host.faults.clone();
     let said = tokio::time::timeout(DEADLINE, faults.wait_for(|faults| !faults.is_empty()));
     let said = said.await.unwrap().unwrap().clone();
@@ -426,7 +426,7 @@ async fn a_task_that_names_resolvers_is_answered_by_them() {
         }),
         ..ContainerSpec::default()
     };
-    host.nameservers.told(&Assignments {
+    host.nameservers.apply_assignments(&Assignments {
         put: vec![Assignment {
             task_id: "webid1".into(),
             spec: Some(TaskSpec {

@@ -5,14 +5,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use parking_lot::Mutex;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use super::nameservers::server;
+use super::nameservers::parse_server;
 
 /// Maximum concurrent forwarded queries; further ones fail immediately.
 const UNDER_WAY_MAX: usize = 1024;
@@ -45,7 +45,7 @@ impl Upstream {
 
     /// Forwards `question` over the protocol by which it came; `None` if no resolver answered. Uses
     /// only the client's own resolvers (`theirs`) if it has any, and the host's otherwise.
-    pub async fn ask(
+    pub async fn forward(
         &self,
         question: &[u8],
         is_udp: bool,
@@ -53,10 +53,10 @@ impl Upstream {
     ) -> Option<Vec<u8>> {
         let _room = self.room.try_acquire().ok()?;
         let servers = if theirs.is_empty() {
-self.servers()
-} else {
-theirs
-};
+            self.servers()
+        } else {
+            theirs
+        };
         let asked = async {
             let mut answers = FuturesUnordered::new();
             // Cycles through the resolvers, because a packet may be lost.
@@ -68,16 +68,16 @@ theirs
                 answers.push(async move {
                     tokio::time::sleep(after).await;
                     if is_udp {
-                        by_udp(*server, question).await
+                        query_udp(*server, question).await
                     } else {
-                        by_tcp(*server, question).await
+                        query_tcp(*server, question).await
                     }
                 });
             }
             let mut useless = None;
             while let Some(answer) = answers.next().await {
                 match answer {
-                    Ok(answer) if is_of_use(&answer) => return Some(answer),
+                    Ok(answer) if is_usable_response(&answer) => return Some(answer),
                     Ok(answer) => useless = Some(answer),
                     Err(error) => tracing::debug!(%error, "upstream DNS query failed"),
                 }
@@ -94,20 +94,20 @@ theirs
             .ok();
         let mut read = self.read.lock();
         if read.1.is_empty() || read.0 != changed {
-            *read = (changed, named_in(&self.path));
+            *read = (changed, read_nameservers(&self.path));
         }
         read.1.clone()
     }
 }
 
 /// Parses the file's `nameserver` lines; defaults to localhost, as libc does.
-fn named_in(path: &Path) -> Vec<SocketAddr> {
+fn read_nameservers(path: &Path) -> Vec<SocketAddr> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let servers = text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
         let is_server = words.next() == Some("nameserver");
         let word = words.next().filter(|_| is_server)?;
-        server(word)
+        parse_server(word)
     });
     let mut servers: Vec<SocketAddr> = servers.collect();
     if servers.is_empty() {
@@ -116,25 +116,25 @@ fn named_in(path: &Path) -> Vec<SocketAddr> {
     servers
 }
 
-fn is_of_use(answer: &[u8]) -> bool {
+fn is_usable_response(answer: &[u8]) -> bool {
     let code = answer.get(3).map(|flags| flags & 0x0f);
     ![None, Some(SERVFAIL), Some(REFUSED)].contains(&code)
 }
 
 /// Replaces the transaction id, which tells a real answer from a forged one.
-fn numbered(message: &[u8], number: [u8; 2]) -> Vec<u8> {
+fn with_transaction_id(message: &[u8], number: [u8; 2]) -> Vec<u8> {
     let rest = message.get(2..).unwrap_or_default();
     [&number, rest].concat()
 }
 
-fn number_of(message: &[u8]) -> [u8; 2] {
+fn transaction_id(message: &[u8]) -> [u8; 2] {
     match message {
         [high, low, ..] => [*high, *low],
         _ => [0, 0],
     }
 }
 
-async fn by_udp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
+async fn query_udp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
     let any: SocketAddr = match server {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (std::net::Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -150,18 +150,18 @@ pub async fn exchange_udp(
 ) -> std::io::Result<Vec<u8>> {
     socket.connect(server).await?;
     let number: [u8; 2] = rand::random();
-    socket.send(&numbered(question, number)).await?;
+    socket.send(&with_transaction_id(question, number)).await?;
     let mut buffer = vec![0; UDP_BYTES_MAX];
     loop {
         let length = socket.recv(&mut buffer).await?;
         let answer = buffer.get(..length).unwrap_or_default();
-        if length > 2 && number_of(answer) == number {
-            return Ok(numbered(answer, number_of(question)));
+        if length > 2 && transaction_id(answer) == number {
+            return Ok(with_transaction_id(answer, transaction_id(question)));
         }
     }
 }
 
-async fn by_tcp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
+async fn query_tcp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     write_message(&mut stream, question).await?;
     read_message(&mut stream).await

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use skep_proto::v1::{Backends, BackendsKey, Endpoint, HostNetwork, NetworkTables, Peer, Subnet};
 
 use crate::network::host_tests::{Host, Space};
-use crate::network::plan::items::bridge_of;
+use crate::network::plan::items::bridge_name;
 
 /// Number of measured changes to one endpoint.
 const CHANGES: u64 = 21;
@@ -44,10 +44,10 @@ fn services(network: &str, from: u16, to: u16) -> Vec<Backends> {
 }
 
 /// Applies a change of the network tables; returns the milliseconds until the kernel has it.
-fn told(host: &Host, change: NetworkTables) -> f64 {
+fn time_change(host: &Host, change: NetworkTables) -> f64 {
     let revision = change.revision;
     let start = Instant::now();
-    host.networks.tell(change).unwrap();
+    host.networks.apply_change(change).unwrap();
     while host.networks.report().borrow().revision < revision {
         assert!(
             start.elapsed() < Duration::from_secs(120),
@@ -60,7 +60,7 @@ fn told(host: &Host, change: NetworkTables) -> f64 {
 }
 
 /// Measures updates of one task that becomes ready and unready in turn.
-fn one_by_one(host: &Host, revision: &mut u64) -> Vec<f64> {
+fn time_single_updates(host: &Host, revision: &mut u64) -> Vec<f64> {
     let change = |revision: u64| {
         let mut service = services("big", 0, 1).remove(0);
         service.partial = true;
@@ -75,7 +75,7 @@ fn one_by_one(host: &Host, revision: &mut u64) -> Vec<f64> {
     (0..CHANGES)
         .map(|_| {
             *revision += 1;
-            told(host, change(*revision))
+            time_change(host, change(*revision))
         })
         .collect()
 }
@@ -87,7 +87,7 @@ fn of_large_tables() {
     wire.ip("link add wire type bridge");
     wire.ip("link set wire up");
     let host = Host::new("10.78.0.11", &wire);
-    let bridge = bridge_of("big");
+    let bridge = bridge_name("big");
     host.space.ip(&format!("link add {bridge} type bridge"));
     host.space.ip(&format!("link set {bridge} up"));
     let first = NetworkTables {
@@ -110,11 +110,11 @@ fn of_large_tables() {
         }],
         ..NetworkTables::default()
     };
-    told(&host, first);
+    time_change(&host, first);
     let mut revision = 1;
-    let few = one_by_one(&host, &mut revision);
+    let few = time_single_updates(&host, &mut revision);
     revision += 1;
-    let all = told(
+    let all = time_change(
         &host,
         NetworkTables {
             revision,
@@ -122,7 +122,7 @@ fn of_large_tables() {
             ..NetworkTables::default()
         },
     );
-    let many = one_by_one(&host, &mut revision);
+    let many = time_single_updates(&host, &mut revision);
     let figures = serde_json::json!({
         "1,000 services with 10 endpoints each come at once": [all],
         "one endpoint, with 9 others": few,

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::network::Networks;
 use crate::network::kernel;
-use crate::network::plan::items::bridge_of;
+use crate::network::plan::items::bridge_name;
 use crate::network::reconciler;
 
 mod one_port;
@@ -175,7 +175,7 @@ impl Host {
         self.space.inside(move || {
             runtime().block_on(async {
                 tokio::select! {
-                    () = reconciler::keep(&networks) => {}
+                    () = reconciler::reconcile_loop(&networks) => {}
                     () = stop.cancelled() => {}
                 }
             });
@@ -183,7 +183,7 @@ impl Host {
     }
 
     fn tell(&self, tables: &NetworkTables) {
-        self.networks.tell(tables.clone()).unwrap();
+        self.networks.apply_change(tables.clone()).unwrap();
         eventually("the kernel has the tables", || {
             let report = self.networks.report().borrow().clone();
             (report.revision >= tables.revision)
@@ -245,14 +245,14 @@ impl Swarm {
                 space.ip("route add default via 10.78.0.99");
                 space.ip("route add default via fd78:0::99");
                 for (id, subnet) in NETWORKS {
-                    let bridge = bridge_of(id);
+                    let bridge = bridge_name(id);
                     space.ip(&format!("link add {bridge} type bridge"));
                     space.ip(&format!("addr add {subnet}.1/24 dev {bridge}"));
                     let gateway = twin(&format!("{subnet}.1"));
                     space.ip(&format!("addr add {gateway}/64 dev {bridge}"));
                     space.ip(&format!("link set {bridge} up"));
                     let ready = space
-                        .inside(move || runtime().block_on(kernel::settle_new_bridge(&bridge)));
+                        .inside(move || runtime().block_on(kernel::configure_new_bridge(&bridge)));
                     ready.join().unwrap().unwrap();
                 }
                 let data_addr = data_addr(&addr);
@@ -264,7 +264,7 @@ impl Swarm {
             for (n, id) in networks.iter().enumerate() {
                 let (_, subnet) = NETWORKS.iter().find(|(network, _)| network == id).unwrap();
                 let addr = format!("{subnet}.{number}");
-                space.plug(&format!("eth{n}"), &addr, &host.space, &bridge_of(id));
+                space.plug(&format!("eth{n}"), &addr, &host.space, &bridge_name(id));
                 if n == 0 {
                     space.ip(&format!("route add default via {subnet}.1"));
                     let gateway = twin(&format!("{subnet}.1"));

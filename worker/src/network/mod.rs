@@ -91,7 +91,7 @@ impl Networks {
     /// Creates the state of the host `node_id`. Without keys it takes no part in encrypted
     /// networks.
     pub fn new(node_id: &str, keys: Option<Keys>) -> Arc<Self> {
-        let told = keys.as_ref().map(Keys::told);
+        let told = keys.as_ref().map(Keys::public_keys);
         Arc::new(Self {
             node_id: node_id.to_owned(),
             held: Held::default(),
@@ -118,29 +118,29 @@ impl Networks {
     }
 
     /// Returns a reason for each encrypted network that this host cannot carry.
-    fn unsealed(&self, tables: &Tables) -> Vec<String> {
+    fn encryption_faults(&self, tables: &Tables) -> Vec<String> {
         let encryption = self.encryption.borrow().clone().unwrap_or_default();
         let networks = tables.networks.values();
         networks
-            .filter_map(|network| wireguard::refusal(network, &encryption))
+            .filter_map(|network| wireguard::unsupported_reason(network, &encryption))
             .collect()
     }
 
     /// Applies a leader's change to the network tables; the error says what was invalid.
-    pub fn tell(&self, mut change: NetworkTables) -> Result<(), String> {
+    pub fn apply_change(&self, mut change: NetworkTables) -> Result<(), String> {
         if !ipv6::is_here() {
-            ipv6::leave_out(&mut change);
+            ipv6::strip_addresses(&mut change);
         }
         let holding = change.backends.iter_mut();
         let holding = holding.filter(|service| service.hold_ns > 0);
-        for service in holding.filter(|_| !hold::log::is_possible()) {
+        for service in holding.filter(|_| !hold::log::is_supported()) {
             service.hold_ns = 0;
         }
         let journal = self.journal.get();
         let said = journal.map(|journal| (journal, change.clone()));
-        self.held.tell(change)?;
+        self.held.apply_change(change)?;
         if let Some((journal, said)) = said {
-            journal.put(&said);
+            journal.enqueue(&said);
         }
         Ok(())
     }
@@ -149,7 +149,7 @@ impl Networks {
     /// further changes.
     pub fn remember(&self, journal: Arc<Journal>, said: Vec<NetworkTables>) {
         for word in said {
-            if let Err(why) = self.held.tell(word) {
+            if let Err(why) = self.held.apply_change(word) {
                 tracing::warn!(%why, "ignored invalid network tables from the journal");
             }
         }
@@ -163,7 +163,7 @@ impl Networks {
     }
 
     /// Whether a leader has sent network tables.
-    pub fn is_told(&self) -> bool {
+    pub fn has_tables(&self) -> bool {
         self.held.watch().borrow().revision > 0
     }
 
@@ -180,40 +180,42 @@ impl Networks {
     /// Returns the MTU for containers on a network.
     async fn mtu(&self, network: &HostNetwork) -> Result<u32, String> {
         let tables = self.tables().borrow().clone();
-        let found = kernel::Found::now().await?;
+        let found = kernel::ObservedState::read().await?;
         let with_ipv6 = family::Family::V6.subnet_of(network).is_some();
-        let mtu = found.mtu(&self.planner().here(&tables), with_ipv6);
+        let mtu = found.mtu(&self.planner().local_host(&tables), with_ipv6);
         let least = if with_ipv6 { ipv6::MTU_MIN } else { 0 };
         Ok(if network.encrypted {
-mtu.saturating_sub(wireguard::BYTES).max(least)
-} else {
-mtu
-})
+            mtu.saturating_sub(wireguard::BYTES).max(least)
+        } else {
+            mtu
+        })
     }
 
     /// Adds IPv6 proxy neighbour entries to a network's new bridge, for addresses that are
     /// elsewhere.
-    async fn answer(&self, network_id: &str) -> Result<(), String> {
+    async fn add_proxy_neighbours(&self, network_id: &str) -> Result<(), String> {
         let tables = self.tables().borrow().clone();
-        kernel::answer(&items::answered(&tables, network_id, &self.node_id)).await
+        kernel::add_proxy_neighbours(&items::proxy_neighbours(&tables, network_id, &self.node_id))
+            .await
     }
 
     /// Waits until the kernel has applied a network's rules, because before that nothing isolates
     /// its containers from others.
-    async fn ready(&self, network_id: &str) -> Result<Arc<HostNetwork>, String> {
+    async fn wait_until_ready(&self, network_id: &str) -> Result<Arc<HostNetwork>, String> {
         let mut tables = self.tables();
         let told = tables.wait_for(|tables| tables.networks.contains_key(network_id));
         let (network, revision) = match tokio::time::timeout(READY_TIMEOUT, told).await {
             Ok(Ok(tables)) => (tables.networks.get(network_id).cloned(), tables.revision),
             _ => (None, 0),
         };
-        let network =
-            network.ok_or_else(|| format!("network {network_id} has not been received from a manager yet"))?;
+        let network = network.ok_or_else(|| {
+            format!("network {network_id} has not been received from a manager yet")
+        })?;
         let mut report = self.report();
         let done = report.wait_for(|report| report.revision >= revision);
         if let Ok(Ok(_)) = tokio::time::timeout(READY_TIMEOUT, done).await {
             let encryption = self.encryption.borrow().clone().unwrap_or_default();
-            return match wireguard::refusal(&network, &encryption) {
+            return match wireguard::unsupported_reason(&network, &encryption) {
                 Some(why) => Err(why),
                 None => Ok(network),
             };

@@ -21,7 +21,7 @@ use crate::network::plan::Planner;
 use crate::network::plan::chains::LINKS_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::routes::TUNNEL;
-use crate::network::plan::tunnel_addr::speaks_as;
+use crate::network::plan::tunnel_addr::source_addr;
 use crate::network::tables::Tables;
 
 /// Interval between probes of a host, and timeout of its answers.
@@ -42,7 +42,7 @@ const ANSWER: u8 = 2;
 
 /// Probe state of another host.
 #[derive(Debug, Default)]
-struct Link {
+struct ProbeState {
     /// Consecutive failed probes.
     misses: u32,
     /// Whether the small packet of the last probe was answered, and the large one.
@@ -53,15 +53,15 @@ struct Link {
 }
 
 /// Probes other hosts until the Tokio task is aborted.
-pub async fn keep(networks: Arc<Networks>) {
+pub async fn run(networks: Arc<Networks>) {
     let mut tunnel = networks.tunnel.subscribe();
     let planner = Planner::new(&networks.node_id);
     loop {
         let is_there = *tunnel.borrow_and_update() != 0;
-        let addr = planner.here(&networks.tables().borrow()).addr;
+        let addr = planner.local_host(&networks.tables().borrow()).addr;
         let talked = async {
             match addr.filter(|_| is_there) {
-                Some(addr) => talk(&networks, addr).await,
+                Some(addr) => exchange_probes(&networks, addr).await,
                 None => std::future::pending().await,
             }
         };
@@ -76,10 +76,10 @@ pub async fn keep(networks: Arc<Networks>) {
 }
 
 /// Sends and answers probes; fails if the socket cannot be set up.
-async fn talk(networks: &Networks, here: IpAddr) -> io::Result<()> {
-    let own = SocketAddr::from((speaks_as(here), LINKS_PORT));
+async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
+    let own = SocketAddr::from((source_addr(here), LINKS_PORT));
     let mut sizes = WHOLE_BYTES.into_iter();
-    let whole = sizes.find(|(family, _)| *family == Family::of(&here));
+    let whole = sizes.find(|(family, _)| *family == Family::from_addr(&here));
     let whole = whole.map_or(SMALL_BYTES, |(_, bytes)| bytes);
     let socket = Socket::new(Domain::for_address(own), Type::DGRAM, Some(Protocol::UDP))?;
     socket.bind_device(Some(TUNNEL.as_bytes()))?;
@@ -87,7 +87,7 @@ async fn talk(networks: &Networks, here: IpAddr) -> io::Result<()> {
     socket.set_nonblocking(true)?;
     let socket = UdpSocket::from_std(socket.into())?;
     // Probed hosts with their state, by the address that they answer from.
-    let mut links = BTreeMap::<IpAddr, (IpAddr, Link)>::new();
+    let mut links = BTreeMap::<IpAddr, (IpAddr, ProbeState)>::new();
     let mut tables = networks.tables();
     tables.mark_changed();
     let mut packet = vec![0; 2048];
@@ -114,19 +114,19 @@ async fn talk(networks: &Networks, here: IpAddr) -> io::Result<()> {
             }
             () = tokio::time::sleep_until(round_at) => {
                 for (_, link) in links.values_mut() {
-                    link.judge();
+                    link.evaluate_probe();
                 }
                 if tables.has_changed().unwrap_or(false) {
-                    let hosts = hosts(&tables.borrow_and_update(), here);
+                    let hosts = peer_hosts(&tables.borrow_and_update(), here);
                     links.retain(|_, (host, _)| hosts.contains(host));
                     for host in hosts {
-                        let link = links.entry(speaks_as(host));
-                        link.or_insert_with(|| (host, Link::default()));
+                        let link = links.entry(source_addr(host));
+                        link.or_insert_with(|| (host, ProbeState::default()));
                     }
                 }
                 let open = links.iter_mut().filter(|(_, (_, link))| link.is_open());
                 for (addr, (_, link)) in open.take(ASKED_MAX) {
-                    link.asked();
+                    link.record_probe();
                     for bytes in [SMALL_BYTES, whole] {
                         let mut question = vec![0; bytes];
                         question.fill(QUESTION);
@@ -134,7 +134,7 @@ async fn talk(networks: &Networks, here: IpAddr) -> io::Result<()> {
                         let _ = socket.send_to(&question, (*addr, LINKS_PORT)).await;
                     }
                 }
-                let unheard: Vec<Unheard> = links.values().filter_map(unheard).collect();
+                let unheard: Vec<Unheard> = links.values().filter_map(failure_report).collect();
                 networks.unheard.send_if_modified(|said| {
                     let is_new = *said != unheard;
                     *said = unheard;
@@ -158,18 +158,18 @@ async fn talk(networks: &Networks, here: IpAddr) -> io::Result<()> {
     }
 }
 
-impl Link {
+impl ProbeState {
     fn is_open(&self) -> bool {
         self.heard_at.is_none_or(|at| at.elapsed() > AGAIN)
     }
 
-    fn asked(&mut self) {
+    fn record_probe(&mut self) {
         (self.small, self.whole) = (false, false);
         self.misses += 1;
     }
 
     /// Evaluates the last probe: answers to both packets reset the count of failures.
-    fn judge(&mut self) {
+    fn evaluate_probe(&mut self) {
         if self.small && self.whole && self.is_open() {
             self.misses = 0;
             self.heard_at = Some(Instant::now());
@@ -178,7 +178,7 @@ impl Link {
 }
 
 /// Returns the hosts that this host exchanges tunnel traffic with.
-fn hosts(tables: &Tables, here: IpAddr) -> BTreeSet<IpAddr> {
+fn peer_hosts(tables: &Tables, here: IpAddr) -> BTreeSet<IpAddr> {
     let peers = tables.peers.values().map(|peer| &peer.addr);
     let groups = tables.backends.values();
     let tasks = groups.flat_map(|group| group.tasks.values().map(|task| &task.node_addr));
@@ -187,7 +187,7 @@ fn hosts(tables: &Tables, here: IpAddr) -> BTreeSet<IpAddr> {
     addrs.filter(is_tried).collect()
 }
 
-fn unheard((host, link): &(IpAddr, Link)) -> Option<Unheard> {
+fn failure_report((host, link): &(IpAddr, ProbeState)) -> Option<Unheard> {
     (link.misses > MISSES_MAX).then(|| Unheard {
         addr: host.to_string(),
         small: link.small,
@@ -200,18 +200,18 @@ mod tests {
 
     #[test]
     fn a_host_is_unheard_after_some_questions_and_heard_with_the_first_answer() {
-        let mut known = (IpAddr::from([10, 78, 0, 12]), Link::default());
+        let mut known = (IpAddr::from([10, 78, 0, 12]), ProbeState::default());
         for _ in 0..=MISSES_MAX {
-            assert!(known.1.is_open() && unheard(&known).is_none());
-            known.1.judge();
-            known.1.asked();
+            assert!(known.1.is_open() && failure_report(&known).is_none());
+            known.1.evaluate_probe();
+            known.1.record_probe();
         }
-        assert!(!unheard(&known).unwrap().small);
+        assert!(!failure_report(&known).unwrap().small);
         known.1.small = true;
-        known.1.judge();
-        assert!(unheard(&known).unwrap().small, "large ones are lost");
+        known.1.evaluate_probe();
+        assert!(failure_report(&known).unwrap().small, "large ones are lost");
         known.1.whole = true;
-        known.1.judge();
-        assert!(unheard(&known).is_none() && !known.1.is_open());
+        known.1.evaluate_probe();
+        assert!(failure_report(&known).is_none() && !known.1.is_open());
     }
 }

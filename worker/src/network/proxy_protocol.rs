@@ -10,12 +10,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::RwLock;
 use nix::sys::socket::{SockaddrIn, SockaddrIn6, getsockopt, sockopt};
+use parking_lot::RwLock;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -24,10 +24,10 @@ use tokio::task::JoinSet;
 
 use crate::network::Networks;
 use crate::network::kernel::ipv6;
-use crate::network::plan::balance::stays_with;
+use crate::network::plan::balance::sticky_task_index;
 use crate::network::plan::chains::ANNOUNCER_PORT;
 use crate::network::plan::differences;
-use crate::network::plan::items::{Announced, Served};
+use crate::network::plan::items::{ProxyBackend, ServiceView};
 use crate::network::tables::{Key, Tables};
 
 /// Maximum proxied connections. Further ones wait in the kernel, which refuses them in the end.
@@ -46,17 +46,17 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// State that all proxied connections share.
 struct Shared {
     /// Published ports with the PROXY protocol, by service.
-    ways: RwLock<BTreeMap<Key, BTreeMap<u16, Arc<Ways>>>>,
+    ways: RwLock<BTreeMap<Key, BTreeMap<u16, Arc<PortBackends>>>>,
     turn: AtomicUsize,
     room: Arc<Semaphore>,
 }
 
 /// Whether the clients of a published port are sticky, and the tasks behind it.
-type Ways = (bool, Vec<Announced>);
+type PortBackends = (bool, Vec<ProxyBackend>);
 
 /// Serves published ports with the PROXY protocol until it is aborted; listens from the first one
 /// on.
-pub async fn keep(networks: Arc<Networks>) {
+pub async fn run(networks: Arc<Networks>) {
     let mut tables = networks.tables();
     let shared = Arc::new(Shared {
         ways: RwLock::default(),
@@ -70,8 +70,8 @@ pub async fn keep(networks: Arc<Networks>) {
         let is_wanted = {
             let mut ways = shared.ways.write();
             for (key, ..) in differences(&known.backends, &now.backends) {
-                let served = Served::of(&now, key);
-                let ports = served.map(|served| served.announced(&networks.node_id));
+                let served = ServiceView::from_tables(&now, key);
+                let ports = served.map(|served| served.proxied_ports(&networks.node_id));
                 match ports.filter(|ports| !ports.is_empty()) {
                     Some(ports) => {
                         let ports = ports.into_iter().map(|(port, to)| (port, Arc::new(to)));
@@ -120,8 +120,8 @@ async fn listen(addr: IpAddr, shared: Arc<Shared>) {
                 connections.spawn(async move {
                     let _room = room;
                     let ended = async {
-                        let asked = asked(&client)?;
-                        pass_on(client, from, asked, &shared).await
+                        let asked = original_destination(&client)?;
+                        proxy_connection(client, from, asked, &shared).await
                     };
                     if let Err(error) = ended.await {
                         tracing::debug!(%error, %from, "proxied connection failed");
@@ -147,7 +147,7 @@ fn bind(addr: IpAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-async fn pass_on(
+async fn proxy_connection(
     mut client: TcpStream,
     from: SocketAddr,
     asked: SocketAddr,
@@ -159,7 +159,7 @@ async fn pass_on(
         SockRef::from(side).set_tcp_keepalive(&keepalive)?;
         side.set_nodelay(true)?;
     }
-    task.write_all(&header(version, from, asked)).await?;
+    task.write_all(&encode_header(version, from, asked)).await?;
     tokio::io::copy_bidirectional(&mut client, &mut task).await?;
     Ok(())
 }
@@ -175,12 +175,12 @@ async fn connect(client: IpAddr, port: u16, shared: &Shared) -> io::Result<(TcpS
     // Refuses connections to the proxy's own port, which is not a published one.
     let ways = ways.ok_or(io::ErrorKind::ConnectionRefused)?;
     let (sticky, ways) = &*ways;
-    let first = if sticky {
-let tasks: Vec<&str> = ways.iter().map(|w| w.target.task_id.as_str()).collect();
-            stays_with(number(client), &tasks).unwrap_or(0)
-} else {
-shared.turn.fetch_add(1, Ordering::Relaxed) % ways.len().max(1)
-};
+    let first = if *sticky {
+        let tasks: Vec<&str> = ways.iter().map(|w| w.target.task_id.as_str()).collect();
+        sticky_task_index(client_hash(client), &tasks).unwrap_or(0)
+    } else {
+        shared.turn.fetch_add(1, Ordering::Relaxed) % ways.len().max(1)
+    };
     let mut error = io::ErrorKind::ConnectionRefused.into();
     for way in ways.iter().cycle().skip(first).take(ways.len()) {
         let to = SocketAddr::new(way.target.addr, way.target.port.unwrap_or(0));
@@ -194,7 +194,7 @@ shared.turn.fetch_add(1, Ordering::Relaxed) % ways.len().max(1)
 }
 
 /// Returns the address that a client connected to, before the kernel redirected it.
-fn asked(client: &TcpStream) -> io::Result<SocketAddr> {
+fn original_destination(client: &TcpStream) -> io::Result<SocketAddr> {
     if client.local_addr()?.is_ipv4() {
         let addr = SockaddrIn::from(getsockopt(client, sockopt::OriginalDst)?);
         return Ok((addr.ip(), addr.port()).into());
@@ -204,7 +204,7 @@ fn asked(client: &TcpStream) -> io::Result<SocketAddr> {
 }
 
 /// Returns a hash of the client's address, which decides the task of a sticky client.
-fn number(client: IpAddr) -> u32 {
+fn client_hash(client: IpAddr) -> u32 {
     match client {
         IpAddr::V4(addr) => addr.to_bits(),
         IpAddr::V6(addr) => {
@@ -215,7 +215,7 @@ fn number(client: IpAddr) -> u32 {
 }
 
 /// Returns the PROXY protocol's header for a connection; empty for version 0.
-fn header(version: u32, client: SocketAddr, asked: SocketAddr) -> Vec<u8> {
+fn encode_header(version: u32, client: SocketAddr, asked: SocketAddr) -> Vec<u8> {
     let (from, to) = (client.ip(), asked.ip());
     match version {
         0 => Vec::new(),
@@ -263,7 +263,7 @@ mod tests {
             addr: at.ip(),
             port: Some(at.port()),
         };
-        let ways = Arc::new((false, vec![Announced { target, version: 1 }]));
+        let ways = Arc::new((false, vec![ProxyBackend { target, version: 1 }]));
         let ports = BTreeMap::from([(80, ways.clone())]);
         let shared = Shared {
             ways: RwLock::new(BTreeMap::from([(Key::default(), ports)])),
@@ -278,14 +278,14 @@ mod tests {
         let exchange = async {
             let (mut task, _) = service.accept().await.unwrap();
             user.write_all(b"hello").await.unwrap();
-            let expected = [header(1, from, asked), b"hello".to_vec()].concat();
+            let expected = [encode_header(1, from, asked), b"hello".to_vec()].concat();
             let mut got = vec![0; expected.len()];
             task.read_exact(&mut got).await.unwrap();
             assert_eq!(got, expected);
             assert_eq!(Arc::strong_count(&ways), 2, "this test's and the table's");
             drop((user, task));
         };
-        let both = async { tokio::join!(pass_on(client, from, asked, &shared), exchange) };
+        let both = async { tokio::join!(proxy_connection(client, from, asked, &shared), exchange) };
         let (passed, ()) = tokio::time::timeout(Duration::from_secs(10), both)
             .await
             .unwrap();
@@ -296,18 +296,18 @@ mod tests {
     fn a_task_is_told_who_asks_in_the_words_of_its_version() {
         let client: SocketAddr = "192.0.2.7:50000".parse().unwrap();
         let asked: SocketAddr = "192.0.2.1:443".parse().unwrap();
-        assert_eq!(header(0, client, asked), b"");
+        assert_eq!(encode_header(0, client, asked), b"");
         assert_eq!(
-            header(1, client, asked),
+            encode_header(1, client, asked),
             b"PROXY TCP4 192.0.2.7 192.0.2.1 50000 443\r\n"
         );
-        let binary = header(2, client, asked);
+        let binary = encode_header(2, client, asked);
         assert_eq!(binary[..14], *b"\r\n\r\n\0\r\nQUIT\n\x21\x11");
         assert_eq!(binary[14..16], [0, 12]);
         assert_eq!(binary[16..24], [192, 0, 2, 7, 192, 0, 2, 1]);
         assert_eq!(binary[24..], [0xc3, 0x50, 0x01, 0xbb]);
         let [client, asked] = ["[2001:db8::7]:1", "[2001:db8::1]:2"].map(|a| a.parse().unwrap());
-        let six = header(2, client, asked);
+        let six = encode_header(2, client, asked);
         assert_eq!((six.len(), six[13], six[15]), (52, 0x21, 36));
     }
 
@@ -357,7 +357,7 @@ mod tests {
             };
             let client = SocketAddr::new(ip(ips.0), ports.0);
             let asked = SocketAddr::new(ip(ips.1), ports.1);
-            prop_assert_eq!(read(&header(version, client, asked)), (client, asked));
+            prop_assert_eq!(read(&encode_header(version, client, asked)), (client, asked));
         }
     }
 }

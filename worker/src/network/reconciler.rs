@@ -12,19 +12,19 @@ use tokio::time::Instant;
 use crate::network::Bridges;
 use crate::network::Networks;
 use crate::network::hold;
-use crate::network::kernel::conntrack::{self, Stale};
+use crate::network::kernel::conntrack::{self, StaleFilter};
 use crate::network::kernel::firewall;
 use crate::network::kernel::ipv6;
-use crate::network::kernel::notifications::Notices;
-use crate::network::kernel::{self, Found};
-use crate::network::plan::items::bridge_of;
+use crate::network::kernel::notifications::ChangeMonitor;
+use crate::network::kernel::{self, ObservedState};
+use crate::network::plan::items::bridge_name;
 use crate::network::plan::routes::TUNNEL;
 use crate::network::plan::{KernelState, Marks, Planner};
 use crate::network::probes;
 use crate::network::proxy_protocol;
 use crate::network::tables::Tables;
 use crate::network::wireguard;
-use crate::requirements::outdated_nft;
+use crate::requirements::check_nft_version;
 
 /// Interval between full reconciliations when no notification arrives.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
@@ -44,41 +44,42 @@ const FORGET_DELAY: Duration = Duration::from_millis(500);
 /// Maximum containers with DNS faults in a report.
 const CONTAINER_FAULTS_MAX: usize = 16;
 /// Warning when stale connections remain.
-const UNFORGOTTEN: &str =
-    "cannot delete stale tracked connections: clients that reuse their source port may not reach \
+const UNFORGOTTEN: &str = "cannot delete stale tracked connections: clients that reuse their source port may not reach \
      services that have changed";
 
 /// Reconciles networks until the Tokio task is aborted. The kernel's state stays.
 pub async fn follow(networks: Arc<Networks>, bridges: Arc<Bridges>) {
     tokio::join!(
-        keep(&networks),
-        probes::keep(networks.clone()),
-        proxy_protocol::keep(networks.clone()),
-        hold::keep(networks.clone()),
+        reconcile_loop(&networks),
+        probes::run(networks.clone()),
+        proxy_protocol::run(networks.clone()),
+        hold::run(networks.clone()),
         bridges.keep_clean(),
         bridges.follow_containers(),
-        bridges.anticipate_starts()
+        bridges.watch_starts()
     );
 }
 
-pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
-    let mut keeper = Keeper {
+pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
+    let mut keeper = Reconciler {
         planner: networks.planner(),
         wireguard: networks.wireguard(),
         networks: networks.clone(),
         applied: Tables::default(),
-        stale: Stale::default(),
+        stale: StaleFilter::default(),
         faults: Vec::new(),
-        outdated_nft: outdated_nft().await.unwrap_or_default(),
+        outdated_nft: check_nft_version().await.unwrap_or_default(),
         hairpin_fault: None,
         repaired: 0,
         is_untidy: false,
         is_in_use: false,
     };
     let mut tables = networks.tables();
-    let mut notices = Notices::open()
-        .inspect_err(|error| tracing::warn!(%error,
-            "kernel change notifications are unavailable; polling instead"))
+    let mut notices = ChangeMonitor::open()
+        .inspect_err(|error| {
+            tracing::warn!(%error,
+            "kernel change notifications are unavailable; polling instead")
+        })
         .ok();
     let (mut looked_at, mut look_at) = (Instant::now(), Instant::now());
     let mut unheard = networks.unheard.subscribe();
@@ -100,8 +101,8 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
                 Err(_) => return,
             },
             () = tokio::time::sleep_until(look_at) => true,
-            () = keeper.wireguard.ended() => true,
-            told = foreign(notices.as_ref()) => {
+            () = keeper.wireguard.wait_for_exit() => true,
+            told = wait_for_external_change(notices.as_ref()) => {
                 if let Err(error) = told {
                     tracing::warn!(
                         %error,
@@ -109,7 +110,7 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
                     );
                     notices = None;
                 }
-                look_at = look_at.min(soon(looked_at));
+                look_at = look_at.min(next_check_time(looked_at));
                 continue;
             }
             _ = async {
@@ -121,11 +122,11 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
                     changed = engine_fault.changed() => changed,
                 }
             } => {
-                keeper.say();
+                keeper.publish_report();
                 continue;
             }
             () = forget => {
-                keeper.forget().await;
+                keeper.delete_stale_connections().await;
                 forget_at = None;
                 continue;
             }
@@ -133,7 +134,7 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
         let now = tables.borrow_and_update().clone();
         // Until a leader has sent network tables, the kernel keeps the state of an earlier run.
         let step = async { now.revision == 0 || keeper.step(&now, is_look).await };
-        let (is_done, was_disturbed) = listening(notices.as_ref(), step).await;
+        let (is_done, was_disturbed) = run_watching_changes(notices.as_ref(), step).await;
         if is_look || !is_done {
             looked_at = Instant::now();
             look_at = looked_at
@@ -144,7 +145,7 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
                 };
         }
         if was_disturbed {
-            look_at = look_at.min(soon(looked_at));
+            look_at = look_at.min(next_check_time(looked_at));
         }
         if keeper.is_untidy {
             look_at = look_at.min(Instant::now() + TIDY_DELAY);
@@ -156,19 +157,22 @@ pub(in crate::network) async fn keep(networks: &Arc<Networks>) {
 }
 
 /// Returns the time of the reconciliation after a notification: debounced and rate-limited.
-fn soon(looked_at: Instant) -> Instant {
+fn next_check_time(looked_at: Instant) -> Instant {
     (Instant::now() + NOTICE_DELAY).max(looked_at + NOTICE_INTERVAL)
 }
 
 /// Runs `work` and returns whether others changed something meanwhile. Reads notifications all the
 /// time, because those of our own changes could overflow the kernel's buffer.
-async fn listening<T>(notices: Option<&Notices>, work: impl Future<Output = T>) -> (T, bool) {
+async fn run_watching_changes<T>(
+    notices: Option<&ChangeMonitor>,
+    work: impl Future<Output = T>,
+) -> (T, bool) {
     tokio::pin!(work);
     let (mut is_deaf, mut was_disturbed) = (false, false);
     loop {
         tokio::select! {
             done = &mut work => return (done, was_disturbed),
-            told = foreign(notices), if !is_deaf => {
+            told = wait_for_external_change(notices), if !is_deaf => {
                 is_deaf = told.is_err();
                 was_disturbed = true;
             }
@@ -177,16 +181,16 @@ async fn listening<T>(notices: Option<&Notices>, work: impl Future<Output = T>) 
 }
 
 /// Waits for a notification that others changed our kernel state; forever without `notices`.
-async fn foreign(notices: Option<&Notices>) -> std::io::Result<()> {
+async fn wait_for_external_change(notices: Option<&ChangeMonitor>) -> std::io::Result<()> {
     match notices {
-        Some(notices) => notices.foreign().await,
+        Some(notices) => notices.wait_for_external_change().await,
         None => std::future::pending().await,
     }
 }
 
 /// Removes everything that the swarm's networks have left on this host.
 pub async fn leave(bridges: &Bridges, folder: &Path) {
-    wireguard::forget(folder);
+    wireguard::delete_keys(folder);
     if let Err(error) = bridges.leave().await {
         tracing::warn!(%error, "cannot remove all networks from the engine");
     }
@@ -195,14 +199,14 @@ pub async fn leave(bridges: &Bridges, folder: &Path) {
     }
 }
 
-struct Keeper {
+struct Reconciler {
     planner: Planner,
     wireguard: wireguard::Wireguard,
     networks: Arc<Networks>,
     /// Network tables that the kernel is known to have applied; revision 0: unknown.
     applied: Tables,
     /// Tracked connections that are still to be deleted.
-    stale: Stale,
+    stale: StaleFilter,
     /// Reasons why parts of the network tables could not be applied.
     faults: Vec<String>,
     outdated_nft: Option<String>,
@@ -215,27 +219,27 @@ struct Keeper {
     is_in_use: bool,
 }
 
-impl Keeper {
+impl Reconciler {
     /// Applies the network tables `now` to the kernel, incrementally where possible; `false` when
     /// that failed.
     async fn step(&mut self, now: &Tables, is_look: bool) -> bool {
         if is_look && self.outdated_nft.is_some() {
-            self.outdated_nft = outdated_nft().await.unwrap_or_default();
+            self.outdated_nft = check_nft_version().await.unwrap_or_default();
         }
-        let here = self.planner.here(now);
-        let is_other = self.wireguard.follow(now, &here, is_look).await;
+        let here = self.planner.local_host(now);
+        let is_other = self.wireguard.reconcile(now, &here, is_look).await;
         self.planner.seals = self.wireguard.is_up();
         let is_small = self.is_in_use
             && self.applied.revision != 0
             && !is_other
             && !is_look
-            && self.planner.here(&self.applied) == here;
+            && self.planner.local_host(&self.applied) == here;
         let mut is_done = false;
         if is_small {
             let (mut old, mut new) = self.planner.changes(&self.applied, now);
-            ipv6::without_absent(&mut old);
-            ipv6::without_absent(&mut new);
-            let changed = kernel::change(&old, &new).await;
+            ipv6::drop_missing_bridges(&mut old);
+            ipv6::drop_missing_bridges(&mut new);
+            let changed = kernel::apply_diff(&old, &new).await;
             // Also after a failure, because the rules may have been applied before it.
             self.stale.opened.add(&old.rules, &new.rules);
             is_done = changed.is_ok();
@@ -246,12 +250,14 @@ impl Keeper {
                      comparison"
                 );
             } else {
-                self.stale.gone.extend(&old.tasks() - &new.tasks());
+                self.stale
+                    .gone
+                    .extend(&old.task_addrs() - &new.task_addrs());
                 self.is_untidy = true;
             }
         }
         self.faults = self.planner.faults(now);
-        self.faults.extend(self.networks.unsealed(now));
+        self.faults.extend(self.networks.encryption_faults(now));
         self.faults.extend(hold::log::fault());
         if !is_done && let Err(error) = self.repair(now).await {
             tracing::warn!(%error, "cannot apply the network configuration; retrying");
@@ -260,12 +266,12 @@ impl Keeper {
         } else {
             self.applied = now.clone();
         }
-        self.say();
+        self.publish_report();
         self.applied.revision != 0
     }
 
     /// Publishes this host's report if it has changed.
-    fn say(&self) {
+    fn publish_report(&self) {
         // Causes come first, because a task's error quotes the first fault.
         let mut faults = Vec::from_iter(self.outdated_nft.clone());
         faults.extend(self.networks.engine_fault.borrow().clone());
@@ -301,35 +307,43 @@ impl Keeper {
         if !self.is_in_use && !is_wanted && self.applied.revision != 0 {
             return Ok(());
         }
-        let mut found = Found::now().await?;
+        let mut found = ObservedState::read().await?;
         self.is_in_use |= is_wanted || found.rules.is_some();
         if !self.is_in_use {
             return Ok(());
         }
         if self.planner.marks.is_empty() {
-            self.planner.marks = found.rules.as_ref().map(Marks::found).unwrap_or_default();
+            self.planner.marks = found
+                .rules
+                .as_ref()
+                .map(Marks::from_ruleset)
+                .unwrap_or_default();
         }
-        found.settle(&self.planner.here(now)).await?;
-        let mut want = self.planner.all(now);
-        ipv6::without_absent(&mut want);
+        found
+            .configure_devices(&self.planner.local_host(now))
+            .await?;
+        let mut want = self.planner.full_state(now);
+        ipv6::drop_missing_bridges(&mut want);
         let are_there = found.rules.is_some();
         let has = KernelState {
             rules: found.rules.unwrap_or_default(),
             paths: found.paths,
         };
-        let changes = has.distance(&want);
+        let changes = has.count_differences(&want);
         // Before the change, because it may fail after the rules have been applied.
         self.stale.opened.add(&has.rules, &want.rules);
-        if !are_there || kernel::change(&has, &want).await.is_err() {
+        if !are_there || kernel::apply_diff(&has, &want).await.is_err() {
             kernel::replace(&has, &want).await?;
         }
         // The firewall comes last, so that one that does not answer delays nothing else.
         let mut networks = now.networks.values();
-        let ingress = networks.find(|n| n.ingress && now.of(&n.id).next().is_some());
-        let ingress = ingress.map(|network| bridge_of(&network.id));
-        let admitted = firewall::admit(ingress.as_deref()).await;
+        let ingress = networks.find(|n| n.ingress && now.services_on(&n.id).next().is_some());
+        let ingress = ingress.map(|network| bridge_name(&network.id));
+        let admitted = firewall::add_exceptions(ingress.as_deref()).await;
         if is_news {
-            self.stale.gone.extend(&has.tasks() - &want.tasks());
+            self.stale
+                .gone
+                .extend(&has.task_addrs() - &want.task_addrs());
         } else if changes > 0 && (!self.is_untidy || !are_there) {
             self.repaired += changes;
             tracing::warn!(
@@ -349,9 +363,9 @@ impl Keeper {
     }
 
     /// Deletes connection tracking entries that keep clients from a service.
-    async fn forget(&mut self) {
+    async fn delete_stale_connections(&mut self) {
         let stale = std::mem::take(&mut self.stale);
-        let forgotten = tokio::task::spawn_blocking(move || conntrack::forget(&stale)).await;
+        let forgotten = tokio::task::spawn_blocking(move || conntrack::delete_stale(&stale)).await;
         match forgotten {
             Ok(Ok(count)) => tracing::debug!(count, "deleted stale tracked connections"),
             Ok(Err(error)) => tracing::warn!(%error, "{UNFORGOTTEN}"),

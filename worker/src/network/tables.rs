@@ -45,7 +45,7 @@ pub struct Group {
 
 impl Tables {
     /// Applies a leader's change completely or not at all. The error says what was invalid.
-    pub fn tell(&mut self, change: NetworkTables) -> Result<(), String> {
+    pub fn apply_change(&mut self, change: NetworkTables) -> Result<(), String> {
         let mut next = if change.full {
             Self::default()
         } else {
@@ -56,7 +56,7 @@ impl Tables {
             next.data_path_port = change.data_path_port;
         }
         for id in change.remove_networks {
-            let gone: Vec<Key> = next.of(&id).map(|(key, _)| key.clone()).collect();
+            let gone: Vec<Key> = next.services_on(&id).map(|(key, _)| key.clone()).collect();
             for key in gone {
                 next.remove(&key);
             }
@@ -66,7 +66,7 @@ impl Tables {
             next.networks.insert(network.id.clone(), Arc::new(network));
         }
         for key in change.remove_backends {
-            next.remove(&pair(key));
+            next.remove(&to_key(key));
         }
         for backends in change.backends {
             next.put(backends)?;
@@ -110,7 +110,7 @@ impl Tables {
     }
 
     /// Returns the services on a network.
-    pub fn of(&self, network_id: &str) -> impl Iterator<Item = (&Key, &Group)> {
+    pub fn services_on(&self, network_id: &str) -> impl Iterator<Item = (&Key, &Group)> {
         let network_id = network_id.to_owned();
         self.backends
             .range((network_id.clone(), String::new())..)
@@ -123,7 +123,7 @@ impl Tables {
             .key
             .clone()
             .ok_or_else(|| format!("no network specified for the tasks of service {name}"))?;
-        let key = pair(key);
+        let key = to_key(key);
         let before = self.remove(&key);
         let mut tasks = match (service.partial, before) {
             (false, _) => OrdMap::new(),
@@ -149,7 +149,7 @@ impl Tables {
     }
 }
 
-fn pair(key: BackendsKey) -> Key {
+fn to_key(key: BackendsKey) -> Key {
     (key.network_id, key.service_id)
 }
 
@@ -159,10 +159,10 @@ pub struct Held(watch::Sender<Tables>);
 
 impl Held {
     /// Applies a leader's change to the network tables; see [`Tables::tell`].
-    pub fn tell(&self, change: NetworkTables) -> Result<(), String> {
+    pub fn apply_change(&self, change: NetworkTables) -> Result<(), String> {
         let mut answer = Ok(());
         self.0.send_if_modified(|tables| {
-            answer = tables.tell(change);
+            answer = tables.apply_change(change);
             answer.is_ok()
         });
         answer
@@ -232,15 +232,18 @@ mod tests {
     }
 
     fn services(tables: &Tables, network: &str) -> Vec<String> {
-        tables.of(network).map(|((_, id), _)| id.clone()).collect()
+        tables
+            .services_on(network)
+            .map(|((_, id), _)| id.clone())
+            .collect()
     }
 
     #[test]
     fn changes_replace_what_they_name_and_leave_the_rest() {
         let mut tables = Tables::default();
-        tables.tell(full()).unwrap();
+        tables.apply_change(full()).unwrap();
         tables
-            .tell(NetworkTables {
+            .apply_change(NetworkTables {
                 revision: 9,
                 networks: vec![network("n3")],
                 peers: vec![peer("node3")],
@@ -263,7 +266,7 @@ mod tests {
     #[test]
     fn of_a_service_only_the_tasks_that_changed_are_said() {
         let mut tables = Tables::default();
-        tables.tell(full()).unwrap();
+        tables.apply_change(full()).unwrap();
         let before = tables.clone();
         let partial = |service: &str, tasks| Backends {
             partial: true,
@@ -277,7 +280,7 @@ mod tests {
         };
         let mut own = partial("web", 4);
         own.endpoints.drain(..3);
-        tables.tell(change(own)).unwrap();
+        tables.apply_change(change(own)).unwrap();
         let web = &tables.backends[&("n1".into(), "web".into())];
         let ids: Vec<&String> = web.tasks.keys().collect();
         assert_eq!(ids, ["web0", "web1", "web3"]);
@@ -285,7 +288,7 @@ mod tests {
         assert_eq!(tables.endpoints, 2 + 3 + 3);
         let kept = &before.backends[&("n1".into(), "web".into())].tasks["web1"];
         assert!(Arc::ptr_eq(kept, &web.tasks["web1"]), "not made anew");
-        tables.tell(change(partial("db", 1))).unwrap();
+        tables.apply_change(change(partial("db", 1))).unwrap();
         let new = &tables.backends[&("n1".into(), "db".into())];
         assert_eq!(new.tasks.len(), 1, "nobody of it was there before");
     }
@@ -293,9 +296,9 @@ mod tests {
     #[test]
     fn a_network_that_goes_takes_its_tasks_along() {
         let mut tables = Tables::default();
-        tables.tell(full()).unwrap();
+        tables.apply_change(full()).unwrap();
         tables
-            .tell(NetworkTables {
+            .apply_change(NetworkTables {
                 revision: 8,
                 remove_networks: vec!["n1".into()],
                 ..NetworkTables::default()
@@ -309,61 +312,57 @@ mod tests {
     #[test]
     fn full_tables_say_what_is_gone() {
         let mut tables = Tables::default();
-        tables.tell(full()).unwrap();
+        tables.apply_change(full()).unwrap();
         let fewer = NetworkTables {
             full: true,
             revision: 8,
             networks: vec![network("n2")],
             ..NetworkTables::default()
         };
-        tables.tell(fewer.clone()).unwrap();
+        tables.apply_change(fewer.clone()).unwrap();
         let mut fresh = Tables::default();
-        fresh.tell(fewer).unwrap();
+        fresh.apply_change(fewer).unwrap();
         assert_eq!(tables, fresh, "whatever was there before");
         let mut again = Tables::default();
-        tables.tell(full()).unwrap();
-        again.tell(tables.whole()).unwrap();
+        tables.apply_change(full()).unwrap();
+        again.apply_change(tables.whole()).unwrap();
         assert_eq!(tables, again);
     }
 
     #[test]
     fn what_is_told_twice_is_there_once() {
         let mut tables = Tables::default();
-        tables.tell(full()).unwrap();
+        tables.apply_change(full()).unwrap();
         let again = NetworkTables {
             full: false,
             ..full()
         };
         let before = tables.clone();
-        tables.tell(again).unwrap();
+        tables.apply_change(again).unwrap();
         assert_eq!(tables, before);
     }
 
     #[test]
     fn what_cannot_be_taken_changes_nothing() {
         let held = Held::default();
-        held.tell(full()).unwrap();
+        held.apply_change(full()).unwrap();
         let mut watch = held.watch();
         let before = watch.borrow_and_update().clone();
         let nameless = Backends {
             key: None,
             ..backends("n1", "api", 1)
         };
-        let error = held.tell(NetworkTables {
+        let error = held.apply_change(NetworkTables {
             remove_networks: vec!["n1".into()],
             backends: vec![nameless],
             ..NetworkTables::default()
         });
         assert!(error.unwrap_err().contains("service api"));
-        let error = held.tell(NetworkTables {
+        let error = held.apply_change(NetworkTables {
             backends: vec![backends("n1", "api", ENDPOINTS_MAX)],
             ..NetworkTables::default()
         });
-        assert!(
-            error
-                .unwrap_err()
-                .contains("the limit per host is 1048576")
-        );
+        assert!(error.unwrap_err().contains("the limit per host is 1048576"));
         assert!(!watch.has_changed().unwrap());
         assert_eq!(*watch.borrow(), before);
     }

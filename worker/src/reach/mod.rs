@@ -5,7 +5,7 @@
 //! this host's; output is read no faster than it is accepted (backpressure); and when one end
 //! is gone, the other one is closed.
 
-mod carry;
+mod relay;
 
 use std::sync::Arc;
 
@@ -17,34 +17,38 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::runtime::Runtime;
 use crate::runtime::reached::Contact;
-use crate::task::Board;
+use crate::task::StatusBoard;
 
 /// Maximum concurrent connections into containers per host.
 const REACHED_MAX: usize = 128;
 
 /// Opens connections into containers. They outlive the session that requested them.
 #[derive(Clone)]
-pub struct Reached(Arc<Start>);
+pub struct ContainerAccess(Arc<SpawnRelay>);
 
-type Start = dyn Fn(&str, ReachOrder) + Send + Sync;
+type SpawnRelay = dyn Fn(&str, ReachOrder) + Send + Sync;
 
-impl std::fmt::Debug for Reached {
+impl std::fmt::Debug for ContainerAccess {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Reached")
     }
 }
 
-impl Reached {
+impl ContainerAccess {
     /// Gives access to the containers of `runtime`, which `board` lists by task.
-    pub fn new<R: Runtime>(runtime: Arc<R>, board: Arc<Board>, credentials: Credentials) -> Self {
+    pub fn new<R: Runtime>(
+        runtime: Arc<R>,
+        board: Arc<StatusBoard>,
+        credentials: Credentials,
+    ) -> Self {
         let room = Arc::new(Semaphore::new(REACHED_MAX));
         Self(Arc::new(move |addr: &str, order: ReachOrder| {
             let (runtime, board) = (runtime.clone(), board.clone());
             let place = room.clone().try_acquire_owned().ok();
             let client = crate::logs::client(addr, &credentials);
             tokio::spawn(async move {
-                let contact = contact(runtime.as_ref(), &board, &order, place.as_ref());
-                carry::carry(client, order.id.clone(), contact).await;
+                let contact = connect_to_target(runtime.as_ref(), &board, &order, place.as_ref());
+                relay::relay_connection(client, order.id.clone(), contact).await;
                 drop(place);
             });
         }))
@@ -57,9 +61,9 @@ impl Reached {
 }
 
 /// Connects to the container of the requested task, or returns why that is impossible.
-async fn contact<R: Runtime>(
+async fn connect_to_target<R: Runtime>(
     runtime: &R,
-    board: &Board,
+    board: &StatusBoard,
     order: &ReachOrder,
     place: Option<&OwnedSemaphorePermit>,
 ) -> Result<Contact, String> {
@@ -68,7 +72,8 @@ async fn contact<R: Runtime>(
             "this host already has {REACHED_MAX} container connections open; close some"
         ));
     }
-    let older = || "its node runs an older version that does not support this: upgrade it".to_owned();
+    let older =
+        || "its node runs an older version that does not support this: upgrade it".to_owned();
     if let Some(reach) = order.reach.clone().filter(|reach| !reach.node.is_empty()) {
         let what = reach.what.ok_or_else(older)?;
         // Network checks may start from a standalone container, named by the engine's id.
@@ -100,7 +105,11 @@ async fn contact<R: Runtime>(
     else {
         return Err(older());
     };
-    tracing::info!(task_id = order.task_id, container, "opening a connection to a container");
+    tracing::info!(
+        task_id = order.task_id,
+        container,
+        "opening a connection to a container"
+    );
     let contact = runtime.reach(&container, what).await;
     contact.map_err(|error| error.to_string())
 }

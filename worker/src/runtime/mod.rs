@@ -220,7 +220,7 @@ pub enum Meter {
     /// Counters in the kernel of this host.
     Kernel,
     /// No source, because resource use is simulated like the containers.
-    Simulated(crate::measure::Simulated),
+    Simulated(crate::measure::SimulatedMeter),
 }
 
 /// Callback for the progress of a pull, as text.

@@ -24,7 +24,7 @@ pub struct Contact {
 
 impl Contact {
     /// Creates a connection that has only output, and exit code 0.
-    pub fn of_output(output: impl Stream<Item = Result<Piece>> + Send + 'static) -> Self {
+    pub fn from_output(output: impl Stream<Item = Result<Piece>> + Send + 'static) -> Self {
         Self {
             tty: false,
             input: Box::new(sink()),

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{Assignment, EngineDescription, LogStream, Resources};
 use tokio::sync::broadcast;
@@ -92,7 +92,7 @@ impl Simulated {
     }
 
     /// Changes the simulated engine's timing and faults.
-    pub fn behave(&self, change: impl FnOnce(&mut Behaviour)) {
+    pub fn set_behaviour(&self, change: impl FnOnce(&mut Behaviour)) {
         change(&mut self.lock().behaviour);
     }
 
@@ -108,7 +108,7 @@ impl Simulated {
 
     /// Makes the task's container exit by itself.
     pub fn exit(&self, task_id: &str, exit_code: i32) {
-        self.change(task_id, |view| {
+        self.update_task_container(task_id, |view| {
             view.phase = Phase::Exited;
             view.exit_code = exit_code;
             view.pid = 0;
@@ -117,7 +117,7 @@ impl Simulated {
 
     /// Sets the result of the task's health check.
     pub fn set_health(&self, task_id: &str, health: Health) {
-        self.change(task_id, |view| view.health = health);
+        self.update_task_container(task_id, |view| view.health = health);
     }
 
     /// Removes the task's container, as if by hand.
@@ -135,7 +135,7 @@ impl Simulated {
         }
     }
 
-    fn change(&self, task_id: &str, change: impl FnOnce(&mut View)) {
+    fn update_task_container(&self, task_id: &str, change: impl FnOnce(&mut View)) {
         let mut engine = self.lock();
         if let Some(view) = engine
             .containers
@@ -153,7 +153,7 @@ impl Simulated {
     }
 
     /// Returns the simulated engine's state, or an error if it is down.
-    fn ask(&self) -> Result<MutexGuard<'_, Engine>> {
+    fn lock_if_up(&self) -> Result<MutexGuard<'_, Engine>> {
         let engine = self.lock();
         if engine.behaviour.is_down {
             return Err(RuntimeError::Unavailable(
@@ -163,17 +163,17 @@ impl Simulated {
         Ok(engine)
     }
 
-    fn view<T>(&self, reference: &str, change: impl FnOnce(&mut View) -> T) -> Result<T> {
-        let mut engine = self.ask()?;
-        let key = key(&engine, reference)?;
+    fn with_container<T>(&self, reference: &str, change: impl FnOnce(&mut View) -> T) -> Result<T> {
+        let mut engine = self.lock_if_up()?;
+        let key = container_key(&engine, reference)?;
         match engine.containers.get_mut(&key) {
             Some(view) => Ok(change(view)),
-            None => Err(missing(reference)),
+            None => Err(no_such_container(reference)),
         }
     }
 }
 
-fn key(engine: &Engine, reference: &str) -> Result<String> {
+fn container_key(engine: &Engine, reference: &str) -> Result<String> {
     if engine.containers.contains_key(reference) {
         return Ok(reference.to_owned());
     }
@@ -182,16 +182,16 @@ fn key(engine: &Engine, reference: &str) -> Result<String> {
         .iter()
         .find(|(_, view)| view.id == reference)
         .map(|(name, _)| name.clone())
-        .ok_or_else(|| missing(reference))
+        .ok_or_else(|| no_such_container(reference))
 }
 
-fn missing(reference: &str) -> RuntimeError {
+fn no_such_container(reference: &str) -> RuntimeError {
     RuntimeError::NotFound(format!("no such container: {reference}"))
 }
 
 impl Runtime for Simulated {
     async fn describe(&self) -> Result<EngineFacts> {
-        let engine = self.ask()?;
+        let engine = self.lock_if_up()?;
         Ok(EngineFacts {
             engine: EngineDescription {
                 version: "simulated".into(),
@@ -204,7 +204,7 @@ impl Runtime for Simulated {
     }
 
     async fn ping(&self) -> Result<()> {
-        self.ask().map(|_| ())
+        self.lock_if_up().map(|_| ())
     }
 
     async fn list(&self) -> Result<Vec<Listed>> {
@@ -213,11 +213,11 @@ impl Runtime for Simulated {
             task_id: view.task_id.clone(),
             phase: view.phase,
         };
-        Ok(self.ask()?.containers.values().map(listed).collect())
+        Ok(self.lock_if_up()?.containers.values().map(listed).collect())
     }
 
     async fn inspect(&self, container: &str) -> Result<Option<View>> {
-        match self.view(container, |view| view.clone()) {
+        match self.with_container(container, |view| view.clone()) {
             Ok(view) => Ok(Some(view)),
             Err(RuntimeError::NotFound(_)) => Ok(None),
             Err(error) => Err(error),
@@ -225,19 +225,19 @@ impl Runtime for Simulated {
     }
 
     async fn pull(&self, assignment: &Assignment, progress: Progress) -> Result<()> {
-        let image = image(assignment);
+        let image = image_name(assignment);
         progress(format!("pulling {image}"));
-        if self.ask()?.behaviour.images_missing.contains(&image) {
+        if self.lock_if_up()?.behaviour.images_missing.contains(&image) {
             return Err(RuntimeError::Refused(format!("no such image: {image}")));
         }
         Ok(())
     }
 
     async fn create(&self, assignment: &Assignment, _files: &[FileMount]) -> Result<Created> {
-        let wait = self.ask()?.behaviour.create;
+        let wait = self.lock_if_up()?.behaviour.create;
         tokio::time::sleep(wait).await;
-        let mut engine = self.ask()?;
-        let image = image(assignment);
+        let mut engine = self.lock_if_up()?;
+        let image = image_name(assignment);
         if engine.behaviour.images_missing.contains(&image) {
             return Err(RuntimeError::NoSuchImage(format!("No such image: {image}")));
         }
@@ -261,11 +261,11 @@ impl Runtime for Simulated {
 
     async fn start(&self, id: &str, _assignment: &Assignment) -> Result<()> {
         let (wait, with_health) = {
-            let engine = self.ask()?;
+            let engine = self.lock_if_up()?;
             (engine.behaviour.start, engine.behaviour.with_health)
         };
         tokio::time::sleep(wait).await;
-        self.view(id, |view| {
+        self.with_container(id, |view| {
             view.phase = Phase::Running;
             view.pid = 4242;
             if with_health {
@@ -275,9 +275,9 @@ impl Runtime for Simulated {
     }
 
     async fn stop(&self, id: &str, _grace_ns: i64) -> Result<()> {
-        let wait = self.ask()?.behaviour.stop;
+        let wait = self.lock_if_up()?.behaviour.stop;
         tokio::time::sleep(wait).await;
-        self.view(id, |view| {
+        self.with_container(id, |view| {
             if view.phase == Phase::Running {
                 view.phase = Phase::Exited;
                 view.exit_code = 143;
@@ -287,8 +287,8 @@ impl Runtime for Simulated {
     }
 
     async fn remove(&self, id: &str) -> Result<()> {
-        let mut engine = self.ask()?;
-        match key(&engine, id) {
+        let mut engine = self.lock_if_up()?;
+        match container_key(&engine, id) {
             Ok(key) => {
                 engine.containers.remove(&key);
                 Ok(())
@@ -298,7 +298,7 @@ impl Runtime for Simulated {
     }
 
     async fn events(&self) -> Result<BoxStream<'static, Event>> {
-        drop(self.ask()?);
+        drop(self.lock_if_up()?);
         // The stream of a lagging subscriber ends, so that it resubscribes and inspects every
         // container.
         let stream = BroadcastStream::new(self.events.subscribe())
@@ -312,7 +312,7 @@ impl Runtime for Simulated {
         container: &str,
         _options: LogOptions,
     ) -> Result<BoxStream<'static, Result<Line>>> {
-        let view = self.view(container, |view| view.clone())?;
+        let view = self.with_container(container, |view| view.clone())?;
         let line = Line {
             stream: LogStream::Stdout,
             at_ns: crate::clock::now_ns(),
@@ -323,7 +323,7 @@ impl Runtime for Simulated {
     }
 
     async fn reach(&self, container: &str, what: What) -> Result<Contact> {
-        self.view(container, |_| ())?;
+        self.with_container(container, |_| ())?;
         Err(RuntimeError::Refused(format!(
             "a simulated container does not support {what:?}"
         )))
@@ -346,7 +346,7 @@ impl Runtime for Simulated {
         let behaviour = &self.lock().behaviour;
         let whole = |number: i64| u64::try_from(number).unwrap_or(0);
         let cpus = whole(behaviour.resources.nano_cpus) / 1_000_000_000;
-        Meter::Simulated(measure::Simulated {
+        Meter::Simulated(measure::SimulatedMeter {
             seed: behaviour.load_seed,
             cpus: u32::try_from(cpus).unwrap_or(u32::MAX),
             memory_bytes: whole(behaviour.resources.memory_bytes),
@@ -358,7 +358,7 @@ impl Runtime for Simulated {
     }
 }
 
-fn image(assignment: &Assignment) -> String {
+fn image_name(assignment: &Assignment) -> String {
     assignment
         .spec
         .as_ref()

@@ -2,7 +2,7 @@
 //! [`skep_proto::template`] defines the placeholders; this module supplies their values.
 
 use skep_proto::companions;
-use skep_proto::template::{self, Facts};
+use skep_proto::template::{self, TemplateContext};
 use skep_proto::v1::Assignment;
 
 use super::{Owner, RuntimeError, task_name};
@@ -20,9 +20,9 @@ pub struct Context<'a> {
 
 impl Context<'_> {
     /// Returns the values of all placeholders.
-    pub fn facts(&self) -> Facts {
+    pub fn facts(&self) -> TemplateContext {
         let task = self.assignment;
-        Facts {
+        TemplateContext {
             service_id: task.service_id.clone(),
             service_name: task.service_name.clone(),
             service_labels: task.service_labels.clone(),
@@ -42,7 +42,7 @@ impl Context<'_> {
 
 /// Expands the placeholders in `text`. `field` names the place in errors.
 pub fn expand(context: Context<'_>, field: &str, text: &str) -> Result<String, RuntimeError> {
-    if !template::has_any(text) {
+    if !template::has_placeholder(text) {
         return Ok(text.to_owned());
     }
     template::expand(text, &context.facts())

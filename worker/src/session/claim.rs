@@ -6,17 +6,16 @@ use skep_proto::v1::{Assignments, Hello};
 use tokio::time::Instant;
 
 use super::Session;
-use crate::store::Known;
+use crate::store::KnownManagers;
 
 /// Error of a host that was refused.
-pub(super) const DUPLICATE: &str =
-    "another host has the same identity (a cloned machine, for example) and holds this node's \
+pub(super) const DUPLICATE: &str = "another host has the same identity (a cloned machine, for example) and holds this node's \
      session, so this host runs no tasks. To make it a separate node: skep swarm leave, then join \
      again. To use it instead of the other host: stop the daemon there, then restart it here";
 
 /// Identity and history of this process, as leaders are told.
 #[derive(Debug)]
-pub struct Claim {
+pub struct IdentityClaim {
     instance: u64,
     began: Instant,
     /// Whether a leader has refused this process in favour of another.
@@ -25,7 +24,7 @@ pub struct Claim {
     pub(super) revision: AtomicU64,
 }
 
-impl Claim {
+impl IdentityClaim {
     pub fn new() -> Self {
         Self {
             instance: rand::random::<u64>().max(1),
@@ -49,18 +48,18 @@ impl Claim {
 
 impl Session {
     /// Removes all tasks after the first refusal, because they are the other host's.
-    pub(super) async fn stand_down(&self, known: &mut Known) {
+    pub(super) async fn stand_down(&self, known: &mut KnownManagers) {
         if self.claim.is_refused.swap(true, Ordering::Relaxed) {
             return;
         }
         tracing::error!("{DUPLICATE}");
         known.kept.clear();
-        self.remember(known);
+        self.save_managers(known);
         let none = Assignments {
             full: true,
             ..Assignments::default()
         };
-        self.files.told(&none);
+        self.files.apply_assignments(&none);
         self.tasks.assign(none, Vec::new()).await;
     }
 }

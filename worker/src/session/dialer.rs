@@ -59,7 +59,7 @@ impl Dialer {
     }
 
     /// Drops the connections to all addresses that are not `wanted`.
-    pub fn keep(&mut self, wanted: impl Fn(&str) -> bool) {
+    pub fn retain(&mut self, wanted: impl Fn(&str) -> bool) {
         self.channels.retain(|addr, _| wanted(addr));
     }
 

@@ -87,17 +87,20 @@ impl Heartbeater {
         match mode {
             Heartbeats::SharedRuntime => task = Some(tokio::spawn(run).abort_handle()),
             Heartbeats::OwnThread => {
-                let spawned = std::thread::Builder::new().name("heartbeats".into()).spawn(
-                    move || match tokio::runtime::Builder::new_current_thread()
-                        .enable_all()
-                        .build()
-                    {
-                        Ok(runtime) => runtime.block_on(run),
-                        Err(error) => {
-                            tracing::error!(%error, "cannot start the heartbeat runtime")
-                        }
-                    },
-                );
+                let spawned =
+                    std::thread::Builder::new()
+                        .name("heartbeats".into())
+                        .spawn(move || {
+                            match tokio::runtime::Builder::new_current_thread()
+                                .enable_all()
+                                .build()
+                            {
+                                Ok(runtime) => runtime.block_on(run),
+                                Err(error) => {
+                                    tracing::error!(%error, "cannot start the heartbeat runtime")
+                                }
+                            }
+                        });
                 if let Err(error) = spawned {
                     tracing::error!(%error, "cannot start the heartbeat thread");
                 }
@@ -113,7 +116,7 @@ impl Heartbeater {
 
     /// Sends heartbeats to this manager. If it receives them already, the connection is kept,
     /// because the end of a session is no reason for a new handshake.
-    pub fn beat(&mut self, target: Target) {
+    pub fn set_target(&mut self, target: Target) {
         let is_lost =
             matches!(&*self.lost.borrow(), Some((session, _)) if *session == self.session);
         let goes_on = |now: &Target| now.addr == target.addr && !is_lost;
@@ -133,7 +136,7 @@ impl Heartbeater {
     }
 
     /// Waits until the manager stops accepting heartbeats; returns why.
-    pub async fn lost(&mut self) -> String {
+    pub async fn wait_until_lost(&mut self) -> String {
         loop {
             if let Some((session, why)) = self.lost.borrow_and_update().clone()
                 && session == self.session
@@ -150,14 +153,14 @@ impl Heartbeater {
 /// Adaptive silence timeout for one leader: the factor doubles each time that the leader was
 /// silent and turned out to be alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Patience {
+struct AdaptiveTimeout {
     addr: String,
     times: u32,
     was_silent: bool,
 }
 
-impl Patience {
-    fn with(addr: &str) -> Self {
+impl AdaptiveTimeout {
+    fn for_leader(addr: &str) -> Self {
         Self {
             addr: addr.to_owned(),
             times: 1,
@@ -167,14 +170,14 @@ impl Patience {
 
     /// Handles the first reply on a connection: doubles the timeout if the leader was silent
     /// before.
-    fn answered(&mut self) {
+    fn record_response(&mut self) {
         if std::mem::take(&mut self.was_silent) {
             self.times = (self.times * 2).min(PATIENCE_MAX);
         }
     }
 
     /// Returns the time without a reply after which the leader counts as lost.
-    fn silent(&self, every: Duration) -> Duration {
+    fn silence_limit(&self, every: Duration) -> Duration {
         (every * SILENT_PERIODS).max(SILENT_MIN) * self.times
     }
 }
@@ -185,7 +188,7 @@ async fn run(
     mut targets: watch::Receiver<Option<Target>>,
     lost: watch::Sender<Option<(u64, String)>>,
 ) {
-    let mut patience = Patience::with("");
+    let mut patience = AdaptiveTimeout::for_leader("");
     loop {
         let target = targets.borrow_and_update().clone();
         let Some(target) = target else {
@@ -195,10 +198,10 @@ async fn run(
             continue;
         };
         if patience.addr != target.addr {
-            patience = Patience::with(&target.addr);
+            patience = AdaptiveTimeout::for_leader(&target.addr);
         }
         tokio::select! {
-            why = beat(&credentials, &lease, &target, &mut patience) => {
+            why = send_heartbeats(&credentials, &lease, &target, &mut patience) => {
                 lost.send_replace(Some((target.session, why)));
                 // The session ends, and the next one sets another target.
                 if targets.changed().await.is_err() {
@@ -212,17 +215,17 @@ async fn run(
 
 /// Sends heartbeats until the manager stops accepting them; returns why. A connection that breaks
 /// once is replaced, because that alone is no reason to look for another leader.
-async fn beat(
+async fn send_heartbeats(
     credentials: &Credentials,
     lease: &Lease,
     target: &Target,
-    patience: &mut Patience,
+    patience: &mut AdaptiveTimeout,
 ) -> String {
     let mut sequence = 0;
     let mut failures = 0;
     loop {
         let before = sequence;
-        let error = beat_once(credentials, lease, target, &mut sequence, patience).await;
+        let error = heartbeat_stream(credentials, lease, target, &mut sequence, patience).await;
         failures = if sequence > before + 2 {
             1
         } else {
@@ -235,20 +238,20 @@ async fn beat(
     }
 }
 
-async fn beat_once(
+async fn heartbeat_stream(
     credentials: &Credentials,
     lease: &Lease,
     target: &Target,
     sequence: &mut u64,
-    patience: &mut Patience,
+    patience: &mut AdaptiveTimeout,
 ) -> String {
     let trust = Trust::Credentials(credentials.clone());
     // A leader that has just opened a session is alive, and may have many to open; one that
     // fell silent may hang, and gets a shorter timeout.
     let mut options = dialer::options();
-    let mut first = FIRST_TIMEOUT.max(patience.silent(target.period));
+    let mut first = FIRST_TIMEOUT.max(patience.silence_limit(target.period));
     if *sequence > 0 {
-        first = patience.silent(target.period);
+        first = patience.silence_limit(target.period);
         options.handshake_timeout = Some(first);
     }
     let channel = match dial(&target.addr, &trust, &options).await {
@@ -269,12 +272,12 @@ async fn beat_once(
         Ok(Err(status)) => return skep_proto::Error::from(status).to_string(),
         Err(_) => return format!("no heartbeat response for {first:?}"),
     };
-    patience.answered();
+    patience.record_response();
     let mut every = target.period;
     let mut ticks = ticker(every);
     let mut last = Instant::now();
     loop {
-        let silent = patience.silent(every);
+        let silent = patience.silence_limit(every);
         tokio::select! {
             // Reads waiting replies before checking the timeout.
             biased;
@@ -331,20 +334,31 @@ mod tests {
     #[test]
     fn who_was_silent_and_is_there_may_be_silent_longer() {
         let every = Duration::from_millis(100);
-        let mut patience = Patience::with("a:1");
-        assert_eq!(patience.silent(every), SILENT_MIN);
-        patience.answered();
-        assert_eq!(patience.silent(every), SILENT_MIN, "it was not silent");
+        let mut patience = AdaptiveTimeout::for_leader("a:1");
+        assert_eq!(patience.silence_limit(every), SILENT_MIN);
+        patience.record_response();
+        assert_eq!(
+            patience.silence_limit(every),
+            SILENT_MIN,
+            "it was not silent"
+        );
         patience.was_silent = true;
-        assert_eq!(patience.silent(every), SILENT_MIN, "it has yet to answer");
-        patience.answered();
-        assert_eq!(patience.silent(every), SILENT_MIN * 2);
+        assert_eq!(
+            patience.silence_limit(every),
+            SILENT_MIN,
+            "it has yet to answer"
+        );
+        patience.record_response();
+        assert_eq!(patience.silence_limit(every), SILENT_MIN * 2);
         for _ in 0..9 {
             patience.was_silent = true;
-            patience.answered();
+            patience.record_response();
         }
-        assert_eq!(patience.silent(every), SILENT_MIN * PATIENCE_MAX);
+        assert_eq!(patience.silence_limit(every), SILENT_MIN * PATIENCE_MAX);
         let slow = Duration::from_secs(2);
-        assert_eq!(Patience::with("a:1").silent(slow), slow * SILENT_PERIODS);
+        assert_eq!(
+            AdaptiveTimeout::for_leader("a:1").silence_limit(slow),
+            slow * SILENT_PERIODS
+        );
     }
 }

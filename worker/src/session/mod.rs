@@ -5,8 +5,8 @@
 mod claim;
 mod dialer;
 mod heartbeat;
+mod leader_search;
 mod restored;
-mod seek;
 mod stream;
 
 use std::sync::Arc;
@@ -18,19 +18,19 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub use self::claim::Claim;
+pub use self::claim::IdentityClaim;
 use self::dialer::Dialer;
 pub use self::dialer::options;
 use self::heartbeat::Heartbeater;
-use self::seek::Seek;
+use self::leader_search::LeaderSearch;
 use crate::config::Heartbeats;
 use crate::files::Files;
 use crate::logs::Publishers;
 use crate::measure::Loads;
 use crate::network::Networks;
-use crate::reach::Reached;
-use crate::store::{Known, Store};
-use crate::task::{Board, Lease, TasksHandle};
+use crate::reach::ContainerAccess;
+use crate::store::{KnownManagers, Store};
+use crate::task::{Lease, StatusBoard, TasksHandle};
 
 /// State of the session, for the worker's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub struct SessionState {
 /// Client side of a worker's session with the leader, with the components that use it.
 pub struct Session {
     /// Newest task statuses, to be reported to the leader.
-    pub board: Arc<Board>,
+    pub board: Arc<StatusBoard>,
     /// Receives the assignments from the leader.
     pub tasks: TasksHandle,
     /// Renewed by the leader's answers.
@@ -75,25 +75,25 @@ pub struct Session {
     /// Publishes container logs.
     pub publishers: Publishers,
     /// Serves exec, attach, file and port access to containers.
-    pub reached: Reached,
+    pub reached: ContainerAccess,
     /// Manager addresses given by the operator.
     pub seeds: Vec<String>,
     /// This node's certificate, and the authorities that it trusts.
     pub credentials: Credentials,
     /// `host:port` of the last known leader; empty if there is none.
     pub leader: String,
-    /// Last restore of the swarm's state that this node knows of ([`Known`]).
+    /// Last restore of the swarm's state that this node knows of ([`KnownManagers`]).
     pub restored_at_ns: i64,
     /// Cancelled once this host leaves the swarm and none of its containers are left.
     pub leaving: CancellationToken,
     /// Tells this process apart from others with the same identity.
-    pub claim: Claim,
+    pub claim: IdentityClaim,
 }
 
 impl Session {
     /// Runs sessions until the Tokio task is aborted, or the leader knows that this host leaves.
     pub async fn run(mut self, mode: Heartbeats) {
-        let mut known = Known {
+        let mut known = KnownManagers {
             managers: self.managers.borrow().clone(),
             leader: self.leader.clone(),
             term: self.state.borrow().term,
@@ -108,7 +108,7 @@ impl Session {
         let mut period = Duration::ZERO;
         loop {
             let addrs: Vec<String> = known.managers.iter().map(|m| m.addr.clone()).collect();
-            let seek = Seek::new(&known.leader, &addrs, &self.seeds, period);
+            let seek = LeaderSearch::new(&known.leader, &addrs, &self.seeds, period);
             let leaving = self.leaving.clone();
             let opened = tokio::select! {
                 opened = self.open(&mut dialer, seek, &mut known, &heartbeater) => opened,
@@ -126,7 +126,9 @@ impl Session {
             });
             tracing::info!(leader = %opened.addr, term = known.term, "session open");
             let start = Instant::now();
-            let why = self.converse(opened, &mut known, &mut heartbeater).await;
+            let why = self
+                .run_message_loop(opened, &mut known, &mut heartbeater)
+                .await;
             self.lease.set_session(false);
             self.publishers.stop_all();
             tracing::info!(%why, "session ended");
@@ -151,8 +153,8 @@ impl Session {
         }
     }
 
-    fn remember(&self, known: &Known) {
-        self.store.put_known(known.clone());
+    fn save_managers(&self, known: &KnownManagers) {
+        self.store.put_managers(known.clone());
         self.state.send_if_modified(|state| {
             let changed = state.term != known.term || state.kept != known.kept;
             state.term = known.term;

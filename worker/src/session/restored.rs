@@ -3,10 +3,10 @@
 
 use skep_proto::v1::{Assignments, TaskPlace, TaskReport, TaskState, TaskStatus};
 
-use crate::store::Known;
+use crate::store::KnownManagers;
 
 /// Adds their places to reports on live tasks; `place` looks one up.
-pub(super) fn placed(
+pub(super) fn with_placements(
     mut reports: Vec<TaskReport>,
     place: impl Fn(&str) -> Option<TaskPlace>,
 ) -> Vec<TaskReport> {
@@ -18,7 +18,11 @@ pub(super) fn placed(
 
 /// Updates, from a full set of assignments, which tasks run on although no leader knows them.
 /// Returns false if nothing changed.
-pub(super) fn update(known: &mut Known, change: &Assignments, reports: &[TaskReport]) -> bool {
+pub(super) fn update_kept_tasks(
+    known: &mut KnownManagers,
+    change: &Assignments,
+    reports: &[TaskReport],
+) -> bool {
     let is_restored = change.restored_at_ns != 0 && change.restored_at_ns != known.restored_at_ns;
     let is_new = is_restored || change.rolled_back;
     let may_stay = |id: &String| is_new || known.kept.contains(id);
@@ -83,38 +87,46 @@ mod tests {
 
     #[test]
     fn what_a_restored_leader_does_not_know_is_kept_until_it_ends_or_is_named() {
-        let mut known = Known::default();
+        let mut known = KnownManagers::default();
         let mut reports = vec![
             report("a", TaskState::Running),
             report("b", TaskState::Running),
             report("c", TaskState::Running),
             report("ended", TaskState::Failed),
         ];
-        assert!(!update(&mut known, &full(0, &["a"]), &reports));
-        assert!(update(&mut known, &full(7, &["a"]), &reports));
+        assert!(!update_kept_tasks(&mut known, &full(0, &["a"]), &reports));
+        assert!(update_kept_tasks(&mut known, &full(7, &["a"]), &reports));
         assert_eq!((known.restored_at_ns, known.kept.len()), (7, 2));
         assert_eq!(known.kept, ["b", "c"]);
-        assert!(!update(&mut known, &full(7, &["a"]), &reports));
+        assert!(!update_kept_tasks(&mut known, &full(7, &["a"]), &reports));
         // The leader has removed the task after the restore, so it is not kept.
-        assert!(!update(&mut known, &full(7, &[]), &reports));
+        assert!(!update_kept_tasks(&mut known, &full(7, &[]), &reports));
         // A leader of an older version does not say when the state was restored.
-        assert!(!update(&mut known, &full(0, &["a"]), &reports));
-        assert!(update(&mut known, &full(7, &["a", "b"]), &reports));
+        assert!(!update_kept_tasks(&mut known, &full(0, &["a"]), &reports));
+        assert!(update_kept_tasks(
+            &mut known,
+            &full(7, &["a", "b"]),
+            &reports
+        ));
         reports[2] = report("c", TaskState::Complete);
-        assert!(update(&mut known, &full(7, &["a", "b"]), &reports));
+        assert!(update_kept_tasks(
+            &mut known,
+            &full(7, &["a", "b"]),
+            &reports
+        ));
         assert!(known.kept.is_empty());
     }
 
     #[test]
     fn tasks_that_a_rolled_back_state_lacks_are_kept() {
-        let mut known = Known::default();
+        let mut known = KnownManagers::default();
         let reports = [report("a", TaskState::Running)];
         let rolled_back = Assignments {
             rolled_back: true,
             ..full(0, &[])
         };
-        assert!(update(&mut known, &rolled_back, &reports));
-        assert!(!update(&mut known, &full(0, &[]), &reports));
+        assert!(update_kept_tasks(&mut known, &rolled_back, &reports));
+        assert!(!update_kept_tasks(&mut known, &full(0, &[]), &reports));
         assert_eq!(known.kept, ["a"]);
     }
 
@@ -130,7 +142,7 @@ mod tests {
                 ..TaskPlace::default()
             })
         };
-        let placed = placed(reports, place);
+        let placed = with_placements(reports, place);
         assert_eq!(placed[0].place, place("a"));
         assert_eq!(placed[1].place, None);
     }

@@ -24,10 +24,10 @@ use super::Session;
 use super::claim::DUPLICATE;
 use super::dialer::Dialer;
 use super::heartbeat::{Heartbeater, Target};
-use super::restored::{placed, update};
-use super::seek::{Answer, Seek};
+use super::leader_search::{LeaderSearch, SessionRefusal};
+use super::restored::{update_kept_tasks, with_placements};
 use crate::clock::uptime_ns;
-use crate::store::Known;
+use crate::store::KnownManagers;
 
 /// Timeout for a manager's answer whether it leads, including the connection. Long, because
 /// others are asked in parallel, and a worker that gives up on a busy manager goes back to the
@@ -49,7 +49,7 @@ const BUSY_HINT: &str = "skep-back-in-ms";
 const HEARTBEAT_DEFAULT_NS: i64 = 500_000_000;
 
 /// Open session, after the leader's welcome.
-pub struct Opened {
+pub struct OpenSession {
     /// Address of the leader, `host:port`.
     pub addr: String,
     up: mpsc::Sender<WorkerMessage>,
@@ -63,7 +63,7 @@ pub struct Opened {
     description: NodeDescription,
 }
 
-impl Opened {
+impl OpenSession {
     /// Returns the heartbeat period that the leader asks for.
     pub fn period(&self) -> Duration {
         let period_ns = match self.welcome.heartbeat_period_ns {
@@ -74,7 +74,7 @@ impl Opened {
     }
 }
 
-struct Refused {
+struct HandshakeError {
     error: Error,
     /// Address of the leader, if the manager named it.
     hint: Option<String>,
@@ -89,20 +89,20 @@ impl Session {
     pub async fn open(
         &self,
         dialer: &mut Dialer,
-        mut seek: Seek,
-        known: &mut Known,
+        mut seek: LeaderSearch,
+        known: &mut KnownManagers,
         heartbeater: &Heartbeater,
-    ) -> Opened {
-        dialer.keep(|addr| seek.knows(addr));
+    ) -> OpenSession {
+        dialer.retain(|addr| seek.is_candidate(addr));
         let start = Instant::now();
         let mut asked = FuturesUnordered::new();
         let mut under_way = BTreeSet::new();
-        for (addr, wait) in seek.first() {
+        for (addr, wait) in seek.initial_attempts() {
             under_way.insert(addr.clone());
-            asked.push(self.ask(dialer.channel(&addr), addr, wait));
+            asked.push(self.try_manager(dialer.channel(&addr), addr, wait));
         }
         if asked.is_empty() {
-            self.fail("no known managers: join a swarm, or specify a manager");
+            self.report_error("no known managers: join a swarm, or specify a manager");
             std::future::pending::<()>().await;
         }
         loop {
@@ -118,7 +118,7 @@ impl Session {
                     self.claim.is_refused.store(false, Ordering::Relaxed);
                     return opened;
                 }
-                Ok(opened) => Box::new(Refused {
+                Ok(opened) => Box::new(HandshakeError {
                     error: Error::unavailable(format!(
                         "manager {addr} is the leader of stale term {}: term {} has already begun",
                         opened.term, known.term
@@ -141,15 +141,15 @@ impl Session {
                 self.stand_down(known).await;
             }
             if self.claim.is_refused.load(Ordering::Relaxed) {
-self.fail(DUPLICATE)
-} else {
-self.fail(&format!("manager {addr}: {}", refused.error))
-}
+                self.report_error(DUPLICATE)
+            } else {
+                self.report_error(&format!("manager {addr}: {}", refused.error))
+            }
             if refused.is_silent {
                 dialer.drop_connection(&addr);
             }
-            self.refused(&refused.error);
-            let answer = Answer {
+            self.handle_refusal(&refused.error);
+            let answer = SessionRefusal {
                 hopeful: refused.error.code() == Code::Unavailable,
                 took,
                 back_in: refused.back_in,
@@ -157,25 +157,25 @@ self.fail(&format!("manager {addr}: {}", refused.error))
             if let Some(hint) = refused.hint
                 && !under_way.contains(&hint)
                 && hint != addr
-                && seek.follows(&hint)
+                && seek.should_follow_hint(&hint)
             {
                 under_way.insert(hint.clone());
-                asked.push(self.ask(dialer.channel(&hint), hint, Duration::ZERO));
+                asked.push(self.try_manager(dialer.channel(&hint), hint, Duration::ZERO));
             }
-            if let Some(wait) = seek.again(&addr, answer, start.elapsed())
+            if let Some(wait) = seek.retry_delay(&addr, answer, start.elapsed())
                 && under_way.insert(addr.clone())
             {
-                asked.push(self.ask(dialer.channel(&addr), addr, wait));
+                asked.push(self.try_manager(dialer.channel(&addr), addr, wait));
             }
         }
     }
 
     /// Reports this node as removed if a leader does not know it, because that may have happened
     /// while it was disconnected.
-    fn refused(&self, error: &Error) {
+    fn handle_refusal(&self, error: &Error) {
         let node_id = self.credentials.peer().node_id;
         if error.code() == Code::Permission && error.object == format!("node {node_id}") {
-            self.notice(skep_proto::v1::Notice {
+            self.handle_notice(skep_proto::v1::Notice {
                 kind: Kind::Removed.into(),
                 why: error.message.clone(),
                 ..skep_proto::v1::Notice::default()
@@ -183,7 +183,7 @@ self.fail(&format!("manager {addr}: {}", refused.error))
         }
     }
 
-    fn fail(&self, why: &str) {
+    fn report_error(&self, why: &str) {
         self.state.send_if_modified(|state| {
             let changed = state.error != why;
             why.clone_into(&mut state.error);
@@ -191,20 +191,20 @@ self.fail(&format!("manager {addr}: {}", refused.error))
         });
     }
 
-    async fn ask(
+    async fn try_manager(
         &self,
         channel: Channel,
         addr: String,
         wait: Duration,
-    ) -> (String, Result<Opened, Box<Refused>>, Duration) {
+    ) -> (String, Result<OpenSession, Box<HandshakeError>>, Duration) {
         tokio::time::sleep(wait).await;
         let began = Instant::now();
-        let answer = self.hello(channel, &addr).await;
+        let answer = self.handshake(channel, &addr).await;
         (addr, answer.map_err(Box::new), began.elapsed())
     }
 
-    async fn hello(&self, channel: Channel, addr: &str) -> Result<Opened, Refused> {
-        let refused = |status: tonic::Status| Refused {
+    async fn handshake(&self, channel: Channel, addr: &str) -> Result<OpenSession, HandshakeError> {
+        let refused = |status: tonic::Status| HandshakeError {
             hint: status
                 .metadata()
                 .get(LEADER_HINT)
@@ -219,13 +219,14 @@ self.fail(&format!("manager {addr}: {}", refused.error))
             is_silent: false,
             error: status.into(),
         };
-        let silence = || tonic::Status::unavailable("the manager closed the session without a reason");
+        let silence =
+            || tonic::Status::unavailable("the manager closed the session without a reason");
         let (up, messages) = mpsc::channel(UP_MAX);
         let description = self.description.borrow().clone();
         let sent_ns = uptime_ns();
         let hello = Hello {
             description: Some(description.clone()),
-            tasks: placed(self.board.all(), |id| self.store.place(id)),
+            tasks: with_placements(self.board.all_reports(), |id| self.store.placement(id)),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             term: self.state.borrow().term,
             ..self.claim.hello()
@@ -236,7 +237,7 @@ self.fail(&format!("manager {addr}: {}", refused.error))
             })
             .await;
         let mut client = DispatchClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let late = |timeout: Duration| Refused {
+        let late = |timeout: Duration| HandshakeError {
             error: Error::new(Code::Timeout, format!("no response within {timeout:?}")),
             hint: None,
             back_in: None,
@@ -254,7 +255,7 @@ self.fail(&format!("manager {addr}: {}", refused.error))
             .map_err(refused)?
             .ok_or_else(|| refused(silence()))?;
         match first.message {
-            Some(Down::Welcome(welcome)) => Ok(Opened {
+            Some(Down::Welcome(welcome)) => Ok(OpenSession {
                 addr: addr.to_owned(),
                 up,
                 down,
@@ -264,7 +265,7 @@ self.fail(&format!("manager {addr}: {}", refused.error))
                 description,
             }),
             Some(Down::Notice(notice)) => {
-                self.notice(notice);
+                self.handle_notice(notice);
                 Err(refused(silence()))
             }
             _ => Err(refused(tonic::Status::internal(
@@ -274,14 +275,14 @@ self.fail(&format!("manager {addr}: {}", refused.error))
     }
 
     /// Exchanges messages with the leader until the session ends; returns why.
-    pub async fn converse(
+    pub async fn run_message_loop(
         &mut self,
-        opened: Opened,
-        known: &mut Known,
+        opened: OpenSession,
+        known: &mut KnownManagers,
         heartbeater: &mut Heartbeater,
     ) -> String {
         let period = opened.period();
-        let Opened {
+        let OpenSession {
             addr,
             up,
             mut down,
@@ -299,12 +300,12 @@ self.fail(&format!("manager {addr}: {}", refused.error))
             known.managers = managers.managers;
             known.removed = managers.removed;
         }
-        self.remember(known);
-        heartbeater.beat(Target::new(&addr, period));
+        self.save_managers(known);
+        heartbeater.set_target(Target::new(&addr, period));
         if *self.description.borrow_and_update() != description {
             self.description.mark_changed();
         }
-        self.board.session();
+        self.board.start_session();
         let mut report = self.networks.report();
         // This leader has not received the network report yet.
         report.mark_changed();
@@ -334,7 +335,7 @@ self.fail(&format!("manager {addr}: {}", refused.error))
                     }
                     if message.term > known.term {
                         known.term = message.term;
-                        self.remember(known);
+                        self.save_managers(known);
                     }
                     if let Some(Down::Probe(probe)) = message.message {
                         let echo = WorkerMessage { message: Some(Up::Probe(probe)) };
@@ -342,16 +343,16 @@ self.fail(&format!("manager {addr}: {}", refused.error))
                             return format!("manager {addr} stopped reading from the session");
                         }
                     } else if let Some(message) = message.message
-                        && let Err(why) = self.told(message, &addr, known, &mut is_complete).await
+                        && let Err(why) = self.handle_message(message, &addr, known, &mut is_complete).await
                     {
                         return format!("manager {addr}: {why}");
                     }
                 }
-                permit = statuses(&self.board, &up) => {
+                permit = wait_for_statuses(&self.board, &up) => {
                     let Some(permit) = permit else {
                         return format!("manager {addr} stopped reading from the session");
                     };
-                    let reports = self.board.take(sequence + 1);
+                    let reports = self.board.take_batch(sequence + 1);
                     if !reports.is_empty() {
                         sequence += 1;
                         permit.send(WorkerMessage {
@@ -376,7 +377,7 @@ self.fail(&format!("manager {addr}: {}", refused.error))
                     let report = report.borrow_and_update().clone();
                     // Without network tables there is no network report.
                     let message = WorkerMessage { message: Some(Up::Network(report)) };
-                    if self.networks.is_told() && up.send_timeout(message, SEND_TIMEOUT).await.is_err() {
+                    if self.networks.has_tables() && up.send_timeout(message, SEND_TIMEOUT).await.is_err() {
                         return format!("manager {addr} stopped reading from the session");
                     }
                 }
@@ -405,60 +406,62 @@ self.fail(&format!("manager {addr}: {}", refused.error))
                     let _ = tokio::time::timeout(SEND_TIMEOUT, heard).await;
                     return "this host is leaving the swarm".to_owned();
                 }
-                why = heartbeater.lost() => return format!("manager {addr}: {why}"),
+                why = heartbeater.wait_until_lost() => return format!("manager {addr}: {why}"),
             }
         }
     }
 
-    async fn told(
+    async fn handle_message(
         &self,
         message: Down,
         addr: &str,
-        known: &mut Known,
+        known: &mut KnownManagers,
         is_complete: &mut bool,
     ) -> Result<(), String> {
         match message {
             Down::Assignments(change) => {
                 *is_complete |= change.full;
                 if !*is_complete {
-                    return Err("received an incremental update before the full set of assignments".into());
+                    return Err(
+                        "received an incremental update before the full set of assignments".into(),
+                    );
                 }
                 self.claim
                     .revision
                     .store(change.revision, Ordering::Relaxed);
-                self.files.told(&change);
-                self.networks.nameservers.told(&change);
-                self.loads.labels.told(&change);
-                if change.full && update(known, &change, &self.board.all()) {
-                    self.remember(known);
+                self.files.apply_assignments(&change);
+                self.networks.nameservers.apply_assignments(&change);
+                self.loads.labels.apply_assignments(&change);
+                if change.full && update_kept_tasks(known, &change, &self.board.all_reports()) {
+                    self.save_managers(known);
                 }
                 if !self.tasks.assign(change, known.kept.clone()).await {
                     return Err("the worker is stopping".into());
                 }
             }
             Down::Unlisted(unlisted) => {
-                if !self.tasks.unlisted(unlisted.task_ids).await {
+                if !self.tasks.mark_unlisted(unlisted.task_ids).await {
                     return Err("the worker is stopping".into());
                 }
             }
-            Down::StatusAck(ack) => self.board.acked(ack.sequence),
+            Down::StatusAck(ack) => self.board.acknowledge(ack.sequence),
             Down::Managers(managers) if !managers.managers.is_empty() => {
                 known.managers = managers.managers;
                 known.removed = managers.removed;
-                self.remember(known);
+                self.save_managers(known);
             }
-            Down::Notice(notice) => self.notice(notice),
+            Down::Notice(notice) => self.handle_notice(notice),
             Down::Logs(subscription) => self.publishers.open(addr, subscription),
             Down::Reach(order) => self.reached.open(addr, order),
             Down::StopLogs(stop) => self.publishers.close(&stop.id),
-            Down::Files(files) => self.files.take(files.files),
-            Down::Networks(tables) => self.networks.tell(tables)?,
+            Down::Files(files) => self.files.store_contents(files.files),
+            Down::Networks(tables) => self.networks.apply_change(tables)?,
             Down::Managers(_) | Down::Welcome(_) | Down::Probe(_) => {}
         }
         Ok(())
     }
 
-    fn notice(&self, notice: skep_proto::v1::Notice) {
+    fn handle_notice(&self, notice: skep_proto::v1::Notice) {
         match notice.kind() {
             Kind::Removed => tracing::warn!(notice.why, "this node was removed from the swarm"),
             Kind::RenewCertificate => tracing::info!("the leader requested a certificate renewal"),
@@ -469,10 +472,10 @@ self.fail(&format!("manager {addr}: {}", refused.error))
 }
 
 /// Waits for task statuses to send and for room in the queue; `None` if the connection is closed.
-async fn statuses<'a>(
-    board: &crate::task::Board,
+async fn wait_for_statuses<'a>(
+    board: &crate::task::StatusBoard,
     up: &'a mpsc::Sender<WorkerMessage>,
 ) -> Option<mpsc::Permit<'a, WorkerMessage>> {
-    board.ready().await;
+    board.wait_for_batch().await;
     up.reserve().await.ok()
 }

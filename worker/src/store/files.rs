@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use prost::Message;
 
-use super::{Known, Stored};
+use super::{KnownManagers, StoredTask};
 
 const TASKS: &str = "tasks";
 const KNOWN: &str = "managers";
@@ -16,7 +16,7 @@ const DAMAGED: &str = "damaged";
 const TEMPORARY: &str = ".tmp";
 
 /// Creates the worker's folders, readable by their owner only.
-pub fn prepare(folder: &Path) -> io::Result<()> {
+pub fn create_folders(folder: &Path) -> io::Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -41,7 +41,7 @@ fn task_path(folder: &Path, task_id: &str) -> io::Result<PathBuf> {
 }
 
 /// Reads all task files; moves damaged ones aside.
-pub fn read_tasks(folder: &Path) -> io::Result<Vec<Stored>> {
+pub fn read_tasks(folder: &Path) -> io::Result<Vec<StoredTask>> {
     let mut tasks = Vec::new();
     let mut entries: Vec<PathBuf> = fs::read_dir(folder.join(TASKS))?
         .filter_map(|entry| entry.ok().map(|e| e.path()))
@@ -57,7 +57,8 @@ pub fn read_tasks(folder: &Path) -> io::Result<Vec<Stored>> {
             continue;
         }
         let stored = read(&path).and_then(|bytes| {
-            Stored::decode(bytes.as_slice()).map_err(|e| io::Error::new(ErrorKind::InvalidData, e))
+            StoredTask::decode(bytes.as_slice())
+                .map_err(|e| io::Error::new(ErrorKind::InvalidData, e))
         });
         match stored {
             Ok(stored)
@@ -68,25 +69,26 @@ pub fn read_tasks(folder: &Path) -> io::Result<Vec<Stored>> {
             {
                 tasks.push(stored);
             }
-            Ok(_) => set_aside(folder, &path, "the file belongs to another task"),
-            Err(error) => set_aside(folder, &path, &error.to_string()),
+            Ok(_) => quarantine(folder, &path, "the file belongs to another task"),
+            Err(error) => quarantine(folder, &path, &error.to_string()),
         }
     }
     Ok(tasks)
 }
 
 /// Reads the file of known managers; returns the default if it cannot be read.
-pub fn read_known(folder: &Path) -> Known {
+pub fn read_managers(folder: &Path) -> KnownManagers {
     let path = folder.join(KNOWN);
     let known = read(&path).and_then(|bytes| {
-        Known::decode(bytes.as_slice()).map_err(|e| io::Error::new(ErrorKind::InvalidData, e))
+        KnownManagers::decode(bytes.as_slice())
+            .map_err(|e| io::Error::new(ErrorKind::InvalidData, e))
     });
     match known {
         Ok(known) => known,
-        Err(error) if error.kind() == ErrorKind::NotFound => Known::default(),
+        Err(error) if error.kind() == ErrorKind::NotFound => KnownManagers::default(),
         Err(error) => {
-            set_aside(folder, &path, &error.to_string());
-            Known::default()
+            quarantine(folder, &path, &error.to_string());
+            KnownManagers::default()
         }
     }
 }
@@ -97,7 +99,7 @@ pub fn write_task(folder: &Path, task_id: &str, bytes: &[u8]) -> io::Result<()> 
 }
 
 /// Replaces the file of known managers atomically, also across a power loss.
-pub fn write_known(folder: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn write_managers(folder: &Path, bytes: &[u8]) -> io::Result<()> {
     write(&folder.join(KNOWN), bytes, true)
 }
 
@@ -160,7 +162,7 @@ pub(super) fn checksum(bytes: &[u8]) -> u64 {
     })
 }
 
-fn set_aside(folder: &Path, path: &Path, why: &str) {
+fn quarantine(folder: &Path, path: &Path, why: &str) {
     tracing::warn!(
         file = %path.display(),
         why,

@@ -29,7 +29,7 @@ const HEADER_BYTES: usize = 4 + 8;
 const RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingWrites {
     /// Encoded messages, in the order received.
     words: Vec<Vec<u8>>,
     bytes: usize,
@@ -43,7 +43,7 @@ struct Waiting {
 #[derive(Debug)]
 pub struct Journal {
     path: PathBuf,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingWrites>,
     changed: Notify,
 }
 
@@ -54,7 +54,7 @@ impl Journal {
         let bytes = fs::read(&path).unwrap_or_default();
         let mut rest = bytes.as_slice();
         let mut said = Vec::new();
-        while let Some((message, next)) = split(rest) {
+        while let Some((message, next)) = split_message(rest) {
             let Ok(tables) = NetworkTables::decode(message) else {
                 break;
             };
@@ -73,26 +73,26 @@ impl Journal {
         (journal, said)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, PendingWrites> {
         self.waiting.lock()
     }
 
     /// Queues a leader's change of the network tables for writing.
-    pub fn put(&self, said: &NetworkTables) {
+    pub fn enqueue(&self, said: &NetworkTables) {
         let word = said.encode_to_vec();
         let mut waiting = self.lock();
         if said.full {
-            *waiting = Waiting {
+            *waiting = PendingWrites {
                 is_full: true,
-                ..Waiting::default()
+                ..PendingWrites::default()
             };
         }
         waiting.bytes += word.len();
         waiting.words.push(word);
         if waiting.bytes > WAITING_BYTES_MAX && !said.full {
-            *waiting = Waiting {
+            *waiting = PendingWrites {
                 is_whole: true,
-                ..Waiting::default()
+                ..PendingWrites::default()
             };
         }
         drop(waiting);
@@ -139,7 +139,7 @@ impl Journal {
         if waiting.is_whole || (is_long && !waiting.is_full) {
             // The snapshot has messages queued in the meantime; replaying them is idempotent.
             let all = tables.borrow().clone().whole().encode_to_vec();
-            waiting = Waiting {
+            waiting = PendingWrites {
                 bytes: all.len(),
                 words: vec![all],
                 is_full: true,
@@ -178,7 +178,7 @@ pub fn destroy(folder: &Path) -> io::Result<()> {
 }
 
 /// Splits off the journal's first message; `None` if it is damaged or incomplete.
-fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let (sum, rest) = rest.split_first_chunk::<8>()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
@@ -233,7 +233,7 @@ mod tests {
     fn told(said: Vec<NetworkTables>) -> Tables {
         let mut tables = Tables::default();
         for word in said {
-            tables.tell(word).unwrap();
+            tables.apply_change(word).unwrap();
         }
         tables
     }
@@ -255,8 +255,9 @@ mod tests {
         }
 
         fn tell(&mut self, word: NetworkTables) {
-            self.1.put(&word);
-            self.2.send_modify(|tables| tables.tell(word).unwrap());
+            self.1.enqueue(&word);
+            self.2
+                .send_modify(|tables| tables.apply_change(word).unwrap());
         }
 
         fn flush(&mut self) {

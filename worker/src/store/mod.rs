@@ -41,7 +41,7 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Persisted state of one task.
 #[derive(Clone, PartialEq, Message)]
-pub struct Stored {
+pub struct StoredTask {
     /// The assignment without registry credentials.
     #[prost(message, optional, tag = "1")]
     pub assignment: Option<Assignment>,
@@ -55,7 +55,7 @@ pub struct Stored {
 
 /// Persisted state about the managers.
 #[derive(Clone, PartialEq, Message)]
-pub struct Known {
+pub struct KnownManagers {
     /// All managers that the last leader listed.
     #[prost(message, repeated, tag = "1")]
     pub managers: Vec<ManagerPeer>,
@@ -77,12 +77,12 @@ pub struct Known {
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingChanges {
     /// Next content of each task's file; `None`: the file is to be deleted.
-    tasks: BTreeMap<String, Option<Stored>>,
-    known: Option<Known>,
+    tasks: BTreeMap<String, Option<StoredTask>>,
+    known: Option<KnownManagers>,
     /// Last state queued per task, to skip writes that change nothing.
-    last: BTreeMap<String, Stored>,
+    last: BTreeMap<String, StoredTask>,
     /// Whether the last write failed, so that repeated failures are logged once.
     is_failing: bool,
 }
@@ -92,20 +92,20 @@ struct Pending {
 #[derive(Debug)]
 pub struct Store {
     folder: PathBuf,
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingChanges>,
     changed: Notify,
 }
 
 impl Store {
     /// Opens the folder (created if absent) and reads its files. A file that cannot be read is
     /// logged and moved aside; it never prevents the start.
-    pub fn open(folder: &Path) -> std::io::Result<(Self, Vec<Stored>, Known)> {
+    pub fn open(folder: &Path) -> std::io::Result<(Self, Vec<StoredTask>, KnownManagers)> {
         let newer = |error: Error| io::Error::other(format!("{error} ({})", error.hint));
         FORMAT.open(folder).map_err(newer)?;
-        files::prepare(folder)?;
+        files::create_folders(folder)?;
         let stored = files::read_tasks(folder)?;
-        let known = files::read_known(folder);
-        let mut pending = Pending::default();
+        let known = files::read_managers(folder);
+        let mut pending = PendingChanges::default();
         for task in &stored {
             if let Some(assignment) = &task.assignment {
                 pending
@@ -121,12 +121,12 @@ impl Store {
         Ok((store, stored, known))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Pending> {
+    fn lock(&self) -> MutexGuard<'_, PendingChanges> {
         self.pending.lock()
     }
 
     /// Queues the state of a task for writing.
-    pub fn put(&self, assignment: &Assignment, status: &TaskStatus) {
+    pub fn put_task(&self, assignment: &Assignment, status: &TaskStatus) {
         let mut kept = assignment.clone();
         let containers = kept.spec.iter_mut().flat_map(TaskSpec::containers_mut);
         let auth: String = containers
@@ -137,7 +137,7 @@ impl Store {
         // The assignment is from disk, and the leader has not yet resent it with credentials.
         let withheld = !auth.is_empty()
             || last.is_some_and(|l| l.auth_withheld && l.assignment.as_ref() == Some(&kept));
-        let stored = Stored {
+        let stored = StoredTask {
             assignment: Some(kept),
             status: Some(status.clone()),
             auth_withheld: withheld,
@@ -153,7 +153,7 @@ impl Store {
     }
 
     /// Returns the service, slot and addresses in the last assignment of a task.
-    pub fn place(&self, task_id: &str) -> Option<TaskPlace> {
+    pub fn placement(&self, task_id: &str) -> Option<TaskPlace> {
         let pending = self.lock();
         let assignment = pending.last.get(task_id)?.assignment.as_ref()?;
         Some(TaskPlace {
@@ -165,7 +165,7 @@ impl Store {
     }
 
     /// Queues the removal of a task's state.
-    pub fn forget(&self, task_id: &str) {
+    pub fn remove_task(&self, task_id: &str) {
         let mut pending = self.lock();
         pending.last.remove(task_id);
         pending.tasks.insert(task_id.to_owned(), None);
@@ -174,7 +174,7 @@ impl Store {
     }
 
     /// Queues the state about the managers for writing.
-    pub fn put_known(&self, known: Known) {
+    pub fn put_managers(&self, known: KnownManagers) {
         self.lock().known = Some(known);
         self.changed.notify_one();
     }
@@ -210,7 +210,7 @@ impl Store {
             }
         }
         if let Some(known) = known
-            && let Err(error) = files::write_known(&self.folder, &known.encode_to_vec())
+            && let Err(error) = files::write_managers(&self.folder, &known.encode_to_vec())
         {
             failed = Some(error);
             self.lock().known.get_or_insert(known);
@@ -229,11 +229,11 @@ impl Store {
 
     /// Removes all persisted state, because this host has left the swarm.
     pub fn destroy(&self) -> std::io::Result<()> {
-        *self.lock() = Pending::default();
+        *self.lock() = PendingChanges::default();
         journal::destroy(&self.folder)?;
         // Most workers have none, and one that stays has lapsed soon.
         let _ = std::fs::remove_file(self.folder.join(LEASE));
-        format::forget(&self.folder)?;
+        format::remove_marker(&self.folder)?;
         files::destroy(&self.folder)
     }
 }
@@ -276,14 +276,14 @@ mod tests {
             slot: 3,
             ..assignment("a", "")
         };
-        store.put(&placed, &running());
+        store.put_task(&placed, &running());
         let place = TaskPlace {
             service_id: "s".into(),
             slot: 3,
             ..TaskPlace::default()
         };
-        assert_eq!(store.place("a"), Some(place));
-        assert_eq!(store.place("b"), None);
+        assert_eq!(store.placement("a"), Some(place));
+        assert_eq!(store.placement("b"), None);
     }
 
     #[test]
@@ -291,8 +291,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (store, stored, _) = Store::open(folder.path()).unwrap();
         assert!(stored.is_empty());
-        store.put(&assignment("a", "c2VjcmV0"), &running());
-        store.put(&assignment("b", ""), &running());
+        store.put_task(&assignment("a", "c2VjcmV0"), &running());
+        store.put_task(&assignment("b", ""), &running());
         store.flush();
         let (store, stored, _) = Store::open(folder.path()).unwrap();
         assert_eq!(stored.len(), 2);
@@ -303,7 +303,7 @@ mod tests {
             let bytes = std::fs::read(file.unwrap().path()).unwrap();
             assert!(!String::from_utf8_lossy(&bytes).contains("c2VjcmV0"));
         }
-        store.put(a.assignment.as_ref().unwrap(), &TaskStatus::default());
+        store.put_task(a.assignment.as_ref().unwrap(), &TaskStatus::default());
         store.flush();
         let (_, stored, _) = Store::open(folder.path()).unwrap();
         assert!(stored[0].auth_withheld, "a status does not give them back");
@@ -348,7 +348,7 @@ mod tests {
     fn files_of_a_newer_version_are_refused_and_not_touched() {
         let folder = tempfile::tempdir().unwrap();
         let (store, ..) = Store::open(folder.path()).unwrap();
-        store.put(&assignment("a", ""), &running());
+        store.put_task(&assignment("a", ""), &running());
         store.flush();
         let format = folder.path().join("format");
         assert!(
@@ -368,9 +368,9 @@ mod tests {
     fn a_forgotten_task_leaves_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let (store, ..) = Store::open(folder.path()).unwrap();
-        store.put(&assignment("a", ""), &running());
+        store.put_task(&assignment("a", ""), &running());
         store.flush();
-        store.forget("a");
+        store.remove_task("a");
         store.flush();
         assert!(Store::open(folder.path()).unwrap().1.is_empty());
     }
@@ -380,7 +380,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (store, ..) = Store::open(folder.path()).unwrap();
         std::fs::remove_dir(folder.path().join("tasks")).unwrap();
-        store.put(&assignment("a", ""), &running());
+        store.put_task(&assignment("a", ""), &running());
         assert!(!store.flush());
         std::fs::create_dir(folder.path().join("tasks")).unwrap();
         assert!(store.flush());
@@ -391,11 +391,11 @@ mod tests {
     fn a_damaged_file_is_put_aside_and_the_rest_is_read() {
         let folder = tempfile::tempdir().unwrap();
         let (store, ..) = Store::open(folder.path()).unwrap();
-        store.put(&assignment("a", ""), &running());
-        store.put(&assignment("b", ""), &running());
-        store.put_known(Known {
+        store.put_task(&assignment("a", ""), &running());
+        store.put_task(&assignment("b", ""), &running());
+        store.put_managers(KnownManagers {
             leader: "m:1".into(),
-            ..Known::default()
+            ..KnownManagers::default()
         });
         store.flush();
         for entry in std::fs::read_dir(folder.path().join("tasks")).unwrap() {
@@ -410,6 +410,9 @@ mod tests {
         assert_eq!(stored.len(), 1);
         assert_eq!(known.leader, "m:1");
         std::fs::write(folder.path().join("managers"), b"\xff\xff\xff").unwrap();
-        assert_eq!(Store::open(folder.path()).unwrap().2, Known::default());
+        assert_eq!(
+            Store::open(folder.path()).unwrap().2,
+            KnownManagers::default()
+        );
     }
 }

@@ -43,12 +43,12 @@ struct Inner {
 
 /// Newest statuses of all tasks of a host.
 #[derive(Debug, Default)]
-pub struct Board {
+pub struct StatusBoard {
     inner: Mutex<Inner>,
     changed: Notify,
 }
 
-impl Board {
+impl StatusBoard {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock()
     }
@@ -68,24 +68,24 @@ impl Board {
     }
 
     /// Sets the state of a companion, and the name or id of its container.
-    pub fn place(&self, id: &str, state: TaskState, container: &str) {
+    pub fn set_companion(&self, id: &str, state: TaskState, container: &str) {
         let place = (container.to_owned(), state);
         self.lock().companions.insert(id.to_owned(), place);
     }
 
     /// Removes a task that is gone and whose status no leader needs, or a companion (`TASK/NAME`).
-    pub fn forget(&self, id: &str) {
+    pub fn remove(&self, id: &str) {
         let mut inner = self.lock();
         inner.entries.remove(id);
         inner.companions.remove(id);
     }
 
     /// Returns the newest status of every task.
-    pub fn all(&self) -> Vec<TaskReport> {
+    pub fn all_reports(&self) -> Vec<TaskReport> {
         self.lock()
             .entries
             .iter()
-            .map(|(task_id, entry)| report(task_id, entry))
+            .map(|(task_id, entry)| to_report(task_id, entry))
             .collect()
     }
 
@@ -98,7 +98,7 @@ impl Board {
     }
 
     /// Returns the number of known tasks and of running tasks.
-    pub fn count(&self) -> (usize, usize) {
+    pub fn task_counts(&self) -> (usize, usize) {
         let inner = self.lock();
         let running = inner
             .entries
@@ -109,7 +109,7 @@ impl Board {
     }
 
     /// Starts a new session, in which every unacknowledged status is sent again.
-    pub fn session(&self) {
+    pub fn start_session(&self) {
         let mut inner = self.lock();
         inner.in_flight.clear();
         for entry in inner.entries.values_mut() {
@@ -121,10 +121,10 @@ impl Board {
 
     /// Waits until there is something to send, and a moment more, so that concurrent changes
     /// share a batch.
-    pub async fn ready(&self) {
+    pub async fn wait_for_batch(&self) {
         loop {
             let changed = self.changed.notified();
-            match self.waiting() {
+            match self.pending_urgency() {
                 Some(true) => return tokio::time::sleep(NEWS_DELAY).await,
                 Some(false) => {
                     tokio::select! {
@@ -139,7 +139,7 @@ impl Board {
 
     /// Returns `None` if there is nothing to send or too much is in flight, otherwise whether a
     /// running or final status is among what is pending.
-    fn waiting(&self) -> Option<bool> {
+    fn pending_urgency(&self) -> Option<bool> {
         let inner = self.lock();
         if inner.in_flight.len() >= IN_FLIGHT_MAX {
             return None;
@@ -155,7 +155,7 @@ impl Board {
     }
 
     /// Returns the unsent statuses, at most `BATCH_MAX`, as the batch with number `sequence`.
-    pub fn take(&self, sequence: u64) -> Vec<TaskReport> {
+    pub fn take_batch(&self, sequence: u64) -> Vec<TaskReport> {
         let mut inner = self.lock();
         let mut reports = Vec::new();
         let mut sent = Vec::new();
@@ -163,7 +163,7 @@ impl Board {
             if entry.version > entry.sent {
                 entry.sent = entry.version;
                 sent.push((task_id.clone(), entry.version));
-                reports.push(report(task_id, entry));
+                reports.push(to_report(task_id, entry));
             }
             if reports.len() == BATCH_MAX {
                 break;
@@ -176,7 +176,7 @@ impl Board {
     }
 
     /// Records the leader's acknowledgement of batch `sequence` and all before it.
-    pub fn acked(&self, sequence: u64) {
+    pub fn acknowledge(&self, sequence: u64) {
         let mut inner = self.lock();
         let later = inner.in_flight.split_off(&sequence.saturating_add(1));
         let settled = std::mem::replace(&mut inner.in_flight, later);
@@ -196,29 +196,29 @@ impl Board {
     }
 }
 
-fn report(task_id: &str, entry: &Entry) -> TaskReport {
+fn to_report(task_id: &str, entry: &Entry) -> TaskReport {
     let status = &entry.status;
     TaskReport {
         task_id: task_id.to_owned(),
         status: Some(TaskStatus {
-            message: shortened(&status.message),
-            error: shortened(&status.error),
-            companions: status.companions.iter().map(shortened_companion).collect(),
+            message: truncate_text(&status.message),
+            error: truncate_text(&status.error),
+            companions: status.companions.iter().map(truncate_companion).collect(),
             ..status.clone()
         }),
         place: None,
     }
 }
 
-fn shortened_companion(status: &CompanionStatus) -> CompanionStatus {
+fn truncate_companion(status: &CompanionStatus) -> CompanionStatus {
     CompanionStatus {
-        message: shortened(&status.message),
-        error: shortened(&status.error),
+        message: truncate_text(&status.message),
+        error: truncate_text(&status.error),
         ..status.clone()
     }
 }
 
-fn shortened(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     if text.len() <= TEXT_BYTES_MAX {
         return text.to_owned();
     }
@@ -246,50 +246,54 @@ mod tests {
 
     #[test]
     fn only_the_newest_status_is_sent_and_only_once() {
-        let board = Board::default();
+        let board = StatusBoard::default();
         board.publish("t", &status(TaskState::Accepted), "c");
         board.publish("t", &status(TaskState::Preparing), "c");
-        assert_eq!(states(&board.take(1)), [TaskState::Preparing]);
-        assert!(board.take(2).is_empty());
+        assert_eq!(states(&board.take_batch(1)), [TaskState::Preparing]);
+        assert!(board.take_batch(2).is_empty());
         board.publish("t", &status(TaskState::Preparing), "c");
-        assert!(board.take(2).is_empty(), "nothing changed");
+        assert!(board.take_batch(2).is_empty(), "nothing changed");
     }
 
     #[test]
     fn what_was_not_acknowledged_is_sent_again_on_a_new_session() {
-        let board = Board::default();
+        let board = StatusBoard::default();
         board.publish("a", &status(TaskState::Running), "c");
         board.publish("b", &status(TaskState::Running), "c");
-        assert_eq!(board.take(1).len(), 2);
+        assert_eq!(board.take_batch(1).len(), 2);
         board.publish("b", &status(TaskState::Failed), "c");
-        board.acked(1);
+        board.acknowledge(1);
         assert!(!board.is_settled());
-        assert_eq!(states(&board.take(2)), [TaskState::Failed]);
-        board.session();
-        assert_eq!(states(&board.take(1)), [TaskState::Failed], "a is known");
-        board.acked(1);
+        assert_eq!(states(&board.take_batch(2)), [TaskState::Failed]);
+        board.start_session();
+        assert_eq!(
+            states(&board.take_batch(1)),
+            [TaskState::Failed],
+            "a is known"
+        );
+        board.acknowledge(1);
         assert!(board.is_settled());
     }
 
     #[test]
     fn an_acknowledgement_of_an_older_session_settles_nothing_new() {
-        let board = Board::default();
+        let board = StatusBoard::default();
         board.publish("a", &status(TaskState::Running), "c");
-        board.take(1);
-        board.session();
-        board.acked(1);
+        board.take_batch(1);
+        board.start_session();
+        board.acknowledge(1);
         assert!(!board.is_settled());
     }
 
     #[tokio::test]
     async fn steps_wait_for_company_and_news_hardly() {
-        let board = Board::default();
+        let board = StatusBoard::default();
         board.publish("a", &status(TaskState::Preparing), "c");
         let start = tokio::time::Instant::now();
-        board.ready().await;
+        board.wait_for_batch().await;
         assert!(start.elapsed() >= STEP_DELAY);
         board.publish("a", &status(TaskState::Running), "c");
-        assert_eq!(board.waiting(), Some(true), "it is news");
-        board.ready().await;
+        assert_eq!(board.pending_urgency(), Some(true), "it is news");
+        board.wait_for_batch().await;
     }
 }

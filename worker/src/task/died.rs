@@ -3,12 +3,12 @@
 
 use skep_proto::v1::{MountType, PortMode, TaskState};
 
-use super::{Container, Machine, Operation};
+use super::{ContainerKnowledge, Operation, TaskMachine};
 
-impl Machine {
+impl TaskMachine {
     /// Handles the engine's event that the process of a container has exited.
-    pub fn died(&mut self, container_id: &str, exit_code: i32, now_ns: i64) {
-        if let Container::Present(view) = self.container.clone()
+    pub fn on_process_exit(&mut self, container_id: &str, exit_code: i32, now_ns: i64) {
+        if let ContainerKnowledge::Present(view) = self.container.clone()
             && view.id == container_id
             && self.busy == Some(Operation::Stop)
             && self.is_unwanted()
@@ -16,24 +16,24 @@ impl Machine {
             && !self.has_volumes()
             && !self.is_terminal()
         {
-            self.note(&view);
+            self.record_container(&view);
             if let Some(container) = self.status.container.as_mut() {
                 container.exit_code = Some(exit_code);
                 container.pid = 0;
             }
             self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
         }
-        self.touched();
+        self.mark_touched();
     }
 
     /// Returns whether the task is reported as ended but its engine may still hold its ports.
     pub fn still_has_ports(&self) -> bool {
-        self.busy == Some(Operation::Stop) && self.is_terminal() && self.publishes()
+        self.busy == Some(Operation::Stop) && self.is_terminal() && self.has_host_ports()
     }
 
     /// Returns whether the task publishes ports in host mode. Its engine holds them, for one task
     /// at a time. Ports in ingress mode are nftables rules.
-    pub fn publishes(&self) -> bool {
+    pub fn has_host_ports(&self) -> bool {
         let endpoint = self.assignment.as_ref().and_then(|a| a.endpoint.as_ref());
         endpoint.is_some_and(|e| e.ports.iter().any(|p| p.mode() == PortMode::Host))
     }
@@ -51,31 +51,31 @@ impl Machine {
 mod tests {
     use super::super::tests::{assignment, drive, running, view};
     use crate::runtime::{Phase, View};
-    use crate::task::machine::{Machine, Next, Operation, Outcome};
+    use crate::task::machine::{NextStep, Operation, Outcome, TaskMachine};
     use skep_proto::v1::{
         Assignment, EndpointSpec, Mount, MountType, PortConfig, PortMode, TaskState,
     };
 
     /// A task that is being stopped.
-    fn stopping(with: impl FnOnce(&mut Assignment)) -> Machine {
+    fn stopping(with: impl FnOnce(&mut Assignment)) -> TaskMachine {
         let mut machine = running();
         let mut assignment = assignment(TaskState::Shutdown);
         with(&mut assignment);
         machine.assign(assignment);
-        assert_eq!(machine.next(1), Next::Run(Operation::Stop));
+        assert_eq!(machine.next_step(1), NextStep::Run(Operation::Stop));
         machine
     }
 
     #[test]
     fn a_stopped_task_has_ended_when_its_process_is_gone() {
         let mut machine = stopping(|_| {});
-        machine.died("c", 143, 5);
+        machine.on_process_exit("c", 143, 5);
         assert_eq!(machine.status().state(), TaskState::Shutdown);
         let container = machine.status().container.clone().unwrap();
         assert_eq!((container.exit_code, container.pid), (Some(143), 0));
         assert!(!machine.has_ended(), "its files are still mounted");
-        assert_eq!(machine.next(6), Next::Idle);
-        machine.finished(Outcome::Done, 7);
+        assert_eq!(machine.next_step(6), NextStep::Idle);
+        machine.apply_outcome(Outcome::Done, 7);
         let exited = View {
             exit_code: 143,
             ..view(Phase::Exited)
@@ -84,7 +84,7 @@ mod tests {
             &mut machine,
             vec![(Operation::Inspect, Outcome::Seen(Some(exited)))],
         );
-        assert_eq!(machine.next(8), Next::Idle);
+        assert_eq!(machine.next_step(8), NextStep::Idle);
         assert!(machine.has_ended());
         assert_eq!(machine.status().at_ns, 5, "it is told once");
     }
@@ -92,10 +92,10 @@ mod tests {
     #[test]
     fn what_is_to_be_removed_is_removed_once_it_was_cleared_up() {
         let mut machine = stopping(|a| a.set_desired(TaskState::Remove));
-        machine.died("c", 0, 5);
+        machine.on_process_exit("c", 0, 5);
         assert_eq!(machine.status().state(), TaskState::Shutdown);
-        assert_eq!(machine.next(6), Next::Idle);
-        machine.finished(Outcome::Done, 7);
+        assert_eq!(machine.next_step(6), NextStep::Idle);
+        machine.apply_outcome(Outcome::Done, 7);
         drive(
             &mut machine,
             vec![
@@ -108,12 +108,12 @@ mod tests {
     #[test]
     fn other_ends_are_looked_at() {
         let mut by_itself = running();
-        by_itself.died("c", 0, 5);
+        by_itself.on_process_exit("c", 0, 5);
         assert_eq!(by_itself.status().state(), TaskState::Running);
-        assert_eq!(by_itself.next(5), Next::Run(Operation::Inspect));
+        assert_eq!(by_itself.next_step(5), NextStep::Run(Operation::Inspect));
 
         let mut other = stopping(|_| {});
-        other.died("another", 0, 5);
+        other.on_process_exit("another", 0, 5);
         assert_eq!(other.status().state(), TaskState::Running);
 
         let mut data = stopping(|a| {
@@ -124,7 +124,7 @@ mod tests {
                 ..Mount::default()
             }];
         });
-        data.died("c", 0, 5);
+        data.on_process_exit("c", 0, 5);
         assert_eq!(data.status().state(), TaskState::Running);
     }
 
@@ -140,9 +140,9 @@ mod tests {
             });
         });
         assert!(!machine.still_has_ports(), "it runs");
-        machine.died("c", 0, 5);
+        machine.on_process_exit("c", 0, 5);
         assert!(machine.still_has_ports());
-        machine.finished(Outcome::Done, 7);
+        machine.apply_outcome(Outcome::Done, 7);
         assert!(!machine.still_has_ports());
         let mut without = stopping(|a| {
             a.endpoint = Some(EndpointSpec {
@@ -150,7 +150,7 @@ mod tests {
                 ..EndpointSpec::default()
             });
         });
-        without.died("c", 0, 5);
+        without.on_process_exit("c", 0, 5);
         assert!(!without.still_has_ports());
     }
 }

@@ -3,7 +3,7 @@
 
 use skep_proto::v1::{TaskState, TaskStatus};
 
-use super::Machine;
+use super::TaskMachine;
 
 /// Status message during the drain period.
 const DRAINING: &str = "draining connections";
@@ -13,17 +13,17 @@ const UNLISTED_NS_MAX: i64 = 2_000_000_000;
 
 /// Drain state of a task that is to stop and still runs.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Leaving {
+pub(super) struct DrainState {
     /// Start of the drain period, which comes before the stop signal.
     since_ns: Option<i64>,
     /// Whether no host sends the task new connections any more.
     is_unlisted: bool,
 }
 
-impl Leaving {
+impl DrainState {
     /// Restores the drain state after an agent's restart, which does not extend the drain
     /// period.
-    pub(super) fn restored(status: &TaskStatus) -> Self {
+    pub(super) fn from_status(status: &TaskStatus) -> Self {
         Self {
             since_ns: (status.message == DRAINING).then_some(status.at_ns),
             is_unlisted: false,
@@ -31,10 +31,10 @@ impl Leaving {
     }
 }
 
-impl Machine {
+impl TaskMachine {
     /// Returns until when a task that is to stop keeps running to drain. `None` if it need not,
     /// because it never ran, is unhealthy or fenced, or was removed by the leader.
-    pub(super) fn drains_until(&mut self, now_ns: i64) -> Option<i64> {
+    pub(super) fn drain_deadline(&mut self, now_ns: i64) -> Option<i64> {
         let assignment = self.assignment.as_ref()?;
         let container = assignment.spec.as_ref()?.container.as_ref()?;
         let is_listed = !self.leaving.is_unlisted && !assignment.addresses.is_empty();
@@ -49,14 +49,14 @@ impl Machine {
         let since_ns = self.leaving.since_ns.map_or(now_ns, |at| at.min(now_ns));
         self.leaving.since_ns = Some(since_ns);
         if since_ns.saturating_add(drain_ns) > now_ns {
-            self.say(DRAINING, now_ns);
+            self.set_message(DRAINING, now_ns);
         }
         let until_ns = since_ns.saturating_add(period_ns);
         (until_ns > now_ns).then_some(until_ns)
     }
 
     /// Records that no host sends the task new connections.
-    pub fn unlisted(&mut self) {
+    pub fn mark_unlisted(&mut self) {
         self.leaving.is_unlisted = true;
     }
 }
@@ -66,7 +66,7 @@ mod tests {
     use super::super::tests::{assignment, drive, running, view};
     use super::*;
     use crate::runtime::{Health, Phase, View};
-    use crate::task::machine::{Next, Operation, Outcome};
+    use crate::task::machine::{NextStep, Operation, Outcome};
     use skep_proto::v1::{Assignment, NetworkAddress};
 
     fn draining(desired: TaskState, period_ns: i64) -> Assignment {
@@ -77,7 +77,7 @@ mod tests {
     }
 
     /// Returns a running task that has been asked to stop.
-    fn leaving(period_ns: i64) -> Machine {
+    fn leaving(period_ns: i64) -> TaskMachine {
         let mut machine = running();
         machine.assign(draining(TaskState::Shutdown, period_ns));
         machine
@@ -86,27 +86,27 @@ mod tests {
     #[test]
     fn a_task_that_is_to_stop_drains_first() {
         let mut machine = leaving(1_000);
-        assert_eq!(machine.next(10), Next::At(1_010));
+        assert_eq!(machine.next_step(10), NextStep::At(1_010));
         assert_eq!(machine.status().state(), TaskState::Running);
         assert_eq!(machine.status().message, "draining connections");
-        machine.touched();
-        assert_eq!(machine.next(500), Next::Run(Operation::Inspect));
+        machine.mark_touched();
+        assert_eq!(machine.next_step(500), NextStep::Run(Operation::Inspect));
         let seen = Outcome::Seen(Some(view(Phase::Running)));
-        machine.finished(seen, 500);
+        machine.apply_outcome(seen, 500);
         assert_eq!(
-            machine.next(500),
-            Next::At(1_010),
+            machine.next_step(500),
+            NextStep::At(1_010),
             "looking starts nothing anew"
         );
-        assert_eq!(machine.next(1_010), Next::Run(Operation::Stop));
+        assert_eq!(machine.next_step(1_010), NextStep::Run(Operation::Stop));
     }
 
     #[test]
     fn a_clock_that_is_put_back_holds_up_no_stop() {
         let mut machine = leaving(1_000);
-        assert_eq!(machine.next(5_000_000), Next::At(5_001_000));
-        assert_eq!(machine.next(10), Next::At(1_010));
-        assert_eq!(machine.next(1_010), Next::Run(Operation::Stop));
+        assert_eq!(machine.next_step(5_000_000), NextStep::At(5_001_000));
+        assert_eq!(machine.next_step(10), NextStep::At(1_010));
+        assert_eq!(machine.next_step(1_010), NextStep::Run(Operation::Stop));
     }
 
     #[test]
@@ -119,33 +119,36 @@ mod tests {
             machine
         };
         let mut told = leaving();
-        assert_eq!(told.next(10), Next::At(2_000_000_010));
+        assert_eq!(told.next_step(10), NextStep::At(2_000_000_010));
         assert_eq!(told.status().message, "started", "nothing worth a word");
-        told.unlisted();
-        assert_eq!(told.next(20), Next::Run(Operation::Stop));
+        told.mark_unlisted();
+        assert_eq!(told.next_step(20), NextStep::Run(Operation::Stop));
         let mut untold = leaving();
-        untold.next(10);
-        assert_eq!(untold.next(2_000_000_010), Next::Run(Operation::Stop));
+        untold.next_step(10);
+        assert_eq!(
+            untold.next_step(2_000_000_010),
+            NextStep::Run(Operation::Stop)
+        );
         let mut told_before = running();
-        told_before.unlisted();
+        told_before.mark_unlisted();
         told_before.assign(draining(TaskState::Shutdown, 0));
-        assert_eq!(told_before.next(10), Next::Run(Operation::Stop));
+        assert_eq!(told_before.next_step(10), NextStep::Run(Operation::Stop));
     }
 
     #[test]
     fn a_restarted_agent_gives_a_draining_task_no_more_time() {
         let mut before = leaving(1_000);
-        before.next(10);
+        before.next_step(10);
         let assignment = draining(TaskState::Shutdown, 1_000);
-        let mut machine = Machine::restored(assignment, before.status().clone(), false);
-        assert_eq!(machine.next(600), Next::Run(Operation::Inspect));
-        machine.finished(Outcome::Seen(Some(view(Phase::Running))), 600);
-        assert_eq!(machine.next(600), Next::At(1_010));
+        let mut machine = TaskMachine::from_stored(assignment, before.status().clone(), false);
+        assert_eq!(machine.next_step(600), NextStep::Run(Operation::Inspect));
+        machine.apply_outcome(Outcome::Seen(Some(view(Phase::Running))), 600);
+        assert_eq!(machine.next_step(600), NextStep::At(1_010));
     }
 
     #[test]
     fn what_never_served_or_is_not_well_does_not_drain() {
-        let mut prepared = Machine::assigned(draining(TaskState::Running, 1_000), false);
+        let mut prepared = TaskMachine::for_new_task(draining(TaskState::Running, 1_000), false);
         drive(
             &mut prepared,
             vec![
@@ -160,13 +163,13 @@ mod tests {
                 ),
             ],
         );
-        prepared.next(1);
+        prepared.next_step(1);
         prepared.assign(draining(TaskState::Shutdown, 1_000));
-        assert_eq!(prepared.next(10), Next::Run(Operation::Stop));
+        assert_eq!(prepared.next_step(10), NextStep::Run(Operation::Stop));
 
         let mut sick = running();
         sick.assign(draining(TaskState::Running, 1_000));
-        sick.touched();
+        sick.mark_touched();
         let seen = View {
             health: Health::Unhealthy,
             ..view(Phase::Running)
@@ -175,11 +178,11 @@ mod tests {
             &mut sick,
             vec![(Operation::Inspect, Outcome::Seen(Some(seen)))],
         );
-        assert_eq!(sick.next(1), Next::Run(Operation::Stop));
-        assert_eq!(leaving(0).next(10), Next::Run(Operation::Stop));
+        assert_eq!(sick.next_step(1), NextStep::Run(Operation::Stop));
+        assert_eq!(leaving(0).next_step(10), NextStep::Run(Operation::Stop));
         let mut forgotten = running();
         forgotten.assign(draining(TaskState::Running, 1_000));
         forgotten.remove();
-        assert_eq!(forgotten.next(10), Next::Run(Operation::Stop));
+        assert_eq!(forgotten.next_step(10), NextStep::Run(Operation::Stop));
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use skep_proto::v1::{Assignment, MountType, TaskState, TaskStatus};
 
-use super::{Container, GRACE_NS_DEFAULT, Machine};
+use super::{ContainerKnowledge, GRACE_NS_DEFAULT, TaskMachine};
 use crate::runtime::Phase;
 
 /// Status message while a fenced container stops.
@@ -13,14 +13,14 @@ const STOPPING: &str = "stopping: no response from a leader";
 
 /// State of a container that is fenced. It stays so.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Fenced {
+pub(super) struct FenceState {
     /// Upper limit of its stop grace period.
     pub(super) grace_ns: i64,
 }
 
-impl Fenced {
+impl FenceState {
     /// Restores the state after an agent's restart.
-    pub(super) fn restored(status: &TaskStatus) -> Option<Self> {
+    pub(super) fn from_status(status: &TaskStatus) -> Option<Self> {
         (status.message == STOPPING).then_some(Self { grace_ns: i64::MAX })
     }
 }
@@ -34,7 +34,7 @@ pub(super) fn needs_leader(assignment: &Assignment, status: &TaskStatus) -> bool
         && mounts.any(|mount| mount.r#type() == MountType::Volume && !mount.source.is_empty())
 }
 
-impl Machine {
+impl TaskMachine {
     /// Returns the container's stop grace period.
     pub fn grace_ns(&self) -> i64 {
         self.assignment
@@ -55,18 +55,19 @@ impl Machine {
     /// has been inspected, so that one that has exited by itself keeps its result.
     pub fn fence(&mut self, grace_ns: i64, now_ns: i64) {
         match &self.container {
-            Container::Unknown => {}
-            Container::Present(view) if view.phase == Phase::Exited && !self.starts_again => {}
+            ContainerKnowledge::Unknown => {}
+            ContainerKnowledge::Present(view)
+                if view.phase == Phase::Exited && !self.starts_again => {}
             _ => {
-                self.fenced = Some(Fenced { grace_ns });
+                self.fenced = Some(FenceState { grace_ns });
                 self.not_before_ns = 0;
-                self.say(STOPPING, now_ns);
+                self.set_message(STOPPING, now_ns);
             }
         }
     }
 
     /// Returns the final state, message and error of a task that was stopped by its fence.
-    pub(super) fn fenced_end(&self) -> (TaskState, &'static str, String) {
+    pub(super) fn fenced_outcome(&self) -> (TaskState, &'static str, String) {
         let after_ns = self.assignment.as_ref().map_or(0, |a| a.fence_after_ns);
         let error = format!(
             "fenced: its node had no response from a leader for {:?}, and stopped the task so \
@@ -83,7 +84,7 @@ mod tests {
 
     use super::super::tests::{assignment, drive, running, view};
     use super::*;
-    use crate::task::machine::{Next, Operation, Outcome};
+    use crate::task::machine::{NextStep, Operation, Outcome};
 
     fn guarded(desired: TaskState) -> Assignment {
         let mut assignment = assignment(desired);
@@ -97,8 +98,8 @@ mod tests {
         (Operation::Inspect, Outcome::Seen(Some(view(phase))))
     }
 
-    fn assert_fenced(machine: &mut Machine) {
-        assert_eq!(machine.next(9), Next::Idle);
+    fn assert_fenced(machine: &mut TaskMachine) {
+        assert_eq!(machine.next_step(9), NextStep::Idle);
         assert_eq!(machine.status().state(), TaskState::Failed);
         assert!(machine.status().error.contains("from a leader for 2s"));
     }
@@ -120,10 +121,10 @@ mod tests {
 
     #[test]
     fn a_task_that_has_not_started_never_does() {
-        let mut new = Machine::assigned(guarded(TaskState::Running), false);
+        let mut new = TaskMachine::for_new_task(guarded(TaskState::Running), false);
         new.fence(7, 1);
         assert_fenced(&mut new);
-        let mut prepared = Machine::assigned(guarded(TaskState::Ready), true);
+        let mut prepared = TaskMachine::for_new_task(guarded(TaskState::Ready), true);
         drive(&mut prepared, vec![seen(Phase::Created)]);
         prepared.fence(7, 1);
         prepared.assign(guarded(TaskState::Running));
@@ -139,12 +140,12 @@ mod tests {
             source: "data".to_owned(),
             ..Default::default()
         });
-        let mut machine = Machine::restored(stored.clone(), TaskStatus::default(), false);
+        let mut machine = TaskMachine::from_stored(stored.clone(), TaskStatus::default(), false);
         drive(&mut machine, vec![seen(Phase::Created)]);
-        assert_eq!(machine.next(2), Next::Idle);
+        assert_eq!(machine.next_step(2), NextStep::Idle);
 
         machine.assign(stored);
-        assert_eq!(machine.next(3), Next::Run(Operation::Start));
+        assert_eq!(machine.next_step(3), NextStep::Run(Operation::Start));
     }
 
     #[test]
@@ -152,19 +153,19 @@ mod tests {
         let mut before = running();
         before.fence(7, 1);
         let status = before.status().clone();
-        let mut machine = Machine::restored(guarded(TaskState::Running), status, false);
+        let mut machine = TaskMachine::from_stored(guarded(TaskState::Running), status, false);
         drive(&mut machine, vec![seen(Phase::Running)]);
-        assert_eq!(machine.next(2), Next::Run(Operation::Stop));
+        assert_eq!(machine.next_step(2), NextStep::Run(Operation::Stop));
     }
 
     #[test]
     fn a_container_that_had_finished_keeps_its_result() {
         let mut machine = running();
-        machine.touched();
+        machine.mark_touched();
         machine.fence(7, 1);
         drive(&mut machine, vec![seen(Phase::Exited)]);
         machine.fence(7, 2);
-        assert_eq!(machine.next(2), Next::Idle);
+        assert_eq!(machine.next_step(2), NextStep::Idle);
         assert_eq!(machine.status().state(), TaskState::Complete);
     }
 }

@@ -12,7 +12,7 @@ use skep_proto::v1::{
     TaskSpec, TaskState, TaskStatus,
 };
 
-use super::machine::Machine;
+use super::machine::TaskMachine;
 use crate::runtime::container_name;
 
 /// Running time after which the next end of a sidecar counts as its first one.
@@ -26,7 +26,7 @@ const KILLED: i32 = 137;
 
 /// A companion's place in its task, and how often it was started again.
 #[derive(Debug, Clone, Default)]
-pub struct Role {
+pub struct CompanionRole {
     name: String,
     kind: CompanionKind,
     /// Position among the companions of the spec.
@@ -42,9 +42,9 @@ pub struct Role {
     has_run: bool,
 }
 
-impl Role {
+impl CompanionRole {
     /// Returns the role with what the task's last status says of it.
-    pub fn restored(self, status: &TaskStatus) -> Self {
+    pub fn with_status(self, status: &TaskStatus) -> Self {
         let restarts = status.companion(&self.name).map_or(0, |c| c.restarts);
         Self {
             restarts,
@@ -55,7 +55,7 @@ impl Role {
 
     /// Returns the companion's own status by the task's last one, if it has ended: its container may
     /// be gone, and is not made again. The container of any other one tells how it is.
-    pub fn ended(&self, status: &TaskStatus) -> TaskStatus {
+    pub fn final_status(&self, status: &TaskStatus) -> TaskStatus {
         let own = status.companion(&self.name).cloned();
         let ended = own.filter(|own| own.state() > TaskState::Running);
         ended.map_or_else(TaskStatus::default, |own| TaskStatus {
@@ -78,7 +78,7 @@ impl Role {
     }
 
     /// Describes the container for messages: `init container prepare`.
-    fn title(&self) -> String {
+    fn display_name(&self) -> String {
         match self.kind {
             CompanionKind::Init => format!("init container {}", self.name),
             CompanionKind::Sidecar => format!("container {}", self.name),
@@ -87,22 +87,22 @@ impl Role {
 }
 
 /// Returns the companions of a task, each with its assignment as if it were a task of its own.
-pub fn members(task: &Assignment) -> Vec<(Role, Assignment)> {
+pub fn companion_assignments(task: &Assignment) -> Vec<(CompanionRole, Assignment)> {
     let spec = task.spec.iter();
     let companions = spec.flat_map(|spec| &spec.companions).enumerate();
     let member = |(position, companion): (usize, &Companion)| {
-        let role = Role {
+        let role = CompanionRole {
             name: companion.name.clone(),
             kind: companion.kind(),
             position,
-            ..Role::default()
+            ..CompanionRole::default()
         };
-        (role, assignment(task, companion))
+        (role, companion_assignment(task, companion))
     };
     companions.map(member).collect()
 }
 
-fn assignment(task: &Assignment, companion: &Companion) -> Assignment {
+fn companion_assignment(task: &Assignment, companion: &Companion) -> Assignment {
     let main = task.spec.clone().unwrap_or_default();
     let mut container = companion.container.clone().unwrap_or_default();
     let (networks, addresses) = match companion.kind() {
@@ -141,54 +141,54 @@ fn assignment(task: &Assignment, companion: &Companion) -> Assignment {
 
 /// Tells each container of a task whether it may start, has to end or starts again. `members` are
 /// in the order of the spec. Returns when the next sidecar starts again.
-pub fn conduct(
-    main: &mut Machine,
-    members: &mut [(&mut Machine, &mut Role)],
+pub fn coordinate(
+    main: &mut TaskMachine,
+    members: &mut [(&mut TaskMachine, &mut CompanionRole)],
     now_ns: i64,
 ) -> Option<i64> {
     if main.has_ended() {
         for (machine, _) in members {
-            machine.end_with(main);
+            machine.stop_with_main(main);
         }
         return None;
     }
     if main.is_before_start() && !main.is_unwanted() {
         let broken = members
             .iter()
-            .find(|(machine, role)| is_broken(machine, role));
+            .find(|(machine, role)| blocks_main(machine, role));
         if let Some((machine, role)) = broken {
             let status = machine.status().clone();
-            let title = role.title();
+            let title = role.display_name();
             let error = if status.error.is_empty() {
-String::new()
-} else {
-format!("{title}: {}", plain(&status.error))
-};
+                String::new()
+            } else {
+                format!("{title}: {}", strip_task_prefix(&status.error))
+            };
             let message = match status.message.as_str() {
                 NOT_STARTED => NOT_STARTED.to_owned(),
                 _ => format!("{title} ended"),
             };
-            main.give_up(status.state(), &message, error, now_ns);
+            main.abort_unstarted(status.state(), &message, error, now_ns);
             return None;
         }
     }
     let mut is_next = true;
     for (machine, _) in members.iter_mut().filter(|(_, role)| role.is_init()) {
-        machine.hold(!(is_next && main.is_before_start()));
+        machine.set_held(!(is_next && main.is_before_start()));
         is_next &= machine.status().state() == TaskState::Complete;
     }
     let mut states = members.iter().map(|(machine, _)| machine.status().state());
     let are_made = states.all(|state| state >= TaskState::Ready);
-    main.hold(!(is_next && are_made));
+    main.set_held(!(is_next && are_made));
     let mut wake: Option<i64> = None;
     for (machine, role) in members.iter_mut().filter(|(_, role)| !role.is_init()) {
-        machine.hold(!main.is_up());
+        machine.set_held(!main.is_up());
         if machine.status().state() == TaskState::Running {
             role.has_run = true;
             role.running_since_ns = machine.status().at_ns;
         }
         if main.is_up() && !main.is_unwanted() && machine.has_ended() {
-            let due = start_again(main, machine, role, now_ns);
+            let due = restart_sidecar(main, machine, role, now_ns);
             wake = wake.into_iter().chain(due).min();
         }
     }
@@ -196,14 +196,19 @@ format!("{title}: {}", plain(&status.error))
 }
 
 /// Whether a companion keeps the main container from starting.
-fn is_broken(machine: &Machine, role: &Role) -> bool {
+fn blocks_main(machine: &TaskMachine, role: &CompanionRole) -> bool {
     let state = machine.status().state();
     state > TaskState::Running && !(role.is_init() && state == TaskState::Complete)
 }
 
 /// Starts an ended sidecar again, at once the first time and then with growing delays, as the
 /// service's restart policy says. Returns when, if that is later.
-fn start_again(main: &Machine, machine: &mut Machine, role: &mut Role, now_ns: i64) -> Option<i64> {
+fn restart_sidecar(
+    main: &TaskMachine,
+    machine: &mut TaskMachine,
+    role: &mut CompanionRole,
+    now_ns: i64,
+) -> Option<i64> {
     let spec = main.assignment().and_then(|a| a.spec.as_ref());
     let policy = spec.and_then(|spec| spec.restart).unwrap_or_default();
     let status = machine.status();
@@ -250,9 +255,15 @@ fn start_again(main: &Machine, machine: &mut Machine, role: &mut Role, now_ns: i
 }
 
 /// Returns the status of a task from those of its containers.
-pub fn status(main: &Machine, members: &[(&Machine, &Role)]) -> TaskStatus {
+pub fn combined_status(
+    main: &TaskMachine,
+    members: &[(&TaskMachine, &CompanionRole)],
+) -> TaskStatus {
     let mut status = main.status().clone();
-    status.companions = members.iter().map(|(m, role)| of(m, role)).collect();
+    status.companions = members
+        .iter()
+        .map(|(m, role)| companion_status(m, role))
+        .collect();
     let all = || members.iter().map(|(m, role)| (m.status(), *role));
     match status.state() {
         // The task has ended once all its containers have.
@@ -268,10 +279,10 @@ pub fn status(main: &Machine, members: &[(&Machine, &Role)]) -> TaskStatus {
                 let container = status.container.as_ref();
                 let has_started = container.is_some_and(|c| c.exit_code.is_some());
                 status.set_state(if has_started {
-TaskState::Starting
-} else {
-TaskState::Ready
-});
+                    TaskState::Starting
+                } else {
+                    TaskState::Ready
+                });
             }
             status.error.clear();
             "stopping its other containers".clone_into(&mut status.message);
@@ -279,19 +290,23 @@ TaskState::Ready
         TaskState::Running => {
             if let Some((own, role)) = all().find(|(_, role)| !role.is_init() && !role.has_run) {
                 status.set_state(TaskState::Starting);
-                say(&mut status, format!("waiting for {}", role.title()), own);
+                set_companion_message(
+                    &mut status,
+                    format!("waiting for {}", role.display_name()),
+                    own,
+                );
             } else if let Some((own, role)) = all().find(|(own, role)| is_down(own, role)) {
-                say(&mut status, format!("{} ended", role.title()), own);
+                set_companion_message(&mut status, format!("{} ended", role.display_name()), own);
             }
         }
         TaskState::Ready => {
             let is_unmade = |own: &TaskStatus| own.state() < TaskState::Ready;
-            let is_busy = |own: &TaskStatus, role: &Role| {
+            let is_busy = |own: &TaskStatus, role: &CompanionRole| {
                 role.is_init() && own.state() >= TaskState::Starting && !is_done(own)
             };
             let mut all = all();
             if let Some((own, role)) = all.find(|(own, r)| is_unmade(own) || is_busy(own, r)) {
-                say(&mut status, role.title(), own);
+                set_companion_message(&mut status, role.display_name(), own);
             }
         }
         _ => {}
@@ -303,15 +318,15 @@ fn is_done(own: &TaskStatus) -> bool {
     own.state() == TaskState::Complete
 }
 
-fn is_down(own: &TaskStatus, role: &Role) -> bool {
+fn is_down(own: &TaskStatus, role: &CompanionRole) -> bool {
     !role.is_init() && own.state() > TaskState::Running
 }
 
 /// Has the task's message tell about one of its companions.
-fn say(status: &mut TaskStatus, about: String, own: &TaskStatus) {
+fn set_companion_message(status: &mut TaskStatus, about: String, own: &TaskStatus) {
     let what = match own.error.as_str() {
         "" => own.message.as_str(),
-        error => plain(error),
+        error => strip_task_prefix(error),
     };
     status.message = format!("{about}: {what}");
     // A task runs since its main container does, whatever becomes of the others.
@@ -321,11 +336,11 @@ fn say(status: &mut TaskStatus, about: String, own: &TaskStatus) {
 }
 
 /// Returns the error of a container without the word that it begins with as a task's.
-fn plain(error: &str) -> &str {
+fn strip_task_prefix(error: &str) -> &str {
     error.strip_prefix("task: ").unwrap_or(error)
 }
 
-fn of(machine: &Machine, role: &Role) -> CompanionStatus {
+fn companion_status(machine: &TaskMachine, role: &CompanionRole) -> CompanionStatus {
     let own = machine.status().clone();
     CompanionStatus {
         name: role.name.clone(),

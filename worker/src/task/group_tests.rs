@@ -4,7 +4,7 @@ use skep_proto::v1::{ContainerSpec, DnsConfig, NetworkAddress, RestartPolicy};
 
 use super::*;
 use crate::runtime::{Phase, RuntimeError, View};
-use crate::task::machine::{Next, Operation, Outcome};
+use crate::task::machine::{NextStep, Operation, Outcome};
 
 fn companion(name: &str, kind: CompanionKind) -> Companion {
     Companion {
@@ -43,8 +43,8 @@ fn task(companions: Vec<Companion>) -> Assignment {
 
 /// The containers of a task, with an engine that does what it is told.
 struct Group {
-    main: Machine,
-    members: Vec<(Machine, Role)>,
+    main: TaskMachine,
+    members: Vec<(TaskMachine, CompanionRole)>,
     /// Operations with the container of each; the main one has no name.
     done: Vec<(String, Operation)>,
     /// Containers that have ended, with their exit codes.
@@ -57,12 +57,12 @@ struct Group {
 impl Group {
     fn new(companions: Vec<Companion>) -> Self {
         let task = task(companions);
-        let members = members(&task).into_iter();
+        let members = companion_assignments(&task).into_iter();
         Self {
             members: members
-                .map(|(role, assignment)| (Machine::assigned(assignment, false), role))
+                .map(|(role, assignment)| (TaskMachine::for_new_task(assignment, false), role))
                 .collect(),
-            main: Machine::assigned(task, false),
+            main: TaskMachine::for_new_task(task, false),
             done: Vec::new(),
             ended: BTreeMap::new(),
             refused: "none".to_owned(),
@@ -70,7 +70,7 @@ impl Group {
         }
     }
 
-    fn machine(&mut self, name: &str) -> &mut Machine {
+    fn machine(&mut self, name: &str) -> &mut TaskMachine {
         let mut members = self.members.iter_mut();
         match members.find(|(_, role)| role.name == name) {
             Some((machine, _)) => machine,
@@ -80,12 +80,12 @@ impl Group {
 
     /// Lets every container take one step. Returns whether any did something.
     fn round(&mut self) -> bool {
-        let mut members: Vec<(&mut Machine, &mut Role)> = self
+        let mut members: Vec<(&mut TaskMachine, &mut CompanionRole)> = self
             .members
             .iter_mut()
             .map(|(machine, role)| (machine, role))
             .collect();
-        conduct(&mut self.main, &mut members, self.now_ns);
+        coordinate(&mut self.main, &mut members, self.now_ns);
         let names: Vec<String> = self.members.iter().map(|(_, r)| r.name.clone()).collect();
         let mut is_busy = false;
         for name in std::iter::once(String::new()).chain(names) {
@@ -93,7 +93,7 @@ impl Group {
             let ended = self.ended.get(&name).copied();
             let is_refused = self.refused == name;
             let machine = self.machine(&name);
-            let Next::Run(operation) = machine.next(now_ns) else {
+            let NextStep::Run(operation) = machine.next_step(now_ns) else {
                 continue;
             };
             let view = |phase, exit_code| View {
@@ -115,7 +115,7 @@ impl Group {
                 })),
                 _ => Outcome::Done,
             };
-            machine.finished(outcome, now_ns);
+            machine.apply_outcome(outcome, now_ns);
             match operation {
                 Operation::Start => drop(self.ended.remove(&name)),
                 Operation::Stop => drop(self.ended.insert(name.clone(), 143)),
@@ -141,8 +141,8 @@ impl Group {
         self.ended.insert(name.to_owned(), exit_code);
         let now_ns = self.now_ns;
         let machine = self.machine(name);
-        machine.touched();
-        assert_eq!(machine.next(now_ns), Next::Run(Operation::Inspect));
+        machine.mark_touched();
+        assert_eq!(machine.next_step(now_ns), NextStep::Run(Operation::Inspect));
         let view = View {
             id: name.into(),
             task_id: companions::reference("t", name),
@@ -150,13 +150,14 @@ impl Group {
             exit_code,
             ..View::default()
         };
-        machine.finished(Outcome::Seen(Some(view)), now_ns);
-        machine.next(now_ns);
+        machine.apply_outcome(Outcome::Seen(Some(view)), now_ns);
+        machine.next_step(now_ns);
     }
 
     fn status(&self) -> TaskStatus {
-        let members: Vec<(&Machine, &Role)> = self.members.iter().map(|(m, r)| (m, r)).collect();
-        status(&self.main, &members)
+        let members: Vec<(&TaskMachine, &CompanionRole)> =
+            self.members.iter().map(|(m, r)| (m, r)).collect();
+        combined_status(&self.main, &members)
     }
 
     fn started(&mut self) -> Vec<String> {
@@ -172,7 +173,7 @@ fn a_sidecar_joins_the_main_container_and_an_init_container_has_its_addresses() 
         companion("proxy", CompanionKind::Sidecar),
         companion("prepare", CompanionKind::Init),
     ]);
-    let all = members(&task);
+    let all = companion_assignments(&task);
     let of = |i: usize| {
         let assignment = &all[i].1;
         let spec = assignment.spec.clone().unwrap();
@@ -243,12 +244,12 @@ fn a_failed_init_container_fails_the_task_by_name() {
 fn an_image_that_is_missing_is_told_before_anything_runs() {
     let mut group = Group::new(vec![companion("proxy", CompanionKind::Sidecar)]);
     let machine = group.machine("proxy");
-    assert_eq!(machine.next(1), Next::Run(Operation::Create));
+    assert_eq!(machine.next_step(1), NextStep::Run(Operation::Create));
     let refused = RuntimeError::Refused("no such image: proxy".into());
-    machine.finished(Outcome::Failed(refused), 1);
-    machine.touched();
-    assert_eq!(machine.next(1), Next::Run(Operation::Inspect));
-    machine.finished(Outcome::Seen(None), 1);
+    machine.apply_outcome(Outcome::Failed(refused), 1);
+    machine.mark_touched();
+    assert_eq!(machine.next_step(1), NextStep::Run(Operation::Inspect));
+    machine.apply_outcome(Outcome::Seen(None), 1);
     group.settle();
     let status = group.status();
     assert_eq!(status.state(), TaskState::Rejected);
@@ -354,7 +355,7 @@ fn a_task_that_is_to_go_is_stopped_at_its_main_container_first() {
     let mut gone = group.main.assignment().cloned().unwrap();
     gone.set_desired(TaskState::Remove);
     gone.addresses.clear();
-    for (_, assignment) in members(&gone) {
+    for (_, assignment) in companion_assignments(&gone) {
         group.machine("proxy").assign(assignment);
     }
     group.main.assign(gone);

@@ -16,7 +16,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sets `last_line` of a container that failed without a cause known to the engine. Left empty
 /// if the logging driver does not support reading.
-pub async fn add<R: Runtime>(runtime: &R, view: &mut View) {
+pub async fn add_to_view<R: Runtime>(runtime: &R, view: &mut View) {
     let says_why = !view.error.is_empty() || view.oom_killed || view.with_engine;
     if view.phase != Phase::Exited || view.exit_code == 0 || says_why {
         return;
@@ -31,7 +31,7 @@ pub async fn add<R: Runtime>(runtime: &R, view: &mut View) {
         let mut lines = runtime.logs(&view.id, options).await.ok()?;
         let mut last = None;
         while let Some(Ok(line)) = lines.next().await {
-            last = shown(&line.data).or(last);
+            last = sanitise_line(&line.data).or(last);
         }
         last
     };
@@ -41,13 +41,13 @@ pub async fn add<R: Runtime>(runtime: &R, view: &mut View) {
 
 /// Returns a log line as plain text, truncated and without line breaks; `None` if nothing is
 /// left.
-fn shown(data: &[u8]) -> Option<String> {
+fn sanitise_line(data: &[u8]) -> Option<String> {
     // Keeps more than enough bytes for the characters that are shown.
     let data = data.get(..data.len().min(CHARS_MAX * 16)).unwrap_or(data);
     let text = String::from_utf8_lossy(data);
     // A carriage return restarts the line, so a terminal shows only the text after the last one.
     let text = text.trim_end().rsplit('\r').next().unwrap_or_default();
-    let plain = without_escapes(text);
+    let plain = strip_escapes(text);
     let words: Vec<&str> = plain.split_whitespace().collect();
     let line = words.join(" ");
     if line.is_empty() {
@@ -60,7 +60,7 @@ fn shown(data: &[u8]) -> Option<String> {
 }
 
 /// Removes terminal escape sequences, zero-width characters and text direction controls.
-fn without_escapes(text: &str) -> String {
+fn strip_escapes(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_line_is_plain_text_of_bounded_length() {
-        let line = |text: &str| shown(text.as_bytes());
+        let line = |text: &str| sanitise_line(text.as_bytes());
         let said = |text: &str| Some(text.to_owned());
         assert_eq!(
             line("fatal: no DATABASE_URL\n"),
@@ -107,7 +107,7 @@ mod tests {
             said("ab c")
         );
         assert_eq!(line("10 %\r20 %\rfailed"), said("failed"));
-        assert_eq!(shown(b"caf\xe9"), said("caf\u{fffd}"));
+        assert_eq!(sanitise_line(b"caf\xe9"), said("caf\u{fffd}"));
         for empty in ["", "\n", " \u{1b}[0m \r\n", "\u{1b}", "\u{1b}["] {
             assert_eq!(line(empty), None, "{empty:?}");
         }

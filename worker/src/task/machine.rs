@@ -9,8 +9,8 @@ use skep_proto::v1::{Assignment, TaskState, TaskStatus};
 
 use crate::runtime::{Created, Health, Phase, RuntimeError, View, container_name};
 
-use drain::Leaving;
-use fence::Fenced;
+use drain::DrainState;
+use fence::FenceState;
 use outage::Certainty;
 
 /// Stop grace period of a container whose spec sets none.
@@ -56,19 +56,19 @@ pub enum Outcome {
 
 /// Next step that a task's state machine asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
-    /// Run this operation, then call [`Machine::finished`].
+pub enum NextStep {
+    /// Run this operation, then call [`TaskMachine::apply_outcome`].
     Run(Operation),
     /// Wait until something changes.
     Idle,
-    /// Call [`Machine::next`] again at this time, Unix nanoseconds.
+    /// Call [`TaskMachine::next_step`] again at this time, Unix nanoseconds.
     At(i64),
     /// Drop the state machine: the container is gone and no leader needs the task's status.
     Forget,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-enum Container {
+enum ContainerKnowledge {
     /// The container must be inspected before anything else.
     Unknown,
     Absent,
@@ -77,7 +77,7 @@ enum Container {
 
 /// State machine of one task on this host.
 #[derive(Debug, Clone)]
-pub struct Machine {
+pub struct TaskMachine {
     task_id: String,
     /// Newest assignment; `None` for an orphaned container, whose task was not assigned.
     assignment: Option<Assignment>,
@@ -86,8 +86,8 @@ pub struct Machine {
     desired: TaskState,
     forget: bool,
     status: TaskStatus,
-    container: Container,
-    image: Image,
+    container: ContainerKnowledge,
+    image: ImageState,
     /// Whether a pull has to wait for the leader's registry credentials, which are not on disk.
     auth_withheld: bool,
     /// Whether the start has to wait for a leader's assignment; see [`fence::needs_leader`].
@@ -95,8 +95,8 @@ pub struct Machine {
     /// Reason why a container that still runs counts as failed.
     failure: Option<String>,
     /// Progress of connection draining before the stop signal.
-    leaving: Leaving,
-    fenced: Option<Fenced>,
+    leaving: DrainState,
+    fenced: Option<FenceState>,
     busy: Option<Operation>,
     /// Warnings from the container's creation, such as options that the engine does not support;
     /// reported once, when the task starts.
@@ -115,20 +115,20 @@ pub struct Machine {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Image {
+enum ImageState {
     Assumed,
     Missing,
     Pulled,
 }
 
-impl Machine {
+impl TaskMachine {
     /// Creates the state machine of a new task. `maybe_running`: the host may already have its
     /// container, so it is inspected first.
-    pub fn assigned(assignment: Assignment, maybe_running: bool) -> Self {
+    pub fn for_new_task(assignment: Assignment, maybe_running: bool) -> Self {
         let container = if maybe_running {
-            Container::Unknown
+            ContainerKnowledge::Unknown
         } else {
-            Container::Absent
+            ContainerKnowledge::Absent
         };
         Self {
             task_id: assignment.task_id.clone(),
@@ -138,11 +138,11 @@ impl Machine {
             forget: false,
             status: TaskStatus::default(),
             container,
-            image: Image::Assumed,
+            image: ImageState::Assumed,
             auth_withheld: false,
             needs_leader: false,
             failure: None,
-            leaving: Leaving::default(),
+            leaving: DrainState::default(),
             fenced: None,
             busy: None,
             notes: String::new(),
@@ -157,25 +157,25 @@ impl Machine {
     }
 
     /// Restores the state machine of a task read from disk, with its last status.
-    pub fn restored(assignment: Assignment, status: TaskStatus, auth_withheld: bool) -> Self {
+    pub fn from_stored(assignment: Assignment, status: TaskStatus, auth_withheld: bool) -> Self {
         Self {
-            leaving: Leaving::restored(&status),
-            fenced: Fenced::restored(&status),
+            leaving: DrainState::from_status(&status),
+            fenced: FenceState::from_status(&status),
             needs_leader: fence::needs_leader(&assignment, &status),
             status,
             auth_withheld,
-            ..Self::assigned(assignment, true)
+            ..Self::for_new_task(assignment, true)
         }
     }
 
     /// Creates the state machine of an orphaned container, which it stops and removes.
-    pub fn unassigned(task_id: String, container_id: String) -> Self {
+    pub fn for_orphan(task_id: String, container_id: String) -> Self {
         Self {
             assignment: None,
             reference: container_id,
             desired: TaskState::Remove,
             forget: true,
-            ..Self::assigned(
+            ..Self::for_new_task(
                 Assignment {
                     task_id,
                     ..Assignment::default()
@@ -198,7 +198,7 @@ impl Machine {
     /// Returns the container's id if it is known, otherwise its name.
     pub fn reference(&self) -> &str {
         match &self.container {
-            Container::Present(view) if !view.id.is_empty() => &view.id,
+            ContainerKnowledge::Present(view) if !view.id.is_empty() => &view.id,
             _ => &self.reference,
         }
     }
@@ -228,7 +228,7 @@ impl Machine {
             // The orphaned container has a task after all; its status is unknown.
             self.desired = TaskState::New;
             self.reference = container_name(&assignment);
-            self.container = Container::Unknown;
+            self.container = ContainerKnowledge::Unknown;
         }
         self.forget = false;
         (self.auth_withheld, self.needs_leader) = (false, false);
@@ -251,33 +251,33 @@ impl Machine {
     }
 
     /// Marks the container as changed, so that it is inspected again.
-    pub fn touched(&mut self) {
+    pub fn mark_touched(&mut self) {
         if self.busy.is_some() {
             self.stale = true;
         } else {
-            self.container = Container::Unknown;
+            self.container = ContainerKnowledge::Unknown;
         }
         self.not_before_ns = 0;
     }
 
     /// Compares the container with the list of all containers (`None`: not listed), and has it
     /// inspected again if they differ.
-    pub fn listed(&mut self, phase: Option<Phase>) {
+    pub fn on_listing(&mut self, phase: Option<Phase>) {
         if self.busy.is_some() {
             return;
         }
         let known = match &self.container {
-            Container::Unknown => return,
-            Container::Absent => None,
-            Container::Present(view) => Some(view.phase),
+            ContainerKnowledge::Unknown => return,
+            ContainerKnowledge::Absent => None,
+            ContainerKnowledge::Present(view) => Some(view.phase),
         };
         if known != phase {
-            self.container = Container::Unknown;
+            self.container = ContainerKnowledge::Unknown;
         }
     }
 
     /// Reports a pull's progress as the status message.
-    pub fn progress(&mut self, text: String, now_ns: i64) {
+    pub fn report_progress(&mut self, text: String, now_ns: i64) {
         if self.busy == Some(Operation::Pull) && self.status.message != text {
             self.status.message = text;
             self.status.at_ns = now_ns;
@@ -285,42 +285,42 @@ impl Machine {
     }
 
     /// Returns the next step. A returned operation counts as running until
-    /// [`Machine::finished`].
-    pub fn next(&mut self, now_ns: i64) -> Next {
+    /// [`TaskMachine::apply_outcome`].
+    pub fn next_step(&mut self, now_ns: i64) -> NextStep {
         if self.busy.is_some() || self.certainty == Certainty::Abandoned {
-            return Next::Idle;
+            return NextStep::Idle;
         }
         // A longer wait than the longest backoff means that the clock was set back.
         let wait_ns = self.not_before_ns.saturating_sub(now_ns);
         if (1..=RETRY_NS.1).contains(&wait_ns) {
-            return Next::At(self.not_before_ns);
+            return NextStep::At(self.not_before_ns);
         }
         self.advance(TaskState::Accepted, "accepted", now_ns);
         let next = match self.container.clone() {
-            Container::Unknown => Next::Run(Operation::Inspect),
-            Container::Absent => self.without_container(now_ns),
-            Container::Present(view) => self.with_container(&view, now_ns),
+            ContainerKnowledge::Unknown => NextStep::Run(Operation::Inspect),
+            ContainerKnowledge::Absent => self.step_without_container(now_ns),
+            ContainerKnowledge::Present(view) => self.step_with_container(&view, now_ns),
         };
-        if let Next::Run(operation) = next {
+        if let NextStep::Run(operation) = next {
             self.busy = Some(operation);
         }
         next
     }
 
-    /// Applies the result of the operation that [`Machine::next`] returned.
-    pub fn finished(&mut self, outcome: Outcome, now_ns: i64) {
+    /// Applies the result of the operation that [`TaskMachine::next_step`] returned.
+    pub fn apply_outcome(&mut self, outcome: Outcome, now_ns: i64) {
         let Some(operation) = self.busy.take() else {
             return;
         };
         match outcome {
-            Outcome::Failed(error) => self.failed(operation, error, now_ns),
-            Outcome::NoSpace(why) => self.give_back(why, now_ns),
-            Outcome::Interrupted => self.container = Container::Unknown,
-            Outcome::Seen(seen) => self.seen(seen, now_ns),
+            Outcome::Failed(error) => self.on_error(operation, error, now_ns),
+            Outcome::NoSpace(why) => self.release_unstarted(why, now_ns),
+            Outcome::Interrupted => self.container = ContainerKnowledge::Unknown,
+            Outcome::Seen(seen) => self.on_inspected(seen, now_ns),
             Outcome::Created(Created { id, notes }) => {
                 self.retries = 0;
                 self.notes = notes.join("; ");
-                self.container = Container::Present(View {
+                self.container = ContainerKnowledge::Present(View {
                     id,
                     task_id: self.task_id.clone(),
                     ..View::default()
@@ -330,27 +330,27 @@ impl Machine {
                 self.retries = 0;
                 self.starts_again &= operation != Operation::Start;
                 match operation {
-                    Operation::Pull => self.image = Image::Pulled,
-                    Operation::Remove => self.container = Container::Absent,
-                    _ => self.container = Container::Unknown,
+                    Operation::Pull => self.image = ImageState::Pulled,
+                    Operation::Remove => self.container = ContainerKnowledge::Absent,
+                    _ => self.container = ContainerKnowledge::Unknown,
                 }
             }
         }
-        if std::mem::take(&mut self.stale) && self.container != Container::Absent {
-            self.container = Container::Unknown;
+        if std::mem::take(&mut self.stale) && self.container != ContainerKnowledge::Absent {
+            self.container = ContainerKnowledge::Unknown;
         }
     }
 
-    fn seen(&mut self, seen: Option<View>, now_ns: i64) {
-        self.certainty.inspected();
+    fn on_inspected(&mut self, seen: Option<View>, now_ns: i64) {
+        self.certainty.mark_inspected();
         match seen {
             Some(view) if view.task_id == self.task_id => {
                 self.retries = 0;
-                self.container = Container::Present(view);
+                self.container = ContainerKnowledge::Present(view);
             }
             Some(_) => {
                 // Another container has the name, and must not be changed.
-                self.container = Container::Absent;
+                self.container = ContainerKnowledge::Absent;
                 let error = format!(
                     "container name {} is in use by a container that does not belong to this \
                      task: remove or rename it",
@@ -358,7 +358,7 @@ impl Machine {
                 );
                 self.end(TaskState::Rejected, "container name in use", error, now_ns);
             }
-            None => self.container = Container::Absent,
+            None => self.container = ContainerKnowledge::Absent,
         }
     }
 
@@ -375,20 +375,20 @@ impl Machine {
         self.forget || self.desired >= TaskState::Remove
     }
 
-    fn without_container(&mut self, now_ns: i64) -> Next {
+    fn step_without_container(&mut self, now_ns: i64) -> NextStep {
         if self.is_unwanted() {
             if !self.is_terminal() {
                 self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
             }
             return if self.forget {
-                Next::Forget
+                NextStep::Forget
             } else {
-                Next::Idle
+                NextStep::Idle
             };
         }
         let state = self.status.state();
         if self.is_terminal() {
-            return Next::Idle;
+            return NextStep::Idle;
         }
         if state >= TaskState::Starting {
             let error = format!(
@@ -396,62 +396,62 @@ impl Machine {
                 self.reference
             );
             self.end(TaskState::Failed, "container gone", error, now_ns);
-            return Next::Idle;
+            return NextStep::Idle;
         }
         self.advance(TaskState::Preparing, "preparing", now_ns);
         match self.image {
-            Image::Missing if self.auth_withheld => {
-                self.say(
+            ImageState::Missing if self.auth_withheld => {
+                self.set_message(
                     "waiting for a manager to send the registry credentials",
                     now_ns,
                 );
-                Next::Idle
+                NextStep::Idle
             }
-            Image::Missing => Next::Run(Operation::Pull),
-            Image::Assumed | Image::Pulled => Next::Run(Operation::Create),
+            ImageState::Missing => NextStep::Run(Operation::Pull),
+            ImageState::Assumed | ImageState::Pulled => NextStep::Run(Operation::Create),
         }
     }
 
-    fn with_container(&mut self, view: &View, now_ns: i64) -> Next {
+    fn step_with_container(&mut self, view: &View, now_ns: i64) -> NextStep {
         match view.phase {
             Phase::Exited if self.starts_again && !self.is_unwanted() => return self.start(now_ns),
             Phase::Exited => {
                 if !self.is_terminal() {
-                    self.conclude(view, now_ns);
+                    self.finish_from_exit(view, now_ns);
                 }
             }
-            Phase::Running => return self.with_running(view, now_ns),
+            Phase::Running => return self.step_running(view, now_ns),
             Phase::Created if self.is_terminal() => {}
             Phase::Created if self.is_unwanted() => {
                 self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
             }
             Phase::Created => {
-                self.note(view);
+                self.record_container(view);
                 self.advance(TaskState::Ready, "prepared", now_ns);
                 return self.start(now_ns);
             }
         }
         if self.is_removed() {
-            return Next::Run(Operation::Remove);
+            return NextStep::Run(Operation::Remove);
         }
-        Next::Idle
+        NextStep::Idle
     }
 
-    fn start(&mut self, now_ns: i64) -> Next {
+    fn start(&mut self, now_ns: i64) -> NextStep {
         if self.is_held || self.needs_leader || self.desired < TaskState::Running {
-            return Next::Idle;
+            return NextStep::Idle;
         }
         self.advance(TaskState::Starting, "starting", now_ns);
-        Next::Run(Operation::Start)
+        NextStep::Run(Operation::Start)
     }
 
-    fn with_running(&mut self, view: &View, now_ns: i64) -> Next {
-        self.note(view);
-        if let Some(until_ns) = self.drains_until(now_ns) {
-            return Next::At(until_ns);
+    fn step_running(&mut self, view: &View, now_ns: i64) -> NextStep {
+        self.record_container(view);
+        if let Some(until_ns) = self.drain_deadline(now_ns) {
+            return NextStep::At(until_ns);
         }
         if self.is_unwanted() || self.is_terminal() || self.failure.is_some() {
-            return Next::Run(Operation::Stop);
+            return NextStep::Run(Operation::Stop);
         }
         match view.health {
             Health::None | Health::Healthy => {
@@ -460,14 +460,14 @@ impl Machine {
                     notes => format!("started; {notes}"),
                 };
                 self.advance(TaskState::Running, &message, now_ns);
-                Next::Idle
+                NextStep::Idle
             }
             Health::Starting => {
                 self.advance(TaskState::Starting, "starting", now_ns);
                 if self.status.state() == TaskState::Starting {
-                    self.say("waiting for its health check to pass", now_ns);
+                    self.set_message("waiting for its health check to pass", now_ns);
                 }
-                Next::Idle
+                NextStep::Idle
             }
             Health::Unhealthy => {
                 let mut failure = "unhealthy container".to_owned();
@@ -475,16 +475,16 @@ impl Machine {
                     failure = format!("{failure}: {}", view.health_output);
                 }
                 self.advance(TaskState::Starting, "starting", now_ns);
-                self.say("stopping an unhealthy container", now_ns);
+                self.set_message("stopping an unhealthy container", now_ns);
                 self.failure = Some(failure);
-                Next::Run(Operation::Stop)
+                NextStep::Run(Operation::Stop)
             }
         }
     }
 
     /// Derives the final state and its error from an exited container.
-    fn conclude(&mut self, view: &View, now_ns: i64) {
-        self.note(view);
+    fn finish_from_exit(&mut self, view: &View, now_ns: i64) {
+        self.record_container(view);
         if let Some(container) = self.status.container.as_mut() {
             container.exit_code = Some(view.exit_code);
             container.oom_killed = view.oom_killed;
@@ -495,7 +495,7 @@ impl Machine {
             Some(failure) => Some(failure.clone()),
             None if view.oom_killed => Some("killed by the OOM killer".to_owned()),
             None if !view.error.is_empty() => Some(view.error.clone()),
-            None => self.printed(view),
+            None => self.last_log_line(view),
         };
         if self.failure.is_none() && self.is_unwanted() {
             self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
@@ -514,28 +514,30 @@ impl Machine {
         }
     }
 
-    fn failed(&mut self, operation: Operation, error: RuntimeError, now_ns: i64) {
+    fn on_error(&mut self, operation: Operation, error: RuntimeError, now_ns: i64) {
         match (operation, error) {
             (_, RuntimeError::Unavailable(why)) => {
-                self.container = Container::Unknown;
-                self.retry(&why, now_ns);
+                self.container = ContainerKnowledge::Unknown;
+                self.schedule_retry(&why, now_ns);
             }
-            (Operation::Create, RuntimeError::NoSuchImage(why)) if self.image == Image::Pulled => {
+            (Operation::Create, RuntimeError::NoSuchImage(why))
+                if self.image == ImageState::Pulled =>
+            {
                 self.end(TaskState::Rejected, "image missing", why, now_ns);
             }
-            (Operation::Create, RuntimeError::NoSuchImage(_)) => self.image = Image::Missing,
+            (Operation::Create, RuntimeError::NoSuchImage(_)) => self.image = ImageState::Missing,
             // The container is most likely our own, so it is inspected and adopted. Only the first
             // retry is without backoff.
             (Operation::Create, RuntimeError::Conflict(why)) => {
-                self.container = Container::Unknown;
+                self.container = ContainerKnowledge::Unknown;
                 if self.retries > 0 {
-                    self.retry(&why, now_ns);
+                    self.schedule_retry(&why, now_ns);
                 }
                 self.retries = self.retries.saturating_add(1);
             }
             (Operation::Create | Operation::Pull, error) => {
                 // The operation may have succeeded despite the error, so inspect the container.
-                self.container = Container::Unknown;
+                self.container = ContainerKnowledge::Unknown;
                 let what = if operation == Operation::Pull {
                     "failed to pull image"
                 } else {
@@ -544,23 +546,18 @@ impl Machine {
                 self.end(TaskState::Rejected, what, error.to_string(), now_ns);
             }
             (Operation::Start, RuntimeError::Refused(why)) => {
-                self.container = Container::Unknown;
-                self.end(
-                    TaskState::Failed,
-                    "failed to start container",
-                    why,
-                    now_ns,
-                );
+                self.container = ContainerKnowledge::Unknown;
+                self.end(TaskState::Failed, "failed to start container", why, now_ns);
             }
-            (_, RuntimeError::NotFound(_)) => self.container = Container::Unknown,
+            (_, RuntimeError::NotFound(_)) => self.container = ContainerKnowledge::Unknown,
             (_, error) => {
-                self.container = Container::Unknown;
-                self.retry(&error.to_string(), now_ns);
+                self.container = ContainerKnowledge::Unknown;
+                self.schedule_retry(&error.to_string(), now_ns);
             }
         }
     }
 
-    fn retry(&mut self, why: &str, now_ns: i64) {
+    fn schedule_retry(&mut self, why: &str, now_ns: i64) {
         let wait = RETRY_NS
             .0
             .checked_shl(self.retries.min(16))
@@ -569,7 +566,7 @@ impl Machine {
         self.retries = self.retries.saturating_add(1);
         self.not_before_ns = now_ns.saturating_add(wait);
         if !self.is_terminal() {
-            self.say(&format!("retrying: {why}"), now_ns);
+            self.set_message(&format!("retrying: {why}"), now_ns);
         }
     }
 }

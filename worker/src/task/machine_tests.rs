@@ -28,15 +28,15 @@ pub(super) fn view(phase: Phase) -> View {
 }
 
 /// Runs a state machine through a script of expected operations and their outcomes.
-pub(super) fn drive(machine: &mut Machine, script: Vec<(Operation, Outcome)>) {
+pub(super) fn drive(machine: &mut TaskMachine, script: Vec<(Operation, Outcome)>) {
     for (operation, outcome) in script {
-        assert_eq!(machine.next(1), Next::Run(operation));
-        machine.finished(outcome, 1);
+        assert_eq!(machine.next_step(1), NextStep::Run(operation));
+        machine.apply_outcome(outcome, 1);
     }
 }
 
-pub(super) fn running() -> Machine {
-    let mut machine = Machine::assigned(assignment(TaskState::Running), false);
+pub(super) fn running() -> TaskMachine {
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     drive(
         &mut machine,
         vec![
@@ -48,14 +48,14 @@ pub(super) fn running() -> Machine {
             ),
         ],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Running);
     machine
 }
 
 #[test]
 fn what_an_engine_does_without_is_told_with_the_start() {
-    let mut machine = Machine::assigned(assignment(TaskState::Running), false);
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     let created = Created {
         id: "c".into(),
         notes: vec!["no swap here".into(), "an old engine".into()],
@@ -71,7 +71,7 @@ fn what_an_engine_does_without_is_told_with_the_start() {
             ),
         ],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(
         machine.status().message,
         "started; no swap here; an old engine"
@@ -93,13 +93,13 @@ fn what_its_engine_stopped_has_neither_finished_nor_failed() {
     }
 }
 
-fn ended(machine: &mut Machine, seen: View) -> (TaskState, String) {
-    machine.touched();
+fn ended(machine: &mut TaskMachine, seen: View) -> (TaskState, String) {
+    machine.mark_touched();
     drive(
         machine,
         vec![(Operation::Inspect, Outcome::Seen(Some(seen)))],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     (machine.status().state(), machine.status().error.clone())
 }
 
@@ -138,12 +138,12 @@ fn an_end_is_told_in_words() {
 #[test]
 fn a_container_removed_by_hand_fails_its_task() {
     let mut machine = running();
-    machine.touched();
+    machine.mark_touched();
     drive(
         &mut machine,
         vec![(Operation::Inspect, Outcome::Seen(None))],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Failed);
     assert_eq!(
         machine.status().error,
@@ -153,22 +153,22 @@ fn a_container_removed_by_hand_fails_its_task() {
 
 #[test]
 fn a_prepared_task_waits_for_its_start() {
-    let mut machine = Machine::assigned(assignment(TaskState::Ready), false);
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Ready), false);
     drive(
         &mut machine,
         vec![(Operation::Create, Outcome::Created("c".into()))],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Ready);
     machine.assign(assignment(TaskState::Running));
-    assert_eq!(machine.next(1), Next::Run(Operation::Start));
+    assert_eq!(machine.next_step(1), NextStep::Run(Operation::Start));
     assert_eq!(machine.status().state(), TaskState::Starting);
 }
 
 #[test]
 fn a_missing_image_is_pulled_once_and_then_refused() {
     let missing = || Outcome::Failed(RuntimeError::NoSuchImage("No such image: x".into()));
-    let mut machine = Machine::assigned(assignment(TaskState::Running), false);
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     drive(
         &mut machine,
         vec![
@@ -177,7 +177,7 @@ fn a_missing_image_is_pulled_once_and_then_refused() {
             (Operation::Create, missing()),
         ],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Rejected);
     assert_eq!(machine.status().error, "No such image: x");
 }
@@ -185,7 +185,7 @@ fn a_missing_image_is_pulled_once_and_then_refused() {
 #[test]
 fn a_pull_without_its_credentials_waits_for_the_leader() {
     let mut machine =
-        Machine::restored(assignment(TaskState::Running), TaskStatus::default(), true);
+        TaskMachine::from_stored(assignment(TaskState::Running), TaskStatus::default(), true);
     drive(
         &mut machine,
         vec![
@@ -196,14 +196,14 @@ fn a_pull_without_its_credentials_waits_for_the_leader() {
             ),
         ],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     machine.assign(assignment(TaskState::Running));
-    assert_eq!(machine.next(1), Next::Run(Operation::Pull));
+    assert_eq!(machine.next_step(1), NextStep::Run(Operation::Pull));
 }
 
 #[test]
 fn a_pull_is_given_up_when_the_task_is_not_wanted() {
-    let mut machine = Machine::assigned(assignment(TaskState::Running), false);
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     drive(
         &mut machine,
         vec![(
@@ -211,28 +211,28 @@ fn a_pull_is_given_up_when_the_task_is_not_wanted() {
             Outcome::Failed(RuntimeError::NoSuchImage(String::new())),
         )],
     );
-    assert_eq!(machine.next(1), Next::Run(Operation::Pull));
+    assert_eq!(machine.next_step(1), NextStep::Run(Operation::Pull));
     assert!(!machine.wants_interrupt());
     machine.assign(assignment(TaskState::Shutdown));
     assert!(machine.wants_interrupt());
-    machine.finished(Outcome::Interrupted, 1);
+    machine.apply_outcome(Outcome::Interrupted, 1);
     drive(
         &mut machine,
         vec![(Operation::Inspect, Outcome::Seen(None))],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Shutdown);
 }
 
 #[test]
 fn a_start_error_fails_and_a_create_error_rejects() {
     let refused = || Outcome::Failed(RuntimeError::Refused("exec: no".into()));
-    let mut machine = Machine::assigned(assignment(TaskState::Running), false);
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     drive(&mut machine, vec![(Operation::Create, refused())]);
-    assert_eq!(machine.next(1), Next::Run(Operation::Inspect));
+    assert_eq!(machine.next_step(1), NextStep::Run(Operation::Inspect));
     assert_eq!(machine.status().state(), TaskState::Rejected);
 
-    let mut machine = Machine::assigned(assignment(TaskState::Running), false);
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     drive(
         &mut machine,
         vec![
@@ -246,7 +246,7 @@ fn a_start_error_fails_and_a_create_error_rejects() {
 
 #[test]
 fn an_engine_that_does_not_answer_is_waited_for() {
-    let mut machine = Machine::assigned(assignment(TaskState::Running), false);
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     drive(
         &mut machine,
         vec![(
@@ -254,11 +254,11 @@ fn an_engine_that_does_not_answer_is_waited_for() {
             Outcome::Failed(RuntimeError::Unavailable("the engine hangs".into())),
         )],
     );
-    assert!(matches!(machine.next(1), Next::At(at) if at > 1));
+    assert!(matches!(machine.next_step(1), NextStep::At(at) if at > 1));
     assert!(machine.status().message.contains("the engine hangs"));
     assert_eq!(machine.status().state(), TaskState::Preparing);
-    machine.touched();
-    assert_eq!(machine.next(1), Next::Run(Operation::Inspect));
+    machine.mark_touched();
+    assert_eq!(machine.next_step(1), NextStep::Run(Operation::Inspect));
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn with_a_health_check_it_runs_at_the_first_healthy_probe() {
         health_output: output.into(),
         ..view(Phase::Running)
     };
-    let mut machine = Machine::assigned(assignment(TaskState::Running), false);
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     let seen = Outcome::Seen(Some(with(Health::Starting, "")));
     drive(
         &mut machine,
@@ -278,15 +278,15 @@ fn with_a_health_check_it_runs_at_the_first_healthy_probe() {
             (Operation::Inspect, seen),
         ],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Starting);
-    machine.touched();
+    machine.mark_touched();
     let seen = Outcome::Seen(Some(with(Health::Healthy, "")));
     drive(&mut machine, vec![(Operation::Inspect, seen)]);
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Running);
 
-    machine.touched();
+    machine.mark_touched();
     let seen = Outcome::Seen(Some(with(Health::Unhealthy, "no route")));
     let exited = Outcome::Seen(Some(view(Phase::Exited)));
     drive(
@@ -297,7 +297,7 @@ fn with_a_health_check_it_runs_at_the_first_healthy_probe() {
             (Operation::Inspect, exited),
         ],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Failed);
     assert_eq!(
         machine.status().error,
@@ -310,12 +310,12 @@ fn an_older_generation_changes_nothing() {
     let mut machine = running();
     machine.assign(assignment(TaskState::Shutdown));
     machine.assign(assignment(TaskState::Running));
-    assert_eq!(machine.next(1), Next::Run(Operation::Stop));
+    assert_eq!(machine.next_step(1), NextStep::Run(Operation::Stop));
 }
 
 #[test]
 fn a_foreign_container_of_the_same_name_is_left_alone() {
-    let mut machine = Machine::assigned(assignment(TaskState::Running), true);
+    let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), true);
     let foreign = View {
         task_id: "other".into(),
         ..view(Phase::Running)
@@ -324,7 +324,7 @@ fn a_foreign_container_of_the_same_name_is_left_alone() {
         &mut machine,
         vec![(Operation::Inspect, Outcome::Seen(Some(foreign)))],
     );
-    assert_eq!(machine.next(1), Next::Idle);
+    assert_eq!(machine.next_step(1), NextStep::Idle);
     assert_eq!(machine.status().state(), TaskState::Rejected);
 }
 
@@ -340,7 +340,7 @@ fn a_task_that_is_removed_leaves_nothing_behind() {
             (Operation::Remove, Outcome::Done),
         ],
     );
-    assert_eq!(machine.next(1), Next::Forget);
+    assert_eq!(machine.next_step(1), NextStep::Forget);
 }
 
 /// Random event in the life of a task.
@@ -403,7 +403,7 @@ fn fates() -> impl Strategy<Value = Vec<Fate>> {
 
 /// Simulated host with one task's container and its state machine.
 struct Host {
-    machine: Machine,
+    machine: TaskMachine,
     container: Option<View>,
     now_ns: i64,
     forgotten: bool,
@@ -413,22 +413,22 @@ impl Host {
     fn step(&mut self, luck: Luck) -> bool {
         self.now_ns += 60_000_000_000;
         let before = self.machine.status().state();
-        let next = self.machine.next(self.now_ns);
+        let next = self.machine.next_step(self.now_ns);
         assert!(self.machine.status().state() >= before, "a state went back");
         match next {
-            Next::Forget => {
+            NextStep::Forget => {
                 assert!(self.container.is_none(), "forgot a container");
                 self.forgotten = true;
                 false
             }
-            Next::Run(operation) => {
+            NextStep::Run(operation) => {
                 let outcome = self.perform(operation, luck);
                 let before = self.machine.status().state();
-                self.machine.finished(outcome, self.now_ns);
+                self.machine.apply_outcome(outcome, self.now_ns);
                 assert!(self.machine.status().state() >= before, "a state went back");
                 true
             }
-            Next::Idle | Next::At(_) => false,
+            NextStep::Idle | NextStep::At(_) => false,
         }
     }
 
@@ -512,19 +512,19 @@ impl Host {
                     view.exit_code = code;
                 }
                 if told {
-                    self.machine.touched();
+                    self.machine.mark_touched();
                 }
             }
             Fate::Lose(told) => {
                 self.container = None;
                 if told {
-                    self.machine.touched();
+                    self.machine.mark_touched();
                 }
             }
-            Fate::Touched => self.machine.touched(),
+            Fate::Touched => self.machine.mark_touched(),
             Fate::Listed => self
                 .machine
-                .listed(self.container.as_ref().map(|c| c.phase)),
+                .on_listing(self.container.as_ref().map(|c| c.phase)),
             Fate::Sick => {
                 if let Some(view) = &mut self.container {
                     view.health = Health::Unhealthy;
@@ -533,7 +533,8 @@ impl Host {
             Fate::Restart => {
                 let assignment = self.machine.assignment().cloned().unwrap_or_default();
                 let forget = self.machine.forget;
-                self.machine = Machine::restored(assignment, self.machine.status().clone(), false);
+                self.machine =
+                    TaskMachine::from_stored(assignment, self.machine.status().clone(), false);
                 if forget {
                     // The full set of assignments in the next session repeats the removal.
                     self.machine.remove();
@@ -549,7 +550,7 @@ proptest! {
     #[test]
     fn whatever_happens_no_container_is_doubled_or_left(fates in fates()) {
         let mut host = Host {
-            machine: Machine::assigned(assignment(TaskState::Ready), false),
+            machine: TaskMachine::for_new_task(assignment(TaskState::Ready), false),
             container: None,
             now_ns: 0,
             forgotten: false,
@@ -566,7 +567,7 @@ proptest! {
             if host.forgotten {
                 break;
             }
-            host.machine.listed(host.container.as_ref().map(|c| c.phase));
+            host.machine.on_listing(host.container.as_ref().map(|c| c.phase));
             while host.step(Luck::Good) {
                 steps += 1;
                 prop_assert!(steps < 50, "it never comes to rest");

@@ -2,18 +2,18 @@
 
 use skep_proto::v1::{TaskState, TaskStatus};
 
-use super::{Container, Machine};
+use super::{ContainerKnowledge, TaskMachine};
 use crate::runtime::Phase;
 
-impl Machine {
+impl TaskMachine {
     /// Holds the start of a container that others come before, or lets it go on.
-    pub fn hold(&mut self, is_held: bool) {
+    pub fn set_held(&mut self, is_held: bool) {
         self.is_held = is_held;
     }
 
     /// Returns whether the container's process runs.
     pub fn is_up(&self) -> bool {
-        matches!(&self.container, Container::Present(view) if view.phase == Phase::Running)
+        matches!(&self.container, ContainerKnowledge::Present(view) if view.phase == Phase::Running)
     }
 
     /// Returns whether the container was running and healthy before it ended.
@@ -24,9 +24,9 @@ impl Machine {
     /// Returns whether the container is known not to have been started yet.
     pub fn is_before_start(&self) -> bool {
         let is_new = match &self.container {
-            Container::Unknown => false,
-            Container::Absent => true,
-            Container::Present(view) => view.phase == Phase::Created,
+            ContainerKnowledge::Unknown => false,
+            ContainerKnowledge::Absent => true,
+            ContainerKnowledge::Present(view) => view.phase == Phase::Created,
         };
         is_new && self.status.state() < TaskState::Starting
     }
@@ -40,19 +40,19 @@ impl Machine {
             ..TaskStatus::default()
         };
         self.failure = None;
-        self.container = Container::Unknown;
+        self.container = ContainerKnowledge::Unknown;
         self.not_before_ns = 0;
         self.starts_again = true;
     }
 
     /// Ends a task that never ran, because one of its companions cannot do its part.
-    pub fn give_up(&mut self, state: TaskState, message: &str, error: String, now_ns: i64) {
+    pub fn abort_unstarted(&mut self, state: TaskState, message: &str, error: String, now_ns: i64) {
         self.end(state, message, error, now_ns);
     }
 
     /// Stops a companion, and removes it if its task is to be removed: the main container has
     /// ended.
-    pub fn end_with(&mut self, main: &Self) {
+    pub fn stop_with_main(&mut self, main: &Self) {
         let desired = main.desired.max(TaskState::Shutdown);
         if desired > self.desired || main.forget != self.forget {
             self.not_before_ns = 0;

@@ -1,6 +1,6 @@
 //! Tasks on this host: a pure state machine per container (`machine`), the rules between the
-//! containers of one task (`group`), the newest status of each task for the leader ([`Board`]), and
-//! the event loop that runs the machines on a container runtime ([`Tasks`]).
+//! containers of one task (`group`), the newest status of each task for the leader ([`StatusBoard`]), and
+//! the event loop that runs the machines on a container runtime ([`TaskLoop`]).
 
 mod board;
 mod group;
@@ -11,6 +11,6 @@ mod perform;
 mod set;
 mod watch;
 
-pub use board::Board;
+pub use board::StatusBoard;
 pub use lease::Lease;
-pub use set::{Tasks, TasksHandle};
+pub use set::{TaskLoop, TasksHandle};

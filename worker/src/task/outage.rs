@@ -4,7 +4,7 @@
 use skep_proto::names::NOT_STARTED;
 use skep_proto::v1::TaskState;
 
-use super::{Container, Machine, WITH_ENGINE};
+use super::{ContainerKnowledge, TaskMachine, WITH_ENGINE};
 
 /// How far the status is known to match the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,38 +19,38 @@ pub(super) enum Certainty {
 impl Certainty {
     pub(super) fn new(maybe_running: bool) -> Self {
         if maybe_running {
-Self::Inherited
-} else {
-Self::Known
-}
+            Self::Inherited
+        } else {
+            Self::Known
+        }
     }
 
-    pub(super) fn inspected(&mut self) {
+    pub(super) fn mark_inspected(&mut self) {
         if *self == Self::Inherited {
             *self = Self::Known;
         }
     }
 }
 
-impl Machine {
+impl TaskMachine {
     /// Reports that the engine is unreachable, which delays the operation under way.
-    pub fn engine_away(&mut self, why: &str, now_ns: i64) {
+    pub fn on_engine_down(&mut self, why: &str, now_ns: i64) {
         if self.busy.is_some() && self.status.state() < TaskState::Running {
-            self.say(&format!("waiting: {why}"), now_ns);
+            self.set_message(&format!("waiting: {why}"), now_ns);
         }
         // An inspection comes before the start, because after a start without an answer nobody knows
         // whether the container runs.
         if self.status.state() < TaskState::Starting {
-            self.touched();
+            self.mark_touched();
         }
     }
 
     /// Has the container inspected again, because the engine answers.
-    pub fn engine_back(&mut self) {
+    pub fn on_engine_up(&mut self) {
         if self.certainty == Certainty::Abandoned {
             self.certainty = Certainty::Known;
         }
-        self.touched();
+        self.mark_touched();
     }
 
     /// Returns the id of the container and the pid of its process, if it was last seen running.
@@ -82,7 +82,7 @@ impl Machine {
             }
             self.end(TaskState::Shutdown, WITH_ENGINE, String::new(), now_ns);
         } else if self.status.state() < TaskState::Starting && self.certainty == Certainty::Known {
-            self.give_back(why.to_owned(), now_ns);
+            self.release_unstarted(why.to_owned(), now_ns);
         } else if has_data || self.status.state() == TaskState::Running {
             // It may run, or the engine may yet start it beside a replacement on the same volume.
             return;
@@ -90,13 +90,13 @@ impl Machine {
             let message = "abandoned: its engine is not responding";
             self.end(TaskState::Shutdown, message, why.to_owned(), now_ns);
         }
-        self.container = Container::Unknown;
+        self.container = ContainerKnowledge::Unknown;
         self.certainty = Certainty::Abandoned;
     }
 
     /// Ends a task that has not started, so that another node can take it.
-    pub(super) fn give_back(&mut self, why: String, now_ns: i64) {
-        self.container = Container::Unknown;
+    pub(super) fn release_unstarted(&mut self, why: String, now_ns: i64) {
+        self.container = ContainerKnowledge::Unknown;
         self.end(TaskState::Shutdown, NOT_STARTED, why, now_ns);
     }
 }
@@ -106,7 +106,7 @@ mod tests {
     use super::super::tests::{assignment, drive, running, view};
     use super::*;
     use crate::runtime::Phase;
-    use crate::task::machine::{Next, Operation, Outcome};
+    use crate::task::machine::{NextStep, Operation, Outcome};
 
     #[test]
     fn a_running_task_ends_only_if_its_process_is_gone() {
@@ -118,14 +118,14 @@ mod tests {
         machine.abandon(Some(false), "away", 2);
         assert_eq!(machine.status().state(), TaskState::Shutdown);
         assert_eq!(machine.status().message, WITH_ENGINE);
-        assert_eq!(machine.next(3), Next::Idle);
+        assert_eq!(machine.next_step(3), NextStep::Idle);
     }
 
     #[test]
     fn a_task_that_never_started_is_given_back() {
-        let new = || Machine::assigned(assignment(TaskState::Running), false);
+        let new = || TaskMachine::for_new_task(assignment(TaskState::Running), false);
         let mut hung = new();
-        assert_eq!(hung.next(1), Next::Run(Operation::Create));
+        assert_eq!(hung.next_step(1), NextStep::Run(Operation::Create));
         hung.abandon(None, "away", 2);
         assert!(hung.wants_interrupt());
         let mut full = new();
@@ -137,13 +137,13 @@ mod tests {
         }
     }
 
-    fn starting(fence_after_ns: i64) -> Machine {
+    fn starting(fence_after_ns: i64) -> TaskMachine {
         let mut assignment = assignment(TaskState::Running);
         assignment.fence_after_ns = fence_after_ns;
-        let mut machine = Machine::assigned(assignment, false);
+        let mut machine = TaskMachine::for_new_task(assignment, false);
         let created = Outcome::Created("c".into());
         drive(&mut machine, vec![(Operation::Create, created)]);
-        assert_eq!(machine.next(1), Next::Run(Operation::Start));
+        assert_eq!(machine.next_step(1), NextStep::Run(Operation::Start));
         machine.abandon(None, "away", 2);
         machine
     }
@@ -152,11 +152,11 @@ mod tests {
     fn a_start_that_the_engine_carries_out_late_is_undone() {
         let mut machine = starting(0);
         assert_eq!(machine.status().state(), TaskState::Shutdown);
-        machine.finished(Outcome::Interrupted, 2);
-        machine.engine_back();
+        machine.apply_outcome(Outcome::Interrupted, 2);
+        machine.on_engine_up();
         let seen = Outcome::Seen(Some(view(Phase::Running)));
         drive(&mut machine, vec![(Operation::Inspect, seen)]);
-        assert_eq!(machine.next(3), Next::Run(Operation::Stop));
+        assert_eq!(machine.next_step(3), NextStep::Run(Operation::Stop));
     }
 
     #[test]

@@ -66,15 +66,15 @@ async fn create<R: Runtime>(
     }
     let asked = assignment.clone();
     let place = move || {
-        let mut mounts = files.place(&asked)?;
+        let mut mounts = files.write_task_files(&asked)?;
         if let Some(text) = resolv_conf {
-            mounts.push(files.place_resolv_conf(&asked.task_id, &text)?);
+            mounts.push(files.write_resolv_conf(&asked.task_id, &text)?);
         }
         RuntimeResult::Ok(mounts)
     };
-    let mounts = host::spawn_blocking(place)
-        .await
-        .map_err(|e| RuntimeError::Unavailable(format!("failed to write secrets and configs: {e}")))??;
+    let mounts = host::spawn_blocking(place).await.map_err(|e| {
+        RuntimeError::Unavailable(format!("failed to write secrets and configs: {e}"))
+    })??;
     runtime.create(assignment, &mounts).await
 }
 

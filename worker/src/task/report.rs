@@ -3,11 +3,11 @@
 use skep_proto::companions;
 use skep_proto::v1::{ContainerStatus, TaskState};
 
-use super::Machine;
+use super::TaskMachine;
 use crate::runtime::{Health, Phase, View};
 
-impl Machine {
-    pub(super) fn note(&mut self, view: &View) {
+impl TaskMachine {
+    pub(super) fn record_container(&mut self, view: &View) {
         if self.is_terminal() {
             return;
         }
@@ -30,7 +30,7 @@ impl Machine {
     }
 
     /// Returns the last log line of a failed container, with the command that shows the others.
-    pub(super) fn printed(&self, view: &View) -> Option<String> {
+    pub(super) fn last_log_line(&self, view: &View) -> Option<String> {
         let assignment = self.assignment.as_ref()?;
         let (_, companion) = companions::split(&assignment.task_id);
         let service = companions::reference(&assignment.service_name, companion);
@@ -53,7 +53,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn say(&mut self, message: &str, now_ns: i64) {
+    pub(super) fn set_message(&mut self, message: &str, now_ns: i64) {
         if self.status.message != message {
             self.status.message = message.to_owned();
             self.status.at_ns = now_ns;
@@ -67,7 +67,7 @@ impl Machine {
             return;
         }
         let (state, message, error) = match state {
-            TaskState::Shutdown if self.fenced.is_some() => self.fenced_end(),
+            TaskState::Shutdown if self.fenced.is_some() => self.fenced_outcome(),
             _ => (state, message, error),
         };
         self.starts_again = false;
@@ -83,12 +83,12 @@ impl Machine {
 mod tests {
     use super::super::tests::{drive, running, view};
     use super::*;
-    use crate::task::machine::{Next, Operation, Outcome};
+    use crate::task::machine::{NextStep, Operation, Outcome};
 
     #[test]
     fn a_bad_end_has_the_last_line_and_says_where_the_others_are() {
         let mut machine = running();
-        machine.touched();
+        machine.mark_touched();
         let exited = View {
             exit_code: 1,
             last_line: "no DATABASE_URL".into(),
@@ -96,7 +96,7 @@ mod tests {
         };
         let seen = Outcome::Seen(Some(exited));
         drive(&mut machine, vec![(Operation::Inspect, seen)]);
-        assert_eq!(machine.next(1), Next::Idle);
+        assert_eq!(machine.next_step(1), NextStep::Idle);
         assert_eq!(
             machine.status().error,
             "task: non-zero exit (1): no DATABASE_URL (skep service logs web)"

@@ -14,17 +14,17 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::fence::Fence;
-use super::board::Board;
-use super::group::Role;
+use super::board::StatusBoard;
+use super::group::CompanionRole;
 use super::last_line;
 use super::lease::Lease;
-use super::machine::{Machine, Next, Operation, Outcome};
+use super::machine::{NextStep, Operation, Outcome, TaskMachine};
 use super::perform::perform;
 use crate::clock::now_ns;
 use crate::disk;
 use crate::files::Files;
 use crate::runtime::{Event, Listed, Result as RuntimeResult, Runtime};
-use crate::store::{Store, Stored};
+use crate::store::{Store, StoredTask};
 
 /// Capacity of the input queue; senders wait when it is full.
 const INPUTS_MAX: usize = 1024;
@@ -64,7 +64,7 @@ impl TasksHandle {
 
     /// Records that no host sends these tasks new connections. `false` if the event loop has
     /// ended.
-    pub async fn unlisted(&self, task_ids: Vec<String>) -> bool {
+    pub async fn mark_unlisted(&self, task_ids: Vec<String>) -> bool {
         self.0.send(Input::Unlisted(task_ids)).await.is_ok()
     }
 
@@ -85,26 +85,26 @@ impl TasksHandle {
 }
 
 struct Entry {
-    machine: Machine,
+    machine: TaskMachine,
     /// Of companions only, whose entries have the id `TASK/NAME`.
-    role: Option<Role>,
+    role: Option<CompanionRole>,
     running: Option<AbortHandle>,
     /// Cancelled once the task is to stop.
     unwanted: CancellationToken,
 }
 
-type Finished = (String, Outcome);
+type OperationResult = (String, Outcome);
 
-/// Event loop of a host's tasks, driven by [`Tasks::run`].
-pub struct Tasks<R> {
+/// Event loop of a host's tasks, driven by [`TaskLoop::run`].
+pub struct TaskLoop<R> {
     runtime: Arc<R>,
-    board: Arc<Board>,
+    board: Arc<StatusBoard>,
     store: Arc<Store>,
     files: Arc<Files>,
     inputs: mpsc::Receiver<Input>,
     handle: mpsc::Sender<Input>,
     entries: BTreeMap<String, Entry>,
-    operations: JoinSet<Finished>,
+    operations: JoinSet<OperationResult>,
     lists: JoinSet<RuntimeResult<Vec<Listed>>>,
     engine_error: Arc<watch::Sender<String>>,
     /// End of the grace period of an engine that fails; `None` while it works.
@@ -121,15 +121,15 @@ pub struct Tasks<R> {
     fence: Fence,
 }
 
-impl<R: Runtime> Tasks<R> {
+impl<R: Runtime> TaskLoop<R> {
     /// Creates the event loop with the tasks restored from disk.
     pub fn new(
         runtime: Arc<R>,
-        board: Arc<Board>,
+        board: Arc<StatusBoard>,
         store: Arc<Store>,
         files: Arc<Files>,
         lease: Arc<Lease>,
-        restored: Vec<Stored>,
+        restored: Vec<StoredTask>,
         reconcile_interval: Duration,
     ) -> (Self, TasksHandle, watch::Receiver<String>) {
         let (handle, inputs) = mpsc::channel(INPUTS_MAX);
@@ -159,7 +159,7 @@ impl<R: Runtime> Tasks<R> {
             let status = stored.status.unwrap_or_default();
             let task_id = assignment.task_id.clone();
             tasks.restore_companions(&assignment, &status, stored.auth_withheld);
-            let machine = Machine::restored(assignment, status, stored.auth_withheld);
+            let machine = TaskMachine::from_stored(assignment, status, stored.auth_withheld);
             tasks.insert(task_id.clone(), machine);
             tasks.publish(&task_id);
         }
@@ -194,16 +194,16 @@ impl<R: Runtime> Tasks<R> {
             };
             let touched: Vec<String> = tokio::select! {
                 input = self.inputs.recv() => match input {
-                    Some(input) => self.input(input),
+                    Some(input) => self.handle_input(input),
                     None => return,
                 },
-                Some(finished) = self.operations.join_next() => self.finished(finished),
+                Some(finished) = self.operations.join_next() => self.on_operation_done(finished),
                 Some(listed) = self.lists.join_next() => match listed {
-                    Ok(listed) => self.listed(listed),
+                    Ok(listed) => self.apply_listing(listed),
                     Err(_) => Vec::new(),
                 },
                 _ = reconcile.tick() => {
-                    self.look();
+                    self.start_listing();
                     Vec::new()
                 }
                 _ = lease.tick(), if self.fence.is_needed() => self.check_lease(),
@@ -216,11 +216,11 @@ impl<R: Runtime> Tasks<R> {
                 }
             };
             wake = earliest(wake, self.step_all(&touched));
-            self.left();
+            self.check_leave_done();
         }
     }
 
-    fn insert(&mut self, task_id: String, machine: Machine) {
+    fn insert(&mut self, task_id: String, machine: TaskMachine) {
         let entry = Entry {
             machine,
             role: None,
@@ -230,12 +230,12 @@ impl<R: Runtime> Tasks<R> {
         self.entries.insert(task_id, entry);
     }
 
-    fn input(&mut self, input: Input) -> Vec<String> {
+    fn handle_input(&mut self, input: Input) -> Vec<String> {
         match input {
-            Input::Assigned(change, kept) => self.assigned(change, &kept),
+            Input::Assigned(change, kept) => self.apply_assignments(change, &kept),
             Input::Event(Event::Touched(task_id)) => {
                 if let Some(entry) = self.entries.get_mut(&task_id) {
-                    entry.machine.touched();
+                    entry.machine.mark_touched();
                 }
                 vec![task_id]
             }
@@ -245,7 +245,9 @@ impl<R: Runtime> Tasks<R> {
                 exit_code,
             }) => {
                 if let Some(entry) = self.entries.get_mut(&task_id) {
-                    entry.machine.died(&container_id, exit_code, now_ns());
+                    entry
+                        .machine
+                        .on_process_exit(&container_id, exit_code, now_ns());
                 }
                 vec![task_id]
             }
@@ -254,27 +256,27 @@ impl<R: Runtime> Tasks<R> {
                     tracing::warn!(%error, "Docker Engine is not available");
                 }
                 for entry in self.entries.values_mut() {
-                    entry.machine.engine_away(&error, now_ns());
+                    entry.machine.on_engine_down(&error, now_ns());
                 }
-                self.engine_failed(error, outage::GRACE);
+                self.on_engine_down(error, outage::GRACE);
                 self.entries.keys().cloned().collect()
             }
             Input::Engine(None) => {
-                self.engine_back();
-                self.look();
+                self.on_engine_up();
+                self.start_listing();
                 self.entries.keys().cloned().collect()
             }
             Input::Unlisted(task_ids) => {
                 for task_id in &task_ids {
                     if let Some(entry) = self.entries.get_mut(task_id) {
-                        entry.machine.unlisted();
+                        entry.machine.mark_unlisted();
                     }
                 }
                 task_ids
             }
             Input::Progress(task_id, text) => {
                 if let Some(entry) = self.entries.get_mut(&task_id) {
-                    entry.machine.progress(text, now_ns());
+                    entry.machine.report_progress(text, now_ns());
                 }
                 vec![task_id]
             }
@@ -287,7 +289,7 @@ impl<R: Runtime> Tasks<R> {
             Input::Leave(sender) => {
                 self.leaving = Some(sender);
                 self.complete = true;
-                self.look();
+                self.start_listing();
                 for entry in self.entries.values_mut() {
                     entry.machine.remove();
                 }
@@ -296,7 +298,7 @@ impl<R: Runtime> Tasks<R> {
         }
     }
 
-    fn assigned(&mut self, change: Assignments, kept: &[String]) -> Vec<String> {
+    fn apply_assignments(&mut self, change: Assignments, kept: &[String]) -> Vec<String> {
         if self.leaving.is_some() {
             return Vec::new();
         }
@@ -304,7 +306,7 @@ impl<R: Runtime> Tasks<R> {
         if change.full {
             let named: BTreeSet<&str> = change.put.iter().map(|a| a.task_id.as_str()).collect();
             let unnamed = |id: &&String| !named.contains(id.as_str()) && !kept.contains(id);
-            touched.extend(self.tasks().filter(unnamed).cloned());
+            touched.extend(self.task_ids().filter(unnamed).cloned());
             for entry in self.entries.values_mut() {
                 entry.machine.reset_generation();
             }
@@ -321,7 +323,7 @@ impl<R: Runtime> Tasks<R> {
             {
                 // The service was removed, but its spec still says how its containers are stopped.
                 assignment.spec = entry.machine.assignment().and_then(|a| a.spec.clone());
-                entry.machine.unlisted();
+                entry.machine.mark_unlisted();
             }
             // After the loss of its disk, this host may have containers of newly assigned tasks.
             let maybe_running = change.full && !self.complete;
@@ -329,7 +331,7 @@ impl<R: Runtime> Tasks<R> {
             match self.entries.get_mut(&task_id) {
                 Some(entry) => entry.machine.assign(assignment),
                 None => {
-                    let machine = Machine::assigned(assignment, maybe_running);
+                    let machine = TaskMachine::for_new_task(assignment, maybe_running);
                     self.insert(task_id.clone(), machine);
                 }
             }
@@ -337,29 +339,29 @@ impl<R: Runtime> Tasks<R> {
         }
         if change.full && !self.complete {
             self.complete = true;
-            self.look();
+            self.start_listing();
         }
         touched
     }
 
     /// Lists the host's containers, unless a listing is already running.
-    fn look(&mut self) {
+    fn start_listing(&mut self) {
         if self.lists.is_empty() {
             let runtime = self.runtime.clone();
             self.lists.spawn(async move { runtime.list().await });
         }
     }
 
-    fn listed(&mut self, listed: RuntimeResult<Vec<Listed>>) -> Vec<String> {
+    fn apply_listing(&mut self, listed: RuntimeResult<Vec<Listed>>) -> Vec<String> {
         let listed = match listed {
             Ok(listed) => listed,
             Err(error) => {
-                self.engine_failed(error.to_string(), outage::BUSY_GRACE);
+                self.on_engine_down(error.to_string(), outage::BUSY_GRACE);
                 return Vec::new();
             }
         };
         if self.give_up_at.is_some() {
-            self.engine_back();
+            self.on_engine_up();
         }
         let mut phases = BTreeMap::new();
         for container in listed {
@@ -368,19 +370,23 @@ impl<R: Runtime> Tasks<R> {
                     continue;
                 }
                 tracing::info!(task = %container.task_id, "removing a container without a task");
-                let machine = Machine::unassigned(container.task_id.clone(), container.id.clone());
+                let machine =
+                    TaskMachine::for_orphan(container.task_id.clone(), container.id.clone());
                 self.insert(container.task_id.clone(), machine);
             }
             phases.insert(container.task_id, container.phase);
         }
         for (task_id, entry) in &mut self.entries {
-            entry.machine.listed(phases.get(task_id).copied());
+            entry.machine.on_listing(phases.get(task_id).copied());
         }
         self.swept = self.leaving.is_some();
         self.entries.keys().cloned().collect()
     }
 
-    fn finished(&mut self, finished: Result<Finished, tokio::task::JoinError>) -> Vec<String> {
+    fn on_operation_done(
+        &mut self,
+        finished: Result<OperationResult, tokio::task::JoinError>,
+    ) -> Vec<String> {
         // The operation panicked or was aborted, so its state machine inspects the container again.
         let (task_id, outcome) = match finished {
             Ok(finished) => finished,
@@ -392,7 +398,7 @@ impl<R: Runtime> Tasks<R> {
                     return Vec::new();
                 };
                 entry.running = None;
-                entry.machine.finished(Outcome::Interrupted, now_ns());
+                entry.machine.apply_outcome(Outcome::Interrupted, now_ns());
                 return self.entries.keys().cloned().collect();
             }
         };
@@ -401,7 +407,7 @@ impl<R: Runtime> Tasks<R> {
         }
         if let Some(entry) = self.entries.get_mut(&task_id) {
             entry.running = None;
-            entry.machine.finished(outcome, now_ns());
+            entry.machine.apply_outcome(outcome, now_ns());
         }
         vec![task_id]
     }
@@ -416,7 +422,7 @@ impl<R: Runtime> Tasks<R> {
     }
 
     fn step_one(&mut self, task_id: &str) -> Option<i64> {
-        self.guard(task_id);
+        self.fence_if_lapsed(task_id);
         let entry = self.entries.get_mut(task_id)?;
         if entry.machine.wants_interrupt()
             && let Some(running) = &entry.running
@@ -427,7 +433,7 @@ impl<R: Runtime> Tasks<R> {
             entry.unwanted.cancel();
         }
         let unwanted = entry.unwanted.clone();
-        let next = entry.machine.next(now_ns());
+        let next = entry.machine.next_step(now_ns());
         let machine = entry.machine.clone();
         let holds = machine.still_has_ports();
         self.ports_held.send_if_modified(|held| {
@@ -438,26 +444,26 @@ impl<R: Runtime> Tasks<R> {
             }
         });
         self.publish(task_id);
-        if machine.has_ended() && !self.may_go_on(task_id) {
+        if machine.has_ended() && !self.may_restart(task_id) {
             self.files.release(task_id);
         }
         match next {
-            Next::Idle => None,
-            Next::At(at_ns) => Some(at_ns),
+            NextStep::Idle => None,
+            NextStep::At(at_ns) => Some(at_ns),
             // Its companions go first.
-            Next::Forget if self.companions_of(task_id).next().is_some() => None,
-            Next::Forget => {
+            NextStep::Forget if self.companions_of(task_id).next().is_some() => None,
+            NextStep::Forget => {
                 // The state of a companion is stored with its task's.
                 let is_main = companions::split(task_id).1.is_empty();
                 self.entries.remove(task_id);
-                self.board.forget(task_id);
+                self.board.remove(task_id);
                 self.files.release(task_id);
                 if is_main {
-                    self.store.forget(task_id);
+                    self.store.remove_task(task_id);
                 }
                 None
             }
-            Next::Run(operation) => {
+            NextStep::Run(operation) => {
                 let running = self.spawn(task_id.to_owned(), &machine, operation, unwanted);
                 if let Some(entry) = self.entries.get_mut(task_id) {
                     entry.running = Some(running);
@@ -473,22 +479,22 @@ impl<R: Runtime> Tasks<R> {
         };
         if role.is_some() {
             let state = machine.status().state();
-            self.board.place(id, state, machine.reference());
+            self.board.set_companion(id, state, machine.reference());
         } else if let Some(assignment) = machine.assignment() {
-            let status = self.status(id, machine);
+            let status = self.combined_status(id, machine);
             // While this host leaves, its tasks' ends are not reported, because the leader would
             // assign it replacements.
             if self.leaving.is_none() {
                 self.board.publish(id, &status, machine.reference());
             }
-            self.store.put(assignment, &status);
+            self.store.put_task(assignment, &status);
         }
     }
 
     fn spawn(
         &mut self,
         task_id: String,
-        machine: &Machine,
+        machine: &TaskMachine,
         operation: Operation,
         unwanted: CancellationToken,
     ) -> AbortHandle {
@@ -500,7 +506,7 @@ impl<R: Runtime> Tasks<R> {
         let files = self.files.clone();
         let may_fail = machine.may_fail();
         let is_main = companions::split(&task_id).1.is_empty();
-        let wants_ports = operation == Operation::Start && machine.publishes();
+        let wants_ports = operation == Operation::Start && machine.has_host_ports();
         let mut ports_held = self.ports_held.subscribe();
         self.operations.spawn(async move {
             if wants_ports {
@@ -524,8 +530,8 @@ impl<R: Runtime> Tasks<R> {
                 operation,
                 Operation::Pull | Operation::Create | Operation::Start
             ) && let Outcome::Failed(error) = &outcome
-                && disk::is_no_space(error)
-                && disk::is_scarce(runtime.free_bytes().await)
+                && disk::is_out_of_space(error)
+                && disk::is_low_on_space(runtime.free_bytes().await)
             {
                 outcome = Outcome::NoSpace(error.to_string());
             }
@@ -534,13 +540,13 @@ impl<R: Runtime> Tasks<R> {
                 let _ = unwanted.run_until_cancelled(listens).await;
             }
             if may_fail && let Outcome::Seen(Some(view)) = &mut outcome {
-                last_line::add(runtime.as_ref(), view).await;
+                last_line::add_to_view(runtime.as_ref(), view).await;
             }
             (task_id, outcome)
         })
     }
 
-    fn left(&mut self) {
+    fn check_leave_done(&mut self) {
         if self.entries.is_empty()
             && self.swept
             && let Some(sender) = self.leaving.take()

@@ -8,7 +8,7 @@ use skep_proto::companions;
 use skep_proto::host;
 use tokio::task::JoinHandle;
 
-use super::Tasks;
+use super::TaskLoop;
 use crate::clock::now_ns;
 use crate::runtime::Runtime;
 use crate::task::Lease;
@@ -39,9 +39,9 @@ impl Fence {
     }
 }
 
-impl<R: Runtime> Tasks<R> {
+impl<R: Runtime> TaskLoop<R> {
     /// Fences the container if the lease has lapsed for it. Called before each of its steps.
-    pub(super) fn guard(&mut self, id: &str) {
+    pub(super) fn fence_if_lapsed(&mut self, id: &str) {
         let Some(after_ns) = self.fence_after_ns(id) else {
             return;
         };

@@ -4,15 +4,15 @@
 use skep_proto::companions;
 use skep_proto::v1::{Assignment, TaskState, TaskStatus};
 
-use super::{Entry, Tasks, earliest};
+use super::{Entry, TaskLoop, earliest};
 use crate::clock::now_ns;
 use crate::runtime::Runtime;
-use crate::task::group::{self, Role};
-use crate::task::machine::Machine;
+use crate::task::group::{self, CompanionRole};
+use crate::task::machine::TaskMachine;
 
-impl<R: Runtime> Tasks<R> {
+impl<R: Runtime> TaskLoop<R> {
     /// Returns the ids of all tasks, without those of their companions.
-    pub(super) fn tasks(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn task_ids(&self) -> impl Iterator<Item = &String> {
         let is_task = |id: &&String| {
             let (task_id, companion) = companions::split(id);
             // An orphaned container of a companion is removed like a task.
@@ -30,14 +30,18 @@ impl<R: Runtime> Tasks<R> {
 
     /// Adds the companions of a new task, or applies their changed assignments.
     pub(super) fn assign_companions(&mut self, task: &Assignment, maybe_running: bool) {
-        for (role, assignment) in group::members(task) {
+        for (role, assignment) in group::companion_assignments(task) {
             let id = assignment.task_id.clone();
             match self.entries.get_mut(&id) {
                 Some(entry) => {
                     entry.machine.assign(assignment);
                     entry.role.get_or_insert(role);
                 }
-                None => self.add(role, id, Machine::assigned(assignment, maybe_running)),
+                None => self.add_companion(
+                    role,
+                    id,
+                    TaskMachine::for_new_task(assignment, maybe_running),
+                ),
             }
         }
     }
@@ -49,14 +53,15 @@ impl<R: Runtime> Tasks<R> {
         status: &TaskStatus,
         auth_withheld: bool,
     ) {
-        for (role, assignment) in group::members(task) {
+        for (role, assignment) in group::companion_assignments(task) {
             let id = assignment.task_id.clone();
-            let machine = Machine::restored(assignment, role.ended(status), auth_withheld);
-            self.add(role.restored(status), id, machine);
+            let machine =
+                TaskMachine::from_stored(assignment, role.final_status(status), auth_withheld);
+            self.add_companion(role.with_status(status), id, machine);
         }
     }
 
-    fn add(&mut self, role: Role, id: String, machine: Machine) {
+    fn add_companion(&mut self, role: CompanionRole, id: String, machine: TaskMachine) {
         self.insert(id.clone(), machine);
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.role = Some(role);
@@ -75,12 +80,12 @@ impl<R: Runtime> Tasks<R> {
         ids.extend(others);
         // What one container does lets others go on, which takes at most a round for each.
         for _ in 0..=ids.len() {
-            let before = self.states(&ids);
-            wake = earliest(wake, self.conduct(task_id));
+            let before = self.container_states(&ids);
+            wake = earliest(wake, self.coordinate_containers(task_id));
             for id in &ids {
                 wake = earliest(wake, self.step_one(id));
             }
-            if self.states(&ids) == before {
+            if self.container_states(&ids) == before {
                 break;
             }
         }
@@ -89,7 +94,7 @@ impl<R: Runtime> Tasks<R> {
     }
 
     /// Returns what the other containers of a task depend on.
-    fn states(&self, ids: &[String]) -> Vec<Option<(TaskState, bool, bool)>> {
+    fn container_states(&self, ids: &[String]) -> Vec<Option<(TaskState, bool, bool)>> {
         let state = |id: &String| {
             let machine = &self.entries.get(id)?.machine;
             Some((
@@ -101,34 +106,34 @@ impl<R: Runtime> Tasks<R> {
         ids.iter().map(state).collect()
     }
 
-    fn conduct(&mut self, task_id: &str) -> Option<i64> {
+    fn coordinate_containers(&mut self, task_id: &str) -> Option<i64> {
         let start = format!("{task_id}/");
         let mut entries = self.entries.range_mut(task_id.to_owned()..);
         let (_, main) = entries.next().filter(|(id, _)| *id == task_id)?;
         let members = entries.take_while(|(id, _)| id.starts_with(&start));
-        let mut members: Vec<(&mut Machine, &mut Role)> = members
+        let mut members: Vec<(&mut TaskMachine, &mut CompanionRole)> = members
             .filter_map(|(_, entry)| Some((&mut entry.machine, entry.role.as_mut()?)))
             .collect();
         members.sort_by_key(|(_, role)| role.position());
-        group::conduct(&mut main.machine, &mut members, now_ns())
+        group::coordinate(&mut main.machine, &mut members, now_ns())
     }
 
     /// Returns the status of a task with all its containers.
-    pub(super) fn status(&self, task_id: &str, main: &Machine) -> TaskStatus {
+    pub(super) fn combined_status(&self, task_id: &str, main: &TaskMachine) -> TaskStatus {
         let entries = self.companions_of(task_id);
         let entries = entries.filter_map(|id| self.entries.get(id));
-        let mut members: Vec<(&Machine, &Role)> = entries
+        let mut members: Vec<(&TaskMachine, &CompanionRole)> = entries
             .filter_map(|Entry { machine, role, .. }| Some((machine, role.as_ref()?)))
             .collect();
         if members.is_empty() {
             return main.status().clone();
         }
         members.sort_by_key(|(_, role)| role.position());
-        group::status(main, &members)
+        group::combined_status(main, &members)
     }
 
     /// Whether an ended container is a companion that may start again with its task.
-    pub(super) fn may_go_on(&self, id: &str) -> bool {
+    pub(super) fn may_restart(&self, id: &str) -> bool {
         let (task_id, companion) = companions::split(id);
         let main = self.entries.get(task_id).filter(|_| !companion.is_empty());
         main.is_some_and(|main| !main.machine.has_ended())

@@ -14,7 +14,7 @@ use crate::files::Files;
 use crate::runtime::simulated::{Behaviour, Simulated};
 use crate::runtime::{Owner, Phase};
 use crate::store::Store;
-use crate::task::{Board, Lease, TasksHandle};
+use crate::task::{Lease, StatusBoard, TasksHandle};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
@@ -22,7 +22,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 struct Host {
     folder: tempfile::TempDir,
     engine: Simulated,
-    board: Arc<Board>,
+    board: Arc<StatusBoard>,
     store: Arc<Store>,
     tasks: TasksHandle,
     running: JoinHandle<()>,
@@ -31,10 +31,10 @@ struct Host {
 impl Host {
     fn new(folder: tempfile::TempDir, engine: Simulated) -> Self {
         let (store, restored, _) = Store::open(folder.path()).unwrap();
-        let (store, board) = (Arc::new(store), Arc::new(Board::default()));
+        let (store, board) = (Arc::new(store), Arc::new(StatusBoard::default()));
         let files = folder.path().join("files");
         let files = Files::new(files, Owner::default(), &BTreeSet::new());
-        let (tasks, handle, _) = Tasks::new(
+        let (tasks, handle, _) = TaskLoop::new(
             Arc::new(engine.clone()),
             board.clone(),
             store.clone(),
@@ -69,7 +69,7 @@ impl Host {
     }
 
     fn status(&self) -> TaskStatus {
-        let reports = self.board.all();
+        let reports = self.board.all_reports();
         let status = reports.into_iter().next().and_then(|report| report.status);
         status.unwrap_or_default()
     }
@@ -163,7 +163,7 @@ async fn a_task_of_several_containers_lives_its_life() {
         ..Assignments::default()
     };
     assert!(host.tasks.assign(none, Vec::new()).await);
-    host.until("it is forgotten", |_| host.board.all().is_empty())
+    host.until("it is forgotten", |_| host.board.all_reports().is_empty())
         .await;
     assert!(host.engine.containers().is_empty());
     assert!(host.board.container("t/proxy").is_none());
@@ -223,7 +223,7 @@ async fn a_task_whose_containers_ended_with_the_engine_ends_without_it() {
     host.engine.exit("t/prepare", 0);
     host.until("it runs", |status| status.state() == TaskState::Running)
         .await;
-    host.engine.behave(|engine| engine.is_down = true);
+    host.engine.set_behaviour(|engine| engine.is_down = true);
     host.engine.kill_all();
     let host = host.restarted();
     host.until("it ends", |status| status.state() == TaskState::Shutdown)

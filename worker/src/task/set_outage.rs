@@ -7,7 +7,7 @@ use skep_proto::v1::TaskState;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Tasks;
+use super::TaskLoop;
 use crate::clock::now_ns;
 use crate::runtime::Runtime;
 
@@ -18,25 +18,25 @@ pub(super) const GRACE: Duration = Duration::from_secs(5);
 /// Grace period of an engine that answers pings but lists no containers. It may only be busy.
 pub(super) const BUSY_GRACE: Duration = Duration::from_secs(60);
 
-impl<R: Runtime> Tasks<R> {
+impl<R: Runtime> TaskLoop<R> {
     /// Subscribes to the time at which a task last failed to start for lack of disk space.
-    pub fn no_space(&self) -> watch::Receiver<Option<Instant>> {
+    pub fn watch_disk_full(&self) -> watch::Receiver<Option<Instant>> {
         self.no_space.subscribe()
     }
 
     /// Records a failure of the engine; tasks are given up if it lasts for `grace`.
-    pub(super) fn engine_failed(&mut self, error: String, grace: Duration) {
+    pub(super) fn on_engine_down(&mut self, error: String, grace: Duration) {
         let at = Instant::now() + grace;
         self.give_up_at = Some(self.give_up_at.map_or(at, |earlier| earlier.min(at)));
         self.engine_error.send_replace(error);
     }
 
     /// Ends an outage, and has every container inspected.
-    pub(super) fn engine_back(&mut self) {
+    pub(super) fn on_engine_up(&mut self) {
         self.give_up_at = None;
         self.engine_error.send_replace(String::new());
         for entry in self.entries.values_mut() {
-            entry.machine.engine_back();
+            entry.machine.on_engine_up();
         }
     }
 

@@ -35,10 +35,10 @@ const OTHERS_BYTES_MAX: u64 = 1 << 10;
 const LENGTH_BYTES_MAX: usize = 16;
 
 /// Keys and values of an archive's records.
-pub type Records = Vec<(Vec<u8>, Vec<u8>)>;
+pub type PaxRecords = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Encodes a record of the tar format, which begins with its own length.
-pub fn encode(key: &[u8], value: &[u8]) -> Vec<u8> {
+pub fn encode_record(key: &[u8], value: &[u8]) -> Vec<u8> {
     let rest = [b" ", key, b"=", value, b"\n"].concat();
     let mut length = rest.len();
     while length != rest.len() + length.to_string().len() {
@@ -79,27 +79,27 @@ fn unescape(mut text: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the record of a time that has more than whole seconds.
-pub fn time(meta: &Metadata) -> Records {
+pub fn mtime_records(meta: &Metadata) -> PaxRecords {
     let (seconds, nanos) = (meta.mtime(), meta.mtime_nsec());
     if nanos == 0 && seconds >= 0 {
-        return Records::new();
+        return PaxRecords::new();
     }
     vec![(MTIME.to_owned(), format!("{seconds}.{nanos:09}").into())]
 }
 
 /// Returns the record of a file whose data is left out.
-pub fn same(meta: &Metadata) -> (Vec<u8>, Vec<u8>) {
+pub fn unchanged_record(meta: &Metadata) -> (Vec<u8>, Vec<u8>) {
     (SAME.to_owned(), meta.size().to_string().into())
 }
 
 /// Reads extended attributes.
 #[derive(Debug)]
-pub struct Reader {
+pub struct XattrReader {
     names: Vec<u8>,
     value: Vec<u8>,
 }
 
-impl Default for Reader {
+impl Default for XattrReader {
     fn default() -> Self {
         Self {
             names: vec![0; NAMES_BYTES_MAX],
@@ -108,9 +108,9 @@ impl Default for Reader {
     }
 }
 
-impl Reader {
+impl XattrReader {
     /// Returns the records of a file's or folder's extended attributes.
-    pub fn records(&mut self, file: &File) -> io::Result<Records> {
+    pub fn records(&mut self, file: &File) -> io::Result<PaxRecords> {
         self.read(
             |names| flistxattr(file, names),
             |name, value| fgetxattr(file, name, value),
@@ -118,7 +118,7 @@ impl Reader {
     }
 
     /// Returns the records of a link, pipe or device, which must not be opened.
-    pub fn records_at(&mut self, path: &Path) -> io::Result<Records> {
+    pub fn records_at(&mut self, path: &Path) -> io::Result<PaxRecords> {
         self.read(
             |names| llistxattr(path, names),
             |name, value| lgetxattr(path, name, value),
@@ -129,14 +129,14 @@ impl Reader {
         &mut self,
         list: impl Fn(&mut [u8]) -> Result<usize, Errno>,
         get: impl Fn(&[u8], &mut [u8]) -> Result<usize, Errno>,
-    ) -> io::Result<Records> {
+    ) -> io::Result<PaxRecords> {
         let length = match list(&mut self.names) {
             Ok(length) => length,
             // The file system has no such attributes.
             Err(Errno::OPNOTSUPP) => 0,
             Err(error) => return Err(error.into()),
         };
-        let mut records = Records::new();
+        let mut records = PaxRecords::new();
         let mut room = NOTE_BYTES_MAX - OTHERS_BYTES_MAX;
         let names = self.names.get(..length).unwrap_or_default();
         for name in names.split(|byte| *byte == 0) {
@@ -150,10 +150,10 @@ impl Reader {
                 Err(error) => return Err(error.into()),
             };
             let (prefix, value) = if name.contains(&b'\n') || value.contains(&b'\n') {
-(XATTR_BASE64, BASE64.encode(value).into())
-} else {
-(XATTR, value.to_vec())
-};
+                (XATTR_BASE64, BASE64.encode(value).into())
+            } else {
+                (XATTR, value.to_vec())
+            };
             let key = [prefix, &escape(name)].concat();
             let size = u64::try_from(LENGTH_BYTES_MAX + key.len() + value.len());
             room = size
@@ -176,19 +176,24 @@ pub struct Attributes {
     gid: u32,
     mode: u32,
     mtime: (i64, i64),
-    xattrs: Records,
+    xattrs: PaxRecords,
     /// Size of the file, if its data is left out.
     pub same: Option<u64>,
 }
 
 impl Attributes {
     /// Reads the attributes of an archive's entry. `escaped`: whether the archive escapes names.
-    pub fn of(entry: &mut tar::Entry<'_, impl io::Read>, escaped: bool) -> io::Result<Self> {
-        let name_of = |text: &[u8]| if escaped {
-unescape(text)
-} else {
-text.to_vec()
-};
+    pub fn from_entry(
+        entry: &mut tar::Entry<'_, impl io::Read>,
+        escaped: bool,
+    ) -> io::Result<Self> {
+        let name_of = |text: &[u8]| {
+            if escaped {
+                unescape(text)
+            } else {
+                text.to_vec()
+            }
+        };
         let header = entry.header();
         let id = |id: u64| u32::try_from(id).map_err(io::Error::other);
         let mut found = Self {
@@ -218,7 +223,7 @@ text.to_vec()
     }
 
     /// Whether a file has the size and time that this entry expects of one whose data is left out.
-    pub fn is_same(&self, meta: &Metadata) -> bool {
+    pub fn is_unchanged(&self, meta: &Metadata) -> bool {
         meta.is_file()
             && self.same == Some(meta.size())
             && self.mtime == (meta.mtime(), meta.mtime_nsec())

@@ -14,7 +14,7 @@ use tokio::process::Command;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Gather, PIECE_BYTES_MAX, PIECES_MAX, disk, piece};
+use super::{ChunkWriter, PIECE_BYTES_MAX, PIECES_MAX, disk, stdout_chunk};
 use crate::runtime::reached::Contact;
 use crate::runtime::{Result, RuntimeError};
 
@@ -27,18 +27,20 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn read(asked: ReadBackup) -> Result<Contact> {
     let path = PathBuf::from(&asked.path);
     let failed = move |error: io::Error| RuntimeError::Refused(format!("{}: {error}", asked.path));
-    let file = disk::look(move || open(&path)).await?.map_err(&failed)?;
+    let file = disk::run_with_timeout(move || open(&path))
+        .await?
+        .map_err(&failed)?;
     let (out, pieces) = mpsc::channel(PIECES_MAX);
     tokio::spawn(async move {
         let mut file = io::BufReader::with_capacity(PIECE_BYTES_MAX, file);
-        let mut gather = Gather(out.clone());
+        let mut gather = ChunkWriter(out.clone());
         let sent = disk::run(move || io::copy(&mut file, &mut gather)).await;
         if let Err(error) = sent.and_then(|sent| sent.map_err(failed)) {
             // An error means that nobody reads any more.
             let _ = out.send(Err(error)).await;
         }
     });
-    Ok(Contact::of_output(ReceiverStream::new(pieces)))
+    Ok(Contact::from_output(ReceiverStream::new(pieces)))
 }
 
 /// Opens a regular file that is named as a volume's scheduled backup and is encrypted, and no other.
@@ -61,19 +63,21 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// Answers with the reason why backups cannot go to the destination; with nothing if none is found.
-pub async fn try_destination(asked: TryBackupDestination) -> Contact {
+pub async fn check_destination(asked: TryBackupDestination) -> Contact {
     let reason = if asked.directory.is_empty() {
-        let tried = tokio::time::timeout(TRIAL_TIMEOUT, try_command(&asked.command));
+        let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_command(&asked.command));
         tried.await.unwrap_or_default()
     } else {
-        let tried = tokio::time::timeout(TRIAL_TIMEOUT, try_directory(asked.directory));
+        let tried = tokio::time::timeout(TRIAL_TIMEOUT, check_directory(asked.directory));
         let late = |_| Some(format!("its disk did not respond within {TRIAL_TIMEOUT:?}"));
         tried.await.unwrap_or_else(late)
     };
-    Contact::of_output(stream::iter(reason.map(|text| Ok(piece(text.into())))))
+    Contact::from_output(stream::iter(
+        reason.map(|text| Ok(stdout_chunk(text.into()))),
+    ))
 }
 
-async fn try_directory(directory: String) -> Option<String> {
+async fn check_directory(directory: String) -> Option<String> {
     /// One trial at a time, because a dead disk keeps its thread.
     static TRIAL: Semaphore = Semaphore::const_new(1);
     let place = TRIAL.acquire().await.ok()?;
@@ -91,20 +95,20 @@ async fn try_directory(directory: String) -> Option<String> {
 }
 
 /// Checks a command's syntax, and that its first program exists. Runs nothing of it.
-async fn try_command(command: &str) -> Option<String> {
-    if !sh(&["-n", "-c", command]).await? {
+async fn check_command(command: &str) -> Option<String> {
+    if !sh_succeeds(&["-n", "-c", command]).await? {
         return Some("sh reports a syntax error".to_owned());
     }
     let program = command.split_whitespace().next()?;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_./-".contains(c);
     // With a parenthesis, the word may name a function that the command defines.
     let is_program = program.chars().all(is_plain) && !command.contains('(');
-    let is_missing = is_program && !sh(&["-c", "command -v -- \"$0\"", program]).await?;
+    let is_missing = is_program && !sh_succeeds(&["-c", "command -v -- \"$0\"", program]).await?;
     is_missing.then(|| format!("program {program} not found"))
 }
 
 /// Returns whether `sh` succeeds with these arguments; `None` if it cannot be started.
-async fn sh(args: &[&str]) -> Option<bool> {
+async fn sh_succeeds(args: &[&str]) -> Option<bool> {
     let mut sh = Command::new("sh");
     sh.args(args).kill_on_drop(true).stdin(Stdio::null());
     let status = sh.stdout(Stdio::null()).stderr(Stdio::null()).status();
@@ -155,7 +159,7 @@ mod tests {
                 directory: directory.to_owned(),
                 command: command.to_owned(),
             };
-            String::from_utf8(whole(try_destination(asked).await).await).unwrap()
+            String::from_utf8(whole(check_destination(asked).await).await).unwrap()
         };
         assert_eq!(tried(&path, "").await, "");
         let missing = tried(&format!("{path}/missing"), "").await;

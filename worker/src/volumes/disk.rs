@@ -23,11 +23,13 @@ pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 }
 
 /// Runs `work` that takes only a moment; fails if the disk does not answer.
-pub async fn look<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    look_on(&THREADS, LOOK_TIMEOUT, work).await
+pub async fn run_with_timeout<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
+    run_on_with_timeout(&THREADS, LOOK_TIMEOUT, work).await
 }
 
-async fn look_on<T: Send + 'static>(
+async fn run_on_with_timeout<T: Send + 'static>(
     threads: &'static Semaphore,
     limit: Duration,
     work: impl FnOnce() -> T + Send + 'static,
@@ -71,7 +73,7 @@ mod tests {
         static ONE: Semaphore = Semaphore::const_new(1);
         let moment = Duration::from_millis(50);
         let (revive, dead) = mpsc::channel::<()>();
-        let stuck = look_on(&ONE, moment, move || dead.recv().is_err()).await;
+        let stuck = run_on_with_timeout(&ONE, moment, move || dead.recv().is_err()).await;
         let why = stuck.unwrap_err().to_string();
         assert!(why.contains("has not responded"), "{why}");
         let why = run_on(&ONE, || ()).await.unwrap_err().to_string();

@@ -34,7 +34,7 @@ pub async fn list(client: &Client, name: &str) -> Result<Vec<Volume>> {
             None => return Ok(Vec::new()),
         }
     };
-    let mut uses = uses(client).await?;
+    let mut uses = uses_by_volume(client).await?;
     let volume = |found: bollard::models::Volume| Volume {
         uses: uses.remove(&found.name).unwrap_or_default(),
         name: found.name,
@@ -64,19 +64,19 @@ pub async fn find(client: &Client, name: &str) -> Result<Option<Volume>> {
 }
 
 /// Returns the containers that mount each volume, in any state.
-async fn uses(client: &Client) -> Result<HashMap<String, Vec<VolumeUse>>> {
+async fn uses_by_volume(client: &Client) -> Result<HashMap<String, Vec<VolumeUse>>> {
     let options = ListContainersOptionsBuilder::default().all(true).build();
     let ask = |docker: bollard::Docker| async move { docker.list_containers(Some(options)).await };
     let mut uses: HashMap<String, Vec<VolumeUse>> = HashMap::new();
     for container in client.call(ASK_TIMEOUT, ask).await? {
-        for (volume, used) in mounts(container) {
+        for (volume, used) in container_uses(container) {
             uses.entry(volume).or_default().push(used);
         }
     }
     Ok(uses)
 }
 
-fn mounts(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
+fn container_uses(container: ContainerSummary) -> Vec<(String, VolumeUse)> {
     use ContainerSummaryStateEnum as S;
     let state = container.state.unwrap_or(S::EMPTY);
     let names = container.names.unwrap_or_default();

@@ -11,14 +11,14 @@ use tar::{EntryType, GnuExtSparseHeader, GnuSparseHeader, Header};
 const BLOCK_BYTES: u64 = 512;
 
 /// Offset and length of each part of a file that has data.
-type Parts = Vec<(u64, u64)>;
+type Extents = Vec<(u64, u64)>;
 
 /// Returns the parts of a file of this size; `None` if it has no holes.
-fn parts(file: &File, size: u64, blocks: u64) -> io::Result<Option<Parts>> {
+fn find_extents(file: &File, size: u64, blocks: u64) -> io::Result<Option<Extents>> {
     if blocks.saturating_mul(BLOCK_BYTES) >= size {
         return Ok(None);
     }
-    let mut parts = Parts::new();
+    let mut parts = Extents::new();
     let mut at = 0;
     while at < size {
         let from = match rustix::fs::seek(file, SeekFrom::Data(at)) {
@@ -42,15 +42,15 @@ fn parts(file: &File, size: u64, blocks: u64) -> io::Result<Option<Parts>> {
 }
 
 /// Data of a file for an archive. It is as long as the file was at first, whatever happens to it.
-pub struct Data<'a> {
+pub struct SparseReader<'a> {
     file: &'a File,
     /// Remaining parts, the next one last.
-    parts: Parts,
+    parts: Extents,
     /// Whether the file became shorter; zeros replace what is missing.
     pub is_short: bool,
 }
 
-impl Read for Data<'_> {
+impl Read for SparseReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some((at, left)) = self.parts.last_mut() else {
             return Ok(0);
@@ -58,10 +58,10 @@ impl Read for Data<'_> {
         let most = usize::try_from(*left).map_or(into.len(), |left| left.min(into.len()));
         let into = into.get_mut(..most).unwrap_or_default();
         let read = if self.is_short {
-0
-} else {
-self.file.read_at(into, *at)?
-};
+            0
+        } else {
+            self.file.read_at(into, *at)?
+        };
         let read = if read == 0 {
             self.is_short = true;
             into.fill(0);
@@ -81,13 +81,13 @@ self.file.read_at(into, *at)?
 
 /// Completes the header of a file that may have holes. Returns what follows the header: the rest
 /// of the list of parts, and the data.
-pub fn data<'a>(
+pub fn prepare_file_data<'a>(
     file: &'a File,
     size: u64,
     blocks: u64,
     header: &mut Header,
-) -> io::Result<(Cursor<Vec<u8>>, Data<'a>)> {
-    let found = parts(file, size, blocks)?;
+) -> io::Result<(Cursor<Vec<u8>>, SparseReader<'a>)> {
+    let found = find_extents(file, size, blocks)?;
     let mut list = Vec::new();
     if let Some(parts) = &found {
         let length = parts.iter().map(|(_, length)| length).sum();
@@ -119,7 +119,7 @@ pub fn data<'a>(
     let mut parts = found.unwrap_or_else(|| vec![(0, size)]);
     parts.retain(|(_, length)| *length > 0);
     parts.reverse();
-    let data = Data {
+    let data = SparseReader {
         file,
         parts,
         is_short: false,

@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::{PIECES_MAX, earlier, piece, unpack_from};
+use super::{PIECES_MAX, last_checkpoint, stdout_chunk, unpack_from};
 use crate::runtime::docker::Client;
 use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
@@ -43,7 +43,7 @@ pub async fn fetch(
     asked: FetchVolume,
 ) -> Result<Contact> {
     let write = asked.write.clone().unwrap_or_default();
-    let since = match earlier(client, &write).await? {
+    let since = match last_checkpoint(client, &write).await? {
         Some(mark) if !asked.anew => mark,
         _ => String::new(),
     };
@@ -51,12 +51,12 @@ pub async fn fetch(
         had_earlier: !since.is_empty(),
         ..FetchedVolume::default()
     };
-    let (peer, chunks) = open(credentials, &asked, since)
+    let (peer, chunks) = open_stream(credentials, &asked, since)
         .await
         .map_err(|error| RuntimeError::Unavailable(error.message))?;
-    let first = Ok(message(&fetched));
+    let first = Ok(to_chunk(&fetched));
     let (news, told) = mpsc::channel(PIECES_MAX);
-    let arriving = Arriving {
+    let arriving = IncomingArchive {
         runtime: Handle::current(),
         _peer: peer,
         chunks,
@@ -77,10 +77,10 @@ pub async fn fetch(
         let _ = news.send(last).await;
     });
     let output = stream::iter([first]).chain(ReceiverStream::new(told));
-    Ok(Contact::of_output(output))
+    Ok(Contact::from_output(output))
 }
 
-async fn open(
+async fn open_stream(
     credentials: &Credentials,
     asked: &FetchVolume,
     since: String,
@@ -106,12 +106,12 @@ async fn open(
     Ok((peer, chunks))
 }
 
-fn message(fetched: &FetchedVolume) -> Piece {
-    piece(fetched.encode_to_vec().into())
+fn to_chunk(fetched: &FetchedVolume) -> Piece {
+    stdout_chunk(fetched.encode_to_vec().into())
 }
 
 /// The archive, read by a thread that may wait.
-struct Arriving {
+struct IncomingArchive {
     runtime: Handle,
     /// Keeps the connection open.
     _peer: VolumePeerClient<Channel>,
@@ -126,7 +126,7 @@ struct Arriving {
     told_at: Instant,
 }
 
-impl Arriving {
+impl IncomingArchive {
     /// Unpacks the archive. Returns the last message to the manager.
     fn unpack(mut self, client: &Client, write: &WriteVolume) -> Result<Piece> {
         let runtime = self.runtime.clone();
@@ -136,11 +136,11 @@ impl Arriving {
             Some(error) => return Err(RuntimeError::Refused(error.message)),
             None => unpacked.map_err(RuntimeError::Refused)?,
         }
-        Ok(message(&self.fetched))
+        Ok(to_chunk(&self.fetched))
     }
 
     /// Returns the next data; nothing at the end.
-    async fn next(&mut self) -> skep_proto::Result<Bytes> {
+    async fn next_chunk(&mut self) -> skep_proto::Result<Bytes> {
         loop {
             let chunk = tokio::select! {
                 chunk = tokio::time::timeout(SILENCE_MAX, self.chunks.message()) => chunk,
@@ -157,7 +157,7 @@ impl Arriving {
             if self.told_at.elapsed() > TELL_INTERVAL {
                 self.told_at = Instant::now();
                 // Skipped if the manager is slow; the next one says more.
-                let _ = self.news.try_send(Ok(message(&self.fetched)));
+                let _ = self.news.try_send(Ok(to_chunk(&self.fetched)));
             }
             if !data.is_empty() {
                 return Ok(data);
@@ -166,11 +166,11 @@ impl Arriving {
     }
 }
 
-impl Read for Arriving {
+impl Read for IncomingArchive {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.rest.is_empty() {
             let runtime = self.runtime.clone();
-            self.rest = runtime.block_on(self.next()).map_err(|error| {
+            self.rest = runtime.block_on(self.next_chunk()).map_err(|error| {
                 let text = error.message.clone();
                 self.failure = Some(error);
                 io::Error::other(text)

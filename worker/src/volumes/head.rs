@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 use serde::{Deserialize, Serialize};
 use tar::{Builder, EntryType, Header};
 
-use super::attributes::encode;
+use super::attributes::encode_record;
 
 /// Key of a comment in the tar format.
 const COMMENT: &str = "comment";
@@ -17,7 +17,7 @@ const VERSION: u32 = 1;
 
 /// Origin of an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Head {
+pub struct ArchiveHeader {
     /// Version of the format.
     #[serde(rename = "skep.volume")]
     pub version: u32,
@@ -43,7 +43,7 @@ pub struct Head {
     pub escaped: bool,
 }
 
-impl Head {
+impl ArchiveHeader {
     /// Creates the head of a new archive.
     pub fn new(name: &str, labels: BTreeMap<String, String>) -> Self {
         Self {
@@ -58,7 +58,7 @@ impl Head {
 
     /// Appends the head to an empty archive.
     pub fn write(&self, archive: &mut Builder<impl Write>) -> io::Result<()> {
-        let record = encode(COMMENT.as_bytes(), &serde_json::to_vec(self)?);
+        let record = encode_record(COMMENT.as_bytes(), &serde_json::to_vec(self)?);
         let mut header = Header::new_ustar();
         header.set_entry_type(EntryType::XGlobalHeader);
         header.set_mode(0o644);
@@ -72,7 +72,7 @@ impl Head {
         if !entry.header().entry_type().is_pax_global_extensions() {
             return Err(other());
         }
-        let records = entry.pax_extensions().map_err(|e| super::told(&e))?;
+        let records = entry.pax_extensions().map_err(|e| super::error_chain(&e))?;
         let comment = records
             .into_iter()
             .flatten()
@@ -81,7 +81,9 @@ impl Head {
             .ok_or_else(other)?;
         let head: Self = serde_json::from_slice(comment.value_bytes()).map_err(|_| other())?;
         if head.version > VERSION {
-            return Err("the backup was created by a newer version of Skep; upgrade this one".into());
+            return Err(
+                "the backup was created by a newer version of Skep; upgrade this one".into(),
+            );
         }
         Ok(head)
     }

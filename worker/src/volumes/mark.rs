@@ -22,21 +22,21 @@ const BOOT_TIME: &str = "btime ";
 
 /// Time by the kernel's clock, and when the host started by the same clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Mark {
+pub struct Checkpoint {
     at_ns: i128,
     boot_s: u64,
 }
 
-fn changed_ns(meta: &Metadata) -> i128 {
+fn ctime_ns(meta: &Metadata) -> i128 {
     i128::from(meta.ctime()) * 1_000_000_000 + i128::from(meta.ctime_nsec())
 }
 
-fn boot_s(stat: &str) -> Option<u64> {
+fn boot_time_s(stat: &str) -> Option<u64> {
     let line = stat.lines().find_map(|line| line.strip_prefix(BOOT_TIME));
     line?.trim().parse().ok()
 }
 
-impl Mark {
+impl Checkpoint {
     /// Synchronises the file system, and returns the time that a file written to `path` now gets;
     /// `None` if the files there do not tell reliably whether they have changed.
     pub fn begin(path: &Path) -> io::Result<Option<Self>> {
@@ -44,7 +44,7 @@ impl Mark {
         file.write_all(b"now\n")?;
         let meta = file.metadata()?;
         fs::remove_file(path)?;
-        let Some(boot_s) = boot_s(&fs::read_to_string("/proc/stat")?) else {
+        let Some(boot_s) = boot_time_s(&fs::read_to_string("/proc/stat")?) else {
             return Ok(None);
         };
         if fstatfs(&file)?.filesystem_type() == TMPFS_MAGIC {
@@ -52,7 +52,7 @@ impl Mark {
         }
         rustix::fs::syncfs(&file)?;
         Ok(Some(Self {
-            at_ns: changed_ns(&meta),
+            at_ns: ctime_ns(&meta),
             boot_s,
         }))
     }
@@ -64,18 +64,18 @@ impl Mark {
     }
 
     /// Whether the file is as it was at this time.
-    pub fn has(&self, meta: &Metadata) -> bool {
-        changed_ns(meta) < self.at_ns - MARGIN_NS
+    pub fn is_unchanged(&self, meta: &Metadata) -> bool {
+        ctime_ns(meta) < self.at_ns - MARGIN_NS
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.at_ns, self.boot_s)
     }
 }
 
-impl FromStr for Mark {
+impl FromStr for Checkpoint {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -93,17 +93,17 @@ mod tests {
 
     #[test]
     fn a_mark_is_no_longer_valid_when_the_clock_was_set() {
-        let then = Mark {
+        let then = Checkpoint {
             at_ns: 5_000,
             boot_s: 1_700_000_000,
         };
         assert_eq!(then.to_string().parse(), Ok(then));
-        assert_eq!("".parse::<Mark>(), Err(()));
-        let later = |at_ns, boot_s| Mark { at_ns, boot_s };
+        assert_eq!("".parse::<Checkpoint>(), Err(()));
+        let later = |at_ns, boot_s| Checkpoint { at_ns, boot_s };
         assert!(then.is_valid(&later(9_000, 1_700_000_001)));
         assert!(!then.is_valid(&later(9_000, 1_700_003_600)));
         assert!(!then.is_valid(&later(4_000, 1_700_000_000)));
-        assert_eq!(boot_s("cpu 1\nbtime 17\nprocesses 3\n"), Some(17));
+        assert_eq!(boot_time_s("cpu 1\nbtime 17\nprocesses 3\n"), Some(17));
     }
 
     #[test]
@@ -112,13 +112,13 @@ mod tests {
         fs::write(folder.path().join("new"), "x").unwrap();
         let meta = fs::metadata(folder.path().join("new")).unwrap();
         let path = folder.path().join("mark");
-        if let Some(mark) = Mark::begin(&path).unwrap() {
-            assert!(!mark.has(&meta));
-            let later = Mark {
+        if let Some(mark) = Checkpoint::begin(&path).unwrap() {
+            assert!(!mark.is_unchanged(&meta));
+            let later = Checkpoint {
                 at_ns: mark.at_ns + 2 * MARGIN_NS,
                 ..mark
             };
-            assert!(later.has(&meta));
+            assert!(later.is_unchanged(&meta));
         }
         assert!(!path.exists());
     }

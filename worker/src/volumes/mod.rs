@@ -14,10 +14,10 @@ pub(crate) mod engine;
 mod extents;
 mod fetch;
 mod head;
+mod layout;
 mod mark;
 mod offers;
 mod pack;
-mod place;
 mod remove;
 pub(crate) mod report;
 mod serve;
@@ -42,10 +42,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::head::Head;
-use self::mark::Mark;
-use self::place::{Pass, Replacing, VolumeFolder};
-pub use self::serve::Peers;
+use self::head::ArchiveHeader;
+use self::layout::{CopyPass, Replacement, VolumeFolder};
+use self::mark::Checkpoint;
+pub use self::serve::VolumePeers;
 use self::unpack::Folders;
 use crate::runtime::docker::Client;
 use crate::runtime::reached::{Contact, Piece};
@@ -63,7 +63,11 @@ const PIECE_BYTES_MAX: usize = 64 << 10;
 const PIECES_MAX: usize = 4;
 
 /// Opens the stream that `what` describes. `peers`: `None` if this node gives others nothing.
-pub async fn reach(client: &Arc<Client>, peers: Option<&Peers>, what: What) -> Result<Contact> {
+pub async fn handle_request(
+    client: &Arc<Client>,
+    peers: Option<&VolumePeers>,
+    what: What,
+) -> Result<Contact> {
     let peers = || {
         let text = "this node is not listening for other nodes: see skep daemon --peer-port";
         peers.ok_or_else(|| RuntimeError::Refused(text.to_owned()))
@@ -75,9 +79,9 @@ pub async fn reach(client: &Arc<Client>, peers: Option<&Peers>, what: What) -> R
             // In chunks, because a message of the stream has a maximum size.
             let pieces: Vec<_> = data
                 .chunks(PIECE_BYTES_MAX)
-                .map(|data| Ok(piece(Bytes::copy_from_slice(data))))
+                .map(|data| Ok(stdout_chunk(Bytes::copy_from_slice(data))))
                 .collect();
-            Ok(Contact::of_output(stream::iter(pieces)))
+            Ok(Contact::from_output(stream::iter(pieces)))
         }
         What::RemoveVolume(asked) => {
             let client = client.clone();
@@ -87,12 +91,12 @@ pub async fn reach(client: &Arc<Client>, peers: Option<&Peers>, what: What) -> R
                     async move { engine::remove(&client, &asked.name, asked.force).await },
                 );
             let failed = removed.filter_map(|removed| async { removed.err().map(Err) });
-            Ok(Contact::of_output(failed))
+            Ok(Contact::from_output(failed))
         }
         What::ReadVolume(asked) => read(client, asked).await,
         What::WriteVolume(asked) => write(client, asked).await,
         What::ReadBackup(asked) => backups::read(asked).await,
-        What::TryBackupDestination(asked) => Ok(backups::try_destination(asked).await),
+        What::TryBackupDestination(asked) => Ok(backups::check_destination(asked).await),
         What::OfferVolume(asked) => Ok(peers()?.offer(asked)),
         What::FetchVolume(asked) => fetch::fetch(client, &peers()?.credentials, asked).await,
         _ => Err(RuntimeError::Refused(
@@ -101,7 +105,7 @@ pub async fn reach(client: &Arc<Client>, peers: Option<&Peers>, what: What) -> R
     }
 }
 
-fn piece(data: Bytes) -> Piece {
+fn stdout_chunk(data: Bytes) -> Piece {
     Piece {
         stderr: false,
         data,
@@ -109,7 +113,7 @@ fn piece(data: Bytes) -> Piece {
 }
 
 /// Returns the error with its causes.
-fn told(error: &io::Error) -> String {
+fn error_chain(error: &io::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -125,19 +129,19 @@ fn told(error: &io::Error) -> String {
 async fn list(client: &Client, asked: &ListVolumes) -> Result<Vec<Volume>> {
     let volumes = engine::list(client, &asked.name).await?;
     if asked.sizes {
-Ok(size::measure(volumes).await)
-} else {
-Ok(volumes)
-}
+        Ok(size::measure(volumes).await)
+    } else {
+        Ok(volumes)
+    }
 }
 
-async fn existing(client: &Client, name: &str) -> Result<Volume> {
+async fn require_volume(client: &Client, name: &str) -> Result<Volume> {
     let found = engine::find(client, name).await?;
     found.ok_or_else(|| RuntimeError::NotFound(format!("no such volume: {name}")))
 }
 
 /// Fails if a container that mounts the volume runs.
-fn still(volume: &Volume) -> Result<(), String> {
+fn ensure_not_in_use(volume: &Volume) -> Result<(), String> {
     match volume.uses.iter().find(|used| used.running) {
         None => Ok(()),
         Some(used) => Err(format!(
@@ -148,12 +152,12 @@ fn still(volume: &Volume) -> Result<(), String> {
 }
 
 async fn read(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
-    let volume = existing(client, &asked.name).await?;
+    let volume = require_volume(client, &asked.name).await?;
     if asked.still {
-        still(&volume).map_err(RuntimeError::Refused)?;
+        ensure_not_in_use(&volume).map_err(RuntimeError::Refused)?;
     }
-    let (volume, root) = disk::look(move || {
-        let root = place::content(&volume);
+    let (volume, root) = disk::run_with_timeout(move || {
+        let root = layout::content_path(&volume);
         (volume, root)
     })
     .await?;
@@ -161,17 +165,17 @@ async fn read(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
     let (out, pieces) = mpsc::channel(PIECES_MAX);
     let client = client.clone();
     tokio::spawn(async move {
-        let gather = Gather(out.clone());
+        let gather = ChunkWriter(out.clone());
         let pass = asked.clone();
         let packed = disk::run(move || pack_into(&volume, root, &pass, gather)).await;
         let packed = match packed {
-            Ok(packed) => packed.map_err(|error| told(&error)),
+            Ok(packed) => packed.map_err(|error| error_chain(&error)),
             Err(error) => Err(error.to_string()),
         };
         let ended = match packed {
             // It may have been started or removed meanwhile.
-            Ok(changed) => match existing(&client, &asked.name).await {
-                Ok(volume) if asked.still => still(&volume).map(|()| changed),
+            Ok(changed) => match require_volume(&client, &asked.name).await {
+                Ok(volume) if asked.still => ensure_not_in_use(&volume).map(|()| changed),
                 Err(error) if asked.still || matches!(error, RuntimeError::NotFound(_)) => {
                     Err(error.to_string())
                 }
@@ -190,19 +194,24 @@ async fn read(client: &Arc<Client>, asked: ReadVolume) -> Result<Contact> {
         // An error means that nobody reads any more.
         let _ = out.send(last).await;
     });
-    Ok(Contact::of_output(ReceiverStream::new(pieces)))
+    Ok(Contact::from_output(ReceiverStream::new(pieces)))
 }
 
 /// Writes the volume's archive. Returns how many files changed meanwhile.
-fn pack_into(volume: &Volume, root: PathBuf, asked: &ReadVolume, out: Gather) -> io::Result<u64> {
-    let mut head = Head::new(&volume.name, volume.labels.clone());
+fn pack_into(
+    volume: &Volume,
+    root: PathBuf,
+    asked: &ReadVolume,
+    out: ChunkWriter,
+) -> io::Result<u64> {
+    let mut head = ArchiveHeader::new(&volume.name, volume.labels.clone());
     head.labels.remove(COPY_LABEL);
     head.still = asked.still;
-    let mark = match VolumeFolder::of(volume) {
-        Ok(place) if asked.pass => Mark::begin(&place.mark())?,
+    let mark = match VolumeFolder::for_volume(volume) {
+        Ok(place) if asked.pass => Checkpoint::begin(&place.checkpoint_path())?,
         _ => None,
     };
-    let since = asked.since.parse::<Mark>().ok();
+    let since = asked.since.parse::<Checkpoint>().ok();
     let since = since.filter(|since| mark.is_some_and(|now| since.is_valid(&now)));
     head.mark = mark.map(|mark| mark.to_string()).unwrap_or_default();
     head.since = since.map(|since| since.to_string()).unwrap_or_default();
@@ -215,18 +224,20 @@ fn pack_into(volume: &Volume, root: PathBuf, asked: &ReadVolume, out: Gather) ->
 
 /// Returns the mark of a copy's last complete pass, empty before the first one; `None` if the
 /// content is no part of a copy. Fails if the volume must not be written.
-async fn earlier(client: &Client, asked: &WriteVolume) -> Result<Option<String>> {
+async fn last_checkpoint(client: &Client, asked: &WriteVolume) -> Result<Option<String>> {
     let is_copy = !asked.copy.is_empty();
     let Some(volume) = engine::find(client, &asked.name).await? else {
         return Ok(is_copy.then(String::new));
     };
-    still(&volume).map_err(RuntimeError::Refused)?;
-    let place = VolumeFolder::of(&volume).map_err(RuntimeError::Refused)?;
+    ensure_not_in_use(&volume).map_err(RuntimeError::Refused)?;
+    let place = VolumeFolder::for_volume(&volume).map_err(RuntimeError::Refused)?;
     if !is_copy {
         return Ok(None);
     }
     // After the copy a container uses the volume, and a late pass would undo its work.
-    let copied = place.copied(&asked.copy).filter(|_| volume.uses.is_empty());
+    let copied = place
+        .last_checkpoint(&asked.copy)
+        .filter(|_| volume.uses.is_empty());
     copied.map(Some).ok_or_else(|| {
         let name = &asked.name;
         RuntimeError::Refused(format!(
@@ -237,13 +248,13 @@ async fn earlier(client: &Client, asked: &WriteVolume) -> Result<Option<String>>
 }
 
 async fn write(client: &Arc<Client>, asked: WriteVolume) -> Result<Contact> {
-    let first = earlier(client, &asked).await?;
-    let first = first.map(|mark| piece(mark.into()));
+    let first = last_checkpoint(client, &asked).await?;
+    let first = first.map(|mark| stdout_chunk(mark.into()));
     let (near, far) = duplex(BUFFER_BYTES);
     let client = client.clone();
     let done = stream::once(async move {
         let runtime = Handle::current();
-        let input = Pieces {
+        let input = ChunkReader {
             runtime: runtime.clone(),
             from: far,
         };
@@ -258,7 +269,7 @@ async fn write(client: &Arc<Client>, asked: WriteVolume) -> Result<Contact> {
     let output = stream::iter(first.map(Ok)).chain(done);
     Ok(Contact {
         input: Box::new(near),
-        ..Contact::of_output(output)
+        ..Contact::from_output(output)
     })
 }
 
@@ -269,46 +280,48 @@ fn unpack_from(
     asked: &WriteVolume,
     input: impl Read,
 ) -> Result<(), String> {
-    let mut begun: Option<Replacing> = None;
+    let mut begun: Option<Replacement> = None;
     let present = || {
-        let volume = runtime.block_on(existing(client, &asked.name));
+        let volume = runtime.block_on(require_volume(client, &asked.name));
         let volume = volume.map_err(|error| error.to_string())?;
-        still(&volume).map(|()| volume)
+        ensure_not_in_use(&volume).map(|()| volume)
     };
     let head = unpack::unpack(input, |head| {
         let made = engine::create(client, &asked.name, &head.labels);
         runtime.block_on(made).map_err(|error| error.to_string())?;
-        let place = VolumeFolder::of(&present()?)?;
-        let since = place.copied(&asked.copy).unwrap_or_default();
+        let place = VolumeFolder::for_volume(&present()?)?;
+        let since = place.last_checkpoint(&asked.copy).unwrap_or_default();
         if !head.since.is_empty() && (asked.copy.is_empty() || head.since != since) {
-            return Err("the archive is an incremental copy and requires the earlier parts".to_owned());
+            return Err(
+                "the archive is an incremental copy and requires the earlier parts".to_owned(),
+            );
         }
-        let replacing = begun.insert(place.replace()?);
+        let replacing = begun.insert(place.begin_replace()?);
         Ok(Folders {
             into: replacing.new_content(),
-            base: Some(replacing.present()).filter(|_| !head.since.is_empty()),
+            base: Some(replacing.current_content()).filter(|_| !head.since.is_empty()),
         })
     })?;
     present()?;
     let replacing = begun.ok_or("the backup is empty")?;
-    let pass = Pass {
+    let pass = CopyPass {
         copy: asked.copy.clone(),
         mark: head.mark,
         is_last: head.still,
     };
     let pass = Some(pass).filter(|pass| !pass.copy.is_empty());
-    replacing.commit(pass).map_err(|error| told(&error))
+    replacing.commit(pass).map_err(|error| error_chain(&error))
 }
 
 /// Writer that sends each write as a chunk.
-struct Gather(mpsc::Sender<Result<Piece>>);
+struct ChunkWriter(mpsc::Sender<Result<Piece>>);
 
-impl Write for Gather {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = bytes.get(..PIECE_BYTES_MAX).unwrap_or(bytes);
         let sent = self
             .0
-            .blocking_send(Ok(piece(Bytes::copy_from_slice(bytes))));
+            .blocking_send(Ok(stdout_chunk(Bytes::copy_from_slice(bytes))));
         sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         Ok(bytes.len())
     }
@@ -319,12 +332,12 @@ impl Write for Gather {
 }
 
 /// Reads what a client sends from a thread that may wait.
-struct Pieces<R> {
+struct ChunkReader<R> {
     runtime: Handle,
     from: R,
 }
 
-impl<R: AsyncRead + Unpin> Read for Pieces<R> {
+impl<R: AsyncRead + Unpin> Read for ChunkReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.runtime.block_on(self.from.read(into))
     }

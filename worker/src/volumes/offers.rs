@@ -27,14 +27,14 @@ struct Offer {
 
 /// An offer. Dropping it withdraws it, and ends the reading.
 #[derive(Debug)]
-pub struct Held {
+pub struct OfferGuard {
     /// Names the offer. It is of no use to other nodes than the reader.
     pub id: String,
     offers: Arc<Offers>,
     _withdraws: DropGuard,
 }
 
-impl Drop for Held {
+impl Drop for OfferGuard {
     fn drop(&mut self) {
         self.offers.lock().remove(&self.id);
     }
@@ -46,7 +46,7 @@ impl Offers {
     }
 
     /// Offers a volume until the returned value is dropped.
-    pub fn make(self: &Arc<Self>, asked: OfferVolume, now: Instant) -> Held {
+    pub fn create(self: &Arc<Self>, asked: OfferVolume, now: Instant) -> OfferGuard {
         let id = format!("{:032x}", rand::random::<u128>());
         let withdrawn = CancellationToken::new();
         let offer = Offer {
@@ -56,7 +56,7 @@ impl Offers {
             withdrawn: withdrawn.clone(),
         };
         self.lock().insert(id.clone(), offer);
-        Held {
+        OfferGuard {
             id,
             offers: self.clone(),
             _withdraws: withdrawn.drop_guard(),
@@ -94,7 +94,7 @@ mod tests {
                 read: Some(read),
                 reader: "b".into(),
             };
-            offers.make(asked, now)
+            offers.create(asked, now)
         };
         let held = make();
         assert!(offers.take(&held.id, "c", now).is_none(), "it is for b");

@@ -16,11 +16,11 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use tar::{Builder, EntryType, Header};
 
-use super::attributes::{self, Reader, Records};
+use super::attributes::{self, PaxRecords, XattrReader};
 use super::extents;
-use super::head::Head;
-use super::mark::Mark;
-use super::place::NEW;
+use super::head::ArchiveHeader;
+use super::layout::NEW;
+use super::mark::Checkpoint;
 
 /// Name of the entries that hold a long name or target, as GNU tar writes it.
 const LONG_NAME: &[u8] = b"././@LongLink";
@@ -31,30 +31,30 @@ const PATH_BYTES_MAX: usize = 4096;
 /// were read.
 pub fn pack<W: Write>(
     root: &Path,
-    head: &Head,
-    since: Option<Mark>,
+    head: &ArchiveHeader,
+    since: Option<Checkpoint>,
     out: W,
 ) -> io::Result<(W, u64)> {
     // The content is unpacked into a folder of this name first.
     let place = root.with_file_name(NEW).join("");
-    let mut pack = Pack {
+    let mut pack = Packer {
         archive: Builder::new(out),
         since,
-        reader: Reader::default(),
+        reader: XattrReader::default(),
         first: HashMap::new(),
         changed: 0,
         path_bytes_max: PATH_BYTES_MAX.saturating_sub(place.as_os_str().len() + 1),
     };
     head.write(&mut pack.archive)?;
-    pack.tree(root)?;
+    pack.write_tree(root)?;
     Ok((pack.archive.into_inner()?, pack.changed))
 }
 
-struct Pack<W: Write> {
+struct Packer<W: Write> {
     archive: Builder<W>,
     /// Files that have not changed since then are written without their data.
-    since: Option<Mark>,
-    reader: Reader,
+    since: Option<Checkpoint>,
+    reader: XattrReader,
     /// First path of each file that has several, by device and inode.
     first: HashMap<(u64, u64), PathBuf>,
     changed: u64,
@@ -72,8 +72,8 @@ struct Folder {
 
 impl Folder {
     fn open(at: &Path, path: PathBuf) -> io::Result<Self> {
-        let file = open(at, OFlag::O_DIRECTORY)?;
-        let entries = fs::read_dir(place(&file))?;
+        let file = open_nofollow(at, OFlag::O_DIRECTORY)?;
+        let entries = fs::read_dir(fd_path(&file))?;
         Ok(Self {
             file,
             path,
@@ -83,12 +83,12 @@ impl Folder {
 }
 
 /// Returns a path that leads to an open folder, whatever its name is now.
-fn place(folder: &File) -> PathBuf {
+fn fd_path(folder: &File) -> PathBuf {
     format!("/proc/self/fd/{}", folder.as_raw_fd()).into()
 }
 
 /// Opens a file or folder, unless it is a link. Does not wait for the other end of a pipe.
-fn open(path: &Path, flag: OFlag) -> io::Result<File> {
+fn open_nofollow(path: &Path, flag: OFlag) -> io::Result<File> {
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY | flag;
     let mut options = OpenOptions::new();
     options.read(true).custom_flags(flags.bits());
@@ -105,7 +105,7 @@ fn is_gone(error: &io::Error) -> bool {
 }
 
 /// Returns the error for a path that is too long, of which `first` is the beginning.
-fn too_deep(first: &OsStr, bytes_max: usize) -> io::Error {
+fn path_too_long_error(first: &OsStr, bytes_max: usize) -> io::Error {
     let text = format!(
         "{}: contains a path longer than {bytes_max} bytes, which could not be unpacked: move or \
          remove the deeply nested files",
@@ -125,14 +125,14 @@ fn header(meta: &Metadata, kind: EntryType) -> Header {
     header
 }
 
-impl<W: Write> Pack<W> {
-    fn tree(&mut self, root: &Path) -> io::Result<()> {
+impl<W: Write> Packer<W> {
+    fn write_tree(&mut self, root: &Path) -> io::Result<()> {
         let mut folders = vec![Folder::open(root, PathBuf::new())?];
         while let Some(folder) = folders.last_mut() {
             let Some(entry) = folder.entries.next() else {
                 // After its content, which would change its time again when it is unpacked.
                 if let Some(folder) = folders.pop() {
-                    self.folder(&folder)?;
+                    self.write_folder(&folder)?;
                 }
                 continue;
             };
@@ -140,16 +140,16 @@ impl<W: Write> Pack<W> {
             // Each open folder has its whole path, which nothing else limits.
             if folder.path.as_os_str().len() + 1 + name.len() > self.path_bytes_max {
                 let first = folder.path.iter().next().unwrap_or(&name);
-                return Err(too_deep(first, self.path_bytes_max));
+                return Err(path_too_long_error(first, self.path_bytes_max));
             }
             let path = folder.path.join(&name);
-            let at = place(&folder.file).join(&name);
+            let at = fd_path(&folder.file).join(&name);
             let packed = match fs::symlink_metadata(&at) {
                 Ok(meta) if meta.is_dir() => {
                     Folder::open(&at, path.clone()).map(|folder| folders.push(folder))
                 }
-                Ok(meta) if meta.is_file() => self.file(&at, &path),
-                Ok(meta) => self.other(&at, &path, &meta),
+                Ok(meta) if meta.is_file() => self.write_file(&at, &path),
+                Ok(meta) => self.write_special_file(&at, &path, &meta),
                 Err(error) => Err(error),
             };
             match packed {
@@ -164,37 +164,39 @@ impl<W: Write> Pack<W> {
         Ok(())
     }
 
-    fn folder(&mut self, folder: &Folder) -> io::Result<()> {
+    fn write_folder(&mut self, folder: &Folder) -> io::Result<()> {
         let meta = folder.file.metadata()?;
         let mut records = self.reader.records(&folder.file)?;
-        records.extend(attributes::time(&meta));
+        records.extend(attributes::mtime_records(&meta));
         let path = if folder.path.as_os_str().is_empty() {
-Path::new(".")
-} else {
-&folder.path
-};
+            Path::new(".")
+        } else {
+            &folder.path
+        };
         let header = header(&meta, EntryType::Directory);
         self.append(records, header, path, io::empty())
     }
 
-    fn file(&mut self, at: &Path, path: &Path) -> io::Result<()> {
-        let file = open(at, OFlag::empty())?;
+    fn write_file(&mut self, at: &Path, path: &Path) -> io::Result<()> {
+        let file = open_nofollow(at, OFlag::empty())?;
         let meta = file.metadata()?;
         if !meta.is_file() {
             return Err(Errno::ENOENT.into());
         }
-        if self.hard_link(path, &meta)? {
+        if self.try_write_hard_link(path, &meta)? {
             return Ok(());
         }
         let mut header = header(&meta, EntryType::Regular);
         let mut records = self.reader.records(&file)?;
-        records.extend(attributes::time(&meta));
-        let is_same = |since: &Mark| since.has(&meta) && meta.nlink() == 1 && meta.size() > 0;
+        records.extend(attributes::mtime_records(&meta));
+        let is_same =
+            |since: &Checkpoint| since.is_unchanged(&meta) && meta.nlink() == 1 && meta.size() > 0;
         if self.since.as_ref().is_some_and(is_same) {
-            records.push(attributes::same(&meta));
+            records.push(attributes::unchanged_record(&meta));
             return self.append(records, header, path, io::empty());
         }
-        let (list, mut data) = extents::data(&file, meta.size(), meta.blocks(), &mut header)?;
+        let (list, mut data) =
+            extents::prepare_file_data(&file, meta.size(), meta.blocks(), &mut header)?;
         self.append(records, header, path, list.chain(&mut data))?;
         let after = file.metadata()?;
         let times = |meta: &Metadata| (meta.mtime(), meta.mtime_nsec(), meta.size());
@@ -206,7 +208,7 @@ Path::new(".")
 
     /// Writes a hard link if the file is in the archive already. Otherwise returns false, and the
     /// caller has to write the file, because later links refer to it.
-    fn hard_link(&mut self, path: &Path, meta: &Metadata) -> io::Result<bool> {
+    fn try_write_hard_link(&mut self, path: &Path, meta: &Metadata) -> io::Result<bool> {
         if meta.nlink() < 2 {
             return Ok(false);
         }
@@ -216,12 +218,12 @@ Path::new(".")
             return Ok(false);
         };
         let header = header(meta, EntryType::Link);
-        self.link(header, path, &first, attributes::time(meta))?;
+        self.write_link(header, path, &first, attributes::mtime_records(meta))?;
         Ok(true)
     }
 
     /// Writes what has no data: links, pipes and devices.
-    fn other(&mut self, at: &Path, path: &Path, meta: &Metadata) -> io::Result<()> {
+    fn write_special_file(&mut self, at: &Path, path: &Path, meta: &Metadata) -> io::Result<()> {
         let kind = meta.file_type();
         let entry = if kind.is_symlink() {
             EntryType::Symlink
@@ -236,64 +238,71 @@ Path::new(".")
             return Ok(());
         };
         let mut records = self.reader.records_at(at)?;
-        records.extend(attributes::time(meta));
+        records.extend(attributes::mtime_records(meta));
         let target = kind.is_symlink().then(|| fs::read_link(at)).transpose()?;
-        if self.hard_link(path, meta)? {
+        if self.try_write_hard_link(path, meta)? {
             return Ok(());
         }
         let mut header = header(meta, entry);
         if let Some(target) = target {
-            return self.link(header, path, &target, records);
+            return self.write_link(header, path, &target, records);
         }
         header.set_device_major(rustix::fs::major(meta.rdev()))?;
         header.set_device_minor(rustix::fs::minor(meta.rdev()))?;
         self.append(records, header, path, io::empty())
     }
 
-    fn link(
+    fn write_link(
         &mut self,
         mut header: Header,
         path: &Path,
         target: &Path,
-        records: Records,
+        records: PaxRecords,
     ) -> io::Result<()> {
         let field = &mut header.as_old_mut().linkname;
-        self.name(field, target, EntryType::GNULongLink)?;
+        self.set_name_field(field, target, EntryType::GNULongLink)?;
         self.append(records, header, path, io::empty())
     }
 
     fn append(
         &mut self,
-        records: Records,
+        records: PaxRecords,
         mut header: Header,
         path: &Path,
         data: impl Read,
     ) -> io::Result<()> {
         if !records.is_empty() {
-            let encoded = records.iter().flat_map(|(k, v)| attributes::encode(k, v));
+            let encoded = records
+                .iter()
+                .flat_map(|(k, v)| attributes::encode_record(k, v));
             let encoded: Vec<u8> = encoded.collect();
-            self.extension(Header::new_ustar(), EntryType::XHeader, &encoded)?;
+            self.write_extension(Header::new_ustar(), EntryType::XHeader, &encoded)?;
         }
-        self.name(&mut header.as_old_mut().name, path, EntryType::GNULongName)?;
+        self.set_name_field(&mut header.as_old_mut().name, path, EntryType::GNULongName)?;
         header.set_cksum();
         self.archive.append(&header, data)
     }
 
     /// Puts a path into a header's field, and into an entry of the kind `long` if it does not fit.
     /// The archive library refuses long paths that are not UTF-8.
-    fn name(&mut self, field: &mut [u8], path: &Path, long: EntryType) -> io::Result<()> {
+    fn set_name_field(&mut self, field: &mut [u8], path: &Path, long: EntryType) -> io::Result<()> {
         let bytes = path.as_os_str().as_bytes();
-        fill(field, bytes);
+        fill_field(field, bytes);
         if bytes.len() <= field.len() {
             return Ok(());
         }
         let mut header = Header::new_gnu();
-        fill(&mut header.as_old_mut().name, LONG_NAME);
-        self.extension(header, long, &[bytes, b"\0"].concat())
+        fill_field(&mut header.as_old_mut().name, LONG_NAME);
+        self.write_extension(header, long, &[bytes, b"\0"].concat())
     }
 
     /// Writes an entry that describes the next one.
-    fn extension(&mut self, mut header: Header, kind: EntryType, data: &[u8]) -> io::Result<()> {
+    fn write_extension(
+        &mut self,
+        mut header: Header,
+        kind: EntryType,
+        data: &[u8],
+    ) -> io::Result<()> {
         header.set_entry_type(kind);
         header.set_mode(0o644);
         header.set_uid(0);
@@ -305,7 +314,7 @@ Path::new(".")
 }
 
 /// Copies as much of `bytes` as fits into a header's field.
-fn fill(field: &mut [u8], bytes: &[u8]) {
+fn fill_field(field: &mut [u8], bytes: &[u8]) {
     for (to, from) in field.iter_mut().zip(bytes) {
         *to = *from;
     }

@@ -41,7 +41,7 @@ const ID_BYTES_MAX: usize = 64;
 const ENTRY_BYTES: usize = 3;
 
 /// Returns the report for a worker's first session, if the engine answers promptly.
-pub async fn first(client: &Client) -> Option<ReportedVolumes> {
+pub async fn initial_report(client: &Client) -> Option<ReportedVolumes> {
     let listed = tokio::time::timeout(FIRST_TIMEOUT, list(client, &mut None)).await;
     listed.ok()?.ok()
 }
@@ -98,11 +98,11 @@ async fn list(client: &Client, engine_id: &mut Option<String>) -> Result<Reporte
     let listed = client.call(ASK_TIMEOUT, ask).await?;
     let mut volumes = listed.volumes.unwrap_or_default();
     volumes.retain(is_named);
-    if engine_id.is_none() && volumes.iter().any(|volume| label(volume).is_none()) {
+    if engine_id.is_none() && volumes.iter().any(|volume| copy_label(volume).is_none()) {
         let ask = |docker: bollard::Docker| async move { docker.info().await };
         *engine_id = client.call(ASK_TIMEOUT, ask).await?.id;
     }
-    let mut report = report(volumes, engine_id.as_deref().unwrap_or_default());
+    let mut report = build_report(volumes, engine_id.as_deref().unwrap_or_default());
     // A driver that does not answer causes a warning, and its volumes may be left out.
     report.truncated |= listed.warnings.is_some_and(|all| !all.is_empty());
     Ok(report)
@@ -116,19 +116,19 @@ fn is_named(volume: &Volume) -> bool {
 }
 
 /// Returns the id with which a worker has labelled the volume.
-fn label(volume: &Volume) -> Option<&String> {
+fn copy_label(volume: &Volume) -> Option<&String> {
     let id = volume.labels.get(COPY_LABEL);
     id.filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()))
 }
 
 /// Returns as many volumes as a node may report, those that workers have created first.
-fn report(mut volumes: Vec<Volume>, engine_id: &str) -> ReportedVolumes {
-    volumes.sort_by_cached_key(|volume| (label(volume).is_none(), volume.name.clone()));
+fn build_report(mut volumes: Vec<Volume>, engine_id: &str) -> ReportedVolumes {
+    volumes.sort_by_cached_key(|volume| (copy_label(volume).is_none(), volume.name.clone()));
     let mut report = ReportedVolumes::default();
     // Leaves room for the field `truncated`.
     let mut bytes = ENTRY_BYTES;
     for volume in volumes {
-        let id = label(&volume).cloned();
+        let id = copy_label(&volume).cloned();
         let reported = ReportedVolume {
             id: id.unwrap_or_else(|| format!("{UNLABELLED_PREFIX}{engine_id}")),
             shared: is_shared(&volume.driver, &volume.options.into_iter().collect()),
@@ -176,7 +176,7 @@ mod tests {
             ..volume("c", &[(COPY_LABEL, &"x".repeat(1000))])
         };
         let volumes = vec![remote, volume("b", &[(COPY_LABEL, "1")]), volume("a", &[])];
-        let report = report(volumes, "E");
+        let report = build_report(volumes, "E");
         let all = report.volumes.iter();
         let all: Vec<_> = all.map(|v| (&*v.name, &*v.id, v.shared)).collect();
         let expected = [
@@ -193,7 +193,7 @@ mod tests {
         for width in [5, 200] {
             let others = (0..=REPORTED_MAX).map(|n| volume(&format!("{n:0width$}"), &[]));
             let volumes = others.chain([volume("z", &[(COPY_LABEL, "1")])]);
-            let report = report(volumes.collect(), "E");
+            let report = build_report(volumes.collect(), "E");
             assert!(report.truncated && report.volumes.len() <= REPORTED_MAX);
             assert!(report.encoded_len() <= REPORTED_BYTES_MAX);
             assert!(report.volumes.is_sorted_by_key(|volume| &volume.name));

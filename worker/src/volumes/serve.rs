@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use skep_proto::Error;
-use skep_proto::answer::{Writer, queue};
+use skep_proto::response_queue::{Writer, queue};
 use skep_proto::transport::{Credentials, PeerRole, caller};
 use skep_proto::v1::volume_peer_server::{VolumePeer, VolumePeerServer};
 use skep_proto::v1::{OfferVolume, ReadOfferedVolume, ReadVolume, VolumeChunk};
@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::PIECES_MAX;
 use super::offers::Offers;
-use crate::images::told;
+use crate::images::to_peer_error;
 use crate::runtime::Result as RuntimeResult;
 use crate::runtime::docker::Client;
 use crate::runtime::reached::{Contact, Piece};
@@ -28,18 +28,18 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(900);
 
 /// Gives volumes to other nodes and gets them from there, as managers say.
-pub struct Peers {
+pub struct VolumePeers {
     pub(super) credentials: Credentials,
     offers: Arc<Offers>,
 }
 
-impl std::fmt::Debug for Peers {
+impl std::fmt::Debug for VolumePeers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Peers").finish_non_exhaustive()
     }
 }
 
-impl Peers {
+impl VolumePeers {
     /// `credentials` are shown to the other nodes.
     pub fn new(credentials: Credentials) -> Self {
         Self {
@@ -56,17 +56,17 @@ impl Peers {
 
     /// Offers a volume for as long as the manager keeps the stream open.
     pub(super) fn offer(&self, asked: OfferVolume) -> Contact {
-        let held = self.offers.make(asked, Instant::now());
-        let id = Ok(super::piece(held.id.clone().into()));
+        let held = self.offers.create(asked, Instant::now());
+        let id = Ok(super::stdout_chunk(held.id.clone().into()));
         let kept = stream::once(async move {
             let _held = held;
             std::future::pending().await
         });
-        Contact::of_output(stream::iter([id]).chain(kept))
+        Contact::from_output(stream::iter([id]).chain(kept))
     }
 }
 
-type Chunks = Writer<Result<VolumeChunk, Status>>;
+type ChunkSender = Writer<Result<VolumeChunk, Status>>;
 
 /// Gives the volumes of this host's engine to the nodes that they are offered to.
 pub struct Service {
@@ -89,17 +89,25 @@ impl VolumePeer for Service {
         let asked = request.get_ref();
         let offered = self.offers.take(&asked.offer, reader, Instant::now());
         let (read, withdrawn) = offered.ok_or_else(|| {
-            Error::permission(format!("no manager has offered this volume to node {reader}"))
+            Error::permission(format!(
+                "no manager has offered this volume to node {reader}"
+            ))
         })?;
-        tracing::info!(volume = read.name, reader, "sending a volume to another node");
+        tracing::info!(
+            volume = read.name,
+            reader,
+            "sending a volume to another node"
+        );
         let read = ReadVolume {
             since: asked.since.clone(),
             ..read
         };
-        let contact = super::read(&self.client, read).await.map_err(told)?;
+        let contact = super::read(&self.client, read)
+            .await
+            .map_err(to_peer_error)?;
         let (chunks, answer) = queue(PIECES_MAX, PAUSE_MAX);
         let is_whole = Arc::new(AtomicBool::new(false));
-        let end = unless(is_whole.clone());
+        let end = fail_if_incomplete(is_whole.clone());
         tokio::spawn(async move {
             let sent = tokio::select! {
                 sent = send(contact.output, &chunks) => sent,
@@ -117,7 +125,9 @@ impl VolumePeer for Service {
 }
 
 /// Ends an answer with an error unless it is whole: the reader must not take a part for a volume.
-fn unless(is_whole: Arc<AtomicBool>) -> impl Stream<Item = Result<VolumeChunk, Status>> + Send {
+fn fail_if_incomplete(
+    is_whole: Arc<AtomicBool>,
+) -> impl Stream<Item = Result<VolumeChunk, Status>> + Send {
     let end = stream::once(async move { is_whole.load(Ordering::Acquire) });
     end.filter_map(|is_whole| async move {
         let why = format!("volume transfer aborted: no data read for {PAUSE_MAX:?}");
@@ -126,7 +136,7 @@ fn unless(is_whole: Arc<AtomicBool>) -> impl Stream<Item = Result<VolumeChunk, S
 }
 
 /// Sends the volume's data, and the error if reading it fails. Returns false if the reader has stopped.
-async fn send(mut pieces: BoxStream<'static, RuntimeResult<Piece>>, chunks: &Chunks) -> bool {
+async fn send(mut pieces: BoxStream<'static, RuntimeResult<Piece>>, chunks: &ChunkSender) -> bool {
     loop {
         let chunk = match tokio::time::timeout(PATIENCE, pieces.next()).await {
             Err(_) => Ok(VolumeChunk::default()),
@@ -134,7 +144,7 @@ async fn send(mut pieces: BoxStream<'static, RuntimeResult<Piece>>, chunks: &Chu
             // Files that change while they are read are copied again by the next pass.
             Ok(Some(Ok(piece))) if piece.stderr => continue,
             Ok(Some(Ok(piece))) => Ok(VolumeChunk { data: piece.data }),
-            Ok(Some(Err(error))) => Err(told(error).into()),
+            Ok(Some(Err(error))) => Err(to_peer_error(error).into()),
         };
         let is_last = chunk.is_err();
         let is_sent = chunks.send(chunk).await;
@@ -158,7 +168,7 @@ mod tests {
         let volume = open.clone();
         let pieces = stream::repeat_with(move || {
             let _open = &volume;
-            Ok(super::super::piece(Bytes::from_static(b"data")))
+            Ok(super::super::stdout_chunk(Bytes::from_static(b"data")))
         });
         let (chunks, mut unread) = queue(PIECES_MAX, Duration::from_millis(10));
         let sent = send(pieces.boxed(), &chunks);
@@ -168,7 +178,9 @@ mod tests {
         drop(chunks);
         assert!(unread.next().await.is_none());
         for is_whole in [true, false] {
-            let end: Vec<_> = unless(Arc::new(is_whole.into())).collect().await;
+            let end: Vec<_> = fail_if_incomplete(Arc::new(is_whole.into()))
+                .collect()
+                .await;
             assert_eq!(end.len(), usize::from(!is_whole));
         }
     }
@@ -200,7 +212,7 @@ mod tests {
             read: Some(ReadVolume::default()),
             reader: "b".to_owned(),
         };
-        let held = service.offers.make(asked, Instant::now());
+        let held = service.offers.create(asked, Instant::now());
         assert_eq!(read("c", &held.id).await, Code::PermissionDenied);
         // The engine is asked for it, and there is none here.
         assert_eq!(read("b", &held.id).await, Code::Unavailable);

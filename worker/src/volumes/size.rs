@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
 use futures_util::stream::{self, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
 use skep_proto::v1::Volume;
 
-use super::{disk, place};
+use super::{disk, layout};
 
 /// Size of the blocks in `st_blocks`, bytes.
 const BLOCK_BYTES: u64 = 512;
@@ -28,7 +28,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// measured again meanwhile, because each attempt would cost another thread.
 static STALLED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-fn stalled() -> MutexGuard<'static, BTreeSet<String>> {
+fn lock_stalled() -> MutexGuard<'static, BTreeSet<String>> {
     STALLED.lock()
 }
 
@@ -36,8 +36,9 @@ fn stalled() -> MutexGuard<'static, BTreeSet<String>> {
 pub async fn measure(volumes: Vec<Volume>) -> Vec<Volume> {
     let measured = stream::iter(volumes).map(|mut volume| async move {
         let same = volume.clone();
-        let walk = move |progress: &Progress| of(&place::content(&same).ok()?, progress);
-        volume.size_bytes = watch(&volume.mountpoint, STALL_TIMEOUT, walk).await;
+        let walk =
+            move |progress: &Progress| disk_usage(&layout::content_path(&same).ok()?, progress);
+        volume.size_bytes = run_with_watchdog(&volume.mountpoint, STALL_TIMEOUT, walk).await;
         volume
     });
     measured.buffered(AT_ONCE).collect().await
@@ -55,12 +56,12 @@ impl Progress {
 }
 
 /// Runs `walk` on a thread; `None` if it makes no step for a whole period of `limit`.
-async fn watch(
+async fn run_with_watchdog(
     folder: &str,
     limit: Duration,
     walk: impl FnOnce(&Progress) -> Option<i64> + Send + 'static,
 ) -> Option<i64> {
-    if stalled().contains(folder) {
+    if lock_stalled().contains(folder) {
         return None;
     }
     let has_advanced = Arc::new(AtomicBool::new(false));
@@ -69,7 +70,7 @@ async fn watch(
         let size = walk(&progress);
         // A step first, or a folder that is given up just now would stay in the set.
         progress.step();
-        stalled().remove(&own);
+        lock_stalled().remove(&own);
         size
     }));
     loop {
@@ -81,7 +82,7 @@ async fn watch(
             }
             Err(_) => {}
         }
-        let mut stalled = stalled();
+        let mut stalled = lock_stalled();
         if !has_advanced.swap(false, Ordering::Relaxed) {
             tracing::warn!(folder, "a volume's disk has not responded for {limit:?}");
             stalled.insert(folder.to_owned());
@@ -92,7 +93,7 @@ async fn watch(
 
 /// Returns the disk space of all files below `root`, bytes. Files that vanish meanwhile, and other
 /// file systems below it, do not count.
-fn of(root: &Path, progress: &Progress) -> Option<i64> {
+fn disk_usage(root: &Path, progress: &Progress) -> Option<i64> {
     let Ok(device) = std::fs::symlink_metadata(root).map(|meta| meta.dev()) else {
         return Some(0);
     };
@@ -130,13 +131,22 @@ mod tests {
     async fn a_dead_disk_is_given_up_once_and_measured_when_it_is_back() {
         let (revive, dead) = mpsc::channel::<()>();
         let stuck = move |_: &Progress| dead.recv().err().map(|_| 1);
-        assert_eq!(watch("/dead", Duration::from_millis(50), stuck).await, None);
-        assert_eq!(watch("/dead", PATIENCE, |_| Some(2)).await, None);
-        assert_eq!(watch("/other", PATIENCE, |_| Some(3)).await, Some(3));
+        assert_eq!(
+            run_with_watchdog("/dead", Duration::from_millis(50), stuck).await,
+            None
+        );
+        assert_eq!(
+            run_with_watchdog("/dead", PATIENCE, |_| Some(2)).await,
+            None
+        );
+        assert_eq!(
+            run_with_watchdog("/other", PATIENCE, |_| Some(3)).await,
+            Some(3)
+        );
 
         drop(revive);
         let start = Instant::now();
-        while watch("/dead", PATIENCE, |_| Some(4)).await != Some(4) {
+        while run_with_watchdog("/dead", PATIENCE, |_| Some(4)).await != Some(4) {
             assert!(start.elapsed() < PATIENCE, "it is still left out");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -153,7 +163,7 @@ mod tests {
             }
             Some(7)
         };
-        assert_eq!(watch("/slow", limit, slow).await, Some(7));
+        assert_eq!(run_with_watchdog("/slow", limit, slow).await, Some(7));
     }
 
     #[tokio::test]
@@ -169,6 +179,6 @@ mod tests {
         assert_eq!(measured[0].size_bytes, None);
         assert!(measured[1].size_bytes.is_some_and(|size| size > 0));
         // Nor is a volume read on for a client that has left.
-        assert_eq!(of(folder.path(), &Progress(Weak::new())), None);
+        assert_eq!(disk_usage(folder.path(), &Progress(Weak::new())), None);
     }
 }

@@ -11,12 +11,12 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, llistxattr, lsetxattr, mknodat};
 use skep_proto::v1::Volume;
 
-use super::attributes::Reader;
+use super::attributes::XattrReader;
 use super::*;
 
 const SPARSE_BYTES: u64 = 64 << 20;
 
-fn packed(root: &Path, since: Option<Mark>, head: Head) -> Vec<u8> {
+fn packed(root: &Path, since: Option<Checkpoint>, head: ArchiveHeader) -> Vec<u8> {
     let mut out = zstd::Encoder::new(Vec::new(), LEVEL).unwrap();
     out.include_checksum(true).unwrap();
     let (out, changed) = pack::pack(root, &head, since, out).unwrap();
@@ -24,13 +24,13 @@ fn packed(root: &Path, since: Option<Mark>, head: Head) -> Vec<u8> {
     out.finish().unwrap()
 }
 
-fn head() -> Head {
-    let mut head = Head::new("data", [("tier".to_owned(), "back".to_owned())].into());
+fn head() -> ArchiveHeader {
+    let mut head = ArchiveHeader::new("data", [("tier".to_owned(), "back".to_owned())].into());
     head.created = 1_700_000_000;
     head
 }
 
-fn unpacked(archive: &[u8], into: &Path, base: Option<&Path>) -> Result<Head, String> {
+fn unpacked(archive: &[u8], into: &Path, base: Option<&Path>) -> Result<ArchiveHeader, String> {
     unpack::unpack(archive, |_| {
         Ok(Folders {
             into: into.to_owned(),
@@ -234,7 +234,7 @@ fn an_archive_reaches_nothing_outside_the_volume() {
 #[test]
 fn an_archive_with_a_name_that_would_fill_the_memory_is_refused() {
     let into = tempfile::tempdir().unwrap();
-    let large = |kind, head: Option<Head>| {
+    let large = |kind, head: Option<ArchiveHeader>| {
         let mut archive = tar::Builder::new(zstd::Encoder::new(Vec::new(), 1).unwrap());
         if let Some(head) = head {
             head.write(&mut archive).unwrap();
@@ -284,13 +284,13 @@ fn a_file_with_more_attributes_than_can_be_unpacked_is_refused() {
             return eprintln!("NOT RUN: cannot set the attributes: {error}");
         }
     }
-    let error = Reader::default().records(&file).unwrap_err();
+    let error = XattrReader::default().records(&file).unwrap_err();
     assert!(error.to_string().contains("16 MiB"), "{error}");
 }
 
 /// Returns a mark as if the files in `folder` had been made some time before it.
-fn mark_after(folder: &Path) -> Option<Mark> {
-    let Some(mark) = Mark::begin(&folder.join("mark")).unwrap() else {
+fn mark_after(folder: &Path) -> Option<Checkpoint> {
+    let Some(mark) = Checkpoint::begin(&folder.join("mark")).unwrap() else {
         eprintln!("NOT RUN: this file system does not tell what changed");
         return None;
     };
@@ -382,9 +382,15 @@ fn content_is_replaced_as_a_whole_or_not_at_all() {
         names.sort();
         names
     };
-    let replacing = VolumeFolder::of(&volume).unwrap().replace().unwrap();
+    let replacing = VolumeFolder::for_volume(&volume)
+        .unwrap()
+        .begin_replace()
+        .unwrap();
     fs::write(replacing.new_content().join("new"), "2").unwrap();
-    let busy = VolumeFolder::of(&volume).unwrap().replace().unwrap_err();
+    let busy = VolumeFolder::for_volume(&volume)
+        .unwrap()
+        .begin_replace()
+        .unwrap_err();
     assert!(busy.contains("already"), "{busy}");
     drop(replacing);
     assert_eq!(
@@ -393,27 +399,39 @@ fn content_is_replaced_as_a_whole_or_not_at_all() {
     );
 
     assert_eq!(
-        VolumeFolder::of(&volume).unwrap().copied("c"),
+        VolumeFolder::for_volume(&volume)
+            .unwrap()
+            .last_checkpoint("c"),
         None,
         "it is somebody else's"
     );
-    let replacing = VolumeFolder::of(&volume).unwrap().replace().unwrap();
+    let replacing = VolumeFolder::for_volume(&volume)
+        .unwrap()
+        .begin_replace()
+        .unwrap();
     fs::write(replacing.new_content().join("new"), "2").unwrap();
-    let pass = |is_last| Pass {
+    let pass = |is_last| CopyPass {
         copy: "c".into(),
         mark: "mark".into(),
         is_last,
     };
     replacing.commit(Some(pass(true))).unwrap();
     assert_eq!(names(&data), ["new"]);
-    let copied = |copy| VolumeFolder::of(&volume).unwrap().copied(copy);
+    let copied = |copy| {
+        VolumeFolder::for_volume(&volume)
+            .unwrap()
+            .last_checkpoint(copy)
+    };
     assert_eq!((copied("c").as_deref(), copied("d")), (Some("mark"), None));
-    let replacing = VolumeFolder::of(&volume).unwrap().replace().unwrap();
+    let replacing = VolumeFolder::for_volume(&volume)
+        .unwrap()
+        .begin_replace()
+        .unwrap();
     replacing.commit(Some(pass(false))).unwrap();
     assert_eq!(copied("d").as_deref(), Some(""), "it was given up");
-    VolumeFolder::of(&volume)
+    VolumeFolder::for_volume(&volume)
         .unwrap()
-        .replace()
+        .begin_replace()
         .unwrap()
         .commit(None)
         .unwrap();
@@ -423,6 +441,10 @@ fn content_is_replaced_as_a_whole_or_not_at_all() {
         options: [("type".to_owned(), "nfs".to_owned())].into(),
         ..volume
     };
-    assert!(VolumeFolder::of(&remote).is_err());
-    assert!(place::content(&remote).unwrap_err().contains("mounted"));
+    assert!(VolumeFolder::for_volume(&remote).is_err());
+    assert!(
+        layout::content_path(&remote)
+            .unwrap_err()
+            .contains("mounted")
+    );
 }

@@ -13,8 +13,8 @@ use skep_archive::Bounded;
 use tar::{Archive, Entry, EntryType};
 
 use super::attributes::Attributes;
-use super::head::Head;
-use super::told;
+use super::error_chain;
+use super::head::ArchiveHeader;
 
 /// Folders that an archive is unpacked with.
 #[derive(Debug, Default)]
@@ -29,20 +29,24 @@ pub struct Folders {
 /// complete.
 pub fn unpack(
     archive: impl Read,
-    open: impl FnOnce(&Head) -> Result<Folders, String>,
-) -> Result<Head, String> {
-    let broken =
-        |error: &io::Error| format!("the backup is damaged or incomplete: {}", told(error));
+    open: impl FnOnce(&ArchiveHeader) -> Result<Folders, String>,
+) -> Result<ArchiveHeader, String> {
+    let broken = |error: &io::Error| {
+        format!(
+            "the backup is damaged or incomplete: {}",
+            error_chain(error)
+        )
+    };
     let archive = zstd::Decoder::new(archive).map_err(|error| broken(&error))?;
-    let mut archive = Archive::new(Bounded::new(Checked(archive)));
+    let mut archive = Archive::new(Bounded::new(ArchiveReader(archive)));
     archive.set_preserve_mtime(false);
     let mut entries = archive.entries().map_err(|error| broken(&error))?;
     let mut first = match entries.next() {
         Some(first) => first.map_err(|error| broken(&error))?,
         None => return Err("the backup is empty".to_owned()),
     };
-    let head = Head::read(&mut first)?;
-    let mut tree = Tree {
+    let head = ArchiveHeader::read(&mut first)?;
+    let mut tree = Unpacker {
         folders: open(&head)?,
         known: PathBuf::new(),
         has_root: false,
@@ -51,8 +55,8 @@ pub fn unpack(
     for entry in entries {
         let mut entry = entry.map_err(|error| broken(&error))?;
         let path = entry.path().map_err(|error| broken(&error))?.into_owned();
-        tree.entry(&mut entry, &path).map_err(|error| {
-            let what = format!("{}: {}", path.display(), told(&error));
+        tree.unpack_entry(&mut entry, &path).map_err(|error| {
+            let what = format!("{}: {}", path.display(), error_chain(&error));
             match error.kind() {
                 ErrorKind::UnexpectedEof | ErrorKind::InvalidData | ErrorKind::InvalidInput => {
                     format!("the backup is damaged or incomplete: {what}")
@@ -66,34 +70,34 @@ pub fn unpack(
     io::copy(&mut rest, &mut io::sink()).map_err(|error| broken(&error))?;
     // The volume's own folder is the last entry.
     if tree.has_root {
-Ok(head)
-} else {
-Err("the backup is incomplete: unexpected end of archive".to_owned())
-}
+        Ok(head)
+    } else {
+        Err("the backup is incomplete: unexpected end of archive".to_owned())
+    }
 }
 
 /// Reader that tells its own errors, which are the archive's, from those of the disk.
-struct Checked<R>(R);
+struct ArchiveReader<R>(R);
 
-impl<R: Read> Read for Checked<R> {
+impl<R: Read> Read for ArchiveReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.0.read(into);
         read.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
     }
 }
 
-struct Tree {
+struct Unpacker {
     folders: Folders,
     /// Parent of the last entry, which is known to be a folder within `into`.
     known: PathBuf,
     has_root: bool,
-    /// See [`Head::escaped`].
+    /// See [`ArchiveHeader::escaped`].
     escaped: bool,
 }
 
-impl Tree {
+impl Unpacker {
     /// Returns the place of an archive's path below `into`, and makes the folders above it.
-    fn place(&mut self, path: &Path) -> io::Result<PathBuf> {
+    fn prepare_path(&mut self, path: &Path) -> io::Result<PathBuf> {
         let mut place = self.folders.into.clone();
         let mut names = Vec::new();
         for part in path.components() {
@@ -130,9 +134,9 @@ impl Tree {
         Ok(place)
     }
 
-    fn entry(&mut self, entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
-        let place = self.place(path)?;
-        let attributes = Attributes::of(entry, self.escaped)?;
+    fn unpack_entry(&mut self, entry: &mut Entry<'_, impl Read>, path: &Path) -> io::Result<()> {
+        let place = self.prepare_path(path)?;
+        let attributes = Attributes::from_entry(entry, self.escaped)?;
         let kind = entry.header().entry_type();
         match kind {
             EntryType::Directory => {
@@ -157,7 +161,7 @@ impl Tree {
                     .link_name()?
                     .ok_or(ErrorKind::InvalidData)?
                     .into_owned();
-                let target = self.place(&target)?;
+                let target = self.prepare_path(&target)?;
                 // The attributes are those of the file's first path.
                 return fs::hard_link(target, &place);
             }
@@ -165,9 +169,9 @@ impl Tree {
                 let target = entry.link_name_bytes().ok_or(ErrorKind::InvalidData)?;
                 symlink(std::ffi::OsStr::from_bytes(&target), &place)?;
             }
-            EntryType::Fifo => make(&place, entry, FileType::Fifo)?,
-            EntryType::Char => make(&place, entry, FileType::CharacterDevice)?,
-            EntryType::Block => make(&place, entry, FileType::BlockDevice)?,
+            EntryType::Fifo => create_special_file(&place, entry, FileType::Fifo)?,
+            EntryType::Char => create_special_file(&place, entry, FileType::CharacterDevice)?,
+            EntryType::Block => create_special_file(&place, entry, FileType::BlockDevice)?,
             other => {
                 let text = format!("unsupported entry type {other:?}");
                 return Err(io::Error::new(ErrorKind::InvalidData, text));
@@ -183,7 +187,8 @@ impl Tree {
         // A link in place of a folder would lead to any file of the host.
         let is_folder = |path| fs::symlink_metadata(base.join(path)).is_ok_and(|m| m.is_dir());
         let is_within = path.ancestors().skip(1).all(is_folder);
-        let is_same = || fs::symlink_metadata(&earlier).is_ok_and(|meta| attributes.is_same(&meta));
+        let is_same =
+            || fs::symlink_metadata(&earlier).is_ok_and(|meta| attributes.is_unchanged(&meta));
         if !is_within || !is_same() {
             return Err(io::Error::other(super::DIFFERS));
         }
@@ -191,7 +196,11 @@ impl Tree {
     }
 }
 
-fn make(place: &Path, entry: &Entry<'_, impl Read>, kind: FileType) -> io::Result<()> {
+fn create_special_file(
+    place: &Path,
+    entry: &Entry<'_, impl Read>,
+    kind: FileType,
+) -> io::Result<()> {
     let header = entry.header();
     let major = header.device_major()?.unwrap_or(0);
     let minor = header.device_minor()?.unwrap_or(0);

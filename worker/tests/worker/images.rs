@@ -88,10 +88,10 @@ impl ImagePeer for Other {
             part[BALLAST_BYTES / 2] ^= 1;
         }
         let end = if is_large && self.manner == Manner::Dies {
-part.len() / 2
-} else {
-part.len()
-};
+            part.len() / 2
+        } else {
+            part.len()
+        };
         let (chunks, waiting) = mpsc::channel(4);
         if self.manner == Manner::Waits {
             tokio::spawn(async move {
@@ -262,10 +262,7 @@ async fn nodes_that_fetch_the_same_image_do_not_wait_for_each_other() {
         .unwrap()
         .into_inner();
     let refused = answer.message().await.unwrap_err();
-    assert!(
-        refused.message().contains("still downloading"),
-        "{refused}"
-    );
+    assert!(refused.message().contains("still downloading"), "{refused}");
     let mut greater = peer(&worker, host.pki.node("node2"));
     let mut answer = greater.read_part(request).await.unwrap().into_inner();
     assert!(answer.message().await.unwrap().is_some());

@@ -238,7 +238,7 @@ async fn heartbeats_go_on_while_the_runtime_is_stuck() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_engine_that_comes_late_is_welcome() {
     let swarm = Swarm::new();
-    swarm.engine.behave(|b| b.is_down = true);
+    swarm.engine.set_behaviour(|b| b.is_down = true);
     let a = swarm.leader("a", "127.0.0.1:0", 1);
     let worker = swarm.worker(&[&a]).await;
     a.put(task("t1", ""));
@@ -252,7 +252,7 @@ async fn an_engine_that_comes_late_is_welcome() {
     })
     .await;
     assert!(worker.status().engine_error.contains("is not responding"));
-    swarm.engine.behave(|b| b.is_down = false);
+    swarm.engine.set_behaviour(|b| b.is_down = false);
     a.until_state("t1", TaskState::Running).await;
     a.until("a node with resources", |seen| {
         seen.description.as_ref().is_some_and(|d| {

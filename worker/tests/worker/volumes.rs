@@ -130,7 +130,10 @@ async fn a_subpath_is_created_and_shows_nothing_else() {
     host.leader.until_state("late", TaskState::Failed).await;
     let error = rejected(&host, below("linked", "true", "c/d")).await;
     for error in [error, host.leader.status("late").error] {
-        assert!(error.contains("link c points outside the volume"), "{error}");
+        assert!(
+            error.contains("link c points outside the volume"),
+            "{error}"
+        );
     }
     assert_eq!(outside.path().read_dir().unwrap().count(), 0);
 

@@ -16,8 +16,8 @@ pub(crate) static POOL: LazyLock<Option<DescriptorPool>> =
     LazyLock::new(|| DescriptorPool::decode(skep_proto::DESCRIPTORS).ok());
 
 /// Returns every field that differs, ordered by path.
-pub fn fields(before: Option<ServiceSpec>, after: Option<ServiceSpec>) -> Vec<FieldDiff> {
-    let (old, new) = (leaves(before), leaves(after));
+pub fn diff_fields(before: Option<ServiceSpec>, after: Option<ServiceSpec>) -> Vec<FieldDiff> {
+    let (old, new) = (flatten_spec(before), flatten_spec(after));
     let paths: std::collections::BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let empty = String::new();
     paths
@@ -31,7 +31,7 @@ pub fn fields(before: Option<ServiceSpec>, after: Option<ServiceSpec>) -> Vec<Fi
         .collect()
 }
 
-fn leaves(spec: Option<ServiceSpec>) -> BTreeMap<String, String> {
+fn flatten_spec(spec: Option<ServiceSpec>) -> BTreeMap<String, String> {
     let mut leaves = BTreeMap::new();
     let Some(spec) = spec else { return leaves };
     let message = POOL
@@ -39,12 +39,12 @@ fn leaves(spec: Option<ServiceSpec>) -> BTreeMap<String, String> {
         .and_then(|pool| pool.get_message_by_name("skep.v1.ServiceSpec"))
         .and_then(|kind| DynamicMessage::decode(kind, spec.encode_to_vec().as_slice()).ok());
     if let Some(message) = message {
-        of_message("", &message, &mut leaves);
+        flatten_message("", &message, &mut leaves);
     }
     leaves
 }
 
-fn of_message(path: &str, message: &DynamicMessage, leaves: &mut BTreeMap<String, String>) {
+fn flatten_message(path: &str, message: &DynamicMessage, leaves: &mut BTreeMap<String, String>) {
     let mut fields = message.fields().peekable();
     if fields.peek().is_none() && !path.is_empty() {
         leaves.insert(path.to_owned(), "set".to_owned());
@@ -54,21 +54,21 @@ fn of_message(path: &str, message: &DynamicMessage, leaves: &mut BTreeMap<String
             "" => field.name().to_owned(),
             path => format!("{path}.{}", field.name()),
         };
-        of_value(&at, &field, value, leaves);
+        flatten_value(&at, &field, value, leaves);
     }
 }
 
-fn of_value(
+fn flatten_value(
     at: &str,
     field: &FieldDescriptor,
     value: &Value,
     leaves: &mut BTreeMap<String, String>,
 ) {
     match value {
-        Value::Message(message) => of_message(at, message, leaves),
+        Value::Message(message) => flatten_message(at, message, leaves),
         Value::List(items) => {
             for (place, item) in items.iter().enumerate() {
-                of_item(at, place, field, item, leaves);
+                flatten_item(at, place, field, item, leaves);
             }
         }
         Value::Map(entries) => {
@@ -77,17 +77,17 @@ fn of_value(
                     MapKey::String(text) => text.clone(),
                     other => format!("{other:?}"),
                 };
-                leaves.insert(format!("{at}[{key}]"), shown(field, value));
+                leaves.insert(format!("{at}[{key}]"), format_value(field, value));
             }
         }
         scalar => {
-            leaves.insert(at.to_owned(), shown(field, scalar));
+            leaves.insert(at.to_owned(), format_value(field, scalar));
         }
     }
 }
 
 /// Adds one list item, identified by its key if it has one, or by its index if order matters.
-fn of_item(
+fn flatten_item(
     at: &str,
     place: usize,
     field: &FieldDescriptor,
@@ -105,17 +105,17 @@ fn of_item(
                 }
             });
             let key = key.unwrap_or_else(|| place.to_string());
-            of_message(&format!("{at}[{key}]"), message, leaves);
+            flatten_message(&format!("{at}[{key}]"), message, leaves);
         }
         Value::String(text) if field.name() == "env" => {
             let (name, value) = text.split_once('=').unwrap_or((text, ""));
-            leaves.insert(format!("{at}[{name}]"), cut(value));
+            leaves.insert(format!("{at}[{name}]"), truncate_text(value));
         }
         Value::String(text) if !ORDERED.contains(&field.name()) => {
             leaves.insert(format!("{at}[{text}]"), "set".to_owned());
         }
         item => {
-            leaves.insert(format!("{at}[{place}]"), shown(field, item));
+            leaves.insert(format!("{at}[{place}]"), format_value(field, item));
         }
     }
 }
@@ -135,7 +135,7 @@ const KEYS: &[&str] = &[
 const ORDERED: &[&str] = &["command", "args", "test", "nameservers", "search"];
 
 /// Formats a value for people: durations and sizes with units, enums as words.
-fn shown(field: &FieldDescriptor, value: &Value) -> String {
+fn format_value(field: &FieldDescriptor, value: &Value) -> String {
     let number = match value {
         Value::I64(n) => Some(*n),
         Value::I32(n) => Some(i64::from(*n)),
@@ -143,8 +143,8 @@ fn shown(field: &FieldDescriptor, value: &Value) -> String {
         _ => None,
     };
     match (value, number) {
-        (_, Some(ns)) if field.name().ends_with("_ns") => duration(ns),
-        (_, Some(bytes)) if field.name().ends_with("_bytes") => size(bytes),
+        (_, Some(ns)) if field.name().ends_with("_ns") => format_duration(ns),
+        (_, Some(bytes)) if field.name().ends_with("_bytes") => format_size(bytes),
         (_, Some(nano)) if field.name() == "nano_cpus" => {
             #[allow(clippy::cast_precision_loss)]
             let cpus = nano as f64 / 1e9;
@@ -152,11 +152,11 @@ fn shown(field: &FieldDescriptor, value: &Value) -> String {
         }
         (_, Some(n)) => n.to_string(),
         (Value::U32(mode), _) if field.name().ends_with("mode") => format!("{mode:04o}"),
-        (Value::String(text), _) => cut(text),
+        (Value::String(text), _) => truncate_text(text),
         (Value::Bytes(bytes), _) => format!("{} bytes", bytes.len()),
         (Value::EnumNumber(number), _) => match field.kind() {
             Kind::Enum(kind) => {
-                let prefix = format!("{}_", shouted(kind.name()));
+                let prefix = format!("{}_", to_screaming_snake_case(kind.name()));
                 kind.get_value(*number).map_or_else(
                     || number.to_string(),
                     |v| {
@@ -175,7 +175,7 @@ fn shown(field: &FieldDescriptor, value: &Value) -> String {
 }
 
 /// Converts `UpdateOrder` to `UPDATE_ORDER`.
-fn shouted(name: &str) -> String {
+fn to_screaming_snake_case(name: &str) -> String {
     let mut text = String::new();
     for c in name.chars() {
         if c.is_uppercase() && !text.is_empty() {
@@ -186,7 +186,7 @@ fn shouted(name: &str) -> String {
     text
 }
 
-fn duration(ns: i64) -> String {
+fn format_duration(ns: i64) -> String {
     match ns {
         0 => "0s".to_owned(),
         ns if ns % 3_600_000_000_000 == 0 => format!("{}h", ns / 3_600_000_000_000),
@@ -197,7 +197,7 @@ fn duration(ns: i64) -> String {
     }
 }
 
-fn size(bytes: i64) -> String {
+fn format_size(bytes: i64) -> String {
     for (unit, name) in [(1_i64 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")] {
         if bytes != 0 && bytes % unit == 0 {
             return format!("{} {name}", bytes / unit);
@@ -206,7 +206,7 @@ fn size(bytes: i64) -> String {
     format!("{bytes} B")
 }
 
-fn cut(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     if text.chars().count() <= VALUE_LEN_MAX {
         return text.to_owned();
     }
@@ -242,7 +242,7 @@ mod tests {
     }
 
     fn lines(before: Option<ServiceSpec>, after: Option<ServiceSpec>) -> Vec<String> {
-        fields(before, after)
+        diff_fields(before, after)
             .into_iter()
             .map(|d| format!("{}: {:?} -> {:?}", d.path, d.before, d.after))
             .collect()

@@ -20,7 +20,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use crate::planner::{Forecast, waits_for};
+use crate::planner::{Forecast, dependency_wait_message};
 use crate::state::{Nanos, Seed, SlotKey, World};
 use crate::{redact, resolve, verbs};
 
@@ -91,9 +91,9 @@ pub fn plan(
         service
     });
     let spec = |service: &Option<Service>| service.as_ref().and_then(|s| s.spec.clone());
-    response.fields = diff::fields(spec(&response.before), spec(&response.after));
-    tasks(world, &forecast, &id, &mut response);
-    verdicts(&forecast, &id, &mut response);
+    response.fields = diff::diff_fields(spec(&response.before), spec(&response.after));
+    add_task_actions(world, &forecast, &id, &mut response);
+    add_verdicts(&forecast, &id, &mut response);
     if forecast.cut_short {
         response.warnings.push(
             "the plan is incomplete because the change takes too many steps: tasks are shown as \
@@ -105,11 +105,11 @@ pub fn plan(
 }
 
 /// Returns the newest live task of each slot.
-fn live(world: &World, id: &str) -> BTreeMap<SlotKey, Arc<Task>> {
+fn live_tasks_by_slot(world: &World, id: &str) -> BTreeMap<SlotKey, Arc<Task>> {
     let mut by_slot: BTreeMap<SlotKey, Arc<Task>> = BTreeMap::new();
     for task in world.tasks_of_service(id).filter(|t| t.is_live()) {
         let age = |t: &Task| (t.meta().created_at_ns, t.meta().version);
-        let key = SlotKey::of(task);
+        let key = SlotKey::for_task(task);
         let newer = by_slot.get(&key).is_none_or(|other| age(other) < age(task));
         if newer {
             by_slot.insert(key, task.clone());
@@ -118,7 +118,7 @@ fn live(world: &World, id: &str) -> BTreeMap<SlotKey, Arc<Task>> {
     by_slot
 }
 
-fn tasks(world: &World, forecast: &Forecast, id: &str, response: &mut PlanResponse) {
+fn add_task_actions(world: &World, forecast: &Forecast, id: &str, response: &mut PlanResponse) {
     let is_job = response.after.as_ref().is_some_and(Service::is_job);
     // A finished job has no live tasks, so for jobs the state right after the write is shown.
     let end = if is_job {
@@ -126,7 +126,7 @@ fn tasks(world: &World, forecast: &Forecast, id: &str, response: &mut PlanRespon
     } else {
         &forecast.last
     };
-    let (old, new) = (live(world, id), live(end, id));
+    let (old, new) = (live_tasks_by_slot(world, id), live_tasks_by_slot(end, id));
     let first: BTreeSet<&str> = forecast
         .first
         .tasks_of_service(id)
@@ -159,7 +159,7 @@ fn tasks(world: &World, forecast: &Forecast, id: &str, response: &mut PlanRespon
             name: task.short_name(),
             from_node: before.map(|t| host(&t.node_id)).unwrap_or_default(),
             to_node: after.map(|t| host(&t.node_id)).unwrap_or_default(),
-            reason: match (action, after.and_then(|t| waits_for(t))) {
+            reason: match (action, after.and_then(|t| dependency_wait_message(t))) {
                 (Action::Keep | Action::Stop, _) => String::new(),
                 (_, Some(why)) => why.to_owned(),
                 _ if after.is_some_and(|t| t.node_id.is_empty()) => "fits no node".to_owned(),
@@ -179,11 +179,11 @@ fn tasks(world: &World, forecast: &Forecast, id: &str, response: &mut PlanRespon
 }
 
 /// Collects the reasons why tasks would stay unplaced, without duplicates.
-fn verdicts(forecast: &Forecast, id: &str, response: &mut PlanResponse) {
+fn add_verdicts(forecast: &Forecast, id: &str, response: &mut PlanResponse) {
     let mut seen: Vec<Verdict> = Vec::new();
     for task in forecast.last.tasks_of_service(id) {
         // Skips tasks that only wait for services that have to start before theirs.
-        if !task.is_live() || task.is_placed() || waits_for(task).is_some() {
+        if !task.is_live() || task.is_placed() || dependency_wait_message(task).is_some() {
             continue;
         }
         response.unplaced += 1;

@@ -54,7 +54,7 @@ fn run(swarm: &mut Swarm) {
         swarm.now,
         Seed(3),
     );
-    *swarm = Swarm::of(seen.last, swarm.now + 3_600 * SECOND);
+    *swarm = Swarm::from_world(seen.last, swarm.now + 3_600 * SECOND);
     swarm.decide();
 }
 

@@ -19,6 +19,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Change, Node, Transaction, WriteRequest};
 use skep_proto::{Error, LEVEL, Result};
 
+pub use crate::compat::level::*;
 use crate::dry_run::POOL;
 use crate::resolve::node_name;
 use crate::state::World;
@@ -26,9 +27,10 @@ use crate::state::World;
 /// The table of fields: a level, a message and its fields in each line.
 const FIELDS: &str = include_str!("fields.txt");
 
-static LEVELS: LazyLock<BTreeMap<(&str, &str), u32>> = LazyLock::new(|| rows(FIELDS).collect());
+static LEVELS: LazyLock<BTreeMap<(&str, &str), u32>> =
+    LazyLock::new(|| parse_rows(FIELDS).collect());
 
-fn rows(table: &str) -> impl Iterator<Item = ((&str, &str), u32)> {
+fn parse_rows(table: &str) -> impl Iterator<Item = ((&str, &str), u32)> {
     let lines = table.lines().filter(|line| !line.starts_with('#'));
     lines
         .filter_map(|line| {
@@ -43,25 +45,25 @@ fn rows(table: &str) -> impl Iterator<Item = ((&str, &str), u32)> {
 }
 
 /// Returns the level that introduced a field. One without a row is as new as this version.
-fn of(field: &FieldDescriptor) -> u32 {
-    let message = short(field.parent_message().full_name());
+fn field_level(field: &FieldDescriptor) -> u32 {
+    let message = short_type_name(field.parent_message().full_name());
     let level = LEVELS.get(&(message, field.name()));
     level.copied().unwrap_or(LEVEL)
 }
 
 /// Returns the level that a text needs in a field called `cron`: older managers would never run a
 /// schedule of several expressions.
-fn of_cron(text: &[u8]) -> u32 {
+fn cron_level(text: &[u8]) -> u32 {
     if text.contains(&b';') { 3 } else { 1 }
 }
 
-fn short(message: &str) -> &str {
+fn short_type_name(message: &str) -> &str {
     message.strip_prefix("skep.v1.").unwrap_or(message)
 }
 
 /// A field or verb that the state's level does not include.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Newer {
+pub struct NewerField {
     /// Level that introduced it.
     pub level: u32,
     /// Its path, as errors name fields.
@@ -69,10 +71,10 @@ pub struct Newer {
 }
 
 /// Returns what a write needs above `level`, the newest of it; `None` if nothing.
-pub fn needed(request: &WriteRequest, level: u32) -> Option<Newer> {
+pub fn required_level(request: &WriteRequest, level: u32) -> Option<NewerField> {
     let verb = request.verb.as_ref()?;
     if let Verb::RaiseLevel(raise) = verb {
-        return (raise.level > level).then(|| Newer {
+        return (raise.level > level).then(|| NewerField {
             level: raise.level,
             path: String::new(),
         });
@@ -80,7 +82,7 @@ pub fn needed(request: &WriteRequest, level: u32) -> Option<Newer> {
     if is_report(verb) {
         return None;
     }
-    let (_, newer) = without_newer("WriteRequest", request, level)?;
+    let (_, newer) = without_newer_fields("WriteRequest", request, level)?;
     newer.into_iter().max_by_key(|newer| newer.level)
 }
 
@@ -99,7 +101,7 @@ fn is_report(verb: &Verb) -> bool {
 }
 
 /// Removes all fields above `level` from changes. Returns whether there were none.
-pub fn lowered(changes: Vec<Change>, level: u32) -> (Vec<Change>, bool) {
+pub fn downgrade_changes(changes: Vec<Change>, level: u32) -> (Vec<Change>, bool) {
     if level >= LEVEL {
         return (changes, true);
     }
@@ -107,30 +109,35 @@ pub fn lowered(changes: Vec<Change>, level: u32) -> (Vec<Change>, bool) {
         changes,
         ..Transaction::default()
     };
-    match without_newer("Transaction", &whole, level) {
+    match without_newer_fields("Transaction", &whole, level) {
         Some((lowered, _)) => (lowered.changes, false),
         None => (whole.changes, true),
     }
 }
 
 /// Returns a message without its fields above `level`, and these fields; `None` if it has none.
-fn without_newer<M: Message + Default>(
+fn without_newer_fields<M: Message + Default>(
     name: &str,
     message: &M,
     level: u32,
-) -> Option<(M, Vec<Newer>)> {
+) -> Option<(M, Vec<NewerField>)> {
     let (name, bytes) = (format!("skep.v1.{name}"), message.encode_to_vec());
-    if scan::highest(&name, &bytes).is_some_and(|highest| highest <= level) {
+    if scan::highest_level(&name, &bytes).is_some_and(|highest| highest <= level) {
         return None;
     }
     let kind = POOL.as_ref()?.get_message_by_name(&name)?;
     let mut dynamic = DynamicMessage::decode(kind, bytes.as_slice()).ok()?;
     let mut newer = Vec::new();
-    remove(&mut dynamic, level, "", &mut newer);
+    remove_newer_fields(&mut dynamic, level, "", &mut newer);
     Some((dynamic.transcode_to().ok()?, newer))
 }
 
-fn remove(message: &mut DynamicMessage, above: u32, path: &str, newer: &mut Vec<Newer>) {
+fn remove_newer_fields(
+    message: &mut DynamicMessage,
+    above: u32,
+    path: &str,
+    newer: &mut Vec<NewerField>,
+) {
     let set: Vec<FieldDescriptor> = message.fields().map(|(field, _)| field).collect();
     for field in set {
         let path = match path {
@@ -138,30 +145,30 @@ fn remove(message: &mut DynamicMessage, above: u32, path: &str, newer: &mut Vec<
             path => format!("{path}.{}", field.name()),
         };
         // The entries of a map are messages of their own, and as old as the map.
-        let mut level = of(&field);
+        let mut level = field_level(&field);
         if field.name() == "cron"
             && let Some(text) = message.get_field(&field).as_str()
         {
-            level = level.max(of_cron(text.as_bytes()));
+            level = level.max(cron_level(text.as_bytes()));
         }
         if level > above {
             message.clear_field(&field);
-            newer.push(Newer { level, path });
+            newer.push(NewerField { level, path });
             continue;
         }
         match message.get_field_mut(&field) {
-            Value::Message(inner) => remove(inner, above, &path, newer),
+            Value::Message(inner) => remove_newer_fields(inner, above, &path, newer),
             Value::List(values) => {
                 for value in values {
                     if let Value::Message(inner) = value {
-                        remove(inner, above, &path, newer);
+                        remove_newer_fields(inner, above, &path, newer);
                     }
                 }
             }
             Value::Map(values) => {
                 for value in values.values_mut() {
                     if let Value::Message(inner) = value {
-                        remove(inner, above, &path, newer);
+                        remove_newer_fields(inner, above, &path, newer);
                     }
                 }
             }
@@ -172,7 +179,7 @@ fn remove(message: &mut DynamicMessage, above: u32, path: &str, newer: &mut Vec<
 
 /// Returns the managers that do not know `level`, with the reason. `known`: newest level that each
 /// member of the Raft group knows, by its Raft id; 0: it has not been reached.
-pub fn behind(world: &World, known: &BTreeMap<u64, u32>, level: u32) -> Vec<String> {
+pub fn outdated_managers(world: &World, known: &BTreeMap<u64, u32>, level: u32) -> Vec<String> {
     let name = |raft_id: u64| {
         let is_it = |node: &&Arc<Node>| {
             let manager = node.manager.as_ref();
@@ -195,8 +202,8 @@ pub fn behind(world: &World, known: &BTreeMap<u64, u32>, level: u32) -> Vec<Stri
         .collect()
 }
 
-/// Refuses a write because of the managers that are [`behind`].
-pub fn refused(newer: &Newer, behind: &[String]) -> Error {
+/// Refuses a write because of the managers that are [`outdated_managers`].
+pub fn unsupported_error(newer: &NewerField, behind: &[String]) -> Error {
     // Errors name a field without the verb, and without the spec that it is in.
     let field = newer.path.split_once('.').map_or("", |(_, field)| field);
     Error::precondition(format!(

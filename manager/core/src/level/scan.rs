@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use prost_reflect::{Kind, MessageDescriptor};
 
-use super::{of, of_cron};
+use super::{cron_level, field_level};
 use crate::dry_run::POOL;
 
 struct Field {
@@ -21,11 +21,11 @@ static MESSAGES: LazyLock<BTreeMap<String, BTreeMap<u64, Field>>> = LazyLock::ne
     let pool = POOL.as_ref();
     let messages = pool.into_iter().flat_map(|pool| pool.all_messages());
     messages
-        .map(|message| (message.full_name().to_owned(), fields(&message)))
+        .map(|message| (message.full_name().to_owned(), fields_by_number(&message)))
         .collect()
 });
 
-fn fields(message: &MessageDescriptor) -> BTreeMap<u64, Field> {
+fn fields_by_number(message: &MessageDescriptor) -> BTreeMap<u64, Field> {
     let field = |field: prost_reflect::FieldDescriptor| {
         let inner = match field.kind() {
             Kind::Message(inner) => Some(inner.full_name().to_owned()),
@@ -36,7 +36,7 @@ fn fields(message: &MessageDescriptor) -> BTreeMap<u64, Field> {
             level: if message.is_map_entry() {
                 1
             } else {
-                of(&field)
+                field_level(&field)
             },
             is_cron: field.name() == "cron",
             message: inner,
@@ -48,37 +48,37 @@ fn fields(message: &MessageDescriptor) -> BTreeMap<u64, Field> {
 
 /// Returns the highest level of all fields that a message has, at any depth; `None` if it is not
 /// encoded as this version does.
-pub fn highest(message: &str, mut bytes: &[u8]) -> Option<u32> {
+pub fn highest_level(message: &str, mut bytes: &[u8]) -> Option<u32> {
     let fields = MESSAGES.get(message)?;
     let mut highest = 1;
     while !bytes.is_empty() {
-        let key = varint(&mut bytes)?;
+        let key = read_varint(&mut bytes)?;
         let field = fields.get(&(key >> 3))?;
         highest = highest.max(field.level);
         let length = match key & 7 {
             0 => {
-                varint(&mut bytes)?;
+                read_varint(&mut bytes)?;
                 continue;
             }
             1 => 8,
-            2 => usize::try_from(varint(&mut bytes)?).ok()?,
+            2 => usize::try_from(read_varint(&mut bytes)?).ok()?,
             5 => 4,
             _ => return None,
         };
         let (content, rest) = bytes.split_at_checked(length)?;
         bytes = rest;
         if field.is_cron {
-            highest = highest.max(of_cron(content));
+            highest = highest.max(cron_level(content));
         }
         if let Some(inner) = &field.message {
-            highest = highest.max(self::highest(inner, content)?);
+            highest = highest.max(self::highest_level(inner, content)?);
         }
     }
     Some(highest)
 }
 
 /// Takes a number off the front.
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
+fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
         let (byte, rest) = bytes.split_first()?;

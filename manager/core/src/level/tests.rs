@@ -15,7 +15,7 @@ fn write(verb: Verb) -> WriteRequest {
 
 /// Collects the fields of a message and of all messages in it.
 fn collect(message: &MessageDescriptor, all: &mut BTreeMap<String, Vec<String>>) {
-    let name = short(message.full_name()).to_owned();
+    let name = short_type_name(message.full_name()).to_owned();
     if all.contains_key(&name) {
         return;
     }
@@ -49,7 +49,11 @@ fn fields() -> BTreeMap<String, Vec<String>> {
 #[test]
 fn every_field_has_a_level() {
     let known: BTreeSet<(&str, &str)> = LEVELS.keys().copied().collect();
-    assert_eq!(known.len(), rows(FIELDS).count(), "a field has two levels");
+    assert_eq!(
+        known.len(),
+        parse_rows(FIELDS).count(),
+        "a field has two levels"
+    );
     let all = fields();
     let there = all.iter().flat_map(|(message, fields)| {
         fields
@@ -81,15 +85,15 @@ fn every_field_has_a_level() {
 #[test]
 fn a_field_is_above_the_levels_before_it() {
     let request = write(create(spec("web")));
-    assert_eq!(needed(&request, 1), None, "level 1 has all of it");
+    assert_eq!(required_level(&request, 1), None, "level 1 has all of it");
     // Below the first level, every field is newer.
-    let newer = needed(&request, 0).unwrap();
+    let newer = required_level(&request, 0).unwrap();
     assert_eq!((newer.level, newer.path.as_str()), (1, "create_service"));
     let raise = write(Verb::RaiseLevel(RaiseLevel { level: 2 }));
-    assert_eq!(needed(&raise, 1).map(|newer| newer.level), Some(2));
-    assert_eq!(needed(&raise, 2), None);
+    assert_eq!(required_level(&raise, 1).map(|newer| newer.level), Some(2));
+    assert_eq!(required_level(&raise, 2), None);
     let seen = write(Verb::NodeSeen(NodeSeen::default()));
-    assert_eq!(needed(&seen, 0), None, "a report raises nothing");
+    assert_eq!(required_level(&seen, 0), None, "a report raises nothing");
 }
 
 #[test]
@@ -97,7 +101,7 @@ fn a_schedule_of_several_expressions_needs_level_3() {
     let needs = |cron: &str| {
         let mut job = spec("report");
         job.schedule.get_or_insert_default().cron = cron.to_owned();
-        needed(&write(create(job)), 2).map(|newer| newer.level)
+        required_level(&write(create(job)), 2).map(|newer| newer.level)
     };
     assert_eq!(needs("@daily"), None);
     assert_eq!(needs("@daily; 0 15 * * *"), Some(3));
@@ -105,14 +109,14 @@ fn a_schedule_of_several_expressions_needs_level_3() {
 
 #[test]
 fn the_highest_level_is_found_without_decoding() {
-    let highest = |message: &Node| scan::highest("skep.v1.Node", &message.encode_to_vec());
+    let highest = |message: &Node| scan::highest_level("skep.v1.Node", &message.encode_to_vec());
     let mut node = crate::testing::node("n1");
     let spec = node.spec.get_or_insert_default();
     spec.labels.insert("zone".to_owned(), "eu".to_owned());
     assert_eq!(highest(&node), Some(1));
     node.manager.get_or_insert_default().level = 2;
     assert_eq!(highest(&node), Some(2));
-    assert_eq!(scan::highest("skep.v1.Node", b"\xff"), None);
+    assert_eq!(scan::highest_level("skep.v1.Node", b"\xff"), None);
 }
 
 #[test]
@@ -131,9 +135,9 @@ fn only_newer_fields_are_left_out_of_changes() {
     };
     let changes = vec![put(node(2)), put(cluster.clone())];
     let old = vec![put(node(0)), put(cluster)];
-    assert_eq!(lowered(changes.clone(), 1), (old.clone(), false));
-    assert_eq!(lowered(old.clone(), 1), (old, true));
-    assert_eq!(lowered(changes.clone(), LEVEL), (changes, true));
+    assert_eq!(downgrade_changes(changes.clone(), 1), (old.clone(), false));
+    assert_eq!(downgrade_changes(old.clone(), 1), (old, true));
+    assert_eq!(downgrade_changes(changes.clone(), LEVEL), (changes, true));
 }
 
 #[test]
@@ -166,7 +170,7 @@ fn the_hosts_that_are_behind_are_named() {
     node.spec.get_or_insert_default().name = "alpha".to_owned();
     swarm.put(node);
     let known = BTreeMap::from([(7, 1), (8, 0), (9, 2)]);
-    let behind = behind(&swarm.world, &known, 2);
+    let behind = outdated_managers(&swarm.world, &known, 2);
     assert_eq!(
         behind,
         [
@@ -174,11 +178,11 @@ fn the_hosts_that_are_behind_are_named() {
             "a joining manager (cannot be reached)"
         ]
     );
-    let newer = Newer {
+    let newer = NewerField {
         level: 2,
         path: "create_service.spec.task.gpus".to_owned(),
     };
-    let error = refused(&newer, &behind);
+    let error = unsupported_error(&newer, &behind);
     assert_eq!(error.field, "task.gpus");
     assert!(error.message.contains("alpha (skep 0.1.0)"), "{error}");
 }

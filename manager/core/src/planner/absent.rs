@@ -12,15 +12,15 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, Role, Watch};
 
-use super::dirty::Wake;
+use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::explain::span;
-use super::schedule::name_of;
-use super::volumes::{listed, only_copies};
+use super::explain::format_duration;
+use super::schedule::display_name;
+use super::volumes::{format_volume_names, only_copies};
 use super::{Planner, Reason};
 use crate::state::change::put;
-use crate::state::departure::removal;
 use crate::state::node::{LEFT, wanted_role};
+use crate::state::node_removal::removal_changes;
 use crate::state::service::has_homes;
 use crate::state::{Nanos, World};
 
@@ -35,7 +35,7 @@ const AT_ONCE_NS: Nanos = 10 * MINUTE_NS;
 const NAMED_MAX: usize = 3;
 
 /// Returns how long a worker may be down before it is removed; `None`: for ever.
-pub(super) fn limit(spec: Option<&ClusterSpec>) -> Option<Nanos> {
+pub(super) fn removal_timeout(spec: Option<&ClusterSpec>) -> Option<Nanos> {
     spec.map(|spec| spec.forget_nodes_after_ns)
         .filter(|ns| *ns > 0)
 }
@@ -45,12 +45,12 @@ pub(super) fn is_absent(node: &Node) -> bool {
     node.state() == NodeState::Down && wanted_role(node) == Role::Worker
 }
 
-fn since(node: &Node) -> Nanos {
+fn down_since(node: &Node) -> Nanos {
     node.status.as_ref().map_or(0, |status| status.since_ns)
 }
 
 /// Returns the last note, unless a gap has followed it.
-fn watched(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
+fn current_watch(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
     let watch = cluster.watch.as_ref()?;
     let gap = now.saturating_sub(watch.at_ns);
     (0..=GAP_NS_MAX).contains(&gap).then_some(watch)
@@ -58,12 +58,16 @@ fn watched(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
 
 /// Returns how many nodes were lost at once, if they are half of all nodes or more; else 0. Those
 /// that said that they leave do not count.
-fn lost_at_once(world: &World) -> usize {
+fn mass_outage_size(world: &World) -> usize {
     let is_lost = |node: &&Arc<Node>| {
         let said = node.status.as_ref().map_or("", |status| &status.message);
         node.state() == NodeState::Down && said != LEFT
     };
-    let mut times: Vec<Nanos> = world.nodes().filter(is_lost).map(|n| since(n)).collect();
+    let mut times: Vec<Nanos> = world
+        .nodes()
+        .filter(is_lost)
+        .map(|n| down_since(n))
+        .collect();
     times.sort_unstable();
     let within = |first: &Nanos| {
         let end = first.saturating_add(AT_ONCE_NS);
@@ -77,7 +81,7 @@ fn lost_at_once(world: &World) -> usize {
 }
 
 /// Returns the nodes that have the only volumes of a slot.
-fn homes(world: &World) -> BTreeSet<&str> {
+fn home_nodes(world: &World) -> BTreeSet<&str> {
     let services = world.services().filter(|service| has_homes(service));
     let homes = services.flat_map(|service| &service.homes);
     homes.map(|home| home.node_id.as_str()).collect()
@@ -85,10 +89,12 @@ fn homes(world: &World) -> BTreeSet<&str> {
 
 impl Planner {
     /// Removes the workers that are gone for good.
-    pub(super) fn forget_absent(&mut self, draft: &mut Draft) {
-        self.dirty.let_sleep(&Wake::Absent);
+    pub(super) fn remove_absent_nodes(&mut self, draft: &mut Draft) {
+        self.dirty.cancel_timer(&TimerTarget::Absent);
         let now = draft.now;
-        let (Some(limit), Some(cluster)) = (limit(draft.cluster()), draft.world.cluster()) else {
+        let (Some(limit), Some(cluster)) =
+            (removal_timeout(draft.cluster()), draft.world.cluster())
+        else {
             return;
         };
         let absent = draft.world.nodes().filter(|node| is_absent(node));
@@ -96,17 +102,17 @@ impl Planner {
         if absent.is_empty() {
             return;
         }
-        let from = match watched(cluster, now) {
+        let from = match current_watch(cluster, now) {
             Some(watch) if now < watch.at_ns.saturating_add(NOTE_EVERY_NS) => {
                 let next = watch.at_ns.saturating_add(NOTE_EVERY_NS);
-                return self.dirty.wake(next, Wake::Absent);
+                return self.dirty.set_timer(next, TimerTarget::Absent);
             }
-            Some(watch) if lost_at_once(&draft.world) == 0 => watch.since_ns,
+            Some(watch) if mass_outage_size(&draft.world) == 0 => watch.since_ns,
             _ => now,
         };
-        let homes = homes(&draft.world);
+        let homes = home_nodes(&draft.world);
         let is_due = |node: &&Arc<Node>| {
-            let seen = now.saturating_sub(since(node).max(from));
+            let seen = now.saturating_sub(down_since(node).max(from));
             seen >= limit
                 && !homes.contains(node.id())
                 && only_copies(&draft.world, node.id()).next().is_none()
@@ -118,17 +124,17 @@ impl Planner {
                 self.dirty.absent = true;
                 return;
             }
-            let down = span(now.saturating_sub(since(node)));
+            let down = format_duration(now.saturating_sub(down_since(node)));
             let why = format!(
                 "it was down for {down}, and this swarm removes workers after {}",
-                span(limit)
+                format_duration(limit)
             );
-            for change in removal(&draft.world, node, now, &why) {
-                let applied = draft.change(change);
+            for change in removal_changes(&draft.world, node, now, &why) {
+                let applied = draft.apply_change(change);
                 self.observe(&applied);
             }
             draft.reasons.push(Reason::NodeForgotten {
-                node: name_of(node),
+                node: display_name(node),
                 why,
             });
         }
@@ -142,20 +148,20 @@ impl Planner {
             }),
             ..Cluster::clone(cluster)
         };
-        draft.change(put(noted));
+        draft.apply_change(put(noted));
         self.dirty
-            .wake(now.saturating_add(NOTE_EVERY_NS), Wake::Absent);
+            .set_timer(now.saturating_add(NOTE_EVERY_NS), TimerTarget::Absent);
     }
 }
 
 /// Explains when a worker that is down is removed, or why it is not.
 pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
     let cluster = world.cluster();
-    let limit = limit(cluster.and_then(|cluster| cluster.spec.as_ref()));
+    let limit = removal_timeout(cluster.and_then(|cluster| cluster.spec.as_ref()));
     let Some(limit) = limit.filter(|_| is_absent(node)) else {
         return Vec::new();
     };
-    let name = name_of(node);
+    let name = display_name(node);
     let copies: Vec<&str> = only_copies(world, node.id())
         .map(|v| v.name.as_str())
         .collect();
@@ -163,12 +169,12 @@ pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
         return vec![
             format!(
                 "it is not removed automatically, because it has the only copy of {}",
-                listed(&copies)
+                format_volume_names(&copies)
             ),
             format!("try: skep node rm {name} if it is gone for good"),
         ];
     }
-    let kept = slots_at_home(world, node.id());
+    let kept = slots_homed_on(world, node.id());
     if let Some((service, slot)) = kept.first() {
         let named: Vec<String> = kept
             .iter()
@@ -190,7 +196,7 @@ pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
             ),
         ];
     }
-    let lost = lost_at_once(world);
+    let lost = mass_outage_size(world);
     if lost > 0 {
         return vec![
             format!(
@@ -202,17 +208,17 @@ pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
         ];
     }
     let from = cluster
-        .and_then(|cluster| watched(cluster, now))
+        .and_then(|cluster| current_watch(cluster, now))
         .map_or(now, |watch| watch.since_ns);
-    let seen = now.saturating_sub(since(node).max(from));
-    let left = span(limit.saturating_sub(seen));
+    let seen = now.saturating_sub(down_since(node).max(from));
+    let left = format_duration(limit.saturating_sub(seen));
     vec![format!(
         "it will be removed from the swarm in {left} unless it reconnects"
     )]
 }
 
 /// Returns the slots whose volumes are on the node, each with its service's name.
-fn slots_at_home(world: &World, node_id: &str) -> Vec<(String, u64)> {
+fn slots_homed_on(world: &World, node_id: &str) -> Vec<(String, u64)> {
     let services = world.services().filter(|service| has_homes(service));
     let slots = services.flat_map(|service| {
         let here = service.homes.iter().filter(|h| h.node_id == node_id);

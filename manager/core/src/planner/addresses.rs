@@ -16,48 +16,54 @@ use skep_proto::v1::{
 };
 
 use super::Planner;
-use super::chosen::of_slot;
 use super::draft::Draft;
-use super::schedule::Group;
-use super::schedule::filter::Wants;
-use crate::state::network::{Room, attached, attached_to, has_ingress_port, is_encrypted, pair};
-use crate::state::node::listens;
+use super::schedule::TaskGroup;
+use super::schedule::filter::Requirements;
+use super::static_addresses::slot_address;
+use crate::state::network::{
+    AddressRange, attached, attached_to, dual_stack_addrs, has_ingress_port, is_encrypted,
+};
+use crate::state::node::is_listening_on;
 use crate::state::service::CHOSEN_PORTS;
 use crate::state::{Nanos, World};
 
 /// Allocation cursors, and the tasks and services that wait for a free address.
 #[derive(Debug, Default)]
-pub(super) struct Addresses {
+pub(super) struct AddressAllocator {
     /// Allocatable range of each network, by id, and the address at which its next search begins.
-    rooms: BTreeMap<String, (Room, u32)>,
-    waiting: Waiting,
+    rooms: BTreeMap<String, (AddressRange, u32)>,
+    waiting: AddressWaiters,
 }
 
 /// Tasks and services without an address, retried when one is released.
 #[derive(Debug, Default)]
-struct Waiting {
-    groups: BTreeSet<Group>,
+struct AddressWaiters {
+    groups: BTreeSet<TaskGroup>,
     tasks: BTreeSet<String>,
     services: BTreeSet<String>,
 }
 
-impl Addresses {
+impl AddressAllocator {
     /// Returns the next free address of a network, and advances the cursor.
-    fn next(&mut self, world: &World, network_id: &str) -> Option<NetworkAddress> {
-        let (room, next) = self.room(world, network_id)?;
-        let addr = world.addresses().free(room, *next)?;
+    fn next_free(&mut self, world: &World, network_id: &str) -> Option<NetworkAddress> {
+        let (room, next) = self.range_and_cursor(world, network_id)?;
+        let addr = world.addresses().next_free(room, *next)?;
         *next = addr + 1;
         Some(NetworkAddress {
             network_id: network_id.to_owned(),
-            addrs: pair(world.network(network_id)?, addr),
+            addrs: dual_stack_addrs(world.network(network_id)?, addr),
         })
     }
 
-    fn room(&mut self, world: &World, network_id: &str) -> Option<&mut (Room, u32)> {
+    fn range_and_cursor(
+        &mut self,
+        world: &World,
+        network_id: &str,
+    ) -> Option<&mut (AddressRange, u32)> {
         if !self.rooms.contains_key(network_id) {
             let network = world.network(network_id).filter(|n| !n.removed)?;
-            let room = Room::on(network)?;
-            let next = world.addresses().behind_last(&room);
+            let room = AddressRange::for_network(network)?;
+            let next = world.addresses().after_last_allocated(&room);
             self.rooms.insert(network_id.to_owned(), (room, next));
         }
         self.rooms.get_mut(network_id)
@@ -65,67 +71,85 @@ impl Addresses {
 }
 
 /// Returns a user-chosen address of a network, with the IPv6 address paired with it.
-fn named(world: &World, network_id: &str, chosen: &str) -> Option<NetworkAddress> {
+fn static_address(world: &World, network_id: &str, chosen: &str) -> Option<NetworkAddress> {
     let addr: Ipv4Addr = chosen.parse().ok()?;
     Some(NetworkAddress {
         network_id: network_id.to_owned(),
-        addrs: pair(world.network(network_id)?, addr.into()),
+        addrs: dual_stack_addrs(world.network(network_id)?, addr.into()),
     })
 }
 
 /// Returns the networks on which tasks of a template have an address.
-fn networks<'a>(world: &'a World, wants: &'a Wants) -> impl Iterator<Item = &'a str> {
+fn task_networks<'a>(world: &'a World, wants: &'a Requirements) -> impl Iterator<Item = &'a str> {
     let ingress = wants.ingress.then(|| world.ingress()).flatten();
     let ingress = ingress.map(|network| network.id());
     wants.networks.iter().map(String::as_str).chain(ingress)
 }
 
 /// Returns the placement requirements of a template's tasks, network encryption included.
-pub(super) fn wants_within(world: &World, service: &Service, template: u64) -> Wants {
-    let mut wants = Wants::new(service, template);
-    wants.encrypted = encrypted(world, &wants);
+pub(super) fn requirements_with_encryption(
+    world: &World,
+    service: &Service,
+    template: u64,
+) -> Requirements {
+    let mut wants = Requirements::new(service, template);
+    wants.encrypted = encrypted_network(world, &wants);
     wants
 }
 
 /// Returns the name of a network of these tasks that is encrypted between hosts, if any.
-pub(super) fn encrypted(world: &World, wants: &Wants) -> Option<String> {
-    let mut all = networks(world, wants).filter_map(|id| world.network(id));
+pub(super) fn encrypted_network(world: &World, wants: &Requirements) -> Option<String> {
+    let mut all = task_networks(world, wants).filter_map(|id| world.network(id));
     let found = all.find(|network| network.spec.as_ref().is_some_and(is_encrypted));
     found.map(|network| network.name().to_owned())
 }
 
 /// Returns the networks on which the user chose no addresses, so that any free address will do.
-fn with_any<'a>(world: &'a World, wants: &'a Wants) -> impl Iterator<Item = &'a str> {
-    networks(world, wants).filter(|id| !wants.chosen.contains_key(*id))
+fn dynamic_networks<'a>(
+    world: &'a World,
+    wants: &'a Requirements,
+) -> impl Iterator<Item = &'a str> {
+    task_networks(world, wants).filter(|id| !wants.chosen.contains_key(*id))
 }
 
 /// Returns the networks that have no free address left for a task of a task template.
-pub(super) fn full<'a>(world: &'a World, wants: &'a Wants) -> impl Iterator<Item = &'a str> {
-    with_any(world, wants).filter(|id| {
+pub(super) fn full_networks<'a>(
+    world: &'a World,
+    wants: &'a Requirements,
+) -> impl Iterator<Item = &'a str> {
+    dynamic_networks(world, wants).filter(|id| {
         let network = world.network(id).filter(|n| !n.removed);
-        let room = network.and_then(|n| Room::on(n));
+        let room = network.and_then(|n| AddressRange::for_network(n));
         room.is_none_or(|room| world.addresses().count_free(&room, 1) == 0)
     })
 }
 
 /// Returns why no task of a template gets an address: a network is full. `None` if none is.
-pub(super) fn none_free(world: &World, wants: &Wants, now: Nanos) -> Option<Verdict> {
-    let full = full(world, wants).next()?;
-    Some(exhausted(world, wants, full, now))
+pub(super) fn full_network_verdict(
+    world: &World,
+    wants: &Requirements,
+    now: Nanos,
+) -> Option<Verdict> {
+    let full = full_networks(world, wants).next()?;
+    Some(exhausted_verdict(world, wants, full, now))
 }
 
 /// Whether a task of a service has an address on a network.
 pub(super) fn has_task_on(world: &World, service_id: &str, network_id: &str) -> bool {
     let mut tasks = world.tasks_of_service(service_id);
-    tasks.any(|task| task.held().iter().any(|a| a.network_id == network_id))
+    tasks.any(|task| {
+        task.held_addresses()
+            .iter()
+            .any(|a| a.network_id == network_id)
+    })
 }
 
 /// Whether the user chose the service's virtual address on a network.
-pub(super) fn is_chosen(service: &Service, network_id: &str) -> bool {
-    chosen_on(service, network_id).is_some()
+pub(super) fn has_static_vip(service: &Service, network_id: &str) -> bool {
+    static_vip_on(service, network_id).is_some()
 }
 
-fn chosen_on<'a>(service: &'a Service, network_id: &str) -> Option<&'a str> {
+fn static_vip_on<'a>(service: &'a Service, network_id: &str) -> Option<&'a str> {
     let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let mut attachments = task.into_iter().flat_map(|t| &t.networks);
     let attachment = attachments.find(|a| a.network == network_id)?;
@@ -135,40 +159,40 @@ fn chosen_on<'a>(service: &'a Service, network_id: &str) -> Option<&'a str> {
 impl Planner {
     /// Returns an address on each network for one more task of a task template; `None` when a
     /// network is full, or the slot's user-chosen address is in use.
-    pub(super) fn addresses_for(
+    pub(super) fn allocate_addresses(
         &mut self,
         world: &World,
-        wants: &Wants,
+        wants: &Requirements,
         slot: u64,
     ) -> Option<Vec<NetworkAddress>> {
         let address = |id: &str| match wants.chosen.get(id) {
-            Some(chosen) => named(world, id, &of_slot(world, chosen, slot).ok()?),
-            None => self.addresses.next(world, id),
+            Some(chosen) => static_address(world, id, &slot_address(world, chosen, slot).ok()?),
+            None => self.addresses.next_free(world, id),
         };
-        networks(world, wants).map(address).collect()
+        task_networks(world, wants).map(address).collect()
     }
 
     /// Returns how many of `tasks` tasks can get an address, and why the others wait; `None` when
     /// there are enough addresses for all.
-    pub(super) fn short_of_addresses(
+    pub(super) fn address_shortage(
         &mut self,
         world: &World,
-        wants: &Wants,
+        wants: &Requirements,
         tasks: usize,
         now: Nanos,
     ) -> Option<(usize, Verdict)> {
-        let (free, id) = with_any(world, wants)
+        let (free, id) = dynamic_networks(world, wants)
             .map(|id| {
-                let room = self.addresses.room(world, id);
+                let room = self.addresses.range_and_cursor(world, id);
                 let free = room.map_or(0, |(room, _)| world.addresses().count_free(room, tasks));
                 (free, id)
             })
             .min()?;
-        (free < tasks).then(|| (free, exhausted(world, wants, id, now)))
+        (free < tasks).then(|| (free, exhausted_verdict(world, wants, id, now)))
     }
 
     /// Registers a group of waiting tasks, to be placed again when an address is released.
-    pub(super) fn await_addresses(&mut self, group: &Group) {
+    pub(super) fn await_addresses(&mut self, group: &TaskGroup) {
         self.addresses.waiting.groups.insert(group.clone());
     }
 
@@ -178,7 +202,7 @@ impl Planner {
     }
 
     /// Registers a service that waits for a virtual address.
-    pub(super) fn await_own_address(&mut self, service_id: &str) {
+    pub(super) fn await_vip(&mut self, service_id: &str) {
         self.addresses
             .waiting
             .services
@@ -188,7 +212,7 @@ impl Planner {
     /// Returns the virtual address that a service should have on a network,
     /// if possible: the chosen one, the one it has, or the next free one.
     /// The last free address is reserved for the service's first task.
-    fn own_address(
+    fn allocate_vip(
         &mut self,
         world: &World,
         service: &Service,
@@ -196,8 +220,8 @@ impl Planner {
     ) -> Option<NetworkAddress> {
         let mut all = service.virtual_addresses.iter();
         let has = all.find(|a| a.network_id == id).cloned();
-        if let Some(chosen) = chosen_on(service, id) {
-            let is_given = |addr: Ipv4Addr| world.addresses().is_given(addr.into());
+        if let Some(chosen) = static_vip_on(service, id) {
+            let is_given = |addr: Ipv4Addr| world.addresses().is_allocated(addr.into());
             if has
                 .as_ref()
                 .is_some_and(|a| a.addrs.iter().any(|a| a == chosen))
@@ -205,39 +229,39 @@ impl Planner {
                 return has;
             }
             if chosen.parse().is_ok_and(is_given) {
-                self.await_own_address(service.id());
+                self.await_vip(service.id());
                 return has;
             }
-            return named(world, id, chosen);
+            return static_address(world, id, chosen);
         }
         if has.is_some() {
             return has;
         }
-        let (room, _) = self.addresses.room(world, id)?;
+        let (room, _) = self.addresses.range_and_cursor(world, id)?;
         let spare = world.addresses().count_free(room, 2);
         if spare < 2 && !has_task_on(world, service.id(), id) {
             return None;
         }
-        self.addresses.next(world, id)
+        self.addresses.next_free(world, id)
     }
 
     /// Retries all tasks and services that wait for an address after some were released, and
     /// deletes removed networks with no address in use. Returns whether anything was marked dirty.
-    pub(super) fn addresses_let_go(&mut self, draft: &mut Draft) -> bool {
+    pub(super) fn handle_released_addresses(&mut self, draft: &mut Draft) -> bool {
         let waiting = std::mem::take(&mut self.addresses.waiting);
         for group in waiting.groups {
-            self.queue.again(&group);
+            self.queue.retry_group(&group);
         }
         for task in waiting.tasks {
-            self.queue.task_again(&task);
+            self.queue.retry_task(&task);
         }
         let mut marked = !waiting.services.is_empty();
         self.dirty.services.extend(waiting.services);
         let removed: Vec<String> = draft.world.removed_networks().map(str::to_owned).collect();
         for id in removed {
             let is_empty = |network: &Arc<skep_proto::v1::Network>| {
-                let mut rooms = network.subnets.iter().filter_map(Room::of);
-                !rooms.any(|room| draft.world.addresses().any(&room))
+                let mut rooms = network.subnets.iter().filter_map(AddressRange::for_subnet);
+                !rooms.any(|room| draft.world.addresses().any_allocated(&room))
             };
             // Services release their virtual addresses on a removed network.
             let on_it = |service: &&str| {
@@ -262,7 +286,7 @@ impl Planner {
 
     /// Allocates a service's virtual addresses and published
     /// ports, and releases those that it does not need.
-    pub(super) fn settle_endpoint(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn reconcile_endpoint(&mut self, draft: &mut Draft, service_id: &str) {
         let Some(service) = draft.world.service(service_id) else {
             return;
         };
@@ -274,13 +298,13 @@ impl Planner {
             return;
         }
         let service = service.clone();
-        let ports = ports(&draft.world, &service);
+        let ports = assign_ports(&draft.world, &service);
         let mut virtual_addresses = Vec::new();
-        for id in virtual_on(&draft.world, &service) {
-            match self.own_address(&draft.world, &service, &id) {
+        for id in vip_networks(&draft.world, &service) {
+            match self.allocate_vip(&draft.world, &service, &id) {
                 Some(address) => virtual_addresses.push(address),
                 // Without a virtual address, the service's DNS name resolves to its tasks.
-                None => self.await_own_address(service_id),
+                None => self.await_vip(service_id),
             }
         }
         if ports == service.ports && virtual_addresses == service.virtual_addresses {
@@ -297,7 +321,7 @@ impl Planner {
 
 /// Returns the networks on which a service has a virtual address: those of its spec and,
 /// while tasks of another template may run, those of that template where it already has one.
-fn virtual_on(world: &World, service: &Service) -> BTreeSet<String> {
+fn vip_networks(world: &World, service: &Service) -> BTreeSet<String> {
     let Some(spec) = &service.spec else {
         return BTreeSet::new();
     };
@@ -332,7 +356,7 @@ fn virtual_on(world: &World, service: &Service) -> BTreeSet<String> {
 
 /// Returns the ports of a service's spec with their published numbers. An automatically
 /// chosen number is kept while the port's name, protocol and target are unchanged.
-fn ports(world: &World, service: &Service) -> Vec<PortConfig> {
+fn assign_ports(world: &World, service: &Service) -> Vec<PortConfig> {
     let endpoint = service.spec.as_ref().and_then(|s| s.endpoint.as_ref());
     let asked = endpoint.map_or(&[][..], |e| e.ports.as_slice());
     let mut ports = asked.to_vec();
@@ -348,14 +372,14 @@ fn ports(world: &World, service: &Service) -> Vec<PortConfig> {
     // In reverse, because the numbers are taken from the end.
     for port in service.ports.iter().rev() {
         if port.mode() == PortMode::Ingress && CHOSEN_PORTS.contains(&port.published_port) {
-            let numbers = before.entry(purpose(port)).or_default();
+            let numbers = before.entry(port_identity(port)).or_default();
             numbers.push(port.published_port);
         }
     }
     let open = ports.iter_mut().zip(asked).filter(|(_, p)| is_open(p));
     for (port, asked) in open {
         let is_left = |n: &u32| !own.contains(&(asked.protocol, *n));
-        let numbers = before.get_mut(&purpose(asked));
+        let numbers = before.get_mut(&port_identity(asked));
         let kept = numbers.and_then(|all| std::iter::from_fn(|| all.pop()).find(is_left));
         port.published_port = kept.unwrap_or_default();
         own.insert((port.protocol, port.published_port));
@@ -369,7 +393,9 @@ fn ports(world: &World, service: &Service) -> Vec<PortConfig> {
                 && world
                     .publishers(key)
                     .all(|other| other.id() == service.id())
-                && !world.nodes().any(|node| listens(node, port.protocol(), *n))
+                && !world
+                    .nodes()
+                    .any(|node| is_listening_on(node, port.protocol(), *n))
         };
         let untried = untried.entry(port.protocol).or_insert(CHOSEN_PORTS);
         port.published_port = untried.find(is_free).unwrap_or_default();
@@ -379,12 +405,12 @@ fn ports(world: &World, service: &Service) -> Vec<PortConfig> {
 }
 
 /// Returns what identifies a port when it keeps its chosen number: protocol, target and name.
-fn purpose(port: &PortConfig) -> (i32, u32, &str) {
+fn port_identity(port: &PortConfig) -> (i32, u32, &str) {
     (port.protocol, port.target_port, &port.name)
 }
 
 /// Returns why tasks get no address on a network: it is full or removed.
-fn exhausted(world: &World, wants: &Wants, network_id: &str, now: Nanos) -> Verdict {
+fn exhausted_verdict(world: &World, wants: &Requirements, network_id: &str, now: Nanos) -> Verdict {
     let service = &wants.service_name;
     let network = world.network(network_id).filter(|n| !n.removed);
     let (reason, remedy) = match network {
@@ -393,7 +419,7 @@ fn exhausted(world: &World, wants: &Wants, network_id: &str, now: Nanos) -> Verd
             format!("skep service update --network-rm {network_id} {service}"),
         ),
         Some(network) => {
-            let room = Room::on(network);
+            let room = AddressRange::for_network(network);
             let all = room.map_or(0, |room| room.len());
             let name = network.name();
             let remedy = if network.is_ingress() {
@@ -410,11 +436,11 @@ fn exhausted(world: &World, wants: &Wants, network_id: &str, now: Nanos) -> Verd
             (reason, remedy)
         }
     };
-    no_address(reason, remedy, now)
+    no_address_verdict(reason, remedy, now)
 }
 
 /// Builds the placement verdict for tasks that wait for an address.
-pub(super) fn no_address(reason: String, remedy: String, now: Nanos) -> Verdict {
+pub(super) fn no_address_verdict(reason: String, remedy: String, now: Nanos) -> Verdict {
     Verdict {
         at_ns: now,
         summary: reason.clone(),

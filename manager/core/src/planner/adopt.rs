@@ -6,27 +6,27 @@ use std::sync::Arc;
 
 use skep_proto::v1::{Availability, NodeState, Task, TaskState};
 
-use super::disconnect::gives_way;
+use super::disconnect::yields_to_original;
 use super::draft::Draft;
-use super::schedule::filter::Wants;
-use super::schedule::name_of;
-use super::slot::{counts, is_outdated};
+use super::schedule::display_name;
+use super::schedule::filter::Requirements;
+use super::slot::{is_outdated, occupies_slot};
 use super::{Because, Planner, Reason, volumes};
 use crate::state::SlotKey;
 
 impl Planner {
-    pub(super) fn adopt(&mut self, draft: &mut Draft, key: &SlotKey) {
+    pub(super) fn readopt_task(&mut self, draft: &mut Draft, key: &SlotKey) {
         if self.dirty.returned.is_empty() {
             return;
         }
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
-        let records = draft.records(key);
-        let wants = Wants::new(&service, service.template_version);
+        let records = draft.slot_records(key);
+        let wants = Requirements::new(&service, service.template_version);
         let came_back = |task: &&Arc<Task>| {
             task.desired() == TaskState::Shutdown
-                && counts(&service, task)
+                && occupies_slot(&service, task)
                 && task.state() == TaskState::Running
                 && self.dirty.returned.contains(&task.node_id)
                 && draft.world.node(&task.node_id).is_some_and(|n| {
@@ -39,7 +39,7 @@ impl Planner {
             return;
         };
         let live: Vec<&Arc<Task>> = records.iter().filter(|t| t.is_live()).collect();
-        if !live.iter().all(|t| gives_way(&service, t)) {
+        if !live.iter().all(|t| yields_to_original(&service, t)) {
             return;
         }
         for task in live {
@@ -47,15 +47,15 @@ impl Planner {
                 TaskState::Running => TaskState::Shutdown,
                 _ => TaskState::Remove,
             };
-            self.stop(draft, task, kept, Because::Superseded);
+            self.stop_task(draft, task, kept, Because::Superseded);
         }
-        let applied = draft.desire(old, TaskState::Running);
+        let applied = draft.set_desired_state(old, TaskState::Running);
         self.observe(&applied);
-        self.follow_volumes(draft, &service, key);
+        self.reconcile_slot_volumes(draft, &service, key);
         let node = draft
             .world
             .node(&old.node_id)
-            .map(|n| name_of(n))
+            .map(|n| display_name(n))
             .unwrap_or_default();
         draft.reasons.push(Reason::Adopted {
             task: old.short_name(),

@@ -37,7 +37,7 @@ pub(super) fn never_ran(task: &Task, ran_ns: Option<Nanos>) -> bool {
 }
 
 /// Whether `task` must wait out its restart delay before its placement, pull and creation.
-pub(super) fn waits_for_all(task: &Task) -> bool {
+pub(super) fn delays_placement(task: &Task) -> bool {
     task.state() < TaskState::Assigned
         && task.desired() == TaskState::Ready
         && task.start_at_ns > 0
@@ -45,11 +45,11 @@ pub(super) fn waits_for_all(task: &Task) -> bool {
 }
 
 /// Returns the delay before the next start, given the restart history.
-pub(super) fn wait_ns(policy: &RestartPolicy, history: &RestartHistory) -> Nanos {
+pub(super) fn next_start_delay_ns(policy: &RestartPolicy, history: &RestartHistory) -> Nanos {
     match history.unstarted {
         0 => delay_ns(policy, history.in_a_row),
         tries => {
-            let longest = base_ns(policy).max(TRY_NS_MAX);
+            let longest = base_delay_ns(policy).max(TRY_NS_MAX);
             let least = if tries > PATIENT { GROWS_FROM_NS } else { 0 };
             delay_ns(policy, tries).min(longest).max(least)
         }
@@ -57,13 +57,13 @@ pub(super) fn wait_ns(policy: &RestartPolicy, history: &RestartHistory) -> Nanos
 }
 
 /// Returns the configured restart delay.
-pub(super) fn base_ns(policy: &RestartPolicy) -> Nanos {
+pub(super) fn base_delay_ns(policy: &RestartPolicy) -> Nanos {
     policy.delay_ns.unwrap_or(RESTART_DELAY_NS_DEFAULT).max(0)
 }
 
 /// Returns the delay after this many consecutive failures.
 fn delay_ns(policy: &RestartPolicy, in_a_row: u64) -> Nanos {
-    let base = base_ns(policy);
+    let base = base_delay_ns(policy);
     let limit = policy
         .max_delay_ns
         .unwrap_or(RESTART_MAX_DELAY_NS_DEFAULT)
@@ -81,7 +81,7 @@ fn delay_ns(policy: &RestartPolicy, in_a_row: u64) -> Nanos {
 
 /// Returns the number of consecutive failures after a task has ended.
 /// `before`: the number when it began; `ran_ns`: how long it ran, if it did.
-pub(super) fn in_a_row(
+pub(super) fn consecutive_failures(
     policy: &RestartPolicy,
     before: u64,
     end: TaskState,
@@ -89,24 +89,24 @@ pub(super) fn in_a_row(
 ) -> u64 {
     match end {
         TaskState::Complete => 0,
-        _ if ran_ns.is_some_and(|ran| ran > ran_well_ns(policy)) => 1,
+        _ if ran_ns.is_some_and(|ran| ran > backoff_reset_ns(policy)) => 1,
         _ => before.saturating_add(1),
     }
 }
 
 /// Returns how long a task has to run to reset the count of consecutive failures.
-fn ran_well_ns(policy: &RestartPolicy) -> Nanos {
-    base_ns(policy)
+fn backoff_reset_ns(policy: &RestartPolicy) -> Nanos {
+    base_delay_ns(policy)
         .saturating_mul(RAN_WELL_DELAYS)
         .max(RAN_WELL_NS_MIN)
 }
 
 /// Returns whether the task replaces one that failed, and
 /// has not yet run for long enough to count as healthy.
-pub(super) fn may_fail_again(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
+pub(super) fn is_on_probation(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
     let since = task.status.as_ref().map_or(0, |status| status.at_ns);
     task.restarts.as_ref().is_some_and(|r| r.in_a_row > 0)
-        && now.saturating_sub(since) <= ran_well_ns(policy)
+        && now.saturating_sub(since) <= backoff_reset_ns(policy)
 }
 
 #[cfg(test)]
@@ -165,7 +165,7 @@ mod tests {
                 in_a_row: 9,
                 ..RestartHistory::default()
             };
-            let wait = |n| wait_ns(&policy, &after(n)) / SECOND;
+            let wait = |n| next_start_delay_ns(&policy, &after(n)) / SECOND;
             (1..=7).map(wait).collect::<Vec<_>>()
         };
         assert_eq!(tries(None, None), [5, 5, 5, 10, 15, 15, 15]);
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn the_row_ends_with_a_task_that_ran_well_or_was_done() {
         let policy = RestartPolicy::default();
-        let after = |end, ran| in_a_row(&policy, 4, end, ran);
+        let after = |end, ran| consecutive_failures(&policy, 4, end, ran);
         assert_eq!(after(TaskState::Failed, Some(60 * SECOND)), 5);
         assert_eq!(after(TaskState::Failed, Some(61 * SECOND)), 1);
         assert_eq!(after(TaskState::Rejected, None), 5);
@@ -185,6 +185,9 @@ mod tests {
             delay_ns: Some(60 * SECOND),
             ..RestartPolicy::default()
         };
-        assert_eq!(in_a_row(&slow, 4, TaskState::Failed, Some(300 * SECOND)), 5);
+        assert_eq!(
+            consecutive_failures(&slow, 4, TaskState::Failed, Some(300 * SECOND)),
+            5
+        );
     }
 }

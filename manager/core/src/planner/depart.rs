@@ -11,12 +11,12 @@ use skep_proto::v1::{
     Availability, Node, NodeState, RestartHistory, Service, Task, TaskPatch, TaskState, UpdateOrder,
 };
 
-use super::dirty::Wake;
+use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::restart::{may_follow, policy};
-use super::slot::{NewTask, age, counts, ended_by_itself};
+use super::restart::{may_restart, policy};
+use super::slot::{NewTask, age_key, ended_on_its_own, occupies_slot};
 use super::{Because, Planner, disconnect, home, update, volumes};
-use crate::state::service::addresses::are_chosen;
+use crate::state::service::addresses::has_static_addrs;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Maximum time a task on a drained node runs on while its successor is prepared.
@@ -30,21 +30,21 @@ pub(super) fn starts_first(service: &Service) -> bool {
 
 /// Whether a leaving task's successor runs beside it. It does not if the task's data is on its node:
 /// the task stops, and the slot waits for that node.
-pub(super) fn goes_ahead(world: &World, service: &Service, task: &Task) -> bool {
+pub(super) fn successor_overlaps(world: &World, service: &Service, task: &Task) -> bool {
     starts_first(service)
-        && home::of(service, task.slot).is_none()
+        && home::slot_home(service, task.slot).is_none()
         && !volumes::has_data_on_node(world, task)
 }
 
 /// Whether a running task gets a successor, instead of a plain stop, when its node is drained.
-fn takes_care(world: &World, service: &Service, task: &Task) -> bool {
+fn drains_gracefully(world: &World, service: &Service, task: &Task) -> bool {
     let followed = || {
-        goes_ahead(world, service, task)
-            || budget(service).is_some()
-            || may_follow(&policy(service), task, 0)
+        successor_overlaps(world, service, task)
+            || unavailable_budget(service).is_some()
+            || may_restart(&policy(service), task, 0)
     };
     // The successor cannot get a chosen address before this task has ended.
-    let has_own_address = service.spec.as_ref().is_some_and(are_chosen);
+    let has_own_address = service.spec.as_ref().is_some_and(has_static_addrs);
     task.slot != 0
         && !service.is_job()
         && task.state() == TaskState::Running
@@ -55,38 +55,39 @@ fn takes_care(world: &World, service: &Service, task: &Task) -> bool {
 /// Whether `task` runs on a drained node only until its
 /// successor is prepared, and stops before that one starts.
 pub(super) fn stops_first(world: &World, service: &Service, task: &Task) -> bool {
-    leaves(world, service, task) == Some(Because::NodeDrained) && !goes_ahead(world, service, task)
+    reason_to_leave(world, service, task) == Some(Because::NodeDrained)
+        && !successor_overlaps(world, service, task)
 }
 
 /// Returns how many replicas may be missing while tasks are moved; `None`: any number.
-pub(super) fn budget(service: &Service) -> Option<u64> {
+pub(super) fn unavailable_budget(service: &Service) -> Option<u64> {
     service.spec.as_ref().and_then(|s| s.max_unavailable)
 }
 
 /// Whether rebalancing has marked the task to be moved. The mark is in the placement verdict,
 /// because a running task has no other use for that field.
-pub(super) fn is_marked(task: &Task) -> bool {
+pub(super) fn is_marked_for_move(task: &Task) -> bool {
     task.verdict.is_some() && task.is_live() && task.state() == TaskState::Running
 }
 
 /// Returns why a running task is to leave its node gracefully; `None` when it stays.
-pub(super) fn leaves(world: &World, service: &Service, task: &Task) -> Option<Because> {
+pub(super) fn reason_to_leave(world: &World, service: &Service, task: &Task) -> Option<Because> {
     if !task.is_live() || task.state() != TaskState::Running {
         return None;
     }
-    if is_marked(task) {
+    if is_marked_for_move(task) {
         return Some(Because::Rebalanced);
     }
     let node = world.node(&task.node_id)?;
     let drained = node.availability() == Availability::Drain
-        && takes_care(world, service, task)
+        && drains_gracefully(world, service, task)
         && !volumes::awaits_move(world, task);
     drained.then_some(Because::NodeDrained)
 }
 
 /// Whether `task` is not replaced at once although its node is drained or
 /// down, because it leaves gracefully or with its volumes, or its service waits for the node.
-pub(super) fn stays(
+pub(super) fn defers_replacement(
     world: &World,
     service: &Service,
     task: &Task,
@@ -98,20 +99,23 @@ pub(super) fn stays(
     }
     let drained = node.availability() == Availability::Drain;
     match node.state() {
-        NodeState::Down => !drained && disconnect::holds(service, node, now),
-        _ => drained && (takes_care(world, service, task) || volumes::awaits_move(world, task)),
+        NodeState::Down => !drained && disconnect::delays_replacement(service, node, now),
+        _ => {
+            drained
+                && (drains_gracefully(world, service, task) || volumes::awaits_move(world, task))
+        }
     }
 }
 
 /// Whether a successor is still being prepared, and did not fail to find a node.
-fn is_coming(task: &Task) -> bool {
+fn is_being_prepared(task: &Task) -> bool {
     let nowhere = task.state() < TaskState::Assigned && task.verdict.is_some();
     task.is_live() && task.state() < TaskState::Ready && !nowhere
 }
 
 /// Whether and how a slot's task is leaving its node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Leave {
+pub(super) struct Departure {
     /// Whether the slot has a running task that was not told to stop.
     pub up: bool,
     /// Whether the slot's task has to leave its node, and has no successor yet.
@@ -122,19 +126,19 @@ pub(super) struct Leave {
     pub stops: bool,
 }
 
-impl Leave {
-    pub fn of(world: &World, service: &Service, records: &[Arc<Task>]) -> Self {
+impl Departure {
+    pub fn for_slot(world: &World, service: &Service, records: &[Arc<Task>]) -> Self {
         let live: Vec<&Arc<Task>> = records.iter().filter(|t| t.is_live()).collect();
-        let leaving = |t: &&&Arc<Task>| leaves(world, service, t).is_some();
+        let leaving = |t: &&&Arc<Task>| reason_to_leave(world, service, t).is_some();
         let leaver = live.iter().find(leaving);
         // A failed successor is restarted, if at all, by the restart policy.
         // A rebalancing mark does not outlive the failure (`give_up_move`).
         let failed = |leaver: &Task| {
-            !is_marked(leaver)
+            !is_marked_for_move(leaver)
                 && records
                     .iter()
-                    .rfind(|t| counts(service, t))
-                    .is_some_and(|t| t.id() != leaver.id() && ended_by_itself(t))
+                    .rfind(|t| occupies_slot(service, t))
+                    .is_some_and(|t| t.id() != leaver.id() && ended_on_its_own(t))
         };
         Self {
             up: live.iter().any(|t| t.state() == TaskState::Running),
@@ -147,11 +151,11 @@ impl Leave {
 
 impl Planner {
     /// Creates successors for tasks that have to leave their nodes, as many as the budget allows.
-    pub(super) fn depart(&mut self, draft: &mut Draft, service: &Service) {
+    pub(super) fn start_departures(&mut self, draft: &mut Draft, service: &Service) {
         let Some(fleet) = self.fleets.get(&service.id().into()) else {
             return;
         };
-        let budget = budget(service);
+        let budget = unavailable_budget(service);
         // A task that is about to stop counts as missing.
         let missing = fleet.occupied.saturating_sub(fleet.up);
         let missing = missing.saturating_add(fleet.stopping.len());
@@ -162,12 +166,14 @@ impl Planner {
                 self.dirty.services.insert(service.id().to_owned());
                 return;
             }
-            let records = draft.records(&key);
-            let leaving = |t: &Arc<Task>| Some((t.clone(), leaves(&draft.world, service, t)?));
+            let records = draft.slot_records(&key);
+            let leaving =
+                |t: &Arc<Task>| Some((t.clone(), reason_to_leave(&draft.world, service, t)?));
             let Some((task, because)) = records.iter().find_map(leaving) else {
                 continue;
             };
-            let first = because == Because::Rebalanced || goes_ahead(&draft.world, service, &task);
+            let first =
+                because == Because::Rebalanced || successor_overlaps(&draft.world, service, &task);
             if !first {
                 if budget.is_some_and(|most| missing >= most) {
                     continue;
@@ -177,7 +183,7 @@ impl Planner {
             let template = update::template_for_restart(&draft.world, service, &task);
             let same = template == task.template_version;
             let restarts = task.restarts.clone().filter(|_| same);
-            self.create(
+            self.create_task(
                 draft,
                 service,
                 &key,
@@ -198,15 +204,19 @@ impl Planner {
 
     /// Stops a task on a drained node once its successor is
     /// prepared, or cannot be. Returns why, if it stopped the task.
-    pub(super) fn release_drained(&mut self, draft: &mut Draft, key: &SlotKey) -> Option<Because> {
+    pub(super) fn stop_drained_task(
+        &mut self,
+        draft: &mut Draft,
+        key: &SlotKey,
+    ) -> Option<Because> {
         let service = draft.service(&key.service_id)?;
-        let records = draft.records(key);
+        let records = draft.slot_records(key);
         let task = records
             .iter()
             .find(|t| stops_first(&draft.world, &service, t))?;
-        let follows = |t: &&Arc<Task>| counts(&service, t) && age(t) > age(task);
+        let follows = |t: &&Arc<Task>| occupies_slot(&service, t) && age_key(t) > age_key(task);
         let next = records.iter().rfind(follows)?;
-        if !next.is_live() && !ended_by_itself(next) {
+        if !next.is_live() && !ended_on_its_own(next) {
             // The successor lost its own node, so another one is created.
             return None;
         }
@@ -214,19 +224,19 @@ impl Planner {
             .meta()
             .created_at_ns
             .saturating_add(PREPARE_WAIT_NS_MAX);
-        if is_coming(next) && until > draft.now {
-            self.dirty.wake(until, Wake::Slot(key.clone()));
+        if is_being_prepared(next) && until > draft.now {
+            self.dirty.set_timer(until, TimerTarget::Slot(key.clone()));
             return None;
         }
-        self.stop(draft, task, TaskState::Shutdown, Because::NodeDrained);
+        self.stop_task(draft, task, TaskState::Shutdown, Because::NodeDrained);
         Some(Because::NodeDrained)
     }
 
     /// Cancels a rebalancing move if the new task fits on no
     /// node, or fails, because the old task can stay where it is.
-    pub(super) fn give_up_move(&mut self, draft: &mut Draft, key: &SlotKey) {
-        let records = draft.records(key);
-        let Some(task) = records.iter().find(|t| is_marked(t)).cloned() else {
+    pub(super) fn cancel_failed_move(&mut self, draft: &mut Draft, key: &SlotKey) {
+        let records = draft.slot_records(key);
+        let Some(task) = records.iter().find(|t| is_marked_for_move(t)).cloned() else {
             return;
         };
         let since = task.verdict.as_ref().map_or(0, |v| v.at_ns);
@@ -234,7 +244,7 @@ impl Planner {
             t.id() != task.id()
                 && t.desired() != TaskState::Remove
                 && t.meta().created_at_ns >= since
-                && age(t) > age(&task)
+                && age_key(t) > age_key(&task)
         };
         let Some(next) = records.iter().rfind(made_for_it).cloned() else {
             return;
@@ -244,9 +254,9 @@ impl Planner {
             return;
         }
         if next.is_live() {
-            self.stop(draft, &next, TaskState::Remove, Because::Superseded);
+            self.stop_task(draft, &next, TaskState::Remove, Because::Superseded);
         }
-        let applied = draft.patch(TaskPatch {
+        let applied = draft.patch_task(TaskPatch {
             id: task.id().to_owned(),
             clear_verdict: true,
             ..TaskPatch::default()

@@ -8,12 +8,12 @@ use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
 use super::absent;
 use crate::state::service::{is_singleton, sleep};
-use crate::state::volume::{holder, reported_changes, same_but_for_volumes};
+use crate::state::volume::{current_node_id, reported_changes, same_except_volumes};
 use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup};
 
 /// Object that is re-evaluated when its timer is due.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Wake {
+pub(super) enum TimerTarget {
     Slot(SlotKey),
     Service(String),
     Node(String),
@@ -26,7 +26,7 @@ pub(super) enum Wake {
 
 /// Objects that the next decision has to re-evaluate.
 #[derive(Debug, Default)]
-pub(super) struct Dirty {
+pub(super) struct DirtySet {
     /// Nodes whose tasks may have to move.
     pub nodes: BTreeSet<String>,
     /// Services whose slots are all re-evaluated.
@@ -63,14 +63,14 @@ pub(super) struct Dirty {
     pub pushed_out: BTreeSet<String>,
     /// Start time of each task that ended while it was running.
     pub ran_since: BTreeMap<String, Nanos>,
-    timers: BTreeSet<(Nanos, Wake)>,
-    due: BTreeMap<Wake, Nanos>,
+    timers: BTreeSet<(Nanos, TimerTarget)>,
+    due: BTreeMap<TimerTarget, Nanos>,
     all: bool,
 }
 
-impl Dirty {
+impl DirtySet {
     /// Marks every object for re-evaluation, for a new leader.
-    pub fn everything(world: &World) -> Self {
+    pub fn all_dirty(world: &World) -> Self {
         let mut dirty = Self {
             let_go: true,
             absent: true,
@@ -85,15 +85,15 @@ impl Dirty {
             .fleets
             .extend(world.services().map(|s| s.id().to_owned()));
         for service in world.services() {
-            dirty.slots.extend(super::hold::slots(service));
+            dirty.slots.extend(super::hold::held_slots(service));
         }
         dirty
             .volumes
             .extend(world.volumes().map(|v| v.name.clone()));
         for task in world.tasks() {
-            dirty.touch_volumes(task);
+            dirty.mark_volumes(task);
             dirty.tasks.insert(task.id().into());
-            dirty.slots.insert(SlotKey::of(task));
+            dirty.slots.insert(SlotKey::for_task(task));
         }
         dirty
     }
@@ -102,19 +102,25 @@ impl Dirty {
         for changed in &applied.changed {
             match changed {
                 Changed::Cluster(before, after) => {
-                    self.cluster(before.as_deref(), after.as_deref());
+                    self.observe_cluster(before.as_deref(), after.as_deref());
                 }
-                Changed::Node(before, after) => self.node(before.as_deref(), after.as_deref()),
+                Changed::Node(before, after) => {
+                    self.observe_node(before.as_deref(), after.as_deref())
+                }
                 Changed::Service(before, after) => {
-                    self.service(before.as_deref(), after.as_deref());
+                    self.observe_service(before.as_deref(), after.as_deref());
                 }
-                Changed::Task(before, after) => self.task(before.as_deref(), after.as_deref()),
+                Changed::Task(before, after) => {
+                    self.observe_task(before.as_deref(), after.as_deref())
+                }
                 // Services refer to secrets and configs in their specs, whose changes are observed.
                 Changed::Secret(..) | Changed::Config(..) => {}
                 Changed::Volume(before, after) => {
                     let name = changed.key().1;
                     self.volumes.insert(name.to_owned());
-                    if before.as_deref().and_then(holder) != after.as_deref().and_then(holder) {
+                    if before.as_deref().and_then(current_node_id)
+                        != after.as_deref().and_then(current_node_id)
+                    {
                         self.relocated.insert(name.to_owned());
                     }
                 }
@@ -123,13 +129,14 @@ impl Dirty {
         }
     }
 
-    fn cluster(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
+    fn observe_cluster(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
         let limit = |c: Option<&Cluster>| c.map(super::reap::history_limit);
         let placing = |c: Option<&Cluster>| {
             let spec = c.and_then(|c| c.spec.as_ref());
             spec.map(|s| (s.strategy, s.preemption, s.ignore_volumes))
         };
-        let forgets = |c: Option<&Cluster>| absent::limit(c.and_then(|c| c.spec.as_ref()));
+        let forgets =
+            |c: Option<&Cluster>| absent::removal_timeout(c.and_then(|c| c.spec.as_ref()));
         self.absent |= forgets(before) != forgets(after);
         let evens = super::rebalance::config;
         let backs_up = |c: Option<&Cluster>| c.and_then(backup::schedule).is_some();
@@ -143,7 +150,7 @@ impl Dirty {
         }
     }
 
-    fn node(&mut self, before: Option<&Node>, after: Option<&Node>) {
+    fn observe_node(&mut self, before: Option<&Node>, after: Option<&Node>) {
         let Some(node) = after.or(before) else { return };
         self.absent |=
             before.is_some_and(absent::is_absent) != after.is_some_and(absent::is_absent);
@@ -151,7 +158,7 @@ impl Dirty {
         self.touched
             .extend(reported.map(|name| (name.to_owned(), String::new())));
         let same = match (before, after) {
-            (Some(b), Some(a)) => same_for_tasks(b, a),
+            (Some(b), Some(a)) => placement_inputs_unchanged(b, a),
             _ => false,
         };
         if same {
@@ -166,7 +173,7 @@ impl Dirty {
         }
     }
 
-    fn service(&mut self, before: Option<&Service>, after: Option<&Service>) {
+    fn observe_service(&mut self, before: Option<&Service>, after: Option<&Service>) {
         let Some(service) = after.or(before) else {
             return;
         };
@@ -175,9 +182,9 @@ impl Dirty {
             !before.virtual_addresses.is_empty() && before.virtual_addresses != now
         });
         if let (Some(before), Some(after)) = (before, after) {
-            self.slots.extend(super::hold::changed(before, after));
+            self.slots.extend(super::hold::changed_slots(before, after));
         }
-        let began = super::update::began;
+        let began = super::update::started_at;
         let task = |s: &'_ Service| s.spec.as_ref().map(|spec| spec.task.clone());
         // Settings that control how tasks leave their nodes.
         let moves = |s: &'_ Service| {
@@ -190,8 +197,8 @@ impl Dirty {
                 b.template_version == a.template_version
                     && began(b) == began(a)
                     && (b.spec == a.spec || (task(b) == task(a) && moves(b) == moves(a)))
-                    && same_for_slots(b, a)
-                    && keeps_homes(b, a)
+                    && slot_settings_unchanged(b, a)
+                    && homes_unchanged(b, a)
             }
             _ => false,
         };
@@ -202,14 +209,14 @@ impl Dirty {
         self.services.insert(service.id().to_owned());
     }
 
-    fn task(&mut self, before: Option<&Task>, after: Option<&Task>) {
-        self.let_go |= before.is_some_and(|t| !t.held().is_empty())
-            && after.is_none_or(|t| t.held().is_empty());
+    fn observe_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
+        self.let_go |= before.is_some_and(|t| !t.held_addresses().is_empty())
+            && after.is_none_or(|t| t.held_addresses().is_empty());
         // A task never changes its slot.
         if let Some(task) = after.or(before) {
-            self.slots.insert(SlotKey::of(task));
+            self.slots.insert(SlotKey::for_task(task));
             self.tasks.insert(task.id().into());
-            self.touch_volumes(task);
+            self.mark_volumes(task);
         }
         let uses = |task: Option<&Task>| task.map(|t| (t.holds_resources(), t.is_live()));
         self.targets |= uses(before) != uses(after);
@@ -223,7 +230,7 @@ impl Dirty {
     }
 
     /// Marks the volumes that a task mounts.
-    pub fn touch_volumes(&mut self, task: &Task) {
+    pub fn mark_volumes(&mut self, task: &Task) {
         for name in &task.volumes {
             if task.fence_after_ns > 0 {
                 // Its replacement may wait for it.
@@ -235,22 +242,22 @@ impl Dirty {
     }
 
     /// Sets the timer of `what` to `at`, unless it has an earlier one.
-    pub fn wake(&mut self, at: Nanos, what: Wake) {
+    pub fn set_timer(&mut self, at: Nanos, what: TimerTarget) {
         let at = self.due.get(&what).map_or(at, |earlier| at.min(*earlier));
-        self.let_sleep(&what);
+        self.cancel_timer(&what);
         self.due.insert(what.clone(), at);
         self.timers.insert((at, what));
     }
 
     /// Cancels the timer of `what`, which is being evaluated now and sets a new one if needed.
-    pub fn let_sleep(&mut self, what: &Wake) {
+    pub fn cancel_timer(&mut self, what: &TimerTarget) {
         if let Some(at) = self.due.remove(what) {
             self.timers.remove(&(at, what.clone()));
         }
     }
 
     /// Marks every object for re-evaluation whose timer is due.
-    pub fn fire(&mut self, now: Nanos) {
+    pub fn fire_timers(&mut self, now: Nanos) {
         while let Some((at, _)) = self.timers.first()
             && *at <= now
         {
@@ -259,22 +266,22 @@ impl Dirty {
                 self.due.remove(what);
             }
             match what {
-                Some(Wake::Slot(key)) => {
+                Some(TimerTarget::Slot(key)) => {
                     self.slots.insert(key);
                 }
-                Some(Wake::Service(id)) => {
+                Some(TimerTarget::Service(id)) => {
                     self.services.insert(id);
                 }
-                Some(Wake::Node(id)) => {
+                Some(TimerTarget::Node(id)) => {
                     self.nodes.insert(id);
                 }
-                Some(Wake::Gate(id)) => {
+                Some(TimerTarget::Gate(id)) => {
                     self.gates.insert(id);
                 }
-                Some(Wake::Volume(name)) => {
+                Some(TimerTarget::Volume(name)) => {
                     self.volumes.insert(name);
                 }
-                Some(Wake::Absent) => self.absent = true,
+                Some(TimerTarget::Absent) => self.absent = true,
                 None => break,
             }
         }
@@ -290,7 +297,7 @@ impl Dirty {
     }
 
     /// Clears the marks that are only valid for the current decision.
-    pub fn settle(&mut self) {
+    pub fn clear_transient(&mut self) {
         if self.slots.is_empty() {
             self.returned.clear();
             self.unfit.clear();
@@ -301,7 +308,7 @@ impl Dirty {
 }
 
 /// Whether all settings that affect the service's slots and dependencies are unchanged.
-fn same_for_slots(before: &Service, after: &Service) -> bool {
+fn slot_settings_unchanged(before: &Service, after: &Service) -> bool {
     let runs = |s: &Service| -> Vec<(u64, bool)> {
         let runs = s.schedule_status.iter().flat_map(|s| &s.runs);
         runs.map(|r| (r.iteration, r.ended_at_ns == 0)).collect()
@@ -318,7 +325,7 @@ fn same_for_slots(before: &Service, after: &Service) -> bool {
 }
 
 /// Whether every slot kept its home node.
-fn keeps_homes(before: &Service, after: &Service) -> bool {
+fn homes_unchanged(before: &Service, after: &Service) -> bool {
     // Both lists are in the order of the slots.
     let mut after = after.homes.iter();
     before
@@ -328,14 +335,14 @@ fn keeps_homes(before: &Service, after: &Service) -> bool {
 }
 
 /// Whether everything that placed or waiting tasks depend on is unchanged.
-fn same_for_tasks(before: &Node, after: &Node) -> bool {
+fn placement_inputs_unchanged(before: &Node, after: &Node) -> bool {
     let addr = |n: &Node| n.status.as_ref().map(|s| s.addr.clone());
     // A node's volumes concern only the tasks that mount them, once it has listed them all.
     let lists_all = |n: &Node| n.lacks_volume("");
     before.state() == after.state()
         && before.spec == after.spec
         && before.role == after.role
-        && same_but_for_volumes(before, after)
+        && same_except_volumes(before, after)
         && lists_all(before) == lists_all(after)
         && addr(before) == addr(after)
 }
@@ -367,8 +374,8 @@ mod tests {
             (&[(4, "b")], false),
             (&[], false),
         ] {
-            assert_eq!(keeps_homes(&before, &at(after)), kept, "{after:?}");
+            assert_eq!(homes_unchanged(&before, &at(after)), kept, "{after:?}");
         }
-        assert!(keeps_homes(&at(&[]), &before));
+        assert!(homes_unchanged(&at(&[]), &before));
     }
 }

@@ -11,30 +11,30 @@ fn policy(service: &Service) -> Option<DisconnectPolicy> {
 
 /// Time at which a service's tasks on a node that is down are replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Replaced {
+pub(super) enum ReplacementTime {
     At(Nanos),
     Never,
 }
 
 /// Returns when tasks on `node` are replaced; `None` while it is not down.
-pub(super) fn replaced(service: &Service, node: &Node) -> Option<Replaced> {
+pub(super) fn replacement_time(service: &Service, node: &Node) -> Option<ReplacementTime> {
     let status = node
         .status
         .as_ref()
         .filter(|s| s.state() == NodeState::Down)?;
     let policy = policy(service).unwrap_or_default();
     if policy.never_replace {
-        return Some(Replaced::Never);
+        return Some(ReplacementTime::Never);
     }
     let after = policy.replace_after_ns.unwrap_or(0).max(0);
-    Some(Replaced::At(status.since_ns.saturating_add(after)))
+    Some(ReplacementTime::At(status.since_ns.saturating_add(after)))
 }
 
 /// Whether the disconnect policy still delays replacing the service's tasks on a node that is down.
-pub(super) fn holds(service: &Service, node: &Node, now: Nanos) -> bool {
-    match replaced(service, node) {
-        Some(Replaced::At(at)) => at > now,
-        Some(Replaced::Never) => true,
+pub(super) fn delays_replacement(service: &Service, node: &Node, now: Nanos) -> bool {
+    match replacement_time(service, node) {
+        Some(ReplacementTime::At(at)) => at > now,
+        Some(ReplacementTime::Never) => true,
         None => false,
     }
 }
@@ -45,7 +45,7 @@ pub(super) fn has_waited(service: &Service) -> bool {
 }
 
 /// Whether `new`, the replacement of a task whose node is back, gives the slot back to that task.
-pub(super) fn gives_way(service: &Service, new: &Task) -> bool {
+pub(super) fn yields_to_original(service: &Service, new: &Task) -> bool {
     match policy(service).map(|p| p.when_back()) {
         Some(WhenBack::KeepOld) => true,
         Some(WhenBack::KeepNew) => new.state() < TaskState::Assigned,

@@ -11,8 +11,8 @@ use skep_proto::v1::{
     Change, ClusterSpec, Kind, Removal, Service, Task, TaskPatch, TaskState, change,
 };
 
-use super::recent::Recent;
-use super::update::Failures;
+use super::read_cache::ReadCache;
+use super::update::UpdateFailures;
 use super::{CHANGES_MAX, Reason, slot};
 use crate::state::{Applied, ById, Changed, Id, Nanos, SERVICE_BYTES_MAX, Seed, SlotKey, World};
 
@@ -25,24 +25,24 @@ pub(super) struct Draft {
     pub version: u64,
     pub reasons: Vec<Reason>,
     /// Failed tasks of updates that are not in the services' statuses yet, by service id.
-    pub failures: BTreeMap<String, Failures>,
+    pub failures: BTreeMap<String, UpdateFailures>,
     /// Changes in the order made; `None` where a later one undid an earlier one.
-    changes: Vec<Option<Planned>>,
+    changes: Vec<Option<PlannedChange>>,
     /// Index in `changes` of each object's change.
-    at: Places,
+    at: ChangeIndex,
     /// Number of tasks created so far; the next task's id derives from it.
     tasks_made: u64,
-    recent: RefCell<Recent>,
+    recent: RefCell<ReadCache>,
 }
 
 /// Index of each object's change, by id. Tasks have their own map, because most changes are theirs.
 #[derive(Default)]
-struct Places {
+struct ChangeIndex {
     tasks: ById<usize>,
     others: BTreeMap<(Kind, Id), usize>,
 }
 
-impl Places {
+impl ChangeIndex {
     fn get(&self, (kind, id): &(Kind, Id)) -> Option<usize> {
         match kind {
             Kind::Task => self.tasks.get(id).copied(),
@@ -66,7 +66,7 @@ impl Places {
 }
 
 /// One change of the decision.
-enum Planned {
+enum PlannedChange {
     Change(Change),
     Patch(Box<TaskPatch>),
     /// Task to write in its final state at the end of the decision,
@@ -84,21 +84,21 @@ impl Draft {
             reasons: Vec::new(),
             failures: BTreeMap::new(),
             changes: Vec::new(),
-            at: Places::default(),
+            at: ChangeIndex::default(),
             tasks_made: 0,
             recent: RefCell::default(),
         }
     }
 
     /// Returns the slot's current task records, oldest first.
-    pub fn records(&self, key: &SlotKey) -> Vec<Arc<Task>> {
+    pub fn slot_records(&self, key: &SlotKey) -> Vec<Arc<Task>> {
         let records = self.recent.borrow_mut().records(&self.world, key);
         debug_assert_eq!(records, slot::records(&self.world, key));
         records
     }
 
     /// Returns an unused id for a new task.
-    pub fn task_id(&mut self) -> String {
+    pub fn new_task_id(&mut self) -> String {
         loop {
             self.tasks_made += 1;
             let id = self.seed.id_of_task(self.version, self.tasks_made);
@@ -112,8 +112,8 @@ impl Draft {
         let id = Id::from(task.id());
         let key = (Kind::Task, id.clone());
         let applied = self.world.apply_task(task, self.now);
-        self.recent.get_mut().follow(&applied);
-        self.plan(key, Planned::Task(id));
+        self.recent.get_mut().observe(&applied);
+        self.record_change(key, PlannedChange::Task(id));
         applied
     }
 
@@ -130,23 +130,23 @@ impl Draft {
             return Applied::default();
         }
         let key = (Kind::Service, Id::from(service.id()));
-        let put = of(change::Change::Put(Box::new(service.into())));
+        let put = wrap_change(change::Change::Put(Box::new(service.into())));
         let applied = self.apply(&put);
-        self.plan(key, Planned::Change(put));
+        self.record_change(key, PlannedChange::Change(put));
         applied
     }
 
     /// Applies a patch to a task, merged into an earlier patch of the same task.
-    pub fn patch(&mut self, patch: TaskPatch) -> Applied {
+    pub fn patch_task(&mut self, patch: TaskPatch) -> Applied {
         let key = (Kind::Task, Id::from(patch.id.as_str()));
         let applied = self.world.apply_patch(&patch, self.now);
-        self.recent.get_mut().follow(&applied);
+        self.recent.get_mut().observe(&applied);
         let place = self.at.get(&key).and_then(|i| self.changes.get_mut(i));
         match place.and_then(Option::as_mut) {
-            Some(Planned::Patch(earlier)) => merge(earlier, patch),
+            Some(PlannedChange::Patch(earlier)) => merge_patches(earlier, patch),
             // No patch is needed: the whole task is written at the end, or it was removed.
-            Some(Planned::Task(_) | Planned::Change(_)) => {}
-            None => self.push(key, Planned::Patch(Box::new(patch))),
+            Some(PlannedChange::Task(_) | PlannedChange::Change(_)) => {}
+            None => self.push(key, PlannedChange::Patch(Box::new(patch))),
         }
         applied
     }
@@ -155,23 +155,23 @@ impl Draft {
     /// any more, or a node.
     pub fn remove_object(&mut self, removal: Removal) -> Applied {
         let key = (removal.kind(), Id::from(removal.id.as_str()));
-        let change = of(change::Change::Remove(removal));
+        let change = wrap_change(change::Change::Remove(removal));
         let applied = self.apply(&change);
-        self.push(key, Planned::Change(change));
+        self.push(key, PlannedChange::Change(change));
         applied
     }
 
     /// Applies a change as a verb makes it.
-    pub fn change(&mut self, change: Change) -> Applied {
+    pub fn apply_change(&mut self, change: Change) -> Applied {
         match change.change {
-            Some(change::Change::Task(patch)) => self.patch(*patch),
+            Some(change::Change::Task(patch)) => self.patch_task(*patch),
             Some(change::Change::Remove(removal)) => self.remove_object(removal),
             other => {
                 let change = Change { change: other };
                 let applied = self.apply(&change);
                 let key = applied.changed.first().map(Changed::key);
                 if let Some((kind, id)) = key {
-                    self.plan((kind, id.into()), Planned::Change(change));
+                    self.record_change((kind, id.into()), PlannedChange::Change(change));
                 }
                 applied
             }
@@ -179,25 +179,25 @@ impl Draft {
     }
 
     pub fn remove_task(&mut self, id: &str) -> Applied {
-        let removal = of(change::Change::Remove(Removal {
+        let removal = wrap_change(change::Change::Remove(Removal {
             kind: Kind::Task.into(),
             id: id.to_owned(),
         }));
         let applied = self.apply(&removal);
         let key = (Kind::Task, Id::from(id));
         let created_here = match self.at.remove(&key).and_then(|i| self.changes.get_mut(i)) {
-            Some(place) => matches!(place.take(), Some(Planned::Task(_))),
+            Some(place) => matches!(place.take(), Some(PlannedChange::Task(_))),
             None => false,
         };
         if !created_here {
-            self.push(key, Planned::Change(removal));
+            self.push(key, PlannedChange::Change(removal));
         }
         applied
     }
 
     /// Sets the desired state of a task.
-    pub fn desire(&mut self, task: &Task, desired: TaskState) -> Applied {
-        self.patch(TaskPatch {
+    pub fn set_desired_state(&mut self, task: &Task, desired: TaskState) -> Applied {
+        self.patch_task(TaskPatch {
             id: task.id().to_owned(),
             desired: Some(desired.into()),
             ..TaskPatch::default()
@@ -206,17 +206,17 @@ impl Draft {
 
     pub fn finish(self) -> (Vec<Change>, Vec<Reason>) {
         let Self { world, changes, .. } = self;
-        let made = |planned: &Option<Planned>| match planned {
-            Some(Planned::Task(id)) => world.task(id).cloned(),
+        let made = |planned: &Option<PlannedChange>| match planned {
+            Some(PlannedChange::Task(id)) => world.task(id).cloned(),
             _ => None,
         };
         let made: Vec<_> = changes.iter().map(made).collect();
         // Drops the other references to new tasks, so that they need not be copied below.
         drop(world);
-        let change = |(planned, made): (Option<Planned>, Option<Arc<Task>>)| match planned? {
-            Planned::Change(change) => Some(change),
-            Planned::Patch(patch) => Some(of(change::Change::Task(patch))),
-            Planned::Task(_) => Some(of(change::Change::Put(Box::new(
+        let change = |(planned, made): (Option<PlannedChange>, Option<Arc<Task>>)| match planned? {
+            PlannedChange::Change(change) => Some(change),
+            PlannedChange::Patch(patch) => Some(wrap_change(change::Change::Task(patch))),
+            PlannedChange::Task(_) => Some(wrap_change(change::Change::Put(Box::new(
                 Arc::unwrap_or_clone(made?).into(),
             )))),
         };
@@ -230,21 +230,21 @@ impl Draft {
     }
 
     /// Records a change, replacing the one planned for that object before.
-    fn plan(&mut self, key: (Kind, Id), planned: Planned) {
+    fn record_change(&mut self, key: (Kind, Id), planned: PlannedChange) {
         match self.at.get(&key).and_then(|i| self.changes.get_mut(i)) {
             Some(place) => *place = Some(planned),
             None => self.push(key, planned),
         }
     }
 
-    fn push(&mut self, key: (Kind, Id), planned: Planned) {
+    fn push(&mut self, key: (Kind, Id), planned: PlannedChange) {
         self.at.insert(key, self.changes.len());
         self.changes.push(Some(planned));
     }
 
     fn apply(&mut self, change: &Change) -> Applied {
         let applied = self.world.apply_change(change, self.now);
-        self.recent.get_mut().follow(&applied);
+        self.recent.get_mut().observe(&applied);
         applied
     }
 
@@ -261,14 +261,14 @@ impl Draft {
     }
 }
 
-fn of(change: change::Change) -> Change {
+fn wrap_change(change: change::Change) -> Change {
     Change {
         change: Some(change),
     }
 }
 
 /// Merges `later` into `earlier`; where both set a value, the later one wins.
-fn merge(earlier: &mut TaskPatch, later: TaskPatch) {
+fn merge_patches(earlier: &mut TaskPatch, later: TaskPatch) {
     let TaskPatch {
         id: _,
         status,

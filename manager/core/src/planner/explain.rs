@@ -12,15 +12,15 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::backoff::waits_for_all;
-use super::explain_counts::Counts;
+use super::backoff::delays_placement;
+use super::explain_counts::ExplainCache;
 use super::explain_hosts::{engine_fault, is_unconfirmed};
-use super::orchestrate::takes_part;
-use super::schedule::name_of;
+use super::orchestrate::is_eligible_node;
+use super::schedule::display_name;
 use super::slot::records;
 use super::{
-    depart, explain_crashes, explain_grants, explain_moves, follow_image, hold, jobs, order,
-    restart, sleep, slot, survey, update, volume_backups, volumes,
+    depart, explain_crashes, explain_grants, explain_moves, follow_image, health_report, hold,
+    jobs, order, restart, sleep, slot, update, volume_backups, volumes,
 };
 use crate::state::node::{LEADER_IN_DOUBT, newer_term};
 use crate::state::service::sleep::is_asleep;
@@ -37,30 +37,34 @@ const NAMED_MAX: usize = 3;
 /// `CODE_NOT_FOUND` when nothing has this `id`.
 pub fn explain(world: &World, id: &str, now: Nanos) -> Result<Explanation> {
     if id.is_empty() {
-        return Ok(survey::of_swarm(world, now));
+        return Ok(health_report::explain_swarm(world, now));
     }
     if let Some(service) = world.service(id) {
-        return Ok(of_service(world, service, now));
+        return Ok(explain_service(world, service, now));
     }
     if let Some(task) = world.task(id) {
-        return Ok(of_task(world, task, now));
+        return Ok(explain_task(world, task, now));
     }
     if let Some(node) = world.node(id) {
-        return Ok(survey::node(world, node, now));
+        return Ok(health_report::explain_node(world, node, now));
     }
-    let found = survey::of_stack(world, id, now);
+    let found = health_report::explain_stack(world, id, now);
     let found = found.or_else(|| Some(volumes::explain(world, world.volume(id)?, now)));
     found.ok_or_else(|| Error::not_found("service", id))
 }
 
 /// Running and desired tasks of a service, as numbers and as a headline.
-pub(super) struct Sum {
+pub(super) struct ServiceSummary {
     pub desired: u64,
     pub running: u64,
     pub headline: String,
 }
 
-pub(super) fn summed(world: &World, service: &Arc<Service>, live: &[Arc<Task>]) -> Sum {
+pub(super) fn summarise_service(
+    world: &World,
+    service: &Arc<Service>,
+    live: &[Arc<Task>],
+) -> ServiceSummary {
     let is_down = |id: &str| {
         let node = world.node(id);
         node.is_some_and(|n| n.state() == NodeState::Down)
@@ -77,7 +81,11 @@ pub(super) fn summed(world: &World, service: &Arc<Service>, live: &[Arc<Task>]) 
     {
         spec.max_concurrent().min(spec.total_completions())
     } else if service.is_global() {
-        count(world.nodes().filter(|n| takes_part(world, service, n)))
+        count(
+            world
+                .nodes()
+                .filter(|n| is_eligible_node(world, service, n)),
+        )
     } else {
         service.replicas()
     };
@@ -93,10 +101,10 @@ pub(super) fn summed(world: &World, service: &Arc<Service>, live: &[Arc<Task>]) 
         headline.push_str(&format!("; {unconfirmed} unconfirmed"));
     }
     let groups = [
-        (held(live), "for dependencies"),
+        (waiting_for_dependencies(live), "for dependencies"),
         (waiting_for_node(live), "for a node"),
         (waiting_to_start(live), "to restart"),
-        (coming_up(live), "for their node to start them"),
+        (starting_tasks(live), "for their node to start them"),
     ];
     for (tasks, what) in groups {
         if !tasks.is_empty() {
@@ -104,46 +112,50 @@ pub(super) fn summed(world: &World, service: &Arc<Service>, live: &[Arc<Task>]) 
             headline.push_str(&format!("; {} {verb} {what}", tasks.len()));
         }
     }
-    Sum {
+    ServiceSummary {
         desired,
         running,
         headline,
     }
 }
 
-fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation {
+fn explain_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation {
     let live: Vec<Arc<Task>> = world
         .tasks_of_service(service.id())
         .filter(|t| t.is_live())
         .cloned()
         .collect();
-    let sum = summed(world, service, &live);
+    let sum = summarise_service(world, service, &live);
     let mut notes = update_notes(service, &live);
     notes.extend(stopped_note(service));
     notes.extend(standby_note(service));
-    notes.extend(hold::notes(service, now).map(note));
-    notes.extend(follow_image::notes(service, now).into_iter().map(note));
-    notes.extend(scaled_note(service, now));
+    notes.extend(hold::notes(service, now).map(plain_note));
+    notes.extend(
+        follow_image::notes(service, now)
+            .into_iter()
+            .map(plain_note),
+    );
+    notes.extend(autoscaling_note(service, now));
     let backups = volume_backups::notes(world, service, now);
-    notes.extend(backups.into_iter().map(note));
-    notes.extend(sleep::failure_note(service, now).map(note));
+    notes.extend(backups.into_iter().map(plain_note));
+    notes.extend(sleep::failure_note(service, now).map(plain_note));
     notes.extend(idle_note(service));
-    notes.extend(explain_grants::reached(world, service).map(note));
+    notes.extend(explain_grants::exhausted_quota_notes(world, service).map(plain_note));
     if service.is_job() {
-        notes.extend(jobs::notes(world, service, now).into_iter().map(note));
+        notes.extend(jobs::notes(world, service, now).into_iter().map(plain_note));
     }
-    let mut counts = Counts::new(world, service, now);
+    let mut counts = ExplainCache::new(world, service, now);
     for task in &live {
         notes.extend(task_notes(&mut counts, task));
     }
-    let of_volumes = volumes::notes_of_service(world, service, &live, now);
-    notes.extend(of_volumes.into_iter().map(note));
-    notes = folded(notes);
+    let of_volumes = volumes::notes_for_service(world, service, &live, now);
+    notes.extend(of_volumes.into_iter().map(plain_note));
+    notes = merge_notes(notes);
     notes.extend(finished_notes(world, service, now));
     notes.extend(node_notes(world, &live, now));
     Explanation {
         service: Some((**service).clone()),
-        nodes: nodes(world, &live),
+        nodes: nodes_of_tasks(world, &live),
         tasks: live.iter().map(|t| (**t).clone()).collect(),
         desired: sum.desired,
         running: sum.running,
@@ -153,13 +165,13 @@ fn of_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation 
     }
 }
 
-fn of_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
+fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
     let service = world.service(&task.service_id);
     let tasks = vec![task.clone()];
     let error = task.status.as_ref().map_or("", |s| s.error.as_str());
     let mut headline = format!("{} is {}", task.short_name(), task.state().word());
     if let Some(node) = world.node(&task.node_id) {
-        headline.push_str(&format!(" on {}", name_of(node)));
+        headline.push_str(&format!(" on {}", display_name(node)));
     }
     if !error.is_empty() {
         headline.push_str(&format!(": {error}"));
@@ -167,32 +179,35 @@ fn of_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
     let mut notes = Vec::new();
     match service {
         Some(service) if task.is_live() => {
-            notes.extend(task_notes(&mut Counts::new(world, service, now), task));
+            notes.extend(task_notes(
+                &mut ExplainCache::new(world, service, now),
+                task,
+            ));
             let mounted = world.volumes_of_task(task);
             notes.extend(
                 mounted
                     .flat_map(|v| volumes::notes(world, v, now))
-                    .map(note),
+                    .map(plain_note),
             );
         }
         Some(service) => {
-            let key = SlotKey::of(task);
+            let key = SlotKey::for_task(task);
             let next = records(world, &key).into_iter().rfind(|t| t.is_live());
             notes.push(match next {
-                Some(next) => note(format!(
+                Some(next) => plain_note(format!(
                     "replaced by task {}, which is {}",
                     next.id(),
                     next.state().word()
                 )),
-                None => note(format!("no task has replaced it in {}", service.name())),
+                None => plain_note(format!("no task has replaced it in {}", service.name())),
             });
         }
-        None => notes.push(note("its service was removed".to_owned())),
+        None => notes.push(plain_note("its service was removed".to_owned())),
     }
     notes.extend(node_notes(world, &tasks, now));
     Explanation {
         service: service.map(|s| (**s).clone()),
-        nodes: nodes(world, &tasks),
+        nodes: nodes_of_tasks(world, &tasks),
         tasks: vec![(**task).clone()],
         desired: 1,
         running: u64::from(task.state() == TaskState::Running && !is_unconfirmed(world, task)),
@@ -210,15 +225,15 @@ pub(super) struct Note {
 
 impl From<String> for Note {
     fn from(text: String) -> Self {
-        note(text)
+        plain_note(text)
     }
 }
 
-fn note(text: String) -> Note {
+fn plain_note(text: String) -> Note {
     Note { about: None, text }
 }
 
-pub(super) fn about(task: &Task, text: String) -> Note {
+pub(super) fn task_note(task: &Task, text: String) -> Note {
     Note {
         about: Some(task.short_name()),
         text,
@@ -226,7 +241,7 @@ pub(super) fn about(task: &Task, text: String) -> Note {
 }
 
 /// Merges notes with the same text into one that names the tasks.
-pub(super) fn folded(notes: Vec<Note>) -> Vec<Note> {
+pub(super) fn merge_notes(notes: Vec<Note>) -> Vec<Note> {
     let mut order: Vec<String> = Vec::new();
     let mut who: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for note in notes {
@@ -239,7 +254,7 @@ pub(super) fn folded(notes: Vec<Note>) -> Vec<Note> {
         let names = who.remove(&text).unwrap_or_default();
         let named: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
         let rest = names.len().saturating_sub(NAMED_MAX);
-        note(match (named.is_empty(), rest) {
+        plain_note(match (named.is_empty(), rest) {
             (true, _) => text,
             (false, 0) => format!("{}: {text}", named.join(", ")),
             (false, rest) => format!("{} and {rest} more: {text}", named.join(", ")),
@@ -250,7 +265,9 @@ pub(super) fn folded(notes: Vec<Note>) -> Vec<Note> {
 
 fn standby_note(service: &Service) -> Option<Note> {
     service.is_on_standby().then(|| {
-        note("it is on standby, so its tasks do not start: skep import takeover starts them".into())
+        plain_note(
+            "it is on standby, so its tasks do not start: skep import takeover starts them".into(),
+        )
     })
 }
 
@@ -263,83 +280,80 @@ fn stopped_note(service: &Service) -> Option<Note> {
     let name = service.name();
     service
         .is_stopped()
-        .then(|| note(format!("{what}: skep service start {name} starts it again")))
+        .then(|| plain_note(format!("{what}: skep service start {name} starts it again")))
 }
 
 /// Returns a note on the last scaling by load: when, and why.
-fn scaled_note(service: &Service, now: Nanos) -> Option<Note> {
+fn autoscaling_note(service: &Service, now: Nanos) -> Option<Note> {
     let scaled = service.scaled.as_ref()?;
     let is_current = service.replicas() == scaled.to && !service.is_stopped();
-    let ago = span(now.saturating_sub(scaled.at_ns));
+    let ago = format_duration(now.saturating_sub(scaled.at_ns));
     if scaled.from == scaled.to {
-        return is_current.then(|| {
-            note(format!(
-                "a load metric is unavailable: {}",
-                scaled.cause
-            ))
-        });
+        return is_current
+            .then(|| plain_note(format!("a load metric is unavailable: {}", scaled.cause)));
     }
     let mut text = format!(
         "autoscaling changed it from {} to {} replicas {ago} ago: {}",
         scaled.from, scaled.to, scaled.cause
     );
     if scaled.waited_ns > 0 {
-        let waited = span(scaled.waited_ns);
+        let waited = format_duration(scaled.waited_ns);
         text.push_str(&format!(", and was held for {waited}"));
     }
-    is_current.then(|| note(text))
+    is_current.then(|| plain_note(text))
 }
 
 /// Returns a note on what starts the first task of a service that has scaled to zero.
 fn idle_note(service: &Service) -> Option<Note> {
-    is_asleep(service).then(|| note("the next connection to it starts a task".to_owned()))
+    is_asleep(service).then(|| plain_note("the next connection to it starts a task".to_owned()))
 }
 
-fn held(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
+fn waiting_for_dependencies(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
     live.iter()
-        .filter(|t| order::waits_for(t).is_some())
+        .filter(|t| order::dependency_wait_message(t).is_some())
         .collect()
 }
 
 fn waiting_for_node(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
     live.iter()
-        .filter(|t| t.state() < TaskState::Assigned && order::waits_for(t).is_none())
-        .filter(|t| !waits_for_all(t))
+        .filter(|t| t.state() < TaskState::Assigned && order::dependency_wait_message(t).is_none())
+        .filter(|t| !delays_placement(t))
         .collect()
 }
 
 fn waiting_to_start(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
-    let placed = |t: &&Arc<Task>| t.state() >= TaskState::Assigned || waits_for_all(t);
+    let placed = |t: &&Arc<Task>| t.state() >= TaskState::Assigned || delays_placement(t);
     live.iter()
         .filter(placed)
         .filter(|t| t.desired() == TaskState::Ready)
         .collect()
 }
 
-fn coming_up(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
+fn starting_tasks(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
     let between = |t: &&Arc<Task>| {
-        (TaskState::Assigned..TaskState::Running).contains(&t.state()) && t.desired() == t.goal()
+        (TaskState::Assigned..TaskState::Running).contains(&t.state())
+            && t.desired() == t.target_state()
     };
     live.iter().filter(between).collect()
 }
 
-fn task_notes(counts: &mut Counts<'_>, task: &Task) -> Vec<Note> {
+fn task_notes(counts: &mut ExplainCache<'_>, task: &Task) -> Vec<Note> {
     let (world, service, now) = (counts.world, counts.service, counts.now);
     let mut notes = Vec::new();
-    if let Some(message) = order::waits_for(task) {
-        notes.push(about(task, message.to_owned()));
-    } else if task.state() < TaskState::Assigned && !waits_for_all(task) {
+    if let Some(message) = order::dependency_wait_message(task) {
+        notes.push(task_note(task, message.to_owned()));
+    } else if task.state() < TaskState::Assigned && !delays_placement(task) {
         match counts.verdict(task) {
             Some(verdict) => notes.extend(verdict_notes(task, &verdict)),
-            None => notes.push(about(task, "is about to be scheduled".to_owned())),
+            None => notes.push(task_note(task, "is about to be scheduled".to_owned())),
         }
     }
-    let moves = explain_moves::note(counts, task);
-    notes.extend(moves.map(|text| about(task, text)));
+    let moves = explain_moves::move_note(counts, task);
+    notes.extend(moves.map(|text| task_note(task, text)));
     if let Some(text) = volumes::fence_note(world, service, task, now) {
-        notes.push(about(task, text));
+        notes.push(task_note(task, text));
     } else if task.desired() == TaskState::Ready {
-        let mut records = records(world, &SlotKey::of(task));
+        let mut records = records(world, &SlotKey::for_task(task));
         if records
             .iter()
             .any(|t| depart::stops_first(world, service, t))
@@ -351,19 +365,22 @@ fn task_notes(counts: &mut Counts<'_>, task: &Task) -> Vec<Note> {
             .iter()
             .rfind(|t| t.id() != task.id() && !t.is_live());
         if let Some(before) = before {
-            notes.push(about(task, waits_for(world, service, task, before, now)));
+            notes.push(task_note(
+                task,
+                describe_wait(world, service, task, before, now),
+            ));
         }
     }
     let said = |of: fn(&skep_proto::v1::TaskStatus) -> &str| task.status.as_ref().map_or("", of);
     match (said(|s| &s.error), said(|s| &s.message)) {
         ("", message) if task.state() == TaskState::Starting && !message.is_empty() => {
-            notes.push(about(task, format!("is {message}")));
+            notes.push(task_note(task, format!("is {message}")));
         }
         ("", _) => {}
-        (error, _) => notes.push(about(task, error.to_owned())),
+        (error, _) => notes.push(task_note(task, error.to_owned())),
     }
     if task.state() == TaskState::Running {
-        notes.extend(explain_crashes::note(world, service, task, now));
+        notes.extend(explain_crashes::crash_loop_note(world, service, task, now));
         notes.extend(companion_notes(task));
     }
     notes
@@ -376,23 +393,33 @@ fn companion_notes(task: &Task) -> impl Iterator<Item = Note> {
     failed.map(move |companion| {
         let error = companion.error.as_str();
         let error = error.strip_prefix("task: ").unwrap_or(error);
-        about(task, format!("container {} ended: {error}", companion.name))
+        task_note(task, format!("container {} ended: {error}", companion.name))
     })
 }
 
 /// Returns a task's state, with its error if it has one.
-pub(super) fn outcome(task: &Task) -> String {
+pub(super) fn describe_outcome(task: &Task) -> String {
     match task.status.as_ref().map_or("", |s| s.error.as_str()) {
         "" => task.state().word().to_owned(),
         error => format!("{} ({error})", task.state().word()),
     }
 }
 
-fn waits_for(world: &World, service: &Service, task: &Task, before: &Task, now: Nanos) -> String {
-    let was = outcome(before);
+fn describe_wait(
+    world: &World,
+    service: &Service,
+    task: &Task,
+    before: &Task,
+    now: Nanos,
+) -> String {
+    let was = describe_outcome(before);
     if task.start_at_ns > now {
-        let wait = span(task.start_at_ns - now);
-        return match task.restarts.as_ref().map_or(0, RestartHistory::times) {
+        let wait = format_duration(task.start_at_ns - now);
+        return match task
+            .restarts
+            .as_ref()
+            .map_or(0, RestartHistory::consecutive_failures)
+        {
             _ if !before.is_terminal() => {
                 format!("starts in {wait}: the previous task was lost with its node")
             }
@@ -403,22 +430,22 @@ fn waits_for(world: &World, service: &Service, task: &Task, before: &Task, now: 
     }
     let node = world
         .node(&before.node_id)
-        .map_or_else(|| before.node_id.clone(), |n| name_of(n));
-    let latest = restart::held_up_until(service, task, before);
+        .map_or_else(|| before.node_id.clone(), |n| display_name(n));
+    let latest = restart::predecessor_deadline(service, task, before);
     format!(
         "starts when the previous task has stopped on {node}, in {} at the latest",
-        span(latest.saturating_sub(now))
+        format_duration(latest.saturating_sub(now))
     )
 }
 
 fn verdict_notes(task: &Task, verdict: &Verdict) -> Vec<Note> {
-    let mut notes = vec![about(task, verdict.summary.clone())];
+    let mut notes = vec![task_note(task, verdict.summary.clone())];
     let remedies: BTreeSet<&str> = verdict.refusals.iter().map(|r| r.remedy.as_str()).collect();
     notes.extend(
         remedies
             .into_iter()
             .filter(|r| !r.is_empty())
-            .map(|r| note(format!("try: {r}"))),
+            .map(|r| plain_note(format!("try: {r}"))),
     );
     notes
 }
@@ -430,23 +457,23 @@ pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
     let name = service.name();
     if update::is_paused(service) {
         return vec![
-            note(status.message.clone()),
-            note(format!(
+            plain_note(status.message.clone()),
+            plain_note(format!(
                 "try: skep service resume {name} to continue, or skep service rollback {name} to \
                  revert"
             )),
         ];
     }
     if update::is_canary(service) {
-        return vec![note(status.message.clone())];
+        return vec![plain_note(status.message.clone())];
     }
     if status.state() == State::RollbackCompleted && !status.first_failure.is_empty() {
-        return vec![note(format!(
+        return vec![plain_note(format!(
             "its last update was rolled back: {}",
             status.first_failure
         ))];
     }
-    if update::began(service).is_none() {
+    if update::started_at(service).is_none() {
         return Vec::new();
     }
     let new = live
@@ -457,7 +484,7 @@ pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
         0 => String::new(),
         failures => format!(", {failures} failed"),
     };
-    vec![note(format!(
+    vec![plain_note(format!(
         "{}: {new} of {} tasks are new, {} of {} slots are done{failed}",
         status.message,
         live.len(),
@@ -474,7 +501,7 @@ pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Ve
     if service.is_job() {
         return notes;
     }
-    let counts = |t: &&Arc<Task>| slot::counts(service, t);
+    let counts = |t: &&Arc<Task>| slot::occupies_slot(service, t);
     for key in world.slots_of_service(service.id()) {
         let records = records(world, key);
         let Some(last) = records
@@ -484,33 +511,33 @@ pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Ve
         else {
             continue;
         };
-        if last.desired() != TaskState::Shutdown || restart::may_follow(&policy, last, now) {
+        if last.desired() != TaskState::Shutdown || restart::may_restart(&policy, last, now) {
             continue;
         }
         let why = if policy.max_attempts > 0 && last.state() != TaskState::Complete {
-            format!(
-                "it reached its limit of {} restarts",
-                policy.max_attempts
-            )
+            format!("it reached its limit of {} restarts", policy.max_attempts)
         } else {
             format!("restart condition {}", policy.condition().word())
         };
-        notes.push(about(
+        notes.push(task_note(
             last,
-            format!("is {} and will not be restarted: {why}", last.state().word()),
+            format!(
+                "is {} and will not be restarted: {why}",
+                last.state().word()
+            ),
         ));
     }
-    folded(notes)
+    merge_notes(notes)
 }
 
 /// Returns why a task does not run, as of the last attempt.
-pub(super) fn cause(world: &World, task: &Task) -> Option<Note> {
+pub(super) fn not_running_note(world: &World, task: &Task) -> Option<Note> {
     if task.state() == TaskState::Running {
         let text = "may still be running, but its engine is not responding";
-        return is_unconfirmed(world, task).then(|| about(task, text.to_owned()));
+        return is_unconfirmed(world, task).then(|| task_note(task, text.to_owned()));
     }
-    if let Some(message) = order::waits_for(task) {
-        return Some(about(task, message.to_owned()));
+    if let Some(message) = order::dependency_wait_message(task) {
+        return Some(task_note(task, message.to_owned()));
     }
     let error = |of: &Task| {
         let error = of.status.as_ref().map(|s| s.error.clone());
@@ -518,19 +545,19 @@ pub(super) fn cause(world: &World, task: &Task) -> Option<Note> {
     };
     let verdict = task.verdict.as_ref().map(|v| v.summary.clone());
     let before = || {
-        let records = records(world, &SlotKey::of(task));
+        let records = records(world, &SlotKey::for_task(task));
         let last = records.into_iter().rfind(|t| !t.is_live())?;
         Some(format!("{}: {}", last.state().word(), error(&last)?))
     };
     let text = verdict.or_else(|| error(task)).or_else(before)?;
-    Some(about(task, text))
+    Some(task_note(task, text))
 }
 
 fn node_notes(world: &World, live: &[Arc<Task>], now: Nanos) -> Vec<Note> {
-    let nodes = nodes(world, live);
+    let nodes = nodes_of_tasks(world, live);
     let notes = nodes.iter().filter_map(|node| {
-        let name = name_of(node);
-        Some(note(match node.state() {
+        let name = display_name(node);
+        Some(plain_note(match node.state() {
             NodeState::Ready => format!("{name}: {}", engine_fault(node)?),
             _ => format!("{name} {}", node_note(node, now)?),
         }))
@@ -541,7 +568,7 @@ fn node_notes(world: &World, live: &[Arc<Task>], now: Nanos) -> Vec<Note> {
 /// Returns a note on a node whose state is uncertain.
 pub(super) fn node_note(node: &Node, now: Nanos) -> Option<String> {
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
-    let ago = span(now.saturating_sub(since));
+    let ago = format_duration(now.saturating_sub(since));
     match node.state() {
         NodeState::Suspect if node.status.iter().any(|s| s.message == LEADER_IN_DOUBT) => Some(
             "is not responding, but not marked down yet: most nodes went silent at once or the \
@@ -564,7 +591,7 @@ pub(super) fn node_note(node: &Node, now: Nanos) -> Option<String> {
     }
 }
 
-fn nodes(world: &World, tasks: &[Arc<Task>]) -> Vec<Node> {
+fn nodes_of_tasks(world: &World, tasks: &[Arc<Task>]) -> Vec<Node> {
     let ids: BTreeSet<&str> = tasks.iter().map(|t| t.node_id.as_str()).collect();
     ids.into_iter()
         .filter_map(|id| world.node(id))
@@ -577,7 +604,7 @@ pub(super) fn count<T>(of: impl Iterator<Item = T>) -> u64 {
 }
 
 /// Formats a duration: `4.2 s`, `3 min`.
-pub(super) fn span(ns: Nanos) -> String {
+pub(super) fn format_duration(ns: Nanos) -> String {
     let tenths = ns.max(0) / 100_000_000;
     match tenths / 10 {
         0..=9 => format!("{}.{} s", tenths / 10, tenths % 10),

@@ -2,7 +2,7 @@
 
 use skep_proto::v1::{BackupStatus, Problem};
 
-use super::explain::span;
+use super::explain::format_duration;
 use crate::state::{Nanos, World, backup};
 
 /// Returns the problem of the swarm's backups; `None` if there is none.
@@ -11,11 +11,11 @@ pub(super) fn problem(world: &World, now: Nanos) -> Option<Problem> {
     let late = || {
         let late = backup::overdue_ns(status, now)?;
         Some((
-            format!("the next one is overdue by {}", span(late)),
-            vec![newest(status, now)],
+            format!("the next one is overdue by {}", format_duration(late)),
+            vec![newest_backup_note(status, now)],
         ))
     };
-    let (what, notes) = failure(status, now).or_else(late)?;
+    let (what, notes) = describe_failure(status, now).or_else(late)?;
     Some(Problem {
         about: "backups of the swarm".to_owned(),
         what,
@@ -24,7 +24,7 @@ pub(super) fn problem(world: &World, now: Nanos) -> Option<Problem> {
 }
 
 /// Returns why the last backup failed, and notes on it; `None` if it did not.
-pub(super) fn failure(status: &BackupStatus, now: Nanos) -> Option<(String, Vec<String>)> {
+pub(super) fn describe_failure(status: &BackupStatus, now: Nanos) -> Option<(String, Vec<String>)> {
     let failed = status.failed.as_ref()?;
     let times = match status.failures {
         0 | 1 => "the last one failed".to_owned(),
@@ -32,29 +32,32 @@ pub(super) fn failure(status: &BackupStatus, now: Nanos) -> Option<(String, Vec<
     };
     let what = format!(
         "{times}, {} ago on {}: {}",
-        span(now.saturating_sub(failed.at_ns)),
+        format_duration(now.saturating_sub(failed.at_ns)),
         failed.host,
         failed.error
     );
     let hint = Some(&failed.hint).filter(|hint| !hint.is_empty());
     let hint = hint.map(|hint| format!("try: {hint}"));
-    let notes = hint.into_iter().chain(again(status, now));
-    Some((what, notes.chain([newest(status, now)]).collect()))
+    let notes = hint.into_iter().chain(retry_note(status, now));
+    Some((
+        what,
+        notes.chain([newest_backup_note(status, now)]).collect(),
+    ))
 }
 
-fn newest(status: &BackupStatus, now: Nanos) -> String {
+fn newest_backup_note(status: &BackupStatus, now: Nanos) -> String {
     match &status.last {
         Some(last) => {
-            let age = span(now.saturating_sub(last.at_ns));
+            let age = format_duration(now.saturating_sub(last.at_ns));
             format!("the newest is {age} old, on {}", last.host)
         }
         None => "none has completed since backups were enabled".to_owned(),
     }
 }
 
-fn again(status: &BackupStatus, now: Nanos) -> Option<String> {
+fn retry_note(status: &BackupStatus, now: Nanos) -> Option<String> {
     let left = status.retry_at_ns.saturating_sub(now);
-    (left > 0).then(|| format!("retrying in {}", span(left)))
+    (left > 0).then(|| format!("retrying in {}", format_duration(left)))
 }
 
 #[cfg(test)]

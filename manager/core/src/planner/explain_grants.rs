@@ -7,16 +7,19 @@ use crate::state::World;
 
 /// Returns a note on each quota of a stack.
 pub(super) fn notes(world: &World, stack: &str) -> Vec<String> {
-    usage(world, stack).map(|(note, _)| note).collect()
+    quota_usage(world, stack).map(|(note, _)| note).collect()
 }
 
 /// Iterates over notes on the quotas that keep deployers from adding a task to a service.
-pub(super) fn reached(world: &World, service: &Service) -> impl Iterator<Item = String> {
-    let usage = usage(world, service.owner_stack());
+pub(super) fn exhausted_quota_notes(
+    world: &World,
+    service: &Service,
+) -> impl Iterator<Item = String> {
+    let usage = quota_usage(world, service.owner_stack());
     usage.filter_map(|(note, is_reached)| is_reached.then_some(note))
 }
 
-fn usage(world: &World, owner: &str) -> impl Iterator<Item = (String, bool)> {
+fn quota_usage(world: &World, owner: &str) -> impl Iterator<Item = (String, bool)> {
     let (stack, grant) = (grant_name(owner), world.grant(owner));
     Quota::ALL.into_iter().filter_map(move |quota| {
         let (name, limit) = (quota.name(), quota.limit(&grant)?);
@@ -27,8 +30,7 @@ fn usage(world: &World, owner: &str) -> impl Iterator<Item = (String, bool)> {
             amounts.0, amounts.1
         );
         if used >= limit {
-            note +=
-                &format!("; to let deployers add more: skep stack grant {stack} --{name} MORE");
+            note += &format!("; to let deployers add more: skep stack grant {stack} --{name} MORE");
         }
         Some((note, used >= limit))
     })

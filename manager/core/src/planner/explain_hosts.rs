@@ -4,16 +4,16 @@
 use skep_proto::v1::{Node, NodeState, Problem, Task, TaskState};
 
 use super::explain::count;
-use super::schedule::name_of;
-use super::survey::counted;
+use super::health_report::pluralise;
+use super::schedule::display_name;
 use crate::state::World;
 use crate::state::node::newer_term;
 
-pub(super) fn restart_engine(node: &str) -> String {
+pub(super) fn restart_engine_hint(node: &str) -> String {
     format!("start or restart the Docker Engine on {node}")
 }
 
-pub(super) fn free_disk(node: &str) -> String {
+pub(super) fn free_disk_hint(node: &str) -> String {
     format!("free disk space on {node}: docker system df shows what uses it")
 }
 
@@ -25,7 +25,7 @@ pub(super) fn is_unconfirmed(world: &World, task: &Task) -> bool {
 }
 
 /// Returns the leader's warning about a ready node, which is that a second host has its identity.
-fn duplicate(node: &Node) -> Option<&str> {
+fn duplicate_warning(node: &Node) -> Option<&str> {
     let status = node.status.as_ref()?;
     let is_warning = status.state() == NodeState::Ready && !status.message.is_empty();
     is_warning.then_some(status.message.as_str())
@@ -38,34 +38,34 @@ pub(super) fn engine_fault(node: &Node) -> Option<String> {
 }
 
 /// Returns all problems of a ready node, as one sentence; `None` if it has none.
-pub(super) fn faults(node: &Node) -> Option<String> {
-    let duplicate = duplicate(node).map(str::to_owned);
+pub(super) fn describe_faults(node: &Node) -> Option<String> {
+    let duplicate = duplicate_warning(node).map(str::to_owned);
     let faults: Vec<String> = engine_fault(node).into_iter().chain(duplicate).collect();
     (!faults.is_empty()).then(|| faults.join("; "))
 }
 
-/// Returns the consequences of a ready node's [`faults`], and their remedies.
+/// Returns the consequences of a ready node's [`describe_faults`], and their remedies.
 pub(super) fn notes(node: &Node) -> Vec<String> {
     let mut notes = Vec::new();
     if node.state() != NodeState::Ready {
         return notes;
     }
-    let name = name_of(node);
+    let name = display_name(node);
     if node.is_engine_unavailable() {
         notes.extend([
             "it gets no new tasks; any that may still be running are left alone".to_owned(),
             format!(
                 "try: {}, or move its tasks: skep node update --availability drain {name}",
-                restart_engine(&name)
+                restart_engine_hint(&name)
             ),
         ]);
     } else if node.engine_error().is_some() {
         notes.extend([
             "it gets no new tasks until disk space is freed".to_owned(),
-            format!("try: {}", free_disk(&name)),
+            format!("try: {}", free_disk_hint(&name)),
         ]);
     }
-    if duplicate(node).is_some() {
+    if duplicate_warning(node).is_some() {
         notes.push(
             "try: run skep swarm leave on the rejected host, then join it as a separate node"
                 .to_owned(),
@@ -75,14 +75,14 @@ pub(super) fn notes(node: &Node) -> Vec<String> {
 }
 
 /// Returns the problem that nodes refuse the leader, because they have seen a newer term than its own.
-pub fn outdated_state(world: &World) -> Option<Problem> {
+pub fn outdated_state_problem(world: &World) -> Option<Problem> {
     let ahead = count(world.nodes().filter_map(|node| newer_term(node)));
     (ahead > 0).then(|| Problem {
         about: "managers".to_owned(),
         what: format!(
             "the swarm's state is older than what {} last saw, e.g. after restoring a disk or VM \
              snapshot: later changes are lost, and those nodes accept no tasks",
-            counted(ahead, "node")
+            pluralise(ahead, "node")
         ),
         notes: vec![
             "try: skep swarm init --force-new-cluster on a manager continues from this state, \

@@ -5,29 +5,31 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Service, Task, TaskState};
 
 use super::Because;
-use super::depart::{budget, goes_ahead, leaves, stays, stops_first};
-use super::disconnect::{Replaced, replaced};
-use super::explain_counts::Counts;
-use super::schedule::name_of;
+use super::depart::{
+    defers_replacement, reason_to_leave, stops_first, successor_overlaps, unavailable_budget,
+};
+use super::disconnect::{ReplacementTime, replacement_time};
+use super::explain_counts::ExplainCache;
+use super::schedule::display_name;
 use super::slot::records;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns a note on why `task` has to leave its node, or may be replaced; `None` if neither.
-pub(super) fn note(counts: &Counts<'_>, task: &Task) -> Option<String> {
+pub(super) fn move_note(counts: &ExplainCache<'_>, task: &Task) -> Option<String> {
     let (world, service, now) = (counts.world, counts.service, counts.now);
     let node = world.node(&task.node_id)?;
-    if node.state() == NodeState::Down && stays(world, service, task, node, now) {
-        return Some(waits_for_node(service, task, node, now));
+    if node.state() == NodeState::Down && defers_replacement(world, service, task, node, now) {
+        return Some(disconnect_note(service, task, node, now));
     }
-    let because = leaves(world, service, task)?;
-    let name = name_of(node);
-    let records = records(world, &SlotKey::of(task));
+    let because = reason_to_leave(world, service, task)?;
+    let name = display_name(node);
+    let records = records(world, &SlotKey::for_task(task));
     let next = records.iter().rfind(|t| t.is_live() && t.id() != task.id());
     let why = match because {
-        Because::Rebalanced => task
-            .verdict
-            .as_ref()
-            .map_or_else(|| "is being moved".to_owned(), |verdict| verdict.summary.clone()),
+        Because::Rebalanced => task.verdict.as_ref().map_or_else(
+            || "is being moved".to_owned(),
+            |verdict| verdict.summary.clone(),
+        ),
         _ => format!("is leaving {name}, which is drained"),
     };
     let when = match next {
@@ -38,7 +40,7 @@ pub(super) fn note(counts: &Counts<'_>, task: &Task) -> Option<String> {
             "it keeps running until its replacement on {} {} (currently {})",
             world
                 .node(&next.node_id)
-                .map_or_else(|| next.node_id.clone(), |n| name_of(n)),
+                .map_or_else(|| next.node_id.clone(), |n| display_name(n)),
             if stops_first(world, service, task) {
                 "is created"
             } else {
@@ -46,10 +48,14 @@ pub(super) fn note(counts: &Counts<'_>, task: &Task) -> Option<String> {
             },
             skep_proto::names::Words::word(next.state())
         ),
-        None => match budget(service).filter(|_| !goes_ahead(world, service, task)) {
+        None => match unavailable_budget(service)
+            .filter(|_| !successor_overlaps(world, service, task))
+        {
             Some(most) => format!(
                 "it is waiting its turn: {} missing, and the limit is {most} (--max-unavailable)",
-                counts.missing.get_or_init(|| missing(world, service))
+                counts
+                    .missing
+                    .get_or_init(|| format_missing_replicas(world, service))
             ),
             None => "its replacement failed and will not be retried".to_owned(),
         },
@@ -57,15 +63,18 @@ pub(super) fn note(counts: &Counts<'_>, task: &Task) -> Option<String> {
     Some(format!("{why}; {when}"))
 }
 
-fn waits_for_node(service: &Service, task: &Task, node: &Node, now: Nanos) -> String {
+fn disconnect_note(service: &Service, task: &Task, node: &Node, now: Nanos) -> String {
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
-    let name = name_of(node);
-    let silent = format!("{name} has been unreachable for {}", clock(now.saturating_sub(since)));
-    match replaced(service, node) {
-        Some(Replaced::At(at)) => format!(
+    let name = display_name(node);
+    let silent = format!(
+        "{name} has been unreachable for {}",
+        format_compact_duration(now.saturating_sub(since))
+    );
+    match replacement_time(service, node) {
+        Some(ReplacementTime::At(at)) => format!(
             "{silent}; {} will be replaced in {}",
             task.short_name(),
-            clock(at.saturating_sub(now))
+            format_compact_duration(at.saturating_sub(now))
         ),
         _ => format!(
             "{silent}; {} waits for it (--on-disconnect keep); to stop waiting: skep node update \
@@ -77,7 +86,7 @@ fn waits_for_node(service: &Service, task: &Task, node: &Node, now: Nanos) -> St
 
 /// Formats the number of missing replicas: `2 replicas
 /// are`. A task that is about to stop counts as missing.
-fn missing(world: &World, service: &Service) -> String {
+fn format_missing_replicas(world: &World, service: &Service) -> String {
     let up = |key: &&SlotKey| {
         let live: Vec<_> = world.tasks_in_slot(key).filter(|t| t.is_live()).collect();
         let stops = live.len() > 1 && live.iter().any(|t| stops_first(world, service, t));
@@ -92,7 +101,7 @@ fn missing(world: &World, service: &Service) -> String {
 }
 
 /// Formats a duration: `12s`, `4m48s`, `2h5m`.
-fn clock(ns: Nanos) -> String {
+fn format_compact_duration(ns: Nanos) -> String {
     // Rounds up, so that remaining time never reads as zero.
     let seconds = ns.max(0).saturating_add(999_999_999) / 1_000_000_000;
     match seconds {

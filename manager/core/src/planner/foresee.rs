@@ -40,7 +40,7 @@ pub fn foresee(
     now: Nanos,
     seed: Seed,
 ) -> Forecast {
-    let mut course = Course {
+    let mut course = Simulation {
         planner: Planner::new(world),
         world: world.clone(),
         now,
@@ -57,21 +57,21 @@ pub fn foresee(
     loop {
         let wake_at = course.decide();
         if let Some(before) = before.take()
-            && has_given_up(&before, &course.world, service_id)
+            && has_update_failed(&before, &course.world, service_id)
         {
             // In a simulation an update fails only because a task fits on no node.
             // The forecast is to show that state, and not the rollback that follows.
             course.world = before;
             break;
         }
-        let reports = course.reports(service_id);
+        let reports = course.next_reports(service_id);
         if course.steps >= STEPS_MAX {
             cut_short = true;
             break;
         }
         if !reports.is_empty() {
             course.commit(reports);
-        } else if let (true, Some(at)) = (course.goes_on(service_id), wake_at) {
+        } else if let (true, Some(at)) = (course.is_waiting_on_timer(service_id), wake_at) {
             before = Some(course.world.clone());
             course.now = course.now.max(at);
             course.steps += 1;
@@ -86,7 +86,7 @@ pub fn foresee(
     }
 }
 
-struct Course {
+struct Simulation {
     planner: Planner,
     world: World,
     now: Nanos,
@@ -94,7 +94,7 @@ struct Course {
     steps: usize,
 }
 
-impl Course {
+impl Simulation {
     fn commit(&mut self, changes: Vec<Change>) {
         self.now = self.now.saturating_add(TICK_NS);
         let applied = self.world.apply(&Transaction {
@@ -122,7 +122,7 @@ impl Course {
     }
 
     /// Returns the status reports that workers would send next for this service's tasks.
-    fn reports(&self, service_id: &str) -> Vec<Change> {
+    fn next_reports(&self, service_id: &str) -> Vec<Change> {
         let job = self.world.service(service_id).is_some_and(|s| s.is_job());
         self.world
             .tasks_of_service(service_id)
@@ -149,7 +149,7 @@ impl Course {
     }
 
     /// Whether an update or a delayed start of the service only waits for time to pass.
-    fn goes_on(&self, service_id: &str) -> bool {
+    fn is_waiting_on_timer(&self, service_id: &str) -> bool {
         let Some(service) = self.world.service(service_id) else {
             return false;
         };
@@ -166,7 +166,7 @@ impl Course {
 }
 
 /// Whether the service's update failed between these two states.
-fn has_given_up(before: &World, after: &World, service_id: &str) -> bool {
+fn has_update_failed(before: &World, after: &World, service_id: &str) -> bool {
     let state = |world: &World| {
         let status = world.service(service_id)?.update_status.clone()?;
         Some(status.state())

@@ -8,7 +8,7 @@ fn foreseen(lab: &Lab, with: impl FnOnce(&mut ServiceSpec), replace: bool) -> Fo
     let mut copy = Lab::new(0);
     copy.world = lab.world.clone();
     copy.now = lab.now;
-    copy.change("web", replace, with);
+    copy.update_spec("web", replace, with);
     let after = (**copy.world.service("web").unwrap()).clone();
     let change = Change {
         change: Some(change::Change::Put(Box::new(after.into()))),
@@ -29,7 +29,7 @@ fn running(world: &World) -> Vec<(u64, String)> {
 #[test]
 fn a_rolling_update_is_followed_to_its_end() {
     let mut lab = Lab::new(3);
-    lab.service("web", 6, |s| {
+    lab.add_service("web", 6, |s| {
         s.update = Some(UpdateConfig {
             parallelism: 1,
             delay_ns: 10 * SECOND,
@@ -37,7 +37,7 @@ fn a_rolling_update_is_followed_to_its_end() {
             ..UpdateConfig::default()
         });
     });
-    lab.obey();
+    lab.run_workers();
     let old = lab.world.service("web").unwrap().template_version;
     let seen = foreseen(&lab, |s| s.task.as_mut().unwrap().force_update += 1, true);
     assert!(!seen.cut_short);
@@ -56,8 +56,8 @@ fn a_rolling_update_is_followed_to_its_end() {
 #[test]
 fn what_fits_nowhere_is_left_over_with_its_verdict() {
     let mut lab = Lab::new(2);
-    lab.service("web", 2, |_| {});
-    lab.obey();
+    lab.add_service("web", 2, |_| {});
+    lab.run_workers();
     let seen = foreseen(
         &lab,
         |s| {
@@ -81,8 +81,8 @@ fn what_fits_nowhere_is_left_over_with_its_verdict() {
 #[test]
 fn no_change_comes_to_nothing() {
     let mut lab = Lab::new(2);
-    lab.service("web", 4, |_| {});
-    lab.obey();
+    lab.add_service("web", 4, |_| {});
+    lab.run_workers();
     let seen = foresee(&lab.world, &[], "web", lab.now, Seed(1));
     let ids = |w: &World| -> Vec<String> {
         w.tasks_of_service("web")

@@ -6,38 +6,38 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Node, Service, SlotHold, SlotHome, Task, Transaction, change};
 
-use super::explain_counts::Counts;
+use super::explain_counts::ExplainCache;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the last hold of a slot, which may have ended.
-fn of<'a>(service: &'a Service, slot: u64, node_id: &str) -> Option<&'a SlotHold> {
+fn last_hold<'a>(service: &'a Service, slot: u64, node_id: &str) -> Option<&'a SlotHold> {
     let is_its = |hold: &&SlotHold| hold.slot == slot && (slot != 0 || hold.node_id == node_id);
     service.holds.iter().find(is_its)
 }
 
 /// Returns until when no task may run in the slot; `None` if one may.
-pub(super) fn until(service: &Service, key: &SlotKey, now: Nanos) -> Option<Nanos> {
-    let hold = of(service, key.slot, &key.node_id)?;
+pub(super) fn hold_deadline(service: &Service, key: &SlotKey, now: Nanos) -> Option<Nanos> {
+    let hold = last_hold(service, key.slot, &key.node_id)?;
     (hold.until_ns > now).then_some(hold.until_ns)
 }
 
 /// Whether the record is from before a hold of its slot, and so is history only.
-pub(super) fn is_past(service: &Service, task: &Task) -> bool {
-    of(service, task.slot, &task.node_id)
+pub(super) fn predates_hold(service: &Service, task: &Task) -> bool {
+    last_hold(service, task.slot, &task.node_id)
         .is_some_and(|hold| task.meta().created_at_ns < hold.since_ns)
 }
 
 /// Returns the node on which the slot was held until this task.
-pub(super) fn held_on(world: &World, service: &Service, task: &Task) -> Option<Arc<Node>> {
-    let hold = of(service, task.slot, &task.node_id)?;
-    let others = world.tasks_in_slot(&SlotKey::of(task));
+pub(super) fn held_node(world: &World, service: &Service, task: &Task) -> Option<Arc<Node>> {
+    let hold = last_hold(service, task.slot, &task.node_id)?;
+    let others = world.tasks_in_slot(&SlotKey::for_task(task));
     let placed = others.filter(|other| other.id() != task.id() && other.is_placed());
     let last = placed.max_by_key(|other| other.meta().created_at_ns)?;
     let is_held = last.meta().created_at_ns < hold.since_ns;
     world.node(&last.node_id).filter(|_| is_held).cloned()
 }
 
-fn key(service: &Service, hold: &SlotHold) -> SlotKey {
+fn hold_slot_key(service: &Service, hold: &SlotHold) -> SlotKey {
     SlotKey {
         service_id: service.id().into(),
         slot: hold.slot,
@@ -46,22 +46,25 @@ fn key(service: &Service, hold: &SlotHold) -> SlotKey {
 }
 
 /// Returns the slots that are or were held.
-pub(super) fn slots(service: &Service) -> impl Iterator<Item = SlotKey> {
-    service.holds.iter().map(|hold| key(service, hold))
+pub(super) fn held_slots(service: &Service) -> impl Iterator<Item = SlotKey> {
+    service
+        .holds
+        .iter()
+        .map(|hold| hold_slot_key(service, hold))
 }
 
 /// Returns the slots whose holds differ.
-pub(super) fn changed(before: &Service, after: &Service) -> Vec<SlotKey> {
+pub(super) fn changed_slots(before: &Service, after: &Service) -> Vec<SlotKey> {
     let both = [(before, after), (after, before)];
     let only = both.into_iter().flat_map(|(one, other)| {
         let holds = one.holds.iter();
         holds.filter(|hold| !other.holds.contains(hold))
     });
-    only.map(|hold| key(after, hold)).collect()
+    only.map(|hold| hold_slot_key(after, hold)).collect()
 }
 
 /// Returns the service with `node_id` as the home of a slot.
-pub fn at_home(service: &Service, slot: u64, node_id: &str) -> Service {
+pub fn with_slot_home(service: &Service, slot: u64, node_id: &str) -> Service {
     let mut service = service.clone();
     service.homes.retain(|home| home.slot != slot);
     let at = service.homes.partition_point(|home| home.slot < slot);
@@ -72,14 +75,14 @@ pub fn at_home(service: &Service, slot: u64, node_id: &str) -> Service {
 
 /// Returns why a task of the slot could not run on a node if its volumes were there; `None` if it
 /// could.
-pub fn unfit_for(
+pub fn unfit_reason(
     world: &World,
     service: &Service,
     slot: u64,
     node_id: &str,
     now: Nanos,
 ) -> Option<String> {
-    let moved = at_home(service, slot, node_id);
+    let moved = with_slot_home(service, slot, node_id);
     let task = Task {
         service_id: service.id().to_owned(),
         service_name: service.name().to_owned(),
@@ -95,7 +98,7 @@ pub fn unfit_for(
         }],
         outcomes: Vec::new(),
     });
-    let verdict = Counts::new(&world, &moved, now).verdict(&task)?;
+    let verdict = ExplainCache::new(&world, &moved, now).verdict(&task)?;
     Some(verdict.summary.clone())
 }
 

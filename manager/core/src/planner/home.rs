@@ -14,10 +14,10 @@ use super::Planner;
 use super::draft::Draft;
 use crate::state::World;
 use crate::state::service::has_homes;
-use crate::state::volume::holder;
+use crate::state::volume::current_node_id;
 
 /// Returns the home node of a slot, which has its volume.
-pub(super) fn of(service: &Service, slot: u64) -> Option<&str> {
+pub(super) fn slot_home(service: &Service, slot: u64) -> Option<&str> {
     if service.homes.is_empty() || !has_homes(service) {
         return None;
     }
@@ -26,27 +26,27 @@ pub(super) fn of(service: &Service, slot: u64) -> Option<&str> {
 }
 
 /// Returns the record of the volume that is named by the task's slot.
-fn own_volume<'a>(world: &'a World, task: &'a Task) -> Option<&'a Arc<SwarmVolume>> {
+fn slot_volume<'a>(world: &'a World, task: &'a Task) -> Option<&'a Arc<SwarmVolume>> {
     world.volumes_of_task(task).find(|volume| volume.slot != 0)
 }
 
 /// Returns the only node that a task may run on, because its service is global or its slot is bound
 /// to its home. `None` when neither restricts it.
-pub(super) fn pinned_to(world: &World, task: &Task) -> Option<String> {
+pub(super) fn pinned_node(world: &World, task: &Task) -> Option<String> {
     if task.slot == 0 {
         return Some(task.node_id.clone());
     }
     let service = world.service(&task.service_id)?;
-    let home = of(service, task.slot).filter(|_| own_volume(world, task).is_none())?;
+    let home = slot_home(service, task.slot).filter(|_| slot_volume(world, task).is_none())?;
     world.node(home).map(|node| node.id().to_owned())
 }
 
 /// Returns the home of the slot with these task records: empty if it has none, `None` if they do not
 /// tell.
-pub(super) fn settled(world: &World, records: &[Arc<Task>]) -> Option<String> {
+pub(super) fn home_from_records(world: &World, records: &[Arc<Task>]) -> Option<String> {
     let mut kept = records.iter().filter(|t| t.desired() != TaskState::Remove);
-    if let Some(volume) = kept.next_back().and_then(|task| own_volume(world, task)) {
-        let node = holder(volume).filter(|id| world.node(id).is_some());
+    if let Some(volume) = kept.next_back().and_then(|task| slot_volume(world, task)) {
+        let node = current_node_id(volume).filter(|id| world.node(id).is_some());
         return Some(node.unwrap_or_default().to_owned());
     }
     let has_started = |task: &&Arc<Task>| {
@@ -60,7 +60,7 @@ pub(super) fn settled(world: &World, records: &[Arc<Task>]) -> Option<String> {
 
 impl Planner {
     /// Marks the services with a home node that was removed, so that they drop it.
-    pub(super) fn forget_home(&mut self, draft: &Draft, node_id: &str) {
+    pub(super) fn mark_removed_home(&mut self, draft: &Draft, node_id: &str) {
         if draft.world.node(node_id).is_some() {
             return;
         }
@@ -72,7 +72,7 @@ impl Planner {
     }
 
     /// Stores the home nodes of a service's slots, and drops those of removed slots and nodes.
-    pub(super) fn note_homes(&mut self, draft: &mut Draft, service: &Service) {
+    pub(super) fn record_homes(&mut self, draft: &mut Draft, service: &Service) {
         let keeps = has_homes(service);
         if !keeps && service.homes.is_empty() {
             return;
@@ -80,7 +80,7 @@ impl Planner {
         let mut homes: BTreeMap<u64, String> = BTreeMap::new();
         if keeps && let Some(fleet) = self.fleets.get(&service.id().into()) {
             let stopped = service.spec.as_ref().is_some_and(|s| s.stopped);
-            let taken: std::collections::BTreeSet<u64> = fleet.taken().collect();
+            let taken: std::collections::BTreeSet<u64> = fleet.occupied_numbers().collect();
             for home in &service.homes {
                 let exists = draft.world.node(&home.node_id).is_some();
                 if exists && (stopped || taken.contains(&home.slot)) {
@@ -90,7 +90,7 @@ impl Planner {
             for (slot, node) in &fleet.settled {
                 if node.is_empty() {
                     homes.remove(slot);
-                } else if draft.world.knows_volumes() || !homes.contains_key(slot) {
+                } else if draft.world.supports_volumes() || !homes.contains_key(slot) {
                     homes.insert(*slot, node.clone());
                 }
             }

@@ -23,7 +23,6 @@ mod absent;
 mod addresses;
 mod adopt;
 mod backoff;
-mod chosen;
 mod depart;
 mod dirty;
 mod disconnect;
@@ -35,24 +34,25 @@ mod explain_crashes;
 mod explain_grants;
 mod explain_hosts;
 mod explain_moves;
-mod fleet;
 pub mod follow_image;
 mod foresee;
+mod health_report;
 mod hold;
 mod home;
 mod jobs;
 mod orchestrate;
 mod order;
+mod read_cache;
 mod reap;
 mod reason;
 pub mod rebalance;
-mod recent;
 mod restart;
 pub mod scaling;
 pub mod schedule;
 mod sleep;
 mod slot;
-mod survey;
+mod slot_index;
+mod static_addresses;
 mod update;
 pub mod volume_backups;
 pub(crate) mod volumes;
@@ -63,25 +63,26 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Task};
 
 use crate::state::{Applied, ById, Id, Nanos, Seed, World};
-use addresses::Addresses;
-use backoff::waits_for_all;
-use dirty::Dirty;
+use addresses::AddressAllocator;
+use backoff::delays_placement;
+use dirty::DirtySet;
 use draft::Draft;
-use fleet::Fleets;
-use jobs::Jobs;
-use order::Order;
-use schedule::{Affinities, Known, Nodes, Promises, Queue, Usage};
+use jobs::RunsByJob;
+use order::StartOrder;
+use schedule::{Affinities, CachedRequirements, NodeIndex, NodeReservations, PendingQueue, Usage};
+use slot_index::SlotIndexes;
 
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use crate::compat::planner::*;
 pub use explain::explain;
-pub use explain_hosts::outdated_state;
+pub use explain_hosts::outdated_state_problem;
 pub use foresee::{Forecast, foresee};
-pub use hold::{at_home, unfit_for};
-pub use order::{is_awaited, waits_for};
+pub use hold::{unfit_reason, with_slot_home};
+pub use order::{dependency_wait_message, is_awaited};
 pub use reason::{Because, Reason};
 pub(crate) use sleep::why_none_is_ready;
 
@@ -96,20 +97,20 @@ const LOOKS_MAX: usize = 500_000;
 /// Decision state of the leader: dirty marks, and indexes that save searching the replicated state.
 #[derive(Debug)]
 pub struct Planner {
-    dirty: Dirty,
-    fleets: Fleets,
+    dirty: DirtySet,
+    fleets: SlotIndexes,
     usage: Usage,
-    queue: Queue,
-    nodes: Nodes,
+    queue: PendingQueue,
+    nodes: NodeIndex,
     affinities: Affinities,
-    promises: Promises,
-    addresses: Addresses,
+    promises: NodeReservations,
+    addresses: AddressAllocator,
     /// Cached placement requirements of each service's tasks.
-    wants: ById<Vec<Known>>,
+    wants: ById<Vec<CachedRequirements>>,
     /// Ids of the global services.
     globals: BTreeSet<String>,
-    jobs: Jobs,
-    order: Order,
+    jobs: RunsByJob,
+    order: StartOrder,
     /// Services whose tasks may be unevenly spread; tracked only while rebalancing is on.
     uneven: BTreeSet<String>,
     /// Subset of `uneven` whose moves found no node with room; retried when resources are freed.
@@ -133,18 +134,18 @@ impl Planner {
     /// Creates the planner of a new leader, which has to evaluate every object.
     pub fn new(world: &World) -> Self {
         Self {
-            dirty: Dirty::everything(world),
-            fleets: Fleets::default(),
+            dirty: DirtySet::all_dirty(world),
+            fleets: SlotIndexes::default(),
             usage: Usage::default(),
-            queue: Queue::default(),
-            nodes: Nodes::default(),
+            queue: PendingQueue::default(),
+            nodes: NodeIndex::default(),
             affinities: Affinities::default(),
-            promises: Promises::default(),
-            addresses: Addresses::default(),
+            promises: NodeReservations::default(),
+            addresses: AddressAllocator::default(),
             wants: ById::default(),
             globals: BTreeSet::new(),
-            jobs: Jobs::default(),
-            order: Order::default(),
+            jobs: RunsByJob::default(),
+            order: StartOrder::default(),
             uneven: BTreeSet::new(),
             crowded: BTreeSet::new(),
             misplaced: BTreeSet::new(),
@@ -162,21 +163,21 @@ impl Planner {
     /// [`CHANGES_MAX`] cut the result short. In that case `wake_at` is `now`.
     pub fn decide(&mut self, world: &World, now: Nanos, seed: Seed) -> Decision {
         let mut draft = Draft::new(world, now, seed);
-        self.dirty.fire(now);
+        self.dirty.fire_timers(now);
         let mut cut_short = true;
         for _ in 0..LOOKS_MAX {
             if draft.is_full() {
                 break;
             }
-            if !self.look(&mut draft) {
+            if !self.evaluate_next(&mut draft) {
                 cut_short = false;
                 break;
             }
         }
         // If the decision was cut short, failures may be counted but not stored yet. They would be lost
         // with the draft.
-        self.note_failures(&mut draft);
-        self.dirty.settle();
+        self.store_update_failures(&mut draft);
+        self.dirty.clear_transient();
         let wake_at = if cut_short {
             Some(now)
         } else {
@@ -191,49 +192,49 @@ impl Planner {
     }
 
     /// Re-evaluates one marked object; returns `false` when none is left.
-    fn look(&mut self, draft: &mut Draft) -> bool {
+    fn evaluate_next(&mut self, draft: &mut Draft) -> bool {
         if self.dirty.take_all() {
             let ids = draft.world.services().map(|s| s.id().to_owned());
             self.dirty.fleets.extend(ids);
         } else if std::mem::take(&mut self.dirty.absent) {
-            self.forget_absent(draft);
+            self.remove_absent_nodes(draft);
         } else if let Some(id) = self.dirty.nodes.pop_first() {
-            self.node(draft, &id);
+            self.handle_node_change(draft, &id);
         } else if let Some(id) = self.dirty.fleets.pop_first() {
-            self.fleet(draft, &id);
+            self.handle_service_change(draft, &id);
         } else if let Some(key) = self.dirty.slots.pop_first() {
-            self.slot(draft, &key);
+            self.reconcile_slot(draft, &key);
         } else if !draft.failures.is_empty() {
-            self.note_failures(draft);
+            self.store_update_failures(draft);
         } else if let Some(id) = self.dirty.services.pop_first() {
             self.orchestrate(draft, &id);
         } else {
             while let Some(id) = self.dirty.tasks.pop_first() {
-                self.sync(draft, &id);
+                self.sync_task(draft, &id);
             }
-            if self.next_volume(draft) {
+            if self.reconcile_next_volume(draft) {
                 return true;
             }
             while let Some(id) = self.dirty.gates.pop_first() {
-                self.order.woken(&id);
+                self.order.mark_timeout_due(&id);
             }
-            if std::mem::take(&mut self.dirty.let_go) && self.addresses_let_go(draft) {
+            if std::mem::take(&mut self.dirty.let_go) && self.handle_released_addresses(draft) {
                 return true;
             }
-            return self.gate(draft) || self.schedule(draft);
+            return self.check_next_gate(draft) || self.schedule(draft);
         }
         true
     }
 
-    fn sync(&mut self, draft: &Draft, id: &Id) {
-        self.sync_with(draft, id, draft.world.task(id).map(|task| &**task));
+    fn sync_task(&mut self, draft: &Draft, id: &Id) {
+        self.sync_task_record(draft, id, draft.world.task(id).map(|task| &**task));
     }
 
     /// Updates resource usage, start order and queue for a task; `None` when its record was
     /// deleted.
-    fn sync_with(&mut self, draft: &Draft, id: &Id, task: Option<&Task>) {
+    fn sync_task_record(&mut self, draft: &Draft, id: &Id, task: Option<&Task>) {
         self.usage.sync(id, task, draft.now);
-        let held = self.order.sync(&draft.world, id, task) || task.is_some_and(waits_for_all);
+        let held = self.order.sync(&draft.world, id, task) || task.is_some_and(delays_placement);
         self.queue.sync(&draft.world, id, task.filter(|_| !held));
     }
 }

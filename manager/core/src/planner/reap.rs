@@ -8,7 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Service, Task, TaskState};
 
 use super::draft::Draft;
-use super::slot::is_past;
+use super::slot::is_from_earlier_epoch;
 use super::{Planner, Reason, hold};
 use crate::state::service::sleep::is_asleep;
 use crate::state::{SlotKey, World};
@@ -24,7 +24,7 @@ pub(super) fn history_limit(cluster: &Cluster) -> i64 {
 }
 
 /// Whether the task has ended, or will never start.
-pub(super) fn is_over(task: &Task) -> bool {
+pub(super) fn is_finished(task: &Task) -> bool {
     task.is_terminal() || (!task.wants_to_run() && task.state() < TaskState::Assigned)
 }
 
@@ -41,7 +41,7 @@ pub(super) fn history_limit_of(world: &World) -> Option<usize> {
 fn is_left_over(world: &World, task: &Task) -> bool {
     world.service(&task.service_id).is_some_and(|s| {
         let runs = !s.is_stopped() && !is_asleep(s);
-        task.slot > s.replicas() && runs && is_past(s, task) && is_over(task)
+        task.slot > s.replicas() && runs && is_from_earlier_epoch(s, task) && is_finished(task)
     })
 }
 
@@ -49,14 +49,14 @@ impl Planner {
     /// Deletes the task records that the slot does not need.
     pub(super) fn reap(&mut self, draft: &mut Draft, key: &SlotKey) {
         let mut kept: Vec<Arc<Task>> = Vec::new();
-        for task in draft.records(key) {
+        for task in draft.slot_records(key) {
             let never_placed = !task.wants_to_run() && task.state() < TaskState::Assigned;
             let node_gone = !task.node_id.is_empty() && draft.world.node(&task.node_id).is_none();
-            let removed = task.desired() == TaskState::Remove && (is_over(&task) || node_gone);
+            let removed = task.desired() == TaskState::Remove && (is_finished(&task) || node_gone);
             // A global service has no slot on a removed node.
             let slot_gone = key.slot == 0 && node_gone;
             if never_placed || removed || slot_gone || is_left_over(&draft.world, &task) {
-                self.forget(draft, &task);
+                self.delete_record(draft, &task);
             } else {
                 kept.push(task);
             }
@@ -66,7 +66,11 @@ impl Planner {
         };
         // At least one task record stays, because it marks the slot as taken.
         let service = draft.service(&key.service_id);
-        let is_held = |task: &Arc<Task>| service.as_ref().is_some_and(|s| hold::is_past(s, task));
+        let is_held = |task: &Arc<Task>| {
+            service
+                .as_ref()
+                .is_some_and(|s| hold::predates_hold(s, task))
+        };
         // That of a held slot also says where the next task goes on, until that one has a node.
         let goes_on = kept.last().is_some_and(|task| !task.is_placed())
             && kept
@@ -81,14 +85,14 @@ impl Planner {
             if excess == 0 {
                 break;
             }
-            if is_over(task) && !task.wants_to_run() {
-                self.forget(draft, task);
+            if is_finished(task) && !task.wants_to_run() {
+                self.delete_record(draft, task);
                 excess -= 1;
             }
         }
     }
 
-    pub(super) fn forget(&mut self, draft: &mut Draft, task: &Task) {
+    pub(super) fn delete_record(&mut self, draft: &mut Draft, task: &Task) {
         let applied = draft.remove_task(task.id());
         self.observe(&applied);
         draft.reasons.push(Reason::Forgotten {

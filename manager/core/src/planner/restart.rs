@@ -10,13 +10,13 @@ use skep_proto::v1::{
     TaskPatch, TaskSpec, TaskState, TaskStatus,
 };
 
-use super::depart::{PREPARE_WAIT_NS_MAX, leaves, stays, stops_first};
-use super::dirty::Wake;
-use super::disconnect::{Replaced, has_waited, replaced};
+use super::depart::{PREPARE_WAIT_NS_MAX, defers_replacement, reason_to_leave, stops_first};
+use super::dirty::TimerTarget;
+use super::disconnect::{ReplacementTime, has_waited, replacement_time};
 use super::draft::Draft;
-use super::orchestrate::takes_part;
-use super::schedule::filter::Wants;
-use super::slot::{NewTask, counts, ended_by_itself, is_outdated};
+use super::orchestrate::is_eligible_node;
+use super::schedule::filter::Requirements;
+use super::slot::{NewTask, ended_on_its_own, is_outdated, occupies_slot};
 use super::{Because, Planner, Reason, backoff, update};
 use crate::state::{Nanos, SlotKey};
 
@@ -28,7 +28,7 @@ const KILL_WAIT_NS_MAX: Nanos = 30_000_000_000;
 
 /// Returns until when `task` waits for `before` to stop. `before` was told to stop
 /// when `task` was created or, at the latest, when its preparation ended or timed out.
-pub(super) fn held_up_until(service: &Service, task: &Task, before: &Task) -> Nanos {
+pub(super) fn predecessor_deadline(service: &Service, task: &Task, before: &Task) -> Nanos {
     let template = service.template(before.template_version);
     let spec = template.and_then(|t| t.task.as_ref());
     let container = spec.and_then(|spec| spec.container.as_ref());
@@ -50,7 +50,7 @@ pub(super) fn policy(service: &Service) -> RestartPolicy {
 }
 
 /// Returns why a task that is meant to run cannot continue; `None` if it can.
-pub(super) fn lost(
+pub(super) fn loss_reason(
     task: &Task,
     node: Option<&Node>,
     service: &Service,
@@ -75,17 +75,17 @@ pub(super) fn lost(
         return Some(Because::NodeDown);
     }
     let is_fit = || {
-        let wants = Wants::new(service, task.template_version);
-        let forbidden = task.is_placed() && wants.may_be_on(node).is_err();
-        wants.suits(node).is_ok() && !forbidden
+        let wants = Requirements::new(service, task.template_version);
+        let forbidden = task.is_placed() && wants.check_permissions(node).is_err();
+        wants.check_constraints(node).is_ok() && !forbidden
     };
     // Replicated tasks were checked when the node changed, and `unfit` has the result.
     (unfit || (task.slot == 0 && !is_fit())).then_some(Because::NodeUnfit)
 }
 
 /// Whether `policy` allows another task to follow `task`.
-pub(super) fn may_follow(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
-    let by_itself = ended_by_itself(task);
+pub(super) fn may_restart(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
+    let by_itself = ended_on_its_own(task);
     let never_started = task.status.iter().any(|s| s.message == NOT_STARTED);
     match policy.condition() {
         RestartCondition::None if never_started && !by_itself => true,
@@ -96,13 +96,13 @@ pub(super) fn may_follow(policy: &RestartPolicy, task: &Task, now: Nanos) -> boo
         RestartCondition::Any | RestartCondition::OnFailure => {
             !by_itself
                 || policy.max_attempts == 0
-                || attempts(policy, task, now) < policy.max_attempts
+                || counted_attempts(policy, task, now) < policy.max_attempts
         }
     }
 }
 
 /// Returns the number of restarts that count against the maximum number of attempts.
-fn attempts(policy: &RestartPolicy, task: &Task, now: Nanos) -> u64 {
+fn counted_attempts(policy: &RestartPolicy, task: &Task, now: Nanos) -> u64 {
     let Some(history) = &task.restarts else {
         return 0;
     };
@@ -120,7 +120,7 @@ fn ended_at(task: &Task) -> Option<Nanos> {
 }
 
 /// Returns the restart history of a task's successor. `ran_ns`: how long the task ran, if it did.
-fn history(
+fn successor_history(
     policy: &RestartPolicy,
     task: &Task,
     counts: bool,
@@ -135,7 +135,8 @@ fn history(
         history.unstarted = history.unstarted.saturating_add(1);
     } else {
         history.unstarted = 0;
-        history.in_a_row = backoff::in_a_row(policy, history.in_a_row, task.state(), ran_ns);
+        history.in_a_row =
+            backoff::consecutive_failures(policy, history.in_a_row, task.state(), ran_ns);
     }
     history.count = history.count.saturating_add(1);
     if policy.max_attempts > 0 {
@@ -150,7 +151,7 @@ fn history(
 }
 
 /// Returns when the task that follows `last` starts, and its restart history.
-pub(super) fn successor(
+pub(super) fn plan_restart(
     policy: &RestartPolicy,
     last: &Task,
     by_itself: bool,
@@ -158,9 +159,9 @@ pub(super) fn successor(
     now: Nanos,
 ) -> (Nanos, RestartHistory) {
     let from = ended_at(last).filter(|at| by_itself && *at <= now);
-    let history = history(policy, last, by_itself, ran_ns, now);
+    let history = successor_history(policy, last, by_itself, ran_ns, now);
     let delay = if by_itself {
-        backoff::wait_ns(policy, &history)
+        backoff::next_start_delay_ns(policy, &history)
     } else {
         0
     };
@@ -170,24 +171,24 @@ pub(super) fn successor(
 
 impl Planner {
     /// Tells tasks that ended or lost their node to stop. Returns the reason for the newest one.
-    pub(super) fn end_lost(&mut self, draft: &mut Draft, key: &SlotKey) -> Option<Because> {
+    pub(super) fn stop_lost_tasks(&mut self, draft: &mut Draft, key: &SlotKey) -> Option<Because> {
         let mut newest = None;
-        for task in draft.records(key) {
+        for task in draft.slot_records(key) {
             let service = draft.service(&key.service_id)?;
             if !task.wants_to_run() {
                 continue;
             }
             let node = draft.world.node(&task.node_id).cloned();
             if let Some(node) = &node
-                && stays(&draft.world, &service, &task, node, draft.now)
+                && defers_replacement(&draft.world, &service, &task, node, draft.now)
             {
-                if let Some(Replaced::At(at)) = replaced(&service, node) {
-                    self.dirty.wake(at, Wake::Slot(key.clone()));
+                if let Some(ReplacementTime::At(at)) = replacement_time(&service, node) {
+                    self.dirty.set_timer(at, TimerTarget::Slot(key.clone()));
                 }
                 continue;
             }
             let unfit = self.dirty.unfit.remove(task.id());
-            let Some(because) = lost(&task, node.as_deref(), &service, unfit) else {
+            let Some(because) = loss_reason(&task, node.as_deref(), &service, unfit) else {
                 continue;
             };
             newest = Some(because);
@@ -196,21 +197,21 @@ impl Planner {
                 update::count_failure(draft, &service, &task, since);
             }
             if because == Because::NodeUnfit {
-                self.say_unfit(draft, &task);
+                self.record_unfit_status(draft, &task);
             }
-            self.stop(draft, &task, TaskState::Shutdown, because);
+            self.stop_task(draft, &task, TaskState::Shutdown, because);
         }
         newest
     }
 
     /// Records why the task has to stop. Its state is unchanged until the node has stopped it.
-    fn say_unfit(&mut self, draft: &mut Draft, task: &Task) {
+    fn record_unfit_status(&mut self, draft: &mut Draft, task: &Task) {
         let status = TaskStatus {
             message: "task rejected by constraint enforcer".to_owned(),
             error: "assigned node no longer meets constraints".to_owned(),
             ..task.status.clone().unwrap_or_default()
         };
-        let applied = draft.patch(TaskPatch {
+        let applied = draft.patch_task(TaskPatch {
             id: task.id().to_owned(),
             status: Some(status),
             ..TaskPatch::default()
@@ -219,7 +220,7 @@ impl Planner {
     }
 
     /// Returns how long a task that has just ended ran, if it did.
-    pub(super) fn ran_ns(&self, task: &Task) -> Option<Nanos> {
+    pub(super) fn run_time_ns(&self, task: &Task) -> Option<Nanos> {
         let since = self.dirty.ran_since.get(task.id())?;
         Some(ended_at(task)?.saturating_sub(*since))
     }
@@ -229,20 +230,20 @@ impl Planner {
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
-        let records = draft.records(key);
-        if key.slot == 0 && !self.wanted_on_node(draft, &service, key) {
+        let records = draft.slot_records(key);
+        if key.slot == 0 && !self.is_wanted_on_node(draft, &service, key) {
             return;
         }
-        let kept = |t: &&std::sync::Arc<Task>| counts(&service, t);
+        let kept = |t: &&std::sync::Arc<Task>| occupies_slot(&service, t);
         let Some(last) = records.iter().rfind(kept) else {
             if key.slot == 0 && service.current_template().is_some() {
-                let desired = Self::first_wanted(draft, &service, key);
-                self.create(
+                let desired = Self::initial_desired_state(draft, &service, key);
+                self.create_task(
                     draft,
                     &service,
                     key,
                     NewTask {
-                        template: update::template_for_new(&draft.world, &service),
+                        template: update::template_for_new_slot(&draft.world, &service),
                         desired,
                         start_at_ns: 0,
                         restarts: RestartHistory::default(),
@@ -255,10 +256,10 @@ impl Planner {
         if last.is_live() {
             return;
         }
-        let wants = self.wants(&service, service.template_version);
+        let wants = self.cached_requirements(&service, service.template_version);
         let outdated = |task: &Task| {
             is_outdated(&draft.world, &service, &wants, task)
-                || leaves(&draft.world, &service, task) == Some(Because::NodeDrained)
+                || reason_to_leave(&draft.world, &service, task) == Some(Because::NodeDrained)
         };
         if records.iter().any(|t| t.is_live() && !outdated(t)) {
             return;
@@ -266,18 +267,18 @@ impl Planner {
         // An older task that still runs keeps the slot, unless the
         // update's new task has failed, which is retried beside it.
         let beside = records.iter().any(|t| t.is_live());
-        let by_itself = ended_by_itself(last);
+        let by_itself = ended_on_its_own(last);
         if beside && !(by_itself && last.template_version == service.template_version) {
             return;
         }
         let policy = policy(&service);
         let template = if beside {
-service.template_version
-} else {
-update::template_for_restart(&draft.world, &service, last)
-};
+            service.template_version
+        } else {
+            update::template_for_restart(&draft.world, &service, last)
+        };
         let same = template == last.template_version;
-        if (same || by_itself) && !may_follow(&policy, last, draft.now) {
+        if (same || by_itself) && !may_restart(&policy, last, draft.now) {
             return;
         }
         let ended = if self.dirty.pushed_out.remove(last.id()) {
@@ -298,18 +299,18 @@ update::template_for_restart(&draft.world, &service, last)
             .world
             .node(&last.node_id)
             .is_some_and(|n| n.availability() == Availability::Drain);
-        let ran_ns = self.ran_ns(last);
+        let ran_ns = self.run_time_ns(last);
         let restarts = if same {
-            history(&policy, last, by_itself, ran_ns, draft.now)
+            successor_history(&policy, last, by_itself, ran_ns, draft.now)
         } else {
             RestartHistory::default()
         };
         let delay = if moved || drained {
             0
         } else if by_itself {
-            backoff::wait_ns(&policy, &restarts)
+            backoff::next_start_delay_ns(&policy, &restarts)
         } else {
-            backoff::base_ns(&policy)
+            backoff::base_delay_ns(&policy)
         };
         let from = ended_at(last)
             .filter(|at| by_itself && *at <= draft.now)
@@ -317,7 +318,7 @@ update::template_for_restart(&draft.world, &service, last)
         // The restart delay is for the task template that failed, not a newer one that may fix it.
         let put_off_ns = if same { last.start_at_ns } else { 0 };
         let start_at_ns = from.saturating_add(delay).max(put_off_ns);
-        self.create(
+        self.create_task(
             draft,
             &service,
             key,
@@ -332,14 +333,14 @@ update::template_for_restart(&draft.world, &service, last)
     }
 
     /// Starts a prepared task once its delay is over and the previous one has stopped.
-    pub(super) fn promote(&mut self, draft: &mut Draft, key: &SlotKey) {
+    pub(super) fn start_prepared_task(&mut self, draft: &mut Draft, key: &SlotKey) {
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
         if service.is_on_standby() {
             return;
         }
-        let records = draft.records(key);
+        let records = draft.slot_records(key);
         // The old task has to stop first, and was not told to yet.
         let stays = |t: &std::sync::Arc<Task>| stops_first(&draft.world, &service, t);
         if records.iter().any(stays) {
@@ -353,20 +354,23 @@ update::template_for_restart(&draft.world, &service, last)
                 other.id() != task.id() && Self::is_stopping(draft, other)
             };
             let held_up = records.iter().filter(holds_up);
-            let at = match held_up.map(|t| held_up_until(&service, task, t)).max() {
+            let at = match held_up
+                .map(|t| predecessor_deadline(&service, task, t))
+                .max()
+            {
                 Some(latest) => latest.max(task.start_at_ns),
                 None => task.start_at_ns,
             };
             let at = at.max(self.await_fence(draft, &service, task));
             if at > draft.now {
                 if at < Nanos::MAX {
-                    self.dirty.wake(at, Wake::Slot(key.clone()));
+                    self.dirty.set_timer(at, TimerTarget::Slot(key.clone()));
                 }
                 continue;
             }
-            let applied = draft.patch(TaskPatch {
+            let applied = draft.patch_task(TaskPatch {
                 id: task.id().to_owned(),
-                desired: Some(task.goal().into()),
+                desired: Some(task.target_state().into()),
                 start_at_ns: Some(0),
                 ..TaskPatch::default()
             });
@@ -378,10 +382,10 @@ update::template_for_restart(&draft.world, &service, last)
     }
 
     /// Whether a global service should run on the slot's node.
-    fn wanted_on_node(&self, draft: &Draft, service: &Service, key: &SlotKey) -> bool {
+    fn is_wanted_on_node(&self, draft: &Draft, service: &Service, key: &SlotKey) -> bool {
         draft
             .world
             .node(&key.node_id)
-            .is_some_and(|node| takes_part(&draft.world, service, node))
+            .is_some_and(|node| is_eligible_node(&draft.world, service, node))
     }
 }

@@ -7,7 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
 use super::draft::Draft;
-use super::explain::{cause, finished_notes, span};
+use super::explain::{finished_notes, format_duration, not_running_note};
 use super::{Because, Planner};
 use crate::state::service::sleep;
 use crate::state::{Nanos, SlotKey, World};
@@ -19,15 +19,15 @@ pub(crate) fn why_none_is_ready(world: &World, service: &Service, now: Nanos) ->
     if live.iter().any(|task| task.state() == TaskState::Running) {
         return None;
     }
-    let note = live.iter().find_map(|task| cause(world, task));
+    let note = live.iter().find_map(|task| not_running_note(world, task));
     let note = note.or_else(|| finished_notes(world, service, now).pop());
     Some(note.map_or_else(|| "no task became ready".to_owned(), |note| note.text))
 }
 
 /// Returns a note on a sleeping service whose last start failed.
 pub(super) fn failure_note(service: &Service, now: Nanos) -> Option<String> {
-    let failure = sleep::failure(service)?;
-    let ago = span(now.saturating_sub(sleep::slept_at(service)));
+    let failure = sleep::wake_failure(service)?;
+    let ago = format_duration(now.saturating_sub(sleep::slept_at(service)));
     Some(format!(
         "it had no ready task when it went idle {ago} ago, so connections may be refused: \
          {failure}; see skep service logs {}",
@@ -42,9 +42,9 @@ impl Planner {
         if slept_at == 0 {
             return;
         }
-        for task in draft.records(key) {
+        for task in draft.slot_records(key) {
             if task.wants_to_run() && task.meta().created_at_ns < slept_at {
-                self.stop(draft, &task, TaskState::Shutdown, Because::ScaleDown);
+                self.stop_task(draft, &task, TaskState::Shutdown, Because::ScaleDown);
             }
         }
     }

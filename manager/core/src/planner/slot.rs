@@ -9,10 +9,10 @@ use skep_proto::v1::{
     TaskStatus,
 };
 
-use super::depart::{leaves, starts_first, stays};
-use super::dirty::Wake;
+use super::depart::{defers_replacement, reason_to_leave, starts_first};
+use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::schedule::filter::Wants;
+use super::schedule::filter::Requirements;
 use super::{Because, Planner, Reason, hold, volumes};
 use crate::state::service::sleep;
 use crate::state::{Applied, Nanos, SlotKey, World};
@@ -24,19 +24,19 @@ const DOWN_NS_MAX: Nanos = 24 * 3_600 * 1_000_000_000;
 pub(super) fn records(world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
     let mut records: Vec<Arc<Task>> = world.tasks_in_slot(key).cloned().collect();
     if records.len() > 1 {
-        records.sort_by(|a, b| age(a).cmp(&age(b)));
+        records.sort_by(|a, b| age_key(a).cmp(&age_key(b)));
     }
     records
 }
 
 /// Sort key for the task records of a slot, oldest first.
-pub(super) fn age(task: &Task) -> (Nanos, u64, &str) {
+pub(super) fn age_key(task: &Task) -> (Nanos, u64, &str) {
     let meta = task.meta();
     (meta.created_at_ns, meta.version, task.id())
 }
 
 /// Returns when the tasks of a node that is down count as lost.
-pub(super) fn given_up_at(node: &Node) -> Option<Nanos> {
+pub(super) fn orphan_deadline(node: &Node) -> Option<Nanos> {
     let status = node
         .status
         .as_ref()
@@ -45,7 +45,7 @@ pub(super) fn given_up_at(node: &Node) -> Option<Nanos> {
 }
 
 /// Whether the task ended without being told to: it exited, failed, or never started.
-pub(super) fn ended_by_itself(task: &Task) -> bool {
+pub(super) fn ended_on_its_own(task: &Task) -> bool {
     matches!(
         task.state(),
         TaskState::Complete | TaskState::Failed | TaskState::Rejected
@@ -54,35 +54,40 @@ pub(super) fn ended_by_itself(task: &Task) -> bool {
 
 /// Whether a task has to be replaced for its service to be up to date, because it has an older task
 /// template, or its node does not meet the service's placement any more.
-pub(super) fn is_outdated(world: &World, service: &Service, wants: &Wants, task: &Task) -> bool {
+pub(super) fn is_outdated(
+    world: &World,
+    service: &Service,
+    wants: &Requirements,
+    task: &Task,
+) -> bool {
     task.template_version != service.template_version
         || world
             .node(&task.node_id)
-            .is_some_and(|node| wants.suits(node).is_err())
+            .is_some_and(|node| wants.check_constraints(node).is_err())
 }
 
 /// Whether this task record occupies its slot. A record that will be removed does not,
 /// nor does one from before its service was stopped or the slot was held, which is kept as
 /// history only.
-pub(super) fn counts(service: &Service, task: &Task) -> bool {
-    was_wanted(service, task) && !hold::is_past(service, task)
+pub(super) fn occupies_slot(service: &Service, task: &Task) -> bool {
+    is_in_current_epoch(service, task) && !hold::predates_hold(service, task)
 }
 
 /// Whether the task belongs to its service's present life: since it was created or last started.
-pub(super) fn was_wanted(service: &Service, task: &Task) -> bool {
-    task.desired() != TaskState::Remove && !is_past(service, task)
+pub(super) fn is_in_current_epoch(service: &Service, task: &Task) -> bool {
+    task.desired() != TaskState::Remove && !is_from_earlier_epoch(service, task)
 }
 
 /// Returns the time from which the service's task records count: when it was last started, or went to
 /// sleep.
-pub(super) fn counted_from(service: &Service) -> Nanos {
+pub(super) fn epoch_start(service: &Service) -> Nanos {
     service.resumed_at_ns.max(sleep::slept_at(service))
 }
 
 /// Whether the service was stopped or asleep since the task was created.
 /// Always false for jobs, whose runs are told apart by number.
-pub(super) fn is_past(service: &Service, task: &Task) -> bool {
-    !service.is_job() && (service.is_stopped() || task.meta().created_at_ns < counted_from(service))
+pub(super) fn is_from_earlier_epoch(service: &Service, task: &Task) -> bool {
+    !service.is_job() && (service.is_stopped() || task.meta().created_at_ns < epoch_start(service))
 }
 
 /// Initial values of a new task.
@@ -96,13 +101,13 @@ pub(super) struct NewTask {
 
 impl Planner {
     /// Applies all rules to one slot.
-    pub(super) fn slot(&mut self, draft: &mut Draft, key: &SlotKey) {
-        self.look_at_slot(draft, key);
+    pub(super) fn reconcile_slot(&mut self, draft: &mut Draft, key: &SlotKey) {
+        self.apply_slot_rules(draft, key);
         // One evaluation reaches a fixed point, so the slot's mark from its own changes is dropped.
         // Debug builds check this.
         if self.dirty.slots.remove(key) && cfg!(debug_assertions) {
             let version = draft.world.version();
-            self.look_at_slot(draft, key);
+            self.apply_slot_rules(draft, key);
             debug_assert_eq!(
                 version,
                 draft.world.version(),
@@ -113,52 +118,52 @@ impl Planner {
         }
     }
 
-    fn look_at_slot(&mut self, draft: &mut Draft, key: &SlotKey) {
-        self.dirty.let_sleep(&Wake::Slot(key.clone()));
+    fn apply_slot_rules(&mut self, draft: &mut Draft, key: &SlotKey) {
+        self.dirty.cancel_timer(&TimerTarget::Slot(key.clone()));
         let service = draft.service(&key.service_id);
         if let Some(service) = &service {
-            self.follow_volumes(draft, service, key);
+            self.reconcile_slot_volumes(draft, service, key);
         }
-        let before = draft.records(key);
+        let before = draft.slot_records(key);
         if let (Some(service), [task]) = (&service, before.as_slice())
-            && self.is_in_order(draft, service, task)
+            && self.needs_no_action(draft, service, task)
         {
             self.summarise_records(draft, key, &before);
             return;
         }
-        self.orphan(draft, key);
+        self.mark_orphans(draft, key);
         if let Some(service) = service.as_ref().filter(|s| s.is_job()) {
-            self.job_slot(draft, service, key);
-            self.summarise(draft, key);
+            self.reconcile_job_slot(draft, service, key);
+            self.summarise_slot(draft, key);
             return;
         }
         if service.as_ref().is_some_and(|s| s.is_stopped()) {
-            self.retire(draft, key, Because::Stopped);
+            self.retire_slot(draft, key, Because::Stopped);
         } else if service
             .as_ref()
-            .is_some_and(|s| hold::until(s, key, draft.now).is_some())
+            .is_some_and(|s| hold::hold_deadline(s, key, draft.now).is_some())
         {
-            self.retire(draft, key, Because::Held);
+            self.retire_slot(draft, key, Because::Held);
         } else if let Some(service) = &service {
             self.stop_for_sleep(draft, service, key);
-            let ended = self.end_lost(draft, key);
-            self.adopt(draft, key);
-            self.give_up_move(draft, key);
-            self.settle_overlap(draft, key);
-            self.make_room_in_slot(draft, key);
-            let ended = self.release_drained(draft, key).or(ended);
+            let ended = self.stop_lost_tasks(draft, key);
+            self.readopt_task(draft, key);
+            self.cancel_failed_move(draft, key);
+            self.stop_surplus_tasks(draft, key);
+            self.fall_back_to_stop_first(draft, key);
+            let ended = self.stop_drained_task(draft, key).or(ended);
             self.restart(draft, key, ended);
-            self.promote(draft, key);
+            self.start_prepared_task(draft, key);
         } else {
-            self.dissolve(draft, key, Because::ServiceRemoved);
+            self.remove_slot(draft, key, Because::ServiceRemoved);
         }
         self.reap(draft, key);
-        self.summarise(draft, key);
+        self.summarise_slot(draft, key);
     }
 
     /// Whether no rule applies to `task`, the only one of its
     /// slot. This is the fast path for almost all evaluations.
-    fn is_in_order(&self, draft: &Draft, service: &Service, task: &Task) -> bool {
+    fn needs_no_action(&self, draft: &Draft, service: &Service, task: &Task) -> bool {
         let node_is_well = |id: &str| {
             id.is_empty()
                 || draft.world.node(id).is_some_and(|n| {
@@ -169,38 +174,38 @@ impl Planner {
             && task.desired() == TaskState::Running
             && !task.is_terminal()
             && !service.is_job()
-            && counts(service, task)
+            && occupies_slot(service, task)
             && !self.dirty.unfit.contains(task.id())
             && node_is_well(&task.node_id)
     }
 
     /// Stops all tasks of the slot, and has their records removed.
-    pub(super) fn dissolve(&mut self, draft: &mut Draft, key: &SlotKey, because: Because) {
-        for task in draft.records(key) {
+    pub(super) fn remove_slot(&mut self, draft: &mut Draft, key: &SlotKey, because: Because) {
+        for task in draft.slot_records(key) {
             if task.desired() != TaskState::Remove {
-                self.stop(draft, &task, TaskState::Remove, because);
+                self.stop_task(draft, &task, TaskState::Remove, because);
             }
         }
     }
 
     /// Stops all tasks of the slot, but keeps their records.
-    fn retire(&mut self, draft: &mut Draft, key: &SlotKey, because: Because) {
-        for task in draft.records(key) {
+    fn retire_slot(&mut self, draft: &mut Draft, key: &SlotKey, because: Because) {
+        for task in draft.slot_records(key) {
             if task.wants_to_run() {
-                self.stop(draft, &task, TaskState::Shutdown, because);
+                self.stop_task(draft, &task, TaskState::Shutdown, because);
             }
         }
     }
 
     /// Tells a task to stop, with its record kept (SHUTDOWN) or removed (REMOVE).
-    pub(super) fn stop(
+    pub(super) fn stop_task(
         &mut self,
         draft: &mut Draft,
         task: &Task,
         desired: TaskState,
         because: Because,
     ) {
-        let applied = draft.desire(task, desired);
+        let applied = draft.set_desired_state(task, desired);
         self.observe(&applied);
         if !task.is_terminal() || because == Because::Ended(task.state()) {
             draft.reasons.push(Reason::Stopped {
@@ -211,18 +216,18 @@ impl Planner {
     }
 
     /// Creates a task for the slot, which gets its node later in the same decision.
-    pub(super) fn create(
+    pub(super) fn create_task(
         &mut self,
         draft: &mut Draft,
         service: &Service,
         key: &SlotKey,
         new: NewTask,
     ) -> Applied {
-        self.create_of_run(draft, service, key, new, 0)
+        self.create_task_in_run(draft, service, key, new, 0)
     }
 
     /// Creates a task for a run of a job; `job_iteration` is 0 if the service is no job.
-    pub(super) fn create_of_run(
+    pub(super) fn create_task_in_run(
         &mut self,
         draft: &mut Draft,
         service: &Service,
@@ -232,7 +237,7 @@ impl Planner {
     ) -> Applied {
         let mut task = Task {
             meta: Some(Meta {
-                id: draft.task_id(),
+                id: draft.new_task_id(),
                 ..Meta::default()
             }),
             service_id: key.service_id.to_string(),
@@ -256,7 +261,7 @@ impl Planner {
         if service.is_on_standby() {
             task.set_desired(TaskState::Ready);
         }
-        volumes::prepare(&draft.world, service, &mut task, draft.now);
+        volumes::prepare_task(&draft.world, service, &mut task, draft.now);
         draft.reasons.push(Reason::Created {
             task: task.short_name(),
             because: new.because,
@@ -268,8 +273,8 @@ impl Planner {
 
     /// Marks tasks as orphaned if their node was removed, or has
     /// been down for a day, because their real state is unknown.
-    fn orphan(&mut self, draft: &mut Draft, key: &SlotKey) {
-        for task in draft.records(key) {
+    fn mark_orphans(&mut self, draft: &mut Draft, key: &SlotKey) {
+        for task in draft.slot_records(key) {
             if task.is_terminal() || task.node_id.is_empty() {
                 continue;
             }
@@ -278,18 +283,19 @@ impl Planner {
                 None => "Task belonged to a node that has been deleted",
                 Some(node)
                     if draft.service(&key.service_id).is_some_and(|s| {
-                        task.is_live() && stays(&draft.world, &s, &task, node, draft.now)
+                        task.is_live()
+                            && defers_replacement(&draft.world, &s, &task, node, draft.now)
                     }) =>
                 {
                     continue;
                 }
-                Some(node) if given_up_at(node).is_some_and(|at| at <= draft.now) => {
+                Some(node) if orphan_deadline(node).is_some_and(|at| at <= draft.now) => {
                     "Task belonged to a node that has been down for a day"
                 }
                 Some(_) => continue,
             };
             let status = task.status.clone().unwrap_or_default();
-            let applied = draft.patch(TaskPatch {
+            let applied = draft.patch_task(TaskPatch {
                 id: task.id().to_owned(),
                 status: Some(TaskStatus {
                     state: TaskState::Orphaned.into(),
@@ -307,9 +313,9 @@ impl Planner {
     /// Stops surplus tasks of the slot. Keeps the best up-to-date task and,
     /// until that runs, the best one that has to be replaced: one with an
     /// older template or, failing that, one that has to leave its node.
-    fn settle_overlap(&mut self, draft: &mut Draft, key: &SlotKey) {
+    fn stop_surplus_tasks(&mut self, draft: &mut Draft, key: &SlotKey) {
         let live: Vec<Arc<Task>> = draft
-            .records(key)
+            .slot_records(key)
             .into_iter()
             .filter(|t| t.is_live())
             .collect();
@@ -319,8 +325,8 @@ impl Planner {
         let Some(service) = draft.service(&key.service_id) else {
             return;
         };
-        let wants = self.wants(&service, service.template_version);
-        let rank = |task: &Task| match leaves(&draft.world, &service, task) {
+        let wants = self.cached_requirements(&service, service.template_version);
+        let rank = |task: &Task| match reason_to_leave(&draft.world, &service, task) {
             Some(_) => 2,
             None if is_outdated(&draft.world, &service, &wants, task) => 1,
             None => 0,
@@ -343,23 +349,29 @@ impl Planner {
             let is = |best: &Option<Arc<Task>>| best.as_ref().is_some_and(|b| b.id() == task.id());
             let stays = is(&new) || (is(&old) && !new_runs);
             if !stays {
-                let because = leaves(&draft.world, &service, task);
+                let because = reason_to_leave(&draft.world, &service, task);
                 let because = because.unwrap_or(Because::Superseded);
-                self.stop(draft, task, TaskState::Shutdown, because);
+                self.stop_task(draft, task, TaskState::Shutdown, because);
             }
         }
     }
 
     /// Whether a task was told to stop, and may still run.
     pub(super) fn is_stopping(draft: &Draft, task: &Task) -> bool {
-        !task.wants_to_run() && task.state() >= TaskState::Assigned && !Self::is_off(draft, task)
+        !task.wants_to_run()
+            && task.state() >= TaskState::Assigned
+            && !Self::is_stopped_or_lost(draft, task)
     }
 
     /// Returns the desired state of the first task in a slot. It is `Ready`
     /// while an earlier task is still stopping, so that two never run at once.
-    pub(super) fn first_wanted(draft: &Draft, service: &Service, key: &SlotKey) -> TaskState {
+    pub(super) fn initial_desired_state(
+        draft: &Draft,
+        service: &Service,
+        key: &SlotKey,
+    ) -> TaskState {
         let stopping = |t: &Arc<Task>| Self::is_stopping(draft, t);
-        if !starts_first(service) && draft.records(key).iter().any(stopping) {
+        if !starts_first(service) && draft.slot_records(key).iter().any(stopping) {
             TaskState::Ready
         } else {
             TaskState::Running
@@ -367,7 +379,7 @@ impl Planner {
     }
 
     /// Whether a task has stopped, or is on a node that may never report that it has.
-    pub(super) fn is_off(draft: &Draft, task: &Task) -> bool {
+    pub(super) fn is_stopped_or_lost(draft: &Draft, task: &Task) -> bool {
         task.is_terminal()
             || draft
                 .world

@@ -57,22 +57,22 @@ impl Lab {
         lines.join("\n")
     }
 
-    pub fn pass(&mut self, ns: Nanos) -> String {
+    pub fn advance_time(&mut self, ns: Nanos) -> String {
         self.now += ns;
         self.decide()
     }
 
-    pub fn service(&mut self, name: &str, replicas: u64, with: impl FnOnce(&mut ServiceSpec)) {
+    pub fn add_service(&mut self, name: &str, replicas: u64, with: impl FnOnce(&mut ServiceSpec)) {
         let mut spec = spec(name);
         spec.mode = Some(Mode::Replicated(Replicated { replicas }));
         with(&mut spec);
         let mut service = testing::service(name, spec, self.world.version() + 1);
-        job::set_off(&mut service, self.now);
+        job::start(&mut service, self.now);
         self.put(service);
     }
 
     /// Edits a service like a command that does not change its template.
-    pub fn edit(&mut self, name: &str, with: impl FnOnce(&mut Service, Nanos)) {
+    pub fn edit_service(&mut self, name: &str, with: impl FnOnce(&mut Service, Nanos)) {
         let mut service = self.0.service(name);
         with(&mut service, self.now);
         self.put(service);
@@ -80,7 +80,7 @@ impl Lab {
 
     /// Changes a service's spec like an operator's
     /// update; with a new template if `replace` is set.
-    pub fn change(&mut self, name: &str, replace: bool, with: impl FnOnce(&mut ServiceSpec)) {
+    pub fn update_spec(&mut self, name: &str, replace: bool, with: impl FnOnce(&mut ServiceSpec)) {
         self.now += SECOND;
         let mut service = self.0.service(name);
         let mut spec = service.spec.clone().unwrap();
@@ -102,7 +102,7 @@ impl Lab {
     /// Stops or starts a service as the operator's command does. Not for jobs.
     pub fn set_stopped(&mut self, name: &str, stopped: bool) {
         self.now += SECOND;
-        self.edit(name, |service, now| {
+        self.edit_service(name, |service, now| {
             service.spec.get_or_insert_default().stopped = stopped;
             if !stopped {
                 service.resumed_at_ns = now;
@@ -111,7 +111,7 @@ impl Lab {
     }
 
     pub fn scale(&mut self, name: &str, replicas: u64) {
-        self.change(name, false, |s| {
+        self.update_spec(name, false, |s| {
             s.mode = Some(Mode::Replicated(Replicated { replicas }))
         });
     }
@@ -138,7 +138,7 @@ impl Lab {
         tasks
     }
 
-    pub fn live(&self, service: &str) -> Vec<Task> {
+    pub fn live_tasks(&self, service: &str) -> Vec<Task> {
         self.tasks(service)
             .into_iter()
             .filter(Task::is_live)
@@ -148,11 +148,15 @@ impl Lab {
     /// Returns the only live task of a slot.
     pub fn task(&self, service: &str, slot: u64) -> Task {
         let live: Vec<Task> = self
-            .live(service)
+            .live_tasks(service)
             .into_iter()
             .filter(|t| t.slot == slot)
             .collect();
-        assert_eq!(live.len(), 1, "expected one live task in {service}.{slot}: {live:?}");
+        assert_eq!(
+            live.len(),
+            1,
+            "expected one live task in {service}.{slot}: {live:?}"
+        );
         live[0].clone()
     }
 
@@ -163,7 +167,7 @@ impl Lab {
 
     /// Lets every worker carry out its assignments until nothing changes: tasks
     /// that should run do, and those that were told to stop have stopped.
-    pub fn obey(&mut self) -> String {
+    pub fn run_workers(&mut self) -> String {
         let mut lines = String::new();
         for _ in 0..20 {
             let tasks: Vec<Task> = self.world.tasks().map(|t| (**t).clone()).collect();
@@ -183,23 +187,23 @@ impl Lab {
         panic!("the swarm did not converge:\n{lines}");
     }
 
-    pub fn node_state(&mut self, id: &str, state: NodeState) {
+    pub fn set_node_state(&mut self, id: &str, state: NodeState) {
         let change = testing::node_state(id, state, self.now);
         self.apply(vec![change]);
     }
 
-    pub fn node_spec(&mut self, id: &str, with: impl FnOnce(&mut NodeSpec)) {
+    pub fn edit_node_spec(&mut self, id: &str, with: impl FnOnce(&mut NodeSpec)) {
         let mut node = self.node(id);
         with(node.spec.get_or_insert_default());
         self.put(node);
     }
 
-    pub fn availability(&mut self, id: &str, availability: Availability) {
-        self.node_spec(id, |s| s.availability = availability.into());
+    pub fn set_availability(&mut self, id: &str, availability: Availability) {
+        self.edit_node_spec(id, |s| s.availability = availability.into());
     }
 
     /// Formats the records of a service, one per line: `1 n2 running/running`.
-    pub fn show(&self, service: &str) -> String {
+    pub fn format_records(&self, service: &str) -> String {
         let line = |t: &Task| {
             format!(
                 "{} {} {}/{}",
@@ -217,8 +221,8 @@ impl Lab {
     }
 
     /// Returns the number of live tasks per node, sorted: `[2, 2, 1]`.
-    pub fn spread(&self, service: &str) -> Vec<usize> {
-        let live = self.live(service);
+    pub fn tasks_per_node(&self, service: &str) -> Vec<usize> {
+        let live = self.live_tasks(service);
         let mut counts: Vec<usize> = self
             .world
             .nodes()

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 
 use skep_proto::Result;
 use skep_proto::names::Words;
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Cluster, Event, FilterTerm, Kind, Network, Node, NodeSpec, Role, Service, Task, UpdateStatus,
     event::Action,
 };
 
-use super::filter::Terms;
+use super::filter::FilterTerms;
 use crate::planner::follow_image::has_caused_update;
 use crate::resolve;
 use crate::state::service::job;
-use crate::state::volume::same_but_for_volumes;
+use crate::state::volume::same_except_volumes;
 use crate::state::{Applied, Changed, Nanos, World};
 
 type Attributes = BTreeMap<String, String>;
@@ -23,7 +23,7 @@ type Attributes = BTreeMap<String, String>;
 /// Selects the events that a watcher wants.
 #[derive(Debug, Clone)]
 pub struct EventFilter {
-    terms: Terms,
+    terms: FilterTerms,
     tasks: bool,
     /// Ids of the filter's nodes and services, resolved when the filter was made.
     nodes: Vec<String>,
@@ -32,7 +32,7 @@ pub struct EventFilter {
 
 /// An event with the attributes that it is filtered by.
 #[derive(Debug, Clone)]
-pub struct Happened {
+pub struct FilterableEvent {
     /// The event as it is sent.
     pub event: Event,
     labels: BTreeMap<String, String>,
@@ -48,18 +48,18 @@ impl EventFilter {
         terms: &[FilterTerm],
         tasks: bool,
     ) -> Result<Self> {
-        let terms = Terms::new(
+        let terms = FilterTerms::new(
             terms,
             &["type", "event", "node", "service", "label", "scope"],
         )?;
-        terms.words(
+        terms.check_allowed_values(
             "type",
             &[
                 "swarm", "node", "service", "task", "secret", "config", "network",
             ],
         )?;
-        terms.words("event", &["create", "update", "remove"])?;
-        terms.words("scope", &["swarm"])?;
+        terms.check_allowed_values("event", &["create", "update", "remove"])?;
+        terms.check_allowed_values("scope", &["swarm"])?;
         let tasks = tasks
             || terms
                 .values("type")
@@ -93,7 +93,7 @@ impl EventFilter {
         while let Some(changed) = applied.changed.get(*position) {
             *position += 1;
             if self.concerns(changed)
-                && let Some(happened) = event(applied, changed)
+                && let Some(happened) = event_for_change(applied, changed)
                 && self.wants(&happened)
             {
                 return Some(happened.event);
@@ -104,18 +104,18 @@ impl EventFilter {
 
     /// Whether the change is of a kind that passes the filter. Cheap, as it needs no event.
     pub fn concerns(&self, changed: &Changed) -> bool {
-        self.wants_kind(changed.key().0)
+        self.matches_kind(changed.key().0)
     }
 
-    fn wants_kind(&self, kind: Kind) -> bool {
+    fn matches_kind(&self, kind: Kind) -> bool {
         (self.tasks || kind != Kind::Task)
             && self
                 .terms
-                .any("type", |wanted| kind.word().eq_ignore_ascii_case(wanted))
+                .matches_any("type", |wanted| kind.word().eq_ignore_ascii_case(wanted))
     }
 
     /// Whether the event passes the filter.
-    pub fn wants(&self, happened: &Happened) -> bool {
+    pub fn wants(&self, happened: &FilterableEvent) -> bool {
         let event = &happened.event;
         let name = event.attributes.get("name");
         let is = |ids: &[String], id: &str, kind: Kind| {
@@ -125,44 +125,46 @@ impl EventFilter {
                         && name.is_some_and(|n| n.eq_ignore_ascii_case(wanted)))
             })
         };
-        self.wants_kind(event.kind())
+        self.matches_kind(event.kind())
+            && self.terms.matches_any("event", |a| {
+                action_name(event.action()).eq_ignore_ascii_case(a)
+            })
             && self
                 .terms
-                .any("event", |a| word(event.action()).eq_ignore_ascii_case(a))
-            && self.terms.labels("label", Some(&happened.labels))
+                .matches_all_labels("label", Some(&happened.labels))
             && (self.nodes.is_empty() || is(&self.nodes, &happened.node_id, Kind::Node))
             && (self.services.is_empty() || is(&self.services, &happened.service_id, Kind::Service))
     }
 }
 
 /// Returns the events of one transaction.
-pub fn events(applied: &Applied) -> impl Iterator<Item = Happened> + '_ {
+pub fn events(applied: &Applied) -> impl Iterator<Item = FilterableEvent> + '_ {
     let changed = applied.changed.iter();
-    changed.filter_map(|changed| event(applied, changed))
+    changed.filter_map(|changed| event_for_change(applied, changed))
 }
 
 /// Returns the events of one transaction except task events, which are many and soon outdated.
-pub fn lasting_events(applied: &Applied) -> impl Iterator<Item = Happened> + '_ {
+pub fn lasting_events(applied: &Applied) -> impl Iterator<Item = FilterableEvent> + '_ {
     let changed = applied.changed.iter();
     let lasting = changed.filter(|changed| !matches!(changed, Changed::Task(..)));
-    lasting.filter_map(|changed| event(applied, changed))
+    lasting.filter_map(|changed| event_for_change(applied, changed))
 }
 
-fn event(applied: &Applied, changed: &Changed) -> Option<Happened> {
+fn event_for_change(applied: &Applied, changed: &Changed) -> Option<FilterableEvent> {
     let mut happened = match changed {
-        Changed::Cluster(before, after) => cluster(before.as_deref(), after.as_deref()),
-        Changed::Node(before, after) => node(before.as_deref(), after.as_deref()),
-        Changed::Service(before, after) => service(before.as_deref(), after.as_deref()),
-        Changed::Task(before, after) => task(before.as_deref(), after.as_deref()),
-        Changed::Secret(before, after) => file(before.as_deref(), after.as_deref()),
-        Changed::Config(before, after) => file(before.as_deref(), after.as_deref()),
-        Changed::Network(before, after) => network(before.as_deref(), after.as_deref()),
+        Changed::Cluster(before, after) => cluster_event(before.as_deref(), after.as_deref()),
+        Changed::Node(before, after) => node_event(before.as_deref(), after.as_deref()),
+        Changed::Service(before, after) => service_event(before.as_deref(), after.as_deref()),
+        Changed::Task(before, after) => task_event(before.as_deref(), after.as_deref()),
+        Changed::Secret(before, after) => file_event(before.as_deref(), after.as_deref()),
+        Changed::Config(before, after) => file_event(before.as_deref(), after.as_deref()),
+        Changed::Network(before, after) => network_event(before.as_deref(), after.as_deref()),
         // Docker's clients take events of this type for their engine's.
         Changed::Volume(..) => None,
     }?;
     let (kind, id) = changed.key();
     if let Changed::Node(Some(_), None) = changed
-        && let Some(why) = removed_because(applied, id)
+        && let Some(why) = auto_removal_reason(applied, id)
     {
         happened.event.attributes.insert("reason".to_owned(), why);
     }
@@ -174,7 +176,7 @@ fn event(applied: &Applied, changed: &Changed) -> Option<Happened> {
 }
 
 /// Returns why the swarm removed a node by itself; `None` if a person did.
-fn removed_because(applied: &Applied, node_id: &str) -> Option<String> {
+fn auto_removal_reason(applied: &Applied, node_id: &str) -> Option<String> {
     let clusters = applied.changed.iter().filter_map(|changed| match changed {
         Changed::Cluster(_, after) => after.as_deref(),
         _ => None,
@@ -185,17 +187,17 @@ fn removed_because(applied: &Applied, node_id: &str) -> Option<String> {
 }
 
 /// Returns the events of a leader change, one for each of the two nodes that still exists.
-pub fn leader_events(world: &World, old: &str, new: &str, at_ns: Nanos) -> Vec<Happened> {
+pub fn leader_events(world: &World, old: &str, new: &str, at_ns: Nanos) -> Vec<FilterableEvent> {
     let one = |id: &str, leads: bool| {
         let node = world.node(id)?;
         let mut attributes = Attributes::new();
-        changed(
+        add_change_attributes(
             &mut attributes,
             "leader",
             (!leads).to_string(),
             leads.to_string(),
         );
-        let mut happened = of_node(node, Action::Update, attributes);
+        let mut happened = new_node_event(node, Action::Update, attributes);
         happened.event.id = id.to_owned();
         happened.event.kind = Kind::Node.into();
         happened.event.at_ns = at_ns;
@@ -209,7 +211,7 @@ pub fn leader_events(world: &World, old: &str, new: &str, at_ns: Nanos) -> Vec<H
         .collect()
 }
 
-fn word(action: Action) -> &'static str {
+fn action_name(action: Action) -> &'static str {
     match action {
         Action::Create => "create",
         Action::Update => "update",
@@ -217,7 +219,7 @@ fn word(action: Action) -> &'static str {
     }
 }
 
-fn changed(
+fn add_change_attributes(
     attributes: &mut Attributes,
     what: &str,
     old: impl Into<String>,
@@ -230,8 +232,12 @@ fn changed(
     }
 }
 
-fn happened(action: Action, attributes: Attributes, labels: BTreeMap<String, String>) -> Happened {
-    Happened {
+fn new_event(
+    action: Action,
+    attributes: Attributes,
+    labels: BTreeMap<String, String>,
+) -> FilterableEvent {
+    FilterableEvent {
         event: Event {
             action: action.into(),
             attributes,
@@ -245,7 +251,7 @@ fn happened(action: Action, attributes: Attributes, labels: BTreeMap<String, Str
 
 /// Returns the action, the object that the event is about and its previous state; `None` if
 /// there is neither object.
-fn pair<'a, T>(
+fn classify_change<'a, T>(
     before: Option<&'a T>,
     after: Option<&'a T>,
 ) -> Option<(Action, &'a T, Option<&'a T>)> {
@@ -257,8 +263,8 @@ fn pair<'a, T>(
     }
 }
 
-fn cluster(before: Option<&Cluster>, after: Option<&Cluster>) -> Option<Happened> {
-    let (action, cluster, old) = pair(before, after)?;
+fn cluster_event(before: Option<&Cluster>, after: Option<&Cluster>) -> Option<FilterableEvent> {
+    let (action, cluster, old) = classify_change(before, after)?;
     if old.is_some_and(|old| {
         old.spec == cluster.spec
             && old.root_ca == cluster.root_ca
@@ -269,77 +275,77 @@ fn cluster(before: Option<&Cluster>, after: Option<&Cluster>) -> Option<Happened
     }
     let spec = cluster.spec.clone().unwrap_or_default();
     let attributes = [("name".to_owned(), spec.name)].into();
-    Some(happened(action, attributes, spec.labels))
+    Some(new_event(action, attributes, spec.labels))
 }
 
-fn node(before: Option<&Node>, after: Option<&Node>) -> Option<Happened> {
-    let (action, node, old) = pair(before, after)?;
+fn node_event(before: Option<&Node>, after: Option<&Node>) -> Option<FilterableEvent> {
+    let (action, node, old) = classify_change(before, after)?;
     let mut attributes = Attributes::new();
     if let Some(old) = old {
         let role = |n: &Node| n.spec.as_ref().map_or(Role::Worker, NodeSpec::role).word();
-        changed(
+        add_change_attributes(
             &mut attributes,
             "availability",
             old.availability().word(),
             node.availability().word(),
         );
-        changed(&mut attributes, "role", role(old), role(node));
-        changed(
+        add_change_attributes(&mut attributes, "role", role(old), role(node));
+        add_change_attributes(
             &mut attributes,
             "state",
             old.state().word(),
             node.state().word(),
         );
         let same = old.spec == node.spec
-            && same_but_for_volumes(old, node)
+            && same_except_volumes(old, node)
             && old.manager == node.manager
             && old.role == node.role;
         if same && attributes.is_empty() {
             return None;
         }
     }
-    Some(of_node(node, action, attributes))
+    Some(new_node_event(node, action, attributes))
 }
 
-fn of_node(node: &Node, action: Action, mut attributes: Attributes) -> Happened {
+fn new_node_event(node: &Node, action: Action, mut attributes: Attributes) -> FilterableEvent {
     attributes.insert("name".to_owned(), resolve::node_name(node).to_owned());
     let labels = node
         .spec
         .as_ref()
         .map(|s| s.labels.clone())
         .unwrap_or_default();
-    Happened {
+    FilterableEvent {
         node_id: node.id().to_owned(),
-        ..happened(action, attributes, labels)
+        ..new_event(action, attributes, labels)
     }
 }
 
 /// Returns the event of a secret or config. A superseded revision has none, because the new
 /// revision has its own.
-fn file<T: Filed>(before: Option<&T>, after: Option<&T>) -> Option<Happened> {
-    let (action, file, old) = pair(before, after)?;
+fn file_event<T: SecretOrConfig>(before: Option<&T>, after: Option<&T>) -> Option<FilterableEvent> {
+    let (action, file, old) = classify_change(before, after)?;
     if old.is_some_and(|old| old.file() == file.file()) {
         return None;
     }
     let attributes = [("name".to_owned(), file.name().to_owned())].into();
-    Some(happened(action, attributes, file.file().labels.clone()))
+    Some(new_event(action, attributes, file.file().labels.clone()))
 }
 
 /// Returns the event of a network, which counts as removed even if tasks are still ending on it.
-fn network(before: Option<&Network>, after: Option<&Network>) -> Option<Happened> {
+fn network_event(before: Option<&Network>, after: Option<&Network>) -> Option<FilterableEvent> {
     let here = |network: &&Network| !network.removed;
-    let (action, network, old) = pair(before.filter(here), after.filter(here))?;
+    let (action, network, old) = classify_change(before.filter(here), after.filter(here))?;
     if old.is_some_and(|old| old.spec == network.spec) {
         return None;
     }
     let spec = network.spec.clone().unwrap_or_default();
     let attributes = [("name", spec.name), ("type", spec.driver)];
     let attributes = attributes.map(|(key, value)| (key.to_owned(), value));
-    Some(happened(action, attributes.into(), spec.labels))
+    Some(new_event(action, attributes.into(), spec.labels))
 }
 
-fn service(before: Option<&Service>, after: Option<&Service>) -> Option<Happened> {
-    let (action, service, old) = pair(before, after)?;
+fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<FilterableEvent> {
+    let (action, service, old) = classify_change(before, after)?;
     let mut attributes = Attributes::new();
     if let Some(old) = old {
         let image = |s: &Service| {
@@ -352,8 +358,8 @@ fn service(before: Option<&Service>, after: Option<&Service>) -> Option<Happened
                 .map(UpdateStatus::state)
                 .map_or("", Words::word)
         };
-        changed(&mut attributes, "image", image(old), image(service));
-        changed(
+        add_change_attributes(&mut attributes, "image", image(old), image(service));
+        add_change_attributes(
             &mut attributes,
             "replicas",
             old.replicas().to_string(),
@@ -380,9 +386,9 @@ fn service(before: Option<&Service>, after: Option<&Service>) -> Option<Happened
             let cause = format!("its tag moved to {digest}");
             attributes.insert("updatecause".to_owned(), cause);
         }
-        changed(&mut attributes, "updatestate", update(old), update(service));
+        add_change_attributes(&mut attributes, "updatestate", update(old), update(service));
         let run = |s: &Service| s.job_status.map_or(0, |j| j.iteration).to_string();
-        changed(&mut attributes, "run", run(old), run(service));
+        add_change_attributes(&mut attributes, "run", run(old), run(service));
         let outcome = |s: &Service| match job::last_run(s) {
             Some(run) if run.ended_at_ns == 0 => "running",
             Some(run) if run.succeeded => "succeeded",
@@ -390,7 +396,7 @@ fn service(before: Option<&Service>, after: Option<&Service>) -> Option<Happened
             None => "",
         };
         let (before, after) = (outcome(old), outcome(service));
-        changed(
+        add_change_attributes(
             &mut attributes,
             "runstate",
             before.to_owned(),
@@ -410,14 +416,14 @@ fn service(before: Option<&Service>, after: Option<&Service>) -> Option<Happened
         .as_ref()
         .map(|s| s.labels.clone())
         .unwrap_or_default();
-    Some(Happened {
+    Some(FilterableEvent {
         service_id: service.id().to_owned(),
-        ..happened(action, attributes, labels)
+        ..new_event(action, attributes, labels)
     })
 }
 
-fn task(before: Option<&Task>, after: Option<&Task>) -> Option<Happened> {
-    let (action, task, old) = pair(before, after)?;
+fn task_event(before: Option<&Task>, after: Option<&Task>) -> Option<FilterableEvent> {
+    let (action, task, old) = classify_change(before, after)?;
     let mut attributes = Attributes::new();
     if let Some(old) = old {
         let error = |t: &Task| {
@@ -426,20 +432,20 @@ fn task(before: Option<&Task>, after: Option<&Task>) -> Option<Happened> {
                 .map(|s| s.error.clone())
                 .unwrap_or_default()
         };
-        changed(
+        add_change_attributes(
             &mut attributes,
             "state",
             old.state().word(),
             task.state().word(),
         );
-        changed(
+        add_change_attributes(
             &mut attributes,
             "desired",
             old.desired().word(),
             task.desired().word(),
         );
-        changed(&mut attributes, "node", &*old.node_id, &*task.node_id);
-        changed(&mut attributes, "error", error(old), error(task));
+        add_change_attributes(&mut attributes, "node", &*old.node_id, &*task.node_id);
+        add_change_attributes(&mut attributes, "error", error(old), error(task));
         if attributes.is_empty() && old.status == task.status && old.verdict == task.verdict {
             return None;
         }
@@ -451,9 +457,9 @@ fn task(before: Option<&Task>, after: Option<&Task>) -> Option<Happened> {
     if !task.node_id.is_empty() {
         attributes.insert("node".to_owned(), task.node_id.clone());
     }
-    Some(Happened {
+    Some(FilterableEvent {
         node_id: task.node_id.clone(),
         service_id: task.service_id.clone(),
-        ..happened(action, attributes, BTreeMap::new())
+        ..new_event(action, attributes, BTreeMap::new())
     })
 }

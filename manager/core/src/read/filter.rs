@@ -8,21 +8,21 @@ use skep_proto::{Error, Result, filters};
 
 /// Filter values by key.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Terms(BTreeMap<String, Values>);
+pub(crate) struct FilterTerms(BTreeMap<String, FilterValues>);
 
 /// Values of one key.
 #[derive(Debug, Clone, Default)]
-struct Values {
+struct FilterValues {
     given: Vec<String>,
     /// Values in lowercase, converted once for the comparisons with all objects.
     lowercase: Vec<String>,
 }
 
-impl Terms {
+impl FilterTerms {
     /// Parses filter terms. Fails on a key that is not in `known`, and past [`filters`]' limits.
     pub fn new(terms: &[FilterTerm], known: &[&str]) -> Result<Self> {
         filters::check(terms)?;
-        let mut by_key: BTreeMap<String, Values> = BTreeMap::new();
+        let mut by_key: BTreeMap<String, FilterValues> = BTreeMap::new();
         for (i, term) in terms.iter().enumerate() {
             if !known.contains(&term.key.as_str()) {
                 let shown: Vec<&str> = known
@@ -51,13 +51,13 @@ impl Terms {
     }
 
     /// Whether `key` was not given, or one of its values matches.
-    pub fn any(&self, key: &str, mut fits: impl FnMut(&str) -> bool) -> bool {
+    pub fn matches_any(&self, key: &str, mut fits: impl FnMut(&str) -> bool) -> bool {
         let values = self.values(key);
         values.is_empty() || values.iter().any(|value| fits(value))
     }
 
     /// Whether `key` was not given, or `text` starts with one of its values, ignoring case.
-    pub fn prefix(&self, key: &str, text: &str) -> bool {
+    pub fn matches_prefix(&self, key: &str, text: &str) -> bool {
         self.0.get(key).is_none_or(|values| {
             let text = text.to_lowercase();
             values.lowercase.iter().any(|value| text.starts_with(value))
@@ -65,7 +65,7 @@ impl Terms {
     }
 
     /// Whether `key` was not given, or `text` contains one of its values, ignoring case.
-    pub fn part(&self, key: &str, text: &str) -> bool {
+    pub fn matches_substring(&self, key: &str, text: &str) -> bool {
         self.0.get(key).is_none_or(|values| {
             let text = text.to_lowercase();
             values.lowercase.iter().any(|value| text.contains(value))
@@ -73,17 +73,21 @@ impl Terms {
     }
 
     /// Whether `labels` match every value of `key`: `k`, or `k=v`.
-    pub fn labels(&self, key: &str, labels: Option<&BTreeMap<String, String>>) -> bool {
-        self.values(key).iter().all(|wanted| has(labels, wanted))
+    pub fn matches_all_labels(&self, key: &str, labels: Option<&BTreeMap<String, String>>) -> bool {
+        self.values(key)
+            .iter()
+            .all(|wanted| has_label(labels, wanted))
     }
 
     /// Whether `labels` match at least one value of `key`.
-    pub fn any_label(&self, key: &str, labels: Option<&BTreeMap<String, String>>) -> bool {
-        self.values(key).iter().any(|named| has(labels, named))
+    pub fn matches_any_label(&self, key: &str, labels: Option<&BTreeMap<String, String>>) -> bool {
+        self.values(key)
+            .iter()
+            .any(|named| has_label(labels, named))
     }
 
     /// Fails on a value of `key` that is not one of the allowed `words`.
-    pub fn words(&self, key: &str, words: &[&str]) -> Result<()> {
+    pub fn check_allowed_values(&self, key: &str, words: &[&str]) -> Result<()> {
         for value in self.values(key) {
             if !words.iter().any(|word| word.eq_ignore_ascii_case(value)) {
                 return Err(
@@ -97,7 +101,7 @@ impl Terms {
 }
 
 /// Whether the labels match `k` or `k=v`.
-fn has(labels: Option<&BTreeMap<String, String>>, wanted: &str) -> bool {
+fn has_label(labels: Option<&BTreeMap<String, String>>, wanted: &str) -> bool {
     let (name, value) = match wanted.split_once('=') {
         Some((name, value)) => (name, Some(value)),
         None => (wanted, None),
@@ -116,13 +120,18 @@ mod tests {
             key: "name".to_owned(),
             value: "WEB".to_owned(),
         };
-        let terms = Terms::new(std::slice::from_ref(&term), &["name"]).unwrap();
+        let terms = FilterTerms::new(std::slice::from_ref(&term), &["name"]).unwrap();
         assert_eq!(terms.0["name"].lowercase, ["web"]);
         assert_eq!(terms.values("name"), ["WEB"]);
-        assert!(terms.prefix("name", "Web-1") && !terms.prefix("name", "my-web"));
-        assert!(terms.part("name", "my-Web") && !terms.part("name", "we"));
-        assert!(terms.prefix("id", "x") && terms.part("id", "x"));
+        assert!(terms.matches_prefix("name", "Web-1") && !terms.matches_prefix("name", "my-web"));
+        assert!(
+            terms.matches_substring("name", "my-Web") && !terms.matches_substring("name", "we")
+        );
+        assert!(terms.matches_prefix("id", "x") && terms.matches_substring("id", "x"));
         let many = vec![term; filters::TERMS_MAX + 1];
-        assert_eq!(Terms::new(&many, &["name"]).unwrap_err().field, "filters");
+        assert_eq!(
+            FilterTerms::new(&many, &["name"]).unwrap_err().field,
+            "filters"
+        );
     }
 }

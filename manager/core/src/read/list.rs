@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::names::{KUBE_LABEL, Words};
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Config, GetRequest, Kind, ListRequest, ListResponse, Network, Node, NodeSpec, Object, Role,
     Secret, Service, Task, TaskState,
@@ -12,8 +12,8 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::View;
-use super::brief::brief;
-use super::filter::Terms;
+use super::brief::brief_service;
+use super::filter::FilterTerms;
 use crate::state::World;
 use crate::state::network::in_use;
 use crate::{redact, resolve};
@@ -23,21 +23,21 @@ const SELF: &str = "self";
 /// Returns the object that `request` refers to.
 pub fn get(world: &World, view: &View, request: &GetRequest) -> Result<Object> {
     let reference = request.reference.as_str();
-    Ok(match kind(request.kind)? {
-        Kind::Cluster => view.object((**founded(world)?).clone()),
-        Kind::Node => view.object((**node(world, view, reference)?).clone()),
-        Kind::Service => view.object((**resolve::service(world, reference)?).clone()),
-        Kind::Task => view.object((**resolve::task(world, reference)?).clone()),
-        Kind::Secret => view.object((**resolve::secret(world, reference)?).clone()),
-        Kind::Config => view.object((**resolve::config(world, reference)?).clone()),
-        Kind::Network => view.object((**resolve::network(world, reference)?).clone()),
-        Kind::Volume => view.object((**resolve::volume(world, reference)?).clone()),
-        Kind::Unspecified => return Err(no_kind()),
+    Ok(match parse_kind(request.kind)? {
+        Kind::Cluster => view.present_object((**require_cluster(world)?).clone()),
+        Kind::Node => view.present_object((**resolve_node(world, view, reference)?).clone()),
+        Kind::Service => view.present_object((**resolve::service(world, reference)?).clone()),
+        Kind::Task => view.present_object((**resolve::task(world, reference)?).clone()),
+        Kind::Secret => view.present_object((**resolve::secret(world, reference)?).clone()),
+        Kind::Config => view.present_object((**resolve::config(world, reference)?).clone()),
+        Kind::Network => view.present_object((**resolve::network(world, reference)?).clone()),
+        Kind::Volume => view.present_object((**resolve::volume(world, reference)?).clone()),
+        Kind::Unspecified => return Err(invalid_kind_error()),
     })
 }
 
 /// Returns the object if its version in `world` is still the one given in `request`.
-pub fn held(world: &World, view: &View, request: &GetRequest) -> Option<Object> {
+pub fn get_at_version(world: &World, view: &View, request: &GetRequest) -> Option<Object> {
     if request.version == 0 {
         return None;
     }
@@ -48,26 +48,28 @@ pub fn held(world: &World, view: &View, request: &GetRequest) -> Option<Object> 
 
 /// Lists the objects of one kind that match the filters, ordered by id.
 pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListResponse> {
-    let objects: Vec<Object> = match kind(request.kind)? {
+    let objects: Vec<Object> = match parse_kind(request.kind)? {
         Kind::Cluster => {
-            Terms::new(&request.filters, &[])?;
-            vec![view.object((**founded(world)?).clone())]
+            FilterTerms::new(&request.filters, &[])?;
+            vec![view.present_object((**require_cluster(world)?).clone())]
         }
-        Kind::Node => nodes(world, request)?
-            .map(|n| view.object((**n).clone()))
+        Kind::Node => filter_nodes(world, request)?
+            .map(|n| view.present_object((**n).clone()))
             .collect(),
-        Kind::Service => services(world, request)?
-            .map(|s| if request.brief {
-view.object(brief(s))
-} else {
-view.object((**s).clone())
-})
+        Kind::Service => filter_services(world, request)?
+            .map(|s| {
+                if request.brief {
+                    view.present_object(brief_service(s))
+                } else {
+                    view.present_object((**s).clone())
+                }
+            })
             .collect(),
-        Kind::Task => tasks(world, view, request)?
+        Kind::Task => filter_tasks(world, view, request)?
             .into_iter()
-            .map(|t| view.object((**t).clone()))
+            .map(|t| view.present_object((**t).clone()))
             .collect(),
-        Kind::Secret => files(world.secrets(), request)?
+        Kind::Secret => filter_files(world.secrets(), request)?
             .map(|s| Secret {
                 meta: s.meta.clone(),
                 spec: s.spec.as_ref().map(redact::without_data),
@@ -76,7 +78,7 @@ view.object((**s).clone())
             })
             .map(Object::from)
             .collect(),
-        Kind::Config => files(world.configs(), request)?
+        Kind::Config => filter_files(world.configs(), request)?
             .map(|c| Config {
                 meta: c.meta.clone(),
                 spec: c.spec.as_ref().map(redact::without_data),
@@ -85,16 +87,18 @@ view.object((**s).clone())
             })
             .map(Object::from)
             .collect(),
-        Kind::Network => networks(world, request)?
+        Kind::Network => filter_networks(world, request)?
             .into_iter()
-            .map(|n| view.object((**n).clone()))
+            .map(|n| view.present_object((**n).clone()))
             .collect(),
         Kind::Volume => {
-            Terms::new(&request.filters, &[])?;
+            FilterTerms::new(&request.filters, &[])?;
             let volumes = world.volumes();
-            volumes.map(|v| view.object((**v).clone())).collect()
+            volumes
+                .map(|v| view.present_object((**v).clone()))
+                .collect()
         }
-        Kind::Unspecified => return Err(no_kind()),
+        Kind::Unspecified => return Err(invalid_kind_error()),
     };
     Ok(ListResponse {
         objects,
@@ -102,23 +106,23 @@ view.object((**s).clone())
     })
 }
 
-fn kind(value: i32) -> Result<Kind> {
-    Kind::try_from(value).map_err(|_| no_kind())
+fn parse_kind(value: i32) -> Result<Kind> {
+    Kind::try_from(value).map_err(|_| invalid_kind_error())
 }
 
-fn no_kind() -> Error {
+fn invalid_kind_error() -> Error {
     Error::invalid("kind", "is not a valid object kind")
         .hint("valid kinds are swarm, node, service, task, secret, config, network, volume")
 }
 
-fn founded(world: &World) -> Result<&Arc<skep_proto::v1::Cluster>> {
+fn require_cluster(world: &World) -> Result<&Arc<skep_proto::v1::Cluster>> {
     world.cluster().ok_or_else(|| {
         Error::unavailable("this manager has not received the swarm's state yet")
             .hint("try another manager, or try again in a moment")
     })
 }
 
-fn node<'a>(world: &'a World, view: &View, reference: &str) -> Result<&'a Arc<Node>> {
+fn resolve_node<'a>(world: &'a World, view: &View, reference: &str) -> Result<&'a Arc<Node>> {
     let reference = if reference == SELF {
         &view.self_node_id
     } else {
@@ -127,27 +131,27 @@ fn node<'a>(world: &'a World, view: &View, reference: &str) -> Result<&'a Arc<No
     resolve::node(world, reference)
 }
 
-fn nodes<'a>(
+fn filter_nodes<'a>(
     world: &'a World,
     request: &ListRequest,
 ) -> Result<impl Iterator<Item = &'a Arc<Node>>> {
-    let terms = Terms::new(
+    let terms = FilterTerms::new(
         &request.filters,
         &["id", "name", "label", "node.label", "role", "membership"],
     )?;
-    terms.words("role", &[Role::Worker.word(), Role::Manager.word()])?;
-    terms.words("membership", &["accepted", "pending"])?;
+    terms.check_allowed_values("role", &[Role::Worker.word(), Role::Manager.word()])?;
+    terms.check_allowed_values("membership", &["accepted", "pending"])?;
     Ok(world.nodes().filter(move |node| {
         let spec = node.spec.as_ref();
         let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
         let role = spec.map_or(Role::Worker, NodeSpec::role).word();
-        terms.prefix("id", node.id())
-            && (terms.prefix("name", node.hostname())
-                || terms.prefix("name", resolve::node_name(node)))
-            && terms.labels("label", engine.map(|e| &e.labels))
-            && terms.labels("node.label", spec.map(|s| &s.labels))
-            && terms.any("role", |wanted| role.eq_ignore_ascii_case(wanted))
-            && terms.any("membership", |wanted| {
+        terms.matches_prefix("id", node.id())
+            && (terms.matches_prefix("name", node.hostname())
+                || terms.matches_prefix("name", resolve::node_name(node)))
+            && terms.matches_all_labels("label", engine.map(|e| &e.labels))
+            && terms.matches_all_labels("node.label", spec.map(|s| &s.labels))
+            && terms.matches_any("role", |wanted| role.eq_ignore_ascii_case(wanted))
+            && terms.matches_any("membership", |wanted| {
                 wanted.eq_ignore_ascii_case("accepted")
             })
     }))
@@ -155,11 +159,11 @@ fn nodes<'a>(
 
 /// Filters secrets or configs. Superseded revisions are not listed, and those that hold objects of
 /// Kubernetes' API only if a filter names their label.
-fn files<'a, T: Filed + 'a>(
+fn filter_files<'a, T: SecretOrConfig + 'a>(
     all: impl Iterator<Item = &'a Arc<T>>,
     request: &ListRequest,
 ) -> Result<impl Iterator<Item = &'a Arc<T>>> {
-    let terms = Terms::new(&request.filters, &["id", "name", "label"])?;
+    let terms = FilterTerms::new(&request.filters, &["id", "name", "label"])?;
     let kube = terms
         .values("label")
         .iter()
@@ -167,20 +171,20 @@ fn files<'a, T: Filed + 'a>(
     Ok(all.filter(move |file| {
         file.superseded_by().is_empty()
             && (kube || !file.file().labels.contains_key(KUBE_LABEL))
-            && terms.prefix("id", file.id())
-            && terms.prefix("name", file.name())
-            && terms.labels("label", Some(&file.file().labels))
+            && terms.matches_prefix("id", file.id())
+            && terms.matches_prefix("name", file.name())
+            && terms.matches_all_labels("label", Some(&file.file().labels))
     }))
 }
 
 /// Filters networks. Removed ones that wait for their last tasks are not listed.
-fn networks<'a>(world: &'a World, request: &ListRequest) -> Result<Vec<&'a Arc<Network>>> {
-    let terms = Terms::new(
+fn filter_networks<'a>(world: &'a World, request: &ListRequest) -> Result<Vec<&'a Arc<Network>>> {
+    let terms = FilterTerms::new(
         &request.filters,
         &["id", "name", "label", "driver", "scope", "type", "dangling"],
     )?;
-    terms.words("type", &["custom", "builtin"])?;
-    terms.words("dangling", &["true", "false", "1", "0"])?;
+    terms.check_allowed_values("type", &["custom", "builtin"])?;
+    terms.check_allowed_values("dangling", &["true", "false", "1", "0"])?;
     let used = match terms.values("dangling") {
         [] => BTreeSet::new(),
         _ => in_use(world),
@@ -188,50 +192,54 @@ fn networks<'a>(world: &'a World, request: &ListRequest) -> Result<Vec<&'a Arc<N
     let fits = |network: &&Arc<Network>| {
         let spec = network.spec.as_ref();
         !network.removed
-            && terms.part("id", network.id())
-            && terms.part("name", network.name())
-            && terms.labels("label", spec.map(|s| &s.labels))
-            && terms.any("driver", |d| spec.is_some_and(|s| s.driver == d))
-            && terms.any("scope", |scope| scope.eq_ignore_ascii_case("swarm"))
-            && terms.any("type", |kind| kind.eq_ignore_ascii_case("custom"))
-            && terms.any("dangling", |wanted| {
+            && terms.matches_substring("id", network.id())
+            && terms.matches_substring("name", network.name())
+            && terms.matches_all_labels("label", spec.map(|s| &s.labels))
+            && terms.matches_any("driver", |d| spec.is_some_and(|s| s.driver == d))
+            && terms.matches_any("scope", |scope| scope.eq_ignore_ascii_case("swarm"))
+            && terms.matches_any("type", |kind| kind.eq_ignore_ascii_case("custom"))
+            && terms.matches_any("dangling", |wanted| {
                 used.contains(network.id()) != matches!(wanted, "true" | "1")
             })
     };
     Ok(world.networks().filter(fits).collect())
 }
 
-fn services<'a>(
+fn filter_services<'a>(
     world: &'a World,
     request: &ListRequest,
 ) -> Result<impl Iterator<Item = &'a Arc<Service>>> {
-    let terms = Terms::new(
+    let terms = FilterTerms::new(
         &request.filters,
         &["id", "name", "label", "mode", "runtime"],
     )?;
-    terms.words(
+    terms.check_allowed_values(
         "mode",
         &["replicated", "global", "replicated-job", "global-job"],
     )?;
-    terms.words("runtime", RUNTIMES)?;
+    terms.check_allowed_values("runtime", RUNTIMES)?;
     Ok(world.services().filter(move |service| {
         let mode = service.spec.as_ref().map_or("", |s| s.mode_word());
-        terms.prefix("id", service.id())
-            && terms.prefix("name", service.name())
-            && terms.labels("label", service.spec.as_ref().map(|s| &s.labels))
-            && terms.any("mode", |wanted| mode.eq_ignore_ascii_case(wanted))
-            && terms.any("runtime", is_container)
+        terms.matches_prefix("id", service.id())
+            && terms.matches_prefix("name", service.name())
+            && terms.matches_all_labels("label", service.spec.as_ref().map(|s| &s.labels))
+            && terms.matches_any("mode", |wanted| mode.eq_ignore_ascii_case(wanted))
+            && terms.matches_any("runtime", is_container_runtime)
     }))
 }
 
 const RUNTIMES: &[&str] = &["container", "plugin"];
 
-fn is_container(runtime: &str) -> bool {
+fn is_container_runtime(runtime: &str) -> bool {
     runtime.eq_ignore_ascii_case("container")
 }
 
-fn tasks<'a>(world: &'a World, view: &View, request: &ListRequest) -> Result<Vec<&'a Arc<Task>>> {
-    let terms = Terms::new(
+fn filter_tasks<'a>(
+    world: &'a World,
+    view: &View,
+    request: &ListRequest,
+) -> Result<Vec<&'a Arc<Task>>> {
+    let terms = FilterTerms::new(
         &request.filters,
         &[
             "id",
@@ -244,14 +252,14 @@ fn tasks<'a>(world: &'a World, view: &View, request: &ListRequest) -> Result<Vec
             "_up-to-date",
         ],
     )?;
-    terms.words("runtime", RUNTIMES)?;
-    terms.words("_up-to-date", &["true", "false", "1", "0"])?;
+    terms.check_allowed_values("runtime", RUNTIMES)?;
+    terms.check_allowed_values("_up-to-date", &["true", "false", "1", "0"])?;
     let states: Vec<&str> = TaskState::ALL.iter().map(|(_, word)| *word).collect();
-    terms.words("desired-state", &states)?;
-    let of_services = services_meant(world, terms.values("service"))?;
+    terms.check_allowed_values("desired-state", &states)?;
+    let of_services = resolve_service_ids(world, terms.values("service"))?;
     let mut on_nodes = BTreeSet::new();
     for reference in terms.values("node") {
-        on_nodes.insert(node(world, view, reference)?.id().to_owned());
+        on_nodes.insert(resolve_node(world, view, reference)?.id().to_owned());
     }
     // Uses the most selective index, because a service or a node has few tasks.
     let candidates: Vec<&Arc<Task>> = if !terms.values("service").is_empty() {
@@ -273,21 +281,21 @@ fn tasks<'a>(world: &'a World, view: &View, request: &ListRequest) -> Result<Vec
         .filter(|task| {
             let service = world.service(&task.service_id);
             let labelled = *labels.entry(&task.service_id).or_insert_with(|| {
-                terms.labels(
+                terms.matches_all_labels(
                     "label",
                     service.and_then(|s| s.spec.as_ref()).map(|s| &s.labels),
                 )
             });
             let current = service.is_some_and(|s| s.template_version == task.template_version);
             labelled
-                && terms.prefix("id", task.id())
-                && terms.prefix("name", &task.name())
+                && terms.matches_prefix("id", task.id())
+                && terms.matches_prefix("name", &task.name())
                 && (on_nodes.is_empty() || on_nodes.contains(&task.node_id))
-                && terms.any("desired-state", |word| {
+                && terms.matches_any("desired-state", |word| {
                     TaskState::from_word(word) == Some(task.desired())
                 })
-                && terms.any("runtime", is_container)
-                && terms.any("_up-to-date", |wanted| {
+                && terms.matches_any("runtime", is_container_runtime)
+                && terms.matches_any("_up-to-date", |wanted| {
                     current == matches!(wanted, "true" | "1")
                 })
         })
@@ -299,7 +307,7 @@ fn tasks<'a>(world: &'a World, view: &View, request: &ListRequest) -> Result<Vec
 
 /// Resolves service references to ids. A removed service is found by its full id for as long
 /// as it has task records.
-fn services_meant(world: &World, references: &[String]) -> Result<BTreeSet<String>> {
+fn resolve_service_ids(world: &World, references: &[String]) -> Result<BTreeSet<String>> {
     let mut ids = BTreeSet::new();
     for reference in references {
         let gone = || world.tasks_of_service(reference).next().is_some();

@@ -9,13 +9,14 @@ pub(crate) mod filter;
 mod list;
 pub mod volumes;
 
-pub use event::{EventFilter, Happened, events, lasting_events, leader_events};
-pub use list::{get, held, list};
+pub use event::{EventFilter, FilterableEvent, events, lasting_events, leader_events};
+pub use list::{get, get_at_version, list};
 
 use std::collections::BTreeMap;
 
 use skep_proto::v1::{Node, Object, Reachability, object};
 
+pub use crate::compat::read::*;
 use crate::redact;
 
 /// Observations that are not in the replicated state, and are added to manager nodes in responses.
@@ -35,7 +36,7 @@ pub struct View {
 
 impl View {
     /// Returns the object as callers may see it: without secrets, and with the observed state.
-    pub fn object(&self, object: impl Into<Object>) -> Object {
+    pub fn present_object(&self, object: impl Into<Object>) -> Object {
         let mut object = redact::object(object.into());
         if let Some(object::Object::Node(node)) = &mut object.object {
             self.node(node);

@@ -5,7 +5,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
 
-use super::{EventFilter, View, events, get, held, leader_events, list};
+use super::{EventFilter, View, events, get, get_at_version, leader_events, list};
 use crate::resolve;
 use crate::state::Applied;
 use crate::testing::{NODE, Swarm, container, create, spec};
@@ -274,7 +274,7 @@ fn a_world_of_any_age_will_do_for_a_change_from_a_version_that_it_has() {
             reference: "web".to_owned(),
             version,
         };
-        held(&swarm.world, &view(), &request)
+        get_at_version(&swarm.world, &view(), &request)
     };
     assert_eq!(at(version).unwrap().kind(), Some(Kind::Service));
     assert_eq!([at(0), at(version + 1)], [None, None]);
@@ -414,7 +414,7 @@ fn a_watcher_gets_what_it_asked_for_in_order() {
     };
     // The removal of a node changes its tasks, the node, and the cluster.
     let removed = |filters: &[(&str, &str)], tasks: bool| {
-        let mut swarm = Swarm::of(swarm.world.clone(), swarm.now);
+        let mut swarm = Swarm::from_world(swarm.world.clone(), swarm.now);
         let verb = Verb::RemoveNode(RemoveNode {
             node: "n2".to_owned(),
             force: true,

@@ -10,10 +10,11 @@ use skep_proto::v1::{
     Volume, VolumeOwner, VolumeUse,
 };
 
-use super::filter::Terms;
+use super::filter::FilterTerms;
+pub use crate::compat::read_volumes::*;
 use crate::planner::volume_backups;
 use crate::state::World;
-use crate::state::service::{has_homes, is_per_slot, name_on};
+use crate::state::service::{has_homes, is_per_slot, volume_name_on};
 use crate::state::volume::owner;
 
 /// Label that Docker Engine 23 and later set on volumes without a name of their own.
@@ -23,7 +24,7 @@ const ANONYMOUS_DIGITS: usize = 64;
 
 /// Selection of volumes, as given by `--filter`.
 #[derive(Debug, Clone)]
-pub struct VolumeFilter(Terms);
+pub struct VolumeFilter(FilterTerms);
 
 impl VolumeFilter {
     /// Parses filter terms.
@@ -37,9 +38,9 @@ impl VolumeFilter {
             "dangling",
             "anonymous",
         ];
-        let terms = Terms::new(terms, &known)?;
+        let terms = FilterTerms::new(terms, &known)?;
         for key in ["dangling", "anonymous"] {
-            terms.words(key, &["true", "false", "1", "0"])?;
+            terms.check_allowed_values(key, &["true", "false", "1", "0"])?;
         }
         Ok(Self(terms))
     }
@@ -48,25 +49,25 @@ impl VolumeFilter {
     pub fn fits(&self, volume: &Volume) -> bool {
         let terms = &self.0;
         let is = |key: &str, holds: bool| {
-            terms.any(key, |wanted| holds == matches!(wanted, "true" | "1"))
+            terms.matches_any(key, |wanted| holds == matches!(wanted, "true" | "1"))
         };
-        terms.part("name", &volume.name)
-            && terms.any("driver", |driver| volume.driver == driver)
-            && terms.labels("label", Some(&volume.labels))
-            && !terms.any_label("label!", Some(&volume.labels))
-            && terms.any("service", |wanted| {
+        terms.matches_substring("name", &volume.name)
+            && terms.matches_any("driver", |driver| volume.driver == driver)
+            && terms.matches_all_labels("label", Some(&volume.labels))
+            && !terms.matches_any_label("label!", Some(&volume.labels))
+            && terms.matches_any("service", |wanted| {
                 let mut uses = volume.uses.iter();
                 let mut owner = volume.record.iter();
                 uses.any(|used| used.service_name == wanted || used.service_id == wanted)
                     || owner.any(|record| record.service_name == wanted)
             })
-            && is("dangling", volume.uses.is_empty() && !is_kept(volume))
+            && is("dangling", volume.uses.is_empty() && !is_retained(volume))
             && is("anonymous", is_anonymous(volume))
     }
 }
 
 /// Whether the volume belongs to a service, or has data that the swarm keeps for one.
-fn is_kept(volume: &Volume) -> bool {
+fn is_retained(volume: &Volume) -> bool {
     let has_copy = volume
         .record
         .as_ref()
@@ -98,7 +99,7 @@ fn add_record(world: &World, volume: &mut Volume) {
 }
 
 /// Returns what the swarm knows of the copies on a node that cannot be asked, or that was removed.
-pub fn recorded(world: &World, node_id: &str) -> Vec<Volume> {
+pub fn recorded_volumes(world: &World, node_id: &str) -> Vec<Volume> {
     let each = world.volumes_on_node(node_id).map(|record| {
         let mut volume = Volume {
             name: record.name.clone(),
@@ -134,27 +135,27 @@ fn is_anonymous(volume: &Volume) -> bool {
 }
 
 /// Returns the volumes on a node that are slots' own, by name, whether or not a task runs there.
-pub fn own(world: &World, node: &Node) -> BTreeMap<String, VolumeUse> {
+pub fn slot_volumes_on(world: &World, node: &Node) -> BTreeMap<String, VolumeUse> {
     let mut found = BTreeMap::new();
     for service in world.services().filter(|service| has_homes(service)) {
         let here = service.homes.iter().filter(|h| h.node_id == node.id());
         for home in here {
-            found.extend(of_slot(service, home.slot, node));
+            found.extend(slot_volumes(service, home.slot, node));
         }
     }
     found
 }
 
 /// Returns the slot's own volumes, by name, as they are called on this node.
-pub fn of_slot(service: &Service, slot: u64, node: &Node) -> BTreeMap<String, VolumeUse> {
+pub fn slot_volumes(service: &Service, slot: u64, node: &Node) -> BTreeMap<String, VolumeUse> {
     let own = mounts(service.current_template()).filter(|mount| is_per_slot(mount));
-    own.filter_map(|mount| use_of(service, slot, node, mount))
+    own.filter_map(|mount| mount_usage(service, slot, node, mount))
         .collect()
 }
 
 /// Returns the volumes, by name, of the node's tasks that have not ended. The engine knows nothing of
 /// a task until its container is created, which may be after a long pull.
-fn of_tasks(world: &World, node: &Node) -> Vec<(String, VolumeUse)> {
+fn task_volumes(world: &World, node: &Node) -> Vec<(String, VolumeUse)> {
     let mut found = Vec::new();
     for task in world.tasks_on_node(node.id()) {
         let service = world.service(&task.service_id);
@@ -163,7 +164,7 @@ fn of_tasks(world: &World, node: &Node) -> Vec<(String, VolumeUse)> {
         };
         let mounts = mounts(service.template(task.template_version));
         let volumes = mounts.filter(|mount| mount.r#type() == MountType::Volume);
-        found.extend(volumes.filter_map(|mount| use_of(service, task.slot, node, mount)));
+        found.extend(volumes.filter_map(|mount| mount_usage(service, task.slot, node, mount)));
     }
     found
 }
@@ -175,7 +176,12 @@ fn mounts(template: Option<&Template>) -> impl Iterator<Item = &Mount> {
 }
 
 /// Returns the name of a mount's volume on a node, and its use by a slot without a container.
-fn use_of(service: &Service, slot: u64, node: &Node, mount: &Mount) -> Option<(String, VolumeUse)> {
+fn mount_usage(
+    service: &Service,
+    slot: u64,
+    node: &Node,
+    mount: &Mount,
+) -> Option<(String, VolumeUse)> {
     let used = VolumeUse {
         target: mount.target.clone(),
         service_id: service.id().to_owned(),
@@ -183,16 +189,19 @@ fn use_of(service: &Service, slot: u64, node: &Node, mount: &Mount) -> Option<(S
         slot,
         ..VolumeUse::default()
     };
-    Some((name_on(service, slot, node, &mount.source)?, used))
+    Some((volume_name_on(service, slot, node, &mount.source)?, used))
 }
 
 /// Adds the services and slots, the records and the scheduled backups to the volumes that a node reports.
 pub fn annotate(world: &World, node: &Node, volumes: &mut [Volume]) {
     let mut expected: BTreeMap<String, Vec<VolumeUse>> = BTreeMap::new();
-    for (name, used) in own(world, node).into_iter().chain(of_tasks(world, node)) {
+    for (name, used) in slot_volumes_on(world, node)
+        .into_iter()
+        .chain(task_volumes(world, node))
+    {
         expected.entry(name).or_default().push(used);
     }
-    let here = volume_backups::on(world, Some(node.id()));
+    let here = volume_backups::scheduled_on_node(world, Some(node.id()));
     let backups: BTreeMap<String, &BackupStatus> = here.map(|of| (of.volume, of.status)).collect();
     for volume in volumes {
         add_record(world, volume);

@@ -97,7 +97,7 @@ fn grant(swarm: &mut Swarm, edit: impl FnOnce(&mut StackGrant)) -> Vec<String> {
 #[track_caller]
 fn allowed(swarm: &mut Swarm, verb: Verb) {
     let deployer = rights(ContextRole::Deployer, &["shop"], &[]);
-    assert_eq!(deployer.write(&swarm.world, &verb), Ok(()));
+    assert_eq!(deployer.check_write(&swarm.world, &verb), Ok(()));
     swarm.ok(verb);
 }
 
@@ -105,7 +105,7 @@ fn allowed(swarm: &mut Swarm, verb: Verb) {
 #[track_caller]
 fn refused(swarm: &Swarm, verb: &Verb, words: &str) {
     let deployer = rights(ContextRole::Deployer, &["shop"], &[]);
-    let error = deployer.write(&swarm.world, verb).unwrap_err();
+    let error = deployer.check_write(&swarm.world, verb).unwrap_err();
     assert_eq!(error.code(), skep_proto::Code::Permission);
     assert!(
         format!("{}; {}", error.message, error.hint).contains(words),
@@ -183,7 +183,7 @@ fn labels_and_names_do_not_lead_into_another_stack() {
         "is named after the stack pay",
     );
     let by_prefix = rights(ContextRole::Deployer, &[], &["tmp-"]);
-    let may = |spec| by_prefix.write(&swarm.world, &create(spec)).is_ok();
+    let may = |spec| by_prefix.check_write(&swarm.world, &create(spec)).is_ok();
     assert!(may(service("tmp-1_web", "tmp-1", |_| ())));
     assert!(!may(service("tmp-reader", "pay", |_| ())));
     for (secret, is_allowed) in [("tmp-key", true), ("db", false)] {
@@ -203,7 +203,7 @@ fn labels_and_names_do_not_lead_into_another_stack() {
     ] {
         assert!(
             viewer
-                .write(&swarm.world, &verb)
+                .check_write(&swarm.world, &verb)
                 .unwrap_err()
                 .hint
                 .contains(role)

@@ -17,7 +17,7 @@ pub(super) struct KubeObject<'a> {
 
 impl<'a> KubeObject<'a> {
     /// Returns the object that a config holds; `None` for all other configs.
-    pub fn of(labels: &'a BTreeMap<String, String>) -> Option<Self> {
+    pub fn from_labels(labels: &'a BTreeMap<String, String>) -> Option<Self> {
         let label = |key: &str| labels.get(key).map_or("", String::as_str);
         labels.contains_key(KUBE_LABEL).then(|| Self {
             kind: label(KUBE_LABEL),
@@ -63,8 +63,8 @@ impl<'a> KubeObject<'a> {
 
 /// Returns the name of a secret or config for messages: that of the object that it holds, if it is one
 /// of Kubernetes' API.
-pub(super) fn name_of(file: &FileSpec) -> String {
-    let object = KubeObject::of(&file.labels);
+pub(super) fn display_name(file: &FileSpec) -> String {
+    let object = KubeObject::from_labels(&file.labels);
     object.map_or_else(|| file.name.clone(), |object| object.title(&file.name))
 }
 
@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
     use crate::rights::tests::rights;
-    use crate::rights::{Deed, Reading};
+    use crate::rights::{AuditedRead, WriteAction};
     use crate::testing::{Swarm, container, create};
 
     fn file(kind: &str, space: &str, name: &str) -> FileSpec {
@@ -117,7 +117,7 @@ mod tests {
             let (stacks, prefixes): (Vec<_>, Vec<_>) =
                 (all(stack).collect(), all(prefix).collect());
             let deployer = rights(ContextRole::Deployer, &stacks, &prefixes);
-            deployer.write(&swarm.world, &write(spec)).is_ok()
+            deployer.check_write(&swarm.world, &write(spec)).is_ok()
         };
         for (spec, [stack, prefix, other_prefix]) in [
             (file("Service", "shop", "web"), [true, true, false]),
@@ -143,7 +143,11 @@ mod tests {
         let mut service = container(|_| ());
         service.labels = file("Service", "shop", "web").labels;
         let deployer = rights(ContextRole::Deployer, &["shop"], &[]);
-        assert!(deployer.write(&swarm.world, &create(service)).is_err());
+        assert!(
+            deployer
+                .check_write(&swarm.world, &create(service))
+                .is_err()
+        );
     }
 
     #[test]
@@ -156,13 +160,13 @@ mod tests {
         ];
         let readers = |spec: FileSpec| {
             let object = config(spec);
-            roles.map(|role| rights(role, &["shop"], &[]).read(&object).is_ok())
+            roles.map(|role| rights(role, &["shop"], &[]).check_read(&object).is_ok())
         };
         let secret = |space| file("Secret", space, "key");
         assert_eq!(readers(secret("shop")), [false, true, true, true]);
         assert_eq!(readers(secret("bank")), [false, false, true, true]);
         assert_eq!(readers(file("ConfigMap", "bank", "page")), [true; 4]);
-        let refused = |role| rights(role, &["shop"], &[]).read(&config(secret("bank")));
+        let refused = |role| rights(role, &["shop"], &[]).check_read(&config(secret("bank")));
         assert_eq!(
             refused(ContextRole::Deployer).unwrap_err().message,
             "Secret bank/key is not in the scope of this context: stack shop"
@@ -197,7 +201,7 @@ mod tests {
             spec.name = "shop_web".to_owned();
             let label = (STACK_LABEL.to_owned(), "shop".to_owned());
             spec.labels.extend([label]);
-            deployer.write(&swarm.world, &create(spec))
+            deployer.check_write(&swarm.world, &create(spec))
         };
         for (name, allowed) in [
             ("kubernetes.a", false),
@@ -219,7 +223,7 @@ mod tests {
     #[test]
     fn the_audit_log_names_objects_as_their_users_do() {
         let swarm = Swarm::founded();
-        let deed = |spec| Deed::of(&swarm.world, &write(spec));
+        let deed = |spec| WriteAction::from_verb(&swarm.world, &write(spec));
         let made = deed(file("Secret", "shop", "key"));
         assert_eq!(
             (made.action, &*made.object),
@@ -232,7 +236,7 @@ mod tests {
         );
 
         let read = |object: Object| {
-            let told = Reading::of(&object)?;
+            let told = AuditedRead::from_object(&object)?;
             Some(format!("{} {} {}", told.action, told.object, told.detail))
         };
         let secret = config(file("Secret", "shop", "key"));

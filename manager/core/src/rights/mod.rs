@@ -10,14 +10,13 @@
 //! Invariant: pure. The control service asks these functions about every call, so that all APIs obey
 //! the same rule.
 
-mod deed;
+mod audited_read;
 #[cfg(test)]
 mod grant_tests;
 mod kube;
 mod outcome;
 #[cfg(test)]
 mod property_tests;
-mod reading;
 mod rules;
 mod scope;
 mod table;
@@ -26,9 +25,10 @@ mod table_tests;
 #[cfg(test)]
 mod tests;
 mod variables;
+mod write_action;
 
 use skep_proto::names::{KUBE_OBJECT_LABEL, Words};
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -38,9 +38,10 @@ use skep_proto::{Error, Result};
 
 use kube::KubeObject;
 
-pub use deed::{Deed, way_in};
-pub use reading::Reading;
+pub use audited_read::AuditedRead;
+pub use write_action::{WriteAction, container_access};
 
+pub use crate::compat::rights::*;
 use crate::state::{Seed, World};
 use crate::verbs;
 
@@ -50,12 +51,12 @@ pub(crate) fn check_outcome(world: &World, asker: &Asker, changes: &[Change]) ->
     let Some(cluster) = world.cluster() else {
         return Ok(());
     };
-    let holder = Holder {
+    let holder = ContextIdentity {
         name: &asker.name,
         role: asker.role(),
         not_after_ns: asker.not_after_ns,
     };
-    let rights = Rights::of(cluster, holder)?;
+    let rights = Rights::for_context(cluster, holder)?;
     if rights.role >= ContextRole::Operator {
         return Ok(());
     }
@@ -74,7 +75,7 @@ pub struct Rights {
 
 /// Identity in the certificate of a context.
 #[derive(Debug, Clone, Copy)]
-pub struct Holder<'a> {
+pub struct ContextIdentity<'a> {
     /// Name of the context.
     pub name: &'a str,
     /// Role in the certificate.
@@ -95,7 +96,7 @@ impl Rights {
 
     /// Returns the rights of a context, unless it is revoked. Contexts from before roles are not
     /// recorded and belong to administrators.
-    pub fn of(cluster: &Cluster, holder: Holder<'_>) -> Result<Self> {
+    pub fn for_context(cluster: &Cluster, holder: ContextIdentity<'_>) -> Result<Self> {
         let name = holder.name;
         let recorded = cluster
             .contexts
@@ -146,11 +147,11 @@ impl Rights {
     }
 
     /// Refuses a write that the role or its scope does not allow.
-    pub fn write(&self, world: &World, verb: &Verb) -> Result<()> {
+    pub fn check_write(&self, world: &World, verb: &Verb) -> Result<()> {
         if self.is_full() {
             return Ok(());
         }
-        self.role_allows(world, verb)?;
+        self.check_role(world, verb)?;
         if self.role >= ContextRole::Operator {
             return Ok(());
         }
@@ -169,12 +170,10 @@ impl Rights {
     }
 
     /// Refuses a write that the role does not allow, and names the least role that would.
-    pub fn role_allows(&self, world: &World, verb: &Verb) -> Result<()> {
-        let deed = Deed::of(world, verb);
+    pub fn check_role(&self, world: &World, verb: &Verb) -> Result<()> {
+        let deed = WriteAction::from_verb(world, verb);
         if deed.least == ContextRole::Unspecified && !self.is_full() {
-            return Err(Error::permission(
-                "only managers may send this request",
-            ));
+            return Err(Error::permission("only managers may send this request"));
         }
         let is_short = self.role < deed.least && deed.least == ContextRole::Deployer;
         if is_short && outcome::needs_operator(world, verb) {
@@ -205,48 +204,48 @@ impl Rights {
 
     fn may_read_secrets(&self, service: &Service) -> bool {
         self.role >= ContextRole::Operator
-            || (self.role == ContextRole::Deployer && self.holds_service(service).is_ok())
+            || (self.role == ContextRole::Deployer && self.check_service_scope(service).is_ok())
     }
 
     /// Refuses a connection to a container that the role does not allow.
-    pub fn reach(&self, what: Option<&What>) -> Result<()> {
-        let (least, action, _) = way_in(what);
+    pub fn check_container_access(&self, what: Option<&What>) -> Result<()> {
+        let (least, action, _) = container_access(what);
         self.require(least, action)
     }
 
     /// Refuses to show the content of a Secret of Kubernetes, which is stored as a config. Deployers
     /// may read those of their scope: their tasks could show them anyway.
-    pub fn read(&self, object: &Object) -> Result<()> {
+    pub fn check_read(&self, object: &Object) -> Result<()> {
         let Some(object::Object::Config(config)) = &object.object else {
             return Ok(());
         };
         let file = config.file();
-        let is_secret = KubeObject::of(&file.labels).is_some_and(KubeObject::is_secret);
+        let is_secret = KubeObject::from_labels(&file.labels).is_some_and(KubeObject::is_secret);
         if !is_secret || self.role >= ContextRole::Operator {
             return Ok(());
         }
         self.require(ContextRole::Deployer, "reading secrets")?;
-        self.holds_config(config)
+        self.check_config_scope(config)
     }
 
     /// Removes what the role may not see: join tokens, who else has a context, the command of
     /// scheduled backups, and secrets in the variables of services.
-    pub fn hide(&self, object: &mut Object) {
+    pub fn redact_object(&self, object: &mut Object) {
         match &mut object.object {
-            Some(object::Object::Cluster(cluster)) => self.hide_in_cluster(cluster),
-            Some(object::Object::Service(service)) => self.hide_in_service(service),
+            Some(object::Object::Cluster(cluster)) => self.redact_cluster(cluster),
+            Some(object::Object::Service(service)) => self.redact_service(service),
             _ => {}
         }
     }
 
     /// Replaces variables that come from Secrets of Kubernetes, for the roles that may not read these.
-    pub fn hide_in_service(&self, service: &mut Service) {
+    pub fn redact_service(&self, service: &mut Service) {
         if !self.may_read_secrets(service) {
-            variables::hide(service);
+            variables::redact_secret_env(service);
         }
     }
 
-    fn hide_in_cluster(&self, cluster: &mut Cluster) {
+    fn redact_cluster(&self, cluster: &mut Cluster) {
         if self.is_full() {
             return;
         }

@@ -1,7 +1,7 @@
 //! Judges a deployer's write by the state that results from it, whichever verb and API it came by.
 
 use skep_proto::grants::{Owned, Quota, grant_name};
-use skep_proto::objects::Filed;
+use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Change, Concurrency, ContextRole, FileSpec, Kind, Network, Service, ServiceSpec, Transaction,
@@ -10,15 +10,15 @@ use skep_proto::{Error, Result};
 
 use super::Rights;
 use super::kube::KubeObject;
-use super::rules::{self, Candidate};
-use super::table::{FIELDS, NEEDS_OPERATOR, Table};
+use super::rules::{self, ProposedSpec};
+use super::table::{FIELDS, FieldTable, NEEDS_OPERATOR};
 use crate::state::file::used_by;
 use crate::state::{Changed, World};
 
 /// The states before and after a write, and who makes it.
-struct Outcome<'a> {
+struct WriteOutcome<'a> {
     rights: &'a Rights,
-    table: &'a Table<'a>,
+    table: &'a FieldTable<'a>,
     before: &'a World,
     after: &'a World,
 }
@@ -26,7 +26,7 @@ struct Outcome<'a> {
 /// Refuses changes that leave the scope, the table or the grant.
 pub(super) fn check(
     rights: &Rights,
-    table: &Table<'_>,
+    table: &FieldTable<'_>,
     world: &World,
     changes: &[Change],
 ) -> Result<()> {
@@ -35,7 +35,7 @@ pub(super) fn check(
         changes: changes.to_vec(),
         ..Transaction::default()
     });
-    let outcome = Outcome {
+    let outcome = WriteOutcome {
         rights,
         table,
         before: world,
@@ -44,7 +44,7 @@ pub(super) fn check(
     applied
         .changed
         .iter()
-        .try_for_each(|changed| outcome.judge(changed))
+        .try_for_each(|changed| outcome.check_change(changed))
 }
 
 /// Whether a request has a spec that no deployer may write, whatever its scope and grant.
@@ -60,7 +60,7 @@ pub(super) fn needs_operator(world: &World, verb: &Verb) -> bool {
         stacks: Vec::new(),
         prefixes: vec![String::new()],
     };
-    let outcome = Outcome {
+    let outcome = WriteOutcome {
         rights: &rights,
         table: &FIELDS,
         before: world,
@@ -72,18 +72,19 @@ pub(super) fn needs_operator(world: &World, verb: &Verb) -> bool {
     };
     let old = world.service_named(service.name()).map(AsRef::as_ref);
     outcome
-        .spec(old, &service)
+        .check_spec(old, &service)
         .is_err_and(|error| error.hint.contains(NEEDS_OPERATOR))
 }
 
-impl Outcome<'_> {
-    fn judge(&self, changed: &Changed) -> Result<()> {
+impl WriteOutcome<'_> {
+    fn check_change(&self, changed: &Changed) -> Result<()> {
         let (rights, world) = (self.rights, self.before);
         match changed {
             Changed::Service(old, new) => {
-                old.iter().try_for_each(|old| rights.holds_service(old))?;
+                old.iter()
+                    .try_for_each(|old| rights.check_service_scope(old))?;
                 let Some(new) = new else { return Ok(()) };
-                self.service(old.as_deref(), new).map_err(|error| {
+                self.check_service(old.as_deref(), new).map_err(|error| {
                     if error.object.is_empty() {
                         return error.on(format!("service {}", new.name()));
                     }
@@ -93,18 +94,22 @@ impl Outcome<'_> {
             Changed::Task(old, new) => old.iter().chain(new).try_for_each(|task| {
                 let service = world.service(&task.service_id);
                 let service = service.or(self.after.service(&task.service_id));
-                service.map_or(Ok(()), |service| rights.holds_service(service))
+                service.map_or(Ok(()), |service| rights.check_service_scope(service))
             }),
-            Changed::Secret(old, new) => self.file(Kind::Secret, old.as_deref(), new.as_deref()),
-            Changed::Config(old, new) => self.file(Kind::Config, old.as_deref(), new.as_deref()),
+            Changed::Secret(old, new) => {
+                self.check_file(Kind::Secret, old.as_deref(), new.as_deref())
+            }
+            Changed::Config(old, new) => {
+                self.check_file(Kind::Config, old.as_deref(), new.as_deref())
+            }
             Changed::Network(Some(old), _) => {
-                rights.holds("network", old.name(), old.owner_stack())
+                rights.check_scope("network", old.name(), old.owner_stack())
             }
             Changed::Network(None, new) => new.iter().try_for_each(|new| {
                 let about = format!("network {}", new.name());
-                self.network(new).map_err(|error| error.on(about))
+                self.check_network(new).map_err(|error| error.on(about))
             }),
-            Changed::Volume(..) => rights.holds_volume(world, changed.key().1),
+            Changed::Volume(..) => rights.check_volume_scope(world, changed.key().1),
             Changed::Cluster(..) | Changed::Node(..) => Err(Error::permission(
                 "a deployer cannot change nodes or the swarm",
             )
@@ -112,24 +117,25 @@ impl Outcome<'_> {
         }
     }
 
-    fn service(&self, old: Option<&Service>, new: &Service) -> Result<()> {
+    fn check_service(&self, old: Option<&Service>, new: &Service) -> Result<()> {
         match old {
-            None => self
-                .rights
-                .may_claim(self.before, "service", new.name(), new.owner_stack())?,
-            Some(old) => same_owner(old, new)?,
+            None => {
+                self.rights
+                    .check_new_name(self.before, "service", new.name(), new.owner_stack())?
+            }
+            Some(old) => check_same_owner(old, new)?,
         }
         // A deployer may scale, stop and restart a service whatever an operator has given it.
-        if old.map(substance) != Some(substance(new)) {
-            self.spec(old, new)?;
+        if old.map(spec_without_scaling) != Some(spec_without_scaling(new)) {
+            self.check_spec(old, new)?;
         }
-        self.quotas(old, new)
+        self.check_quotas(old, new)
     }
 
     /// Applies the table to a service's spec.
-    fn spec(&self, old: Option<&Service>, new: &Service) -> Result<()> {
+    fn check_spec(&self, old: Option<&Service>, new: &Service) -> Result<()> {
         let Some(spec) = &new.spec else { return Ok(()) };
-        let candidate = Candidate {
+        let candidate = ProposedSpec {
             rights: self.rights,
             world: self.before,
             after: self.after,
@@ -138,12 +144,14 @@ impl Outcome<'_> {
             old: old.and_then(|old| old.spec.as_ref()),
             spec,
         };
-        let rules = self.table.rules("ServiceSpec", spec)?;
-        rules.into_iter().try_for_each(|rule| candidate.apply(rule))
+        let rules = self.table.rules_for("ServiceSpec", spec)?;
+        rules
+            .into_iter()
+            .try_for_each(|rule| candidate.apply_rule(rule))
     }
 
     /// Refuses to take a total beyond its limit, or further beyond it.
-    fn quotas(&self, old: Option<&Service>, new: &Service) -> Result<()> {
+    fn check_quotas(&self, old: Option<&Service>, new: &Service) -> Result<()> {
         let (owner, nodes) = (new.owner_stack(), self.after.node_count());
         let (stack, grant) = (grant_name(owner), self.before.grant(owner));
         for quota in Quota::ALL {
@@ -152,7 +160,7 @@ impl Outcome<'_> {
             };
             let name = quota.name();
             let rule = format!("the quota {name}={} of stack {stack}", quota.format(limit));
-            let gaps = |service: &Service| unbounded(quota, service);
+            let gaps = |service: &Service| unmet_quota_requirement(quota, service);
             if let Some(gap) = gaps(new) {
                 let tasks = |service: &Service| Quota::Replicas.used_by(service, nodes);
                 if old.is_none_or(|old| gaps(old).is_none() || tasks(new) > tasks(old)) {
@@ -176,7 +184,12 @@ impl Outcome<'_> {
         Ok(())
     }
 
-    fn file<T: Owned + Filed>(&self, kind: Kind, old: Option<&T>, new: Option<&T>) -> Result<()> {
+    fn check_file<T: Owned + SecretOrConfig>(
+        &self,
+        kind: Kind,
+        old: Option<&T>,
+        new: Option<&T>,
+    ) -> Result<()> {
         let (rights, world) = (self.rights, self.before);
         if old.into_iter().chain(new).any(|file| is_quota(file.file())) {
             return Err(
@@ -186,15 +199,15 @@ impl Outcome<'_> {
         }
         let Some(old) = old else {
             return new.map_or(Ok(()), |new| {
-                self.table.rules("FileSpec", new.file())?;
+                self.table.rules_for("FileSpec", new.file())?;
                 // A new revision is judged with the one that it supersedes.
                 let earlier = match kind {
                     Kind::Secret => world.secret_named(new.name()).map(|s| s.file()),
                     _ => world.config_named(new.name()).map(|c| c.file()),
                 };
                 match earlier {
-                    Some(earlier) => same_object(earlier, new.file()),
-                    None => rights.may_claim_file(world, kind, new.file()),
+                    Some(earlier) => check_same_object(earlier, new.file()),
+                    None => rights.check_new_file(world, kind, new.file()),
                 }
             });
         };
@@ -203,11 +216,11 @@ impl Outcome<'_> {
             if !old.superseded_by().is_empty() {
                 return Ok(());
             }
-            return rights.holds_file(world, kind, old.id());
+            return rights.check_file_scope(world, kind, old.id());
         };
-        rights.holds_file(world, kind, old.id())?;
-        same_owner(old, new)?;
-        same_object(old.file(), new.file())?;
+        rights.check_file_scope(world, kind, old.id())?;
+        check_same_owner(old, new)?;
+        check_same_object(old.file(), new.file())?;
         if old.superseded_by() == new.superseded_by() {
             return Ok(());
         }
@@ -219,25 +232,25 @@ impl Outcome<'_> {
                 .flat_map(used_by)
                 .any(|id| id == old.id())
             {
-                rights.holds_service(service)?;
+                rights.check_service_scope(service)?;
                 let about = format!("service {}", service.name());
-                self.spec(Some(service), service)
+                self.check_spec(Some(service), service)
                     .map_err(|error| error.on(about))?;
             }
         }
         Ok(())
     }
 
-    fn network(&self, new: &Network) -> Result<()> {
+    fn check_network(&self, new: &Network) -> Result<()> {
         let Some(spec) = &new.spec else { return Ok(()) };
         self.rights
-            .may_claim(self.before, "network", new.name(), new.owner_stack())?;
-        let mut found = self.table.rules("NetworkSpec", spec)?.into_iter();
+            .check_new_name(self.before, "network", new.name(), new.owner_stack())?;
+        let mut found = self.table.rules_for("NetworkSpec", spec)?.into_iter();
         found.try_for_each(|rule| rules::apply_to_network(rule, self.before, spec))
     }
 }
 
-fn same_owner<T: Owned>(old: &T, new: &T) -> Result<()> {
+fn check_same_owner<T: Owned>(old: &T, new: &T) -> Result<()> {
     if old.owner_stack() == new.owner_stack() && old.claimed_owner() == new.claimed_owner() {
         return Ok(());
     }
@@ -250,8 +263,11 @@ fn same_owner<T: Owned>(old: &T, new: &T) -> Result<()> {
 }
 
 /// Refuses to turn a config into an object of Kubernetes' API, or into another one.
-fn same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
-    match (KubeObject::of(&old.labels), KubeObject::of(&new.labels)) {
+fn check_same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
+    match (
+        KubeObject::from_labels(&old.labels),
+        KubeObject::from_labels(&new.labels),
+    ) {
         (None, None) => Ok(()),
         (Some(old), Some(new)) if old.is_same_as(new) => Ok(()),
         _ => Err(Error::permission(format!(
@@ -263,11 +279,11 @@ fn same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
 }
 
 pub(super) fn is_quota(file: &FileSpec) -> bool {
-    KubeObject::of(&file.labels).is_some_and(KubeObject::is_quota)
+    KubeObject::from_labels(&file.labels).is_some_and(KubeObject::is_quota)
 }
 
 /// Returns a service's spec without what scaling, stopping and restarting change.
-fn substance(service: &Service) -> ServiceSpec {
+fn spec_without_scaling(service: &Service) -> ServiceSpec {
     let mut spec = service.spec.clone().unwrap_or_default();
     (spec.mode, spec.stopped) = (None, false);
     spec.task.iter_mut().for_each(|task| task.force_update = 0);
@@ -275,7 +291,7 @@ fn substance(service: &Service) -> ServiceSpec {
 }
 
 /// Says what a service has to do for a quota to bound it; `None` if it does.
-fn unbounded(quota: Quota, service: &Service) -> Option<String> {
+fn unmet_quota_requirement(quota: Quota, service: &Service) -> Option<String> {
     let spec = service.spec.as_ref()?;
     if spec
         .schedule

@@ -10,7 +10,7 @@ use skep_proto::names::{
 };
 use skep_proto::v1::*;
 
-use super::table::{Class, FIELDS, Table};
+use super::table::{FIELDS, FieldAccess, FieldTable};
 use super::tests::{each_of, of_stack, rights};
 use super::*;
 use crate::dry_run::POOL;
@@ -350,8 +350,8 @@ fn leak(world: &World, rights: &Rights, own: &str) -> Option<String> {
             version: 0,
         };
         let mut object = read::get(world, &View::default(), &request).ok()?;
-        rights.read(&object).ok()?;
-        rights.hide(&mut object);
+        rights.check_read(&object).ok()?;
+        rights.redact_object(&mut object);
         let answer = String::from_utf8_lossy(&object.encode_to_vec()).into_owned();
         let mut others = STACKS.into_iter().filter(|stack| *stack != own);
         others
@@ -361,11 +361,12 @@ fn leak(world: &World, rights: &Rights, own: &str) -> Option<String> {
 }
 
 /// Runs one history with this table. Returns the number of deployers' writes that changed something.
-fn run(seed: u64, table: &Table<'_>) -> std::result::Result<usize, String> {
+fn run(seed: u64, table: &FieldTable<'_>) -> std::result::Result<usize, String> {
     let (mut swarm, mut dice) = (swarm(), Dice(ChaCha8Rng::seed_from_u64(seed)));
     let mut all: Vec<(String, WriteRequest)> = each_of("skep.v1.WriteRequest", "verb");
     all.retain(|(_, request)| {
-        Deed::of(&swarm.world, request.verb.as_ref().unwrap()).least != ContextRole::Unspecified
+        WriteAction::from_verb(&swarm.world, request.verb.as_ref().unwrap()).least
+            != ContextRole::Unspecified
     });
     let mut accepted = 0;
     for step in 0..STEPS {
@@ -382,7 +383,7 @@ fn run(seed: u64, table: &Table<'_>) -> std::result::Result<usize, String> {
         };
         let verb = request.verb.as_ref().unwrap();
         let executed = caller
-            .role_allows(&world, verb)
+            .check_role(&world, verb)
             .and_then(|()| verbs::execute(&world, &request, swarm.now, Seed(step as u64 + 100)));
         let Ok(verbs::Execution { changes, .. }) = executed else {
             continue;
@@ -430,10 +431,10 @@ fn a_loosened_row_breaks_the_property() {
         // Without rows of their own, the fields of a loosened message would still be refused.
         let inner = ["source", "target", "permissions"].map(|field| ("Device", field));
         let inner = inner.into_iter().chain([("SeLinuxContext", "disable")]);
-        table.0.extend(inner.map(|key| (key, Class::Anybody)));
+        table.0.extend(inner.map(|key| (key, FieldAccess::Anybody)));
         assert_ne!(
-            table.0.insert((message, field), Class::Anybody),
-            Some(Class::Anybody)
+            table.0.insert((message, field), FieldAccess::Anybody),
+            Some(FieldAccess::Anybody)
         );
         let failure = (0..10 * SEEDS).find_map(|seed| run(seed, &table).err());
         let failure =

@@ -10,7 +10,7 @@ use skep_proto::grants::Owned;
 use skep_proto::names::{
     FORM_LABEL, INPUT_ONCE_LABEL, KUBE_OBJECT_LABEL, STACK_LABEL, STANDBY_LABEL, Words,
 };
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     LogDriver, MountType, Network, NetworkAttachment, NetworkSpec, PortConfig, PortProtocol,
     ServiceSpec, StackGrant,
@@ -18,12 +18,12 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::kube::KubeObject;
-use super::table::{NEEDS_OPERATOR, host_access};
+use super::table::{NEEDS_OPERATOR, host_access_error};
 use super::{Rights, variables};
 use crate::resolve::node_name;
 use crate::state::World;
-use crate::state::network::{DATA_PATH_PORT_DEFAULT, is_of_the_engine};
-use crate::state::node::listens;
+use crate::state::network::{DATA_PATH_PORT_DEFAULT, is_predefined};
+use crate::state::node::is_listening_on;
 
 /// Capabilities that Docker Engine gives every container, so that adding them adds nothing.
 const DEFAULT_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD \
@@ -56,7 +56,7 @@ const PRIVATE: [&str; 5] = [
 ];
 
 /// A service's spec as a deployer's write would leave it.
-pub(super) struct Candidate<'a> {
+pub(super) struct ProposedSpec<'a> {
     pub rights: &'a Rights,
     pub world: &'a World,
     /// State after the write, which may have new revisions of secrets and configs.
@@ -68,7 +68,7 @@ pub(super) struct Candidate<'a> {
     pub spec: &'a ServiceSpec,
 }
 
-fn ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
+fn published_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
     spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports)
 }
 
@@ -85,11 +85,11 @@ fn log_driver(spec: &ServiceSpec) -> Option<&LogDriver> {
     spec.task.as_ref()?.log_driver.as_ref()
 }
 
-fn prometheus(spec: &ServiceSpec) -> Option<&str> {
+fn prometheus_url(spec: &ServiceSpec) -> Option<&str> {
     Some(&spec.scaling.as_ref()?.prometheus.as_ref()?.url)
 }
 
-fn labels(spec: &ServiceSpec) -> impl Iterator<Item = &BTreeMap<String, String>> {
+fn label_maps(spec: &ServiceSpec) -> impl Iterator<Item = &BTreeMap<String, String>> {
     spec.containers().map(|c| &c.labels).chain([&spec.labels])
 }
 
@@ -97,62 +97,62 @@ fn lowest_oom_score(spec: &ServiceSpec) -> i64 {
     spec.containers().map(|c| c.oom_score_adj).fold(0, i64::min)
 }
 
-fn unknown(rule: &str) -> Error {
+fn unknown_rule_error(rule: &str) -> Error {
     Error::internal(format!("unknown rule {rule} in the field table"))
 }
 
-impl Candidate<'_> {
+impl ProposedSpec<'_> {
     /// Applies the rule of this name.
-    pub fn apply(&self, rule: &str) -> Result<()> {
+    pub fn apply_rule(&self, rule: &str) -> Result<()> {
         match rule {
-            "capabilities" => self.capabilities(),
-            "labels" => self.labels(),
-            "logging" => self.logging(),
-            "mounts" => self.mounts(),
-            "networks" => attachments(self.spec).try_for_each(|on| self.network(on)),
-            "oom" => self.oom_score(),
-            "ports" => self.ports(),
-            "priority" => self.priority(),
-            "prometheus" => self.prometheus(),
-            "secrets" => self.secrets(),
-            _ => Err(unknown(rule)),
+            "capabilities" => self.check_capabilities(),
+            "labels" => self.check_labels(),
+            "logging" => self.check_logging(),
+            "mounts" => self.check_mounts(),
+            "networks" => attachments(self.spec).try_for_each(|on| self.check_network(on)),
+            "oom" => self.check_oom_score(),
+            "ports" => self.check_ports(),
+            "priority" => self.check_priority(),
+            "prometheus" => self.check_prometheus(),
+            "secrets" => self.check_secrets(),
+            _ => Err(unknown_rule_error(rule)),
         }
     }
 
     /// Refuses what the grant lacks. `flag` adds it.
-    fn not_granted(&self, what: &str, flag: &str) -> Error {
+    fn not_granted_error(&self, what: &str, flag: &str) -> Error {
         let stack = &self.grant.stack;
         Error::permission(format!("the grant of stack {stack} does not allow {what}")).hint(
             format!("an administrator can allow it: skep stack grant {stack} {flag}"),
         )
     }
 
-    fn capabilities(&self) -> Result<()> {
+    fn check_capabilities(&self) -> Result<()> {
         for added in self.spec.containers().flat_map(|c| &c.cap_add) {
             let name = added.to_ascii_uppercase();
             let name = name.strip_prefix("CAP_").unwrap_or(&name);
             if !DEFAULT_CAPABILITIES.split(' ').any(|known| known == name) {
-                return Err(host_access(&format!("has the capability {added}")));
+                return Err(host_access_error(&format!("has the capability {added}")));
             }
         }
         Ok(())
     }
 
-    fn oom_score(&self) -> Result<()> {
+    fn check_oom_score(&self) -> Result<()> {
         if lowest_oom_score(self.spec) < self.old.map_or(0, lowest_oom_score) {
-            return Err(host_access("lowers its OOM score"));
+            return Err(host_access_error("lowers its OOM score"));
         }
         Ok(())
     }
 
-    fn labels(&self) -> Result<()> {
-        for (key, value) in labels(self.spec).flatten() {
+    fn check_labels(&self) -> Result<()> {
+        for (key, value) in label_maps(self.spec).flatten() {
             let is_allowed = match key.as_str() {
-                STACK_LABEL => value == self.owner || self.rights.covers(value),
+                STACK_LABEL => value == self.owner || self.rights.covers_stack(value),
                 key if key.starts_with("io.skep.scale.") => true,
                 key => !key.starts_with("io.skep.") || OWN_LABELS.contains(&key),
             };
-            let mut old = self.old.into_iter().flat_map(labels);
+            let mut old = self.old.into_iter().flat_map(label_maps);
             if !is_allowed && !old.any(|labels| labels.get(key) == Some(value)) {
                 let message = format!("a deployer cannot set the label {key} to this value");
                 return Err(Error::permission(message).hint(NEEDS_OPERATOR));
@@ -162,16 +162,16 @@ impl Candidate<'_> {
         let space = self.spec.labels.get(STACK_LABEL).map_or("", String::as_str);
         for name in variables::referenced_secrets(self.spec) {
             match space {
-                "" | "default" => self.rights.holds("Secret", &name, "")?,
+                "" | "default" => self.rights.check_scope("Secret", &name, "")?,
                 space => self
                     .rights
-                    .holds("Secret", &format!("{space}_{name}"), space)?,
+                    .check_scope("Secret", &format!("{space}_{name}"), space)?,
             }
         }
         Ok(())
     }
 
-    fn logging(&self) -> Result<()> {
+    fn check_logging(&self) -> Result<()> {
         let settings = self.world.cluster().and_then(|c| c.spec.as_ref());
         let default = settings.and_then(|settings| settings.log_driver.as_ref());
         let known = [default, self.old.and_then(log_driver)];
@@ -184,31 +184,36 @@ impl Candidate<'_> {
             .filter(|k| k.name == driver.name)
             .collect();
         if same.is_empty() && !LOG_DRIVERS.contains(&driver.name.as_str()) {
-            return Err(host_access(&format!("uses the log driver {}", driver.name)));
+            return Err(host_access_error(&format!(
+                "uses the log driver {}",
+                driver.name
+            )));
         }
         for (key, value) in &driver.options {
             let is_known = same
                 .iter()
                 .any(|known| known.options.get(key) == Some(value));
             if !is_known && !LOG_OPTIONS.split(' ').any(|harmless| harmless == key) {
-                return Err(host_access(&format!("sets the log option {key}")));
+                return Err(host_access_error(&format!("sets the log option {key}")));
             }
         }
         Ok(())
     }
 
-    fn mounts(&self) -> Result<()> {
+    fn check_mounts(&self) -> Result<()> {
         for mount in self.spec.containers().flat_map(|c| &c.mounts) {
             let (source, driver) = (&mount.source, mount.volume_driver.as_str());
             match mount.r#type() {
                 MountType::Bind => {
-                    return Err(host_access(&format!("mounts the host path {source}")));
+                    return Err(host_access_error(&format!("mounts the host path {source}")));
                 }
                 MountType::Volume if !["", "local"].contains(&driver) => {
-                    return Err(host_access(&format!("uses the volume driver {driver}")));
+                    return Err(host_access_error(&format!(
+                        "uses the volume driver {driver}"
+                    )));
                 }
                 MountType::Volume if !source.is_empty() => {
-                    self.rights.holds_volume(self.world, source)?;
+                    self.rights.check_volume_scope(self.world, source)?;
                 }
                 MountType::Volume | MountType::Tmpfs => {}
             }
@@ -217,7 +222,7 @@ impl Candidate<'_> {
     }
 
     /// Refuses secrets outside the scope, since a task could show their content.
-    fn secrets(&self) -> Result<()> {
+    fn check_secrets(&self) -> Result<()> {
         let (rights, world) = (self.rights, self.after);
         let mounted = self.spec.containers().flat_map(|c| &c.secrets);
         let measures = self.spec.scaling.iter().flat_map(|s| &s.prometheus);
@@ -225,42 +230,42 @@ impl Candidate<'_> {
         for secret in secrets.chain(measures.filter_map(|m| world.secret_named(&m.secret))) {
             // A transfer changes the newest revision, and holds for the older ones too.
             let secret = world.secret_named(secret.name()).unwrap_or(secret);
-            rights.holds("secret", secret.name(), secret.owner_stack())?;
+            rights.check_scope("secret", secret.name(), secret.owner_stack())?;
         }
         let configs = self.spec.containers().flat_map(|c| &c.configs);
         for config in configs.filter_map(|reference| world.config(&reference.id)) {
-            if KubeObject::of(&config.file().labels).is_some_and(KubeObject::is_secret) {
-                rights.holds_config(config)?;
+            if KubeObject::from_labels(&config.file().labels).is_some_and(KubeObject::is_secret) {
+                rights.check_config_scope(config)?;
             }
         }
         Ok(())
     }
 
-    fn priority(&self) -> Result<()> {
+    fn check_priority(&self) -> Result<()> {
         let wanted = priority(self.spec);
         if wanted <= self.grant.priority || self.old.is_some_and(|old| wanted <= priority(old)) {
             return Ok(());
         }
         let what = format!("a priority above {}", self.grant.priority);
-        Err(self.not_granted(&what, &format!("--priority {wanted}")))
+        Err(self.not_granted_error(&what, &format!("--priority {wanted}")))
     }
 
-    fn prometheus(&self) -> Result<()> {
-        let Some(url) = prometheus(self.spec) else {
+    fn check_prometheus(&self) -> Result<()> {
+        let Some(url) = prometheus_url(self.spec) else {
             return Ok(());
         };
         let granted = self.grant.prometheus.iter().map(String::as_str);
-        let mut known = granted.chain(self.old.and_then(prometheus));
+        let mut known = granted.chain(self.old.and_then(prometheus_url));
         if known.any(|known| known.trim_end_matches('/') == url.trim_end_matches('/')) {
             return Ok(());
         }
-        Err(self.not_granted(
+        Err(self.not_granted_error(
             &format!("queries to {url}"),
             &format!("--prometheus-add {url}"),
         ))
     }
 
-    fn ports(&self) -> Result<()> {
+    fn check_ports(&self) -> Result<()> {
         let key = |port: &PortConfig| {
             (
                 port.protocol,
@@ -269,12 +274,18 @@ impl Candidate<'_> {
                 port.bind.clone(),
             )
         };
-        let old: BTreeSet<_> = self.old.into_iter().flat_map(ports).map(key).collect();
+        let old: BTreeSet<_> = self
+            .old
+            .into_iter()
+            .flat_map(published_ports)
+            .map(key)
+            .collect();
         // A number that is chosen automatically takes nothing from anybody.
-        let new = ports(self.spec).filter(|p| p.published_port != 0 && !old.contains(&key(p)));
+        let new =
+            published_ports(self.spec).filter(|p| p.published_port != 0 && !old.contains(&key(p)));
         for port in new {
             let (number, protocol) = (port.published_port, port.protocol());
-            if let Some(user) = port_user(self.world, protocol, number) {
+            if let Some(user) = host_port_conflict(self.world, protocol, number) {
                 let name = protocol.word();
                 return Err(Error::permission(format!(
                     "a deployer cannot publish port {number}/{name}: {user}"
@@ -289,22 +300,22 @@ impl Candidate<'_> {
                     .any(|r| (r.first..=r.last).contains(&number))
             }) {
                 let what = format!("publishing port {number}");
-                return Err(self.not_granted(&what, &format!("--port-add {number}")));
+                return Err(self.not_granted_error(&what, &format!("--port-add {number}")));
             }
         }
         Ok(())
     }
 
-    fn network(&self, attachment: &NetworkAttachment) -> Result<()> {
+    fn check_network(&self, attachment: &NetworkAttachment) -> Result<()> {
         if attachment.network == "host" {
-            return Err(host_access("uses the host's network"));
+            return Err(host_access_error("uses the host's network"));
         }
         let found = self.world.network(&attachment.network);
-        let Some(network) = found.filter(|_| !is_of_the_engine(&attachment.network)) else {
+        let Some(network) = found.filter(|_| !is_predefined(&attachment.network)) else {
             return Ok(());
         };
         let name = network.name();
-        if self.rights.includes(name, network.owner_stack()) {
+        if self.rights.is_in_scope(name, network.owner_stack()) {
             return Ok(());
         }
         let old = self
@@ -317,11 +328,10 @@ impl Candidate<'_> {
             && granted.is_some_and(|list| !list.names.iter().any(|n| n.eq_ignore_ascii_case(name)))
         {
             let what = format!("joining the network {name}");
-            return Err(self.not_granted(&what, &format!("--network-add {name}")));
+            return Err(self.not_granted_error(&what, &format!("--network-add {name}")));
         }
         let refused = |what: String| {
-            let message =
-                format!("network {name} has another owner, so a deployer cannot {what}");
+            let message = format!("network {name} has another owner, so a deployer cannot {what}");
             Err(Error::permission(message).hint(NEEDS_OPERATOR))
         };
         let fixed = |on: &NetworkAttachment| (on.virtual_addr.clone(), on.addrs.clone());
@@ -335,7 +345,7 @@ impl Candidate<'_> {
             if bare.contains('.') {
                 return refused(format!("use the alias {alias}, which contains a dot"));
             }
-            if let Some(user) = self.name_user(network, bare) {
+            if let Some(user) = self.service_using_name(network, bare) {
                 return refused(format!(
                     "use the name {bare}, which belongs to service {user}"
                 ));
@@ -346,7 +356,7 @@ impl Candidate<'_> {
 
     /// Returns a service outside the scope that is called `name`, or that belongs to the network's
     /// stack and has this alias there. Guests may share aliases, as stacks behind one proxy do.
-    fn name_user(&self, network: &Network, name: &str) -> Option<&str> {
+    fn service_using_name(&self, network: &Network, name: &str) -> Option<&str> {
         let owner = network.owner_stack();
         let hosts = self.world.services_owned_by(owner).filter(|service| {
             let on = service.spec.iter().flat_map(attachments);
@@ -360,13 +370,13 @@ impl Candidate<'_> {
             on.any(|on| on.network == network.id())
         });
         let mut users = named.into_iter().chain(hosts);
-        let user = users.find(|service| self.rights.holds_service(service).is_err());
+        let user = users.find(|service| self.rights.check_service_scope(service).is_err());
         user.map(|service| service.name())
     }
 }
 
 /// Says who needs a port of the hosts; `None` if nobody is known to.
-fn port_user(world: &World, protocol: PortProtocol, number: u32) -> Option<String> {
+fn host_port_conflict(world: &World, protocol: PortProtocol, number: u32) -> Option<String> {
     let settings = world.cluster().and_then(|c| c.spec.as_ref());
     let tunnel = settings.map(|s| s.data_path_port).filter(|port| *port != 0);
     let tunnel = tunnel.unwrap_or(DATA_PATH_PORT_DEFAULT);
@@ -382,14 +392,16 @@ fn port_user(world: &World, protocol: PortProtocol, number: u32) -> Option<Strin
     if is_own {
         return Some("Skep uses it".to_owned());
     }
-    let listener = world.nodes().find(|node| listens(node, protocol, number));
+    let listener = world
+        .nodes()
+        .find(|node| is_listening_on(node, protocol, number));
     listener.map(|node| format!("a program on {} listens on it", node_name(node)))
 }
 
 /// Applies the rule of this name to a new network.
 pub(super) fn apply_to_network(rule: &str, world: &World, spec: &NetworkSpec) -> Result<()> {
     if rule != "subnets" {
-        return Err(unknown(rule));
+        return Err(unknown_rule_error(rule));
     }
     let parse = |text: &str| text.parse::<IpNet>().ok();
     let pools = world.cluster().into_iter().flat_map(|c| &c.spec);
@@ -405,13 +417,16 @@ pub(super) fn apply_to_network(rule: &str, world: &World, spec: &NetworkSpec) ->
         let refused = |why: String| {
             Err(
                 Error::permission(format!("a deployer cannot use the subnet {net}: {why}")).hint(
-                    format!("omit the subnet to have a free one allocated; otherwise {NEEDS_OPERATOR}"),
+                    format!(
+                        "omit the subnet to have a free one allocated; otherwise {NEEDS_OPERATOR}"
+                    ),
                 ),
             )
         };
         if !private.iter().any(|range| range.contains(&net)) {
             return refused(
-                "it is not a private range, and hosts could no longer reach its addresses".to_owned(),
+                "it is not a private range, and hosts could no longer reach its addresses"
+                    .to_owned(),
             );
         }
         for node in world.nodes() {

@@ -2,7 +2,7 @@
 
 use skep_proto::grants::{Owned, config_stack, labelled_stack};
 use skep_proto::names::Words;
-use skep_proto::objects::Filed;
+use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Config, FileSpec, Kind, Service};
 use skep_proto::{Error, Result};
@@ -15,10 +15,10 @@ use crate::state::owner::is_named_after;
 
 /// Refuses a request whose target is outside the scope, even if it would change nothing.
 pub(super) fn check_target(rights: &Rights, world: &World, verb: &Verb) -> Result<()> {
-    let service = |reference: &str| rights.holds_service(resolve::service(world, reference)?);
+    let service = |reference: &str| rights.check_service_scope(resolve::service(world, reference)?);
     match verb {
         Verb::CreateService(verb) => verb.spec.as_ref().map_or(Ok(()), |spec| {
-            rights.may_claim(world, "service", &spec.name, labelled_stack(&spec.labels))
+            rights.check_new_name(world, "service", &spec.name, labelled_stack(&spec.labels))
         }),
         Verb::UpdateService(verb) => service(&verb.service),
         Verb::ScaleService(verb) => service(&verb.service),
@@ -30,24 +30,24 @@ pub(super) fn check_target(rights: &Rights, world: &World, verb: &Verb) -> Resul
         Verb::SetStopped(verb) => service(&verb.service),
         Verb::RebalanceService(verb) => service(&verb.service),
         Verb::CreateFile(verb) => match &verb.spec {
-            Some(spec) => rights.may_claim_file(world, verb.kind(), spec),
+            Some(spec) => rights.check_new_file(world, verb.kind(), spec),
             None => Ok(()),
         },
-        Verb::UpdateFile(verb) => rights.holds_file(world, verb.kind(), &verb.reference),
-        Verb::RemoveFile(verb) => rights.holds_file(world, verb.kind(), &verb.reference),
+        Verb::UpdateFile(verb) => rights.check_file_scope(world, verb.kind(), &verb.reference),
+        Verb::RemoveFile(verb) => rights.check_file_scope(world, verb.kind(), &verb.reference),
         Verb::CreateNetwork(verb) => match &verb.spec {
             // Clients create the network of their services if it is missing. If it exists, the
             // write says so and changes nothing.
             Some(spec) if world.network_named(&spec.name).is_none() => {
-                rights.may_claim(world, "network", &spec.name, labelled_stack(&spec.labels))
+                rights.check_new_name(world, "network", &spec.name, labelled_stack(&spec.labels))
             }
             _ => Ok(()),
         },
         Verb::RemoveNetwork(verb) => {
             let found = resolve::network(world, &verb.network)?;
-            rights.holds("network", found.name(), found.owner_stack())
+            rights.check_scope("network", found.name(), found.owner_stack())
         }
-        Verb::ChangeVolume(verb) => rights.holds_volume(world, &verb.name),
+        Verb::ChangeVolume(verb) => rights.check_volume_scope(world, &verb.name),
         // The role of a deployer does not allow any other.
         _ => Err(Error::permission("deployers cannot perform this operation")),
     }
@@ -55,70 +55,76 @@ pub(super) fn check_target(rights: &Rights, world: &World, verb: &Verb) -> Resul
 
 impl Rights {
     /// Whether a stack is in the scope as a whole: it is named, or a prefix covers all its names.
-    pub(super) fn covers(&self, stack: &str) -> bool {
+    pub(super) fn covers_stack(&self, stack: &str) -> bool {
         !stack.is_empty()
-            && (self.stacks.iter().any(|own| own == stack) || self.holds_name(&format!("{stack}_")))
+            && (self.stacks.iter().any(|own| own == stack)
+                || self.covers_name(&format!("{stack}_")))
     }
 
-    fn holds_name(&self, name: &str) -> bool {
+    fn covers_name(&self, name: &str) -> bool {
         self.prefixes.iter().any(|prefix| name.starts_with(prefix))
     }
 
     /// Whether an existing object of this name and owner is in the scope.
-    pub(super) fn includes(&self, name: &str, owner: &str) -> bool {
-        self.covers(owner)
-            || (self.holds_name(name) && (owner.is_empty() || is_named_after(name, owner)))
+    pub(super) fn is_in_scope(&self, name: &str, owner: &str) -> bool {
+        self.covers_stack(owner)
+            || (self.covers_name(name) && (owner.is_empty() || is_named_after(name, owner)))
     }
 
     /// Refuses an existing object that is not in the scope.
-    pub(super) fn holds(&self, kind: &str, name: &str, owner: &str) -> Result<()> {
-        if self.includes(name, owner) {
+    pub(super) fn check_scope(&self, kind: &str, name: &str, owner: &str) -> Result<()> {
+        if self.is_in_scope(name, owner) {
             return Ok(());
         }
-        Err(self.outside(&format!("{kind} {name}"), owner))
+        Err(self.out_of_scope_error(&format!("{kind} {name}"), owner))
     }
 
-    pub(super) fn holds_service(&self, service: &Service) -> Result<()> {
-        self.holds("service", service.name(), service.owner_stack())
+    pub(super) fn check_service_scope(&self, service: &Service) -> Result<()> {
+        self.check_scope("service", service.name(), service.owner_stack())
     }
 
-    pub(super) fn holds_config(&self, config: &Config) -> Result<()> {
-        self.holds_stored(config.file(), config.owner_stack())
+    pub(super) fn check_config_scope(&self, config: &Config) -> Result<()> {
+        self.check_config_spec_scope(config.file(), config.owner_stack())
     }
 
     /// Refuses a config outside the scope. One that holds an object of Kubernetes' API goes by the
     /// name of that object.
-    fn holds_stored(&self, config: &FileSpec, owner: &str) -> Result<()> {
-        match KubeObject::of(&config.labels) {
-            None => self.holds(Kind::Config.word(), &config.name, owner),
-            Some(object) if self.includes(&object.full_name(), owner) => Ok(()),
-            Some(_) => Err(self.outside(&kube::name_of(config), owner)),
+    fn check_config_spec_scope(&self, config: &FileSpec, owner: &str) -> Result<()> {
+        match KubeObject::from_labels(&config.labels) {
+            None => self.check_scope(Kind::Config.word(), &config.name, owner),
+            Some(object) if self.is_in_scope(&object.full_name(), owner) => Ok(()),
+            Some(_) => Err(self.out_of_scope_error(&kube::display_name(config), owner)),
         }
     }
 
     /// Refuses an existing secret or config that is not in the scope.
-    pub(super) fn holds_file(&self, world: &World, kind: Kind, reference: &str) -> Result<()> {
+    pub(super) fn check_file_scope(
+        &self,
+        world: &World,
+        kind: Kind,
+        reference: &str,
+    ) -> Result<()> {
         if kind == Kind::Secret {
             let found = resolve::secret(world, reference)?;
-            return self.holds("secret", found.name(), found.owner_stack());
+            return self.check_scope("secret", found.name(), found.owner_stack());
         }
-        self.holds_config(resolve::config(world, reference)?)
+        self.check_config_scope(resolve::config(world, reference)?)
     }
 
     /// Refuses a new object that would be outside the scope, or have a name of another stack.
-    pub(super) fn may_claim(
+    pub(super) fn check_new_name(
         &self,
         world: &World,
         kind: &str,
         name: &str,
         stack: &str,
     ) -> Result<()> {
-        self.holds(kind, name, stack)?;
-        match self.foreign_namesake(world, name, stack) {
+        self.check_scope(kind, name, stack)?;
+        match self.foreign_stack_for_name(world, name, stack) {
             Some(other) => Err(Error::permission(format!(
                 "{kind} {name} is named after the stack {other}, which is not in the scope of this \
                  context: {}",
-                self.scope()
+                self.describe_scope()
             ))
             .on(format!("{kind} {name}"))
             .hint("choose another name")),
@@ -126,34 +132,39 @@ impl Rights {
         }
     }
 
-    pub(super) fn may_claim_file(&self, world: &World, kind: Kind, spec: &FileSpec) -> Result<()> {
+    pub(super) fn check_new_file(&self, world: &World, kind: Kind, spec: &FileSpec) -> Result<()> {
         let labelled = labelled_stack(&spec.labels);
-        if kind == Kind::Secret || KubeObject::of(&spec.labels).is_none() {
-            return self.may_claim(world, kind.word(), &spec.name, labelled);
+        if kind == Kind::Secret || KubeObject::from_labels(&spec.labels).is_none() {
+            return self.check_new_name(world, kind.word(), &spec.name, labelled);
         }
         let owner = config_stack(&spec.labels);
         if ![owner, ""].contains(&labelled) {
-            return Err(self.outside(&kube::name_of(spec), labelled));
+            return Err(self.out_of_scope_error(&kube::display_name(spec), labelled));
         }
-        self.holds_stored(spec, owner)
+        self.check_config_spec_scope(spec, owner)
     }
 
     /// Returns a stack outside the scope that `name` is named after, unless `own` fits it better:
     /// `shop_eu_data` is a name of `shop_eu`, and not of `shop`.
-    fn foreign_namesake<'a>(&self, world: &'a World, name: &str, own: &str) -> Option<&'a str> {
+    fn foreign_stack_for_name<'a>(
+        &self,
+        world: &'a World,
+        name: &str,
+        own: &str,
+    ) -> Option<&'a str> {
         let stacks = world.stacks().filter(|stack| is_named_after(name, stack));
-        let longest = stacks.max_by_key(|stack| (stack.len(), self.covers(stack)))?;
+        let longest = stacks.max_by_key(|stack| (stack.len(), self.covers_stack(stack)))?;
         let is_own = is_named_after(name, own) && own.len() >= longest.len();
-        (!is_own && !self.includes(name, longest)).then_some(longest)
+        (!is_own && !self.is_in_scope(name, longest)).then_some(longest)
     }
 
     /// Refuses a volume outside the scope. One without an owner goes by its name. With placeholders,
     /// `source` stands for every volume that begins like it.
-    pub(super) fn holds_volume(&self, world: &World, source: &str) -> Result<()> {
+    pub(super) fn check_volume_scope(&self, world: &World, source: &str) -> Result<()> {
         let start = source.split_once("{{").map(|(start, _)| start);
         let recorded = world.volume(source).map(|volume| volume.owner_stack());
         if let Some(owner) = recorded.filter(|owner| !owner.is_empty()) {
-            return self.holds("volume", source, owner);
+            return self.check_scope("volume", source, owner);
         }
         let name = start.unwrap_or(source);
         let own = self
@@ -163,7 +174,7 @@ impl Rights {
         let own = own
             .max_by_key(|stack| stack.len())
             .map_or("", String::as_str);
-        let foreign = self.foreign_namesake(world, name, own).or_else(|| {
+        let foreign = self.foreign_stack_for_name(world, name, own).or_else(|| {
             let start = start?;
             let volumes = world.volumes().filter(|v| v.name.starts_with(start));
             let owners = volumes.map(|volume| volume.owner_stack());
@@ -171,18 +182,19 @@ impl Rights {
                 .stacks()
                 .filter(|s| format!("{s}_").starts_with(start));
             let mut possible = owners.chain(longer);
-            possible.find(|stack| !stack.is_empty() && !self.includes(start, stack))
+            possible.find(|stack| !stack.is_empty() && !self.is_in_scope(start, stack))
         });
-        if foreign.is_none() && self.includes(name, own) {
+        if foreign.is_none() && self.is_in_scope(name, own) {
             return Ok(());
         }
-        let error = self.outside(&format!("volume {source}"), foreign.unwrap_or_default());
+        let error =
+            self.out_of_scope_error(&format!("volume {source}"), foreign.unwrap_or_default());
         Err(error
             .hint("name it after the stack, as `skep stack deploy` does, or use another context"))
     }
 
-    fn outside(&self, object: &str, owner: &str) -> Error {
-        let scope = self.scope();
+    fn out_of_scope_error(&self, object: &str, owner: &str) -> Error {
+        let scope = self.describe_scope();
         let more = match owner {
             "" => "--prefix PREFIX".to_owned(),
             stack => format!("--stack {stack}"),
@@ -198,7 +210,7 @@ impl Rights {
     }
 
     /// Describes the scope: `stack shop, names that begin with tmp_`.
-    fn scope(&self) -> String {
+    fn describe_scope(&self) -> String {
         let stacks = self.stacks.iter().map(|stack| format!("stack {stack}"));
         let prefixes = self.prefixes.iter();
         let prefixes = prefixes.map(|prefix| format!("names that begin with {prefix}"));

@@ -11,11 +11,11 @@ use crate::dry_run::POOL;
 
 pub(super) const TEXT: &str = include_str!("fields.txt");
 
-pub(super) static FIELDS: LazyLock<Table<'static>> = LazyLock::new(|| Table::parse(TEXT));
+pub(super) static FIELDS: LazyLock<FieldTable<'static>> = LazyLock::new(|| FieldTable::parse(TEXT));
 
 /// Callers that may set a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class<'a> {
+pub(super) enum FieldAccess<'a> {
     Anybody,
     /// Deployers, as far as the rule of this name allows.
     Rule(&'a str),
@@ -25,7 +25,7 @@ pub(super) enum Class<'a> {
 
 /// A line of the table.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Row<'a> {
+pub(super) struct FieldRow<'a> {
     pub message: &'a str,
     /// Separated by blanks.
     pub fields: &'a str,
@@ -34,12 +34,12 @@ pub(super) struct Row<'a> {
 }
 
 /// Iterates over the lines of a table.
-pub(super) fn rows(table: &str) -> impl Iterator<Item = Row<'_>> {
+pub(super) fn parse_rows(table: &str) -> impl Iterator<Item = FieldRow<'_>> {
     let lines = table.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {
         let (message, rest) = line.split_once(':')?;
         let mut columns = rest.splitn(3, '|').map(str::trim);
-        Some(Row {
+        Some(FieldRow {
             message,
             fields: columns.next()?,
             class: columns.next().unwrap_or_default(),
@@ -50,15 +50,15 @@ pub(super) fn rows(table: &str) -> impl Iterator<Item = Row<'_>> {
 
 /// Classes by message and field.
 #[derive(Debug, Clone)]
-pub(super) struct Table<'a>(pub BTreeMap<(&'a str, &'a str), Class<'a>>);
+pub(super) struct FieldTable<'a>(pub BTreeMap<(&'a str, &'a str), FieldAccess<'a>>);
 
-impl<'a> Table<'a> {
+impl<'a> FieldTable<'a> {
     pub fn parse(text: &'a str) -> Self {
-        let entries = rows(text).flat_map(|row| {
+        let entries = parse_rows(text).flat_map(|row| {
             let class = match row.class {
-                "" => Class::Anybody,
-                "operator" => Class::Operator(row.text),
-                rule => Class::Rule(rule),
+                "" => FieldAccess::Anybody,
+                "operator" => FieldAccess::Operator(row.text),
+                rule => FieldAccess::Rule(rule),
             };
             let fields = row.fields.split_whitespace();
             fields.map(move |field| ((row.message, field), class))
@@ -68,30 +68,30 @@ impl<'a> Table<'a> {
 
     /// Returns the rules for the fields that a spec sets, or refuses one that is an operator's.
     /// `name` is the spec's message.
-    pub fn rules(&self, name: &str, spec: &impl Message) -> Result<BTreeSet<&'a str>> {
+    pub fn rules_for(&self, name: &str, spec: &impl Message) -> Result<BTreeSet<&'a str>> {
         let name = format!("skep.v1.{name}");
         let descriptor = POOL.as_ref().and_then(|p| p.get_message_by_name(&name));
         let bytes = spec.encode_to_vec();
         let spec = descriptor.and_then(|d| DynamicMessage::decode(d, bytes.as_slice()).ok());
         let spec = spec.ok_or_else(|| Error::internal(format!("cannot inspect {name}")))?;
         let mut rules = BTreeSet::new();
-        self.walk(&spec, &mut rules)?;
+        self.collect_rules(&spec, &mut rules)?;
         Ok(rules)
     }
 
-    fn walk(&self, message: &DynamicMessage, rules: &mut BTreeSet<&'a str>) -> Result<()> {
+    fn collect_rules(&self, message: &DynamicMessage, rules: &mut BTreeSet<&'a str>) -> Result<()> {
         let descriptor = message.descriptor();
         for (field, value) in message.fields() {
-            let classes: &BTreeMap<(&str, &str), Class<'a>> = &self.0;
+            let classes: &BTreeMap<(&str, &str), FieldAccess<'a>> = &self.0;
             match classes.get(&(descriptor.name(), field.name())).copied() {
-                Some(Class::Anybody) => {}
-                Some(Class::Rule(rule)) => drop(rules.insert(rule)),
-                Some(Class::Operator(what)) => return Err(host_access(what)),
-                None => return Err(host_access(&format!("sets {}", field.name()))),
+                Some(FieldAccess::Anybody) => {}
+                Some(FieldAccess::Rule(rule)) => drop(rules.insert(rule)),
+                Some(FieldAccess::Operator(what)) => return Err(host_access_error(what)),
+                None => return Err(host_access_error(&format!("sets {}", field.name()))),
             }
             let items = value.as_list().unwrap_or(std::slice::from_ref(value));
             for inner in items.iter().filter_map(Value::as_message) {
-                self.walk(inner, rules)?;
+                self.collect_rules(inner, rules)?;
             }
         }
         Ok(())
@@ -102,7 +102,7 @@ impl<'a> Table<'a> {
 pub(super) const NEEDS_OPERATOR: &str = "this needs the role operator";
 
 /// Refuses a setting that reaches the hosts. `what` completes a sentence about the object.
-pub(super) fn host_access(what: &str) -> Error {
+pub(super) fn host_access_error(what: &str) -> Error {
     Error::permission(format!(
         "a deployer has no access to hosts, and this object {what}"
     ))

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use prost_reflect::MessageDescriptor;
 
-use super::table::{Class, FIELDS, TEXT, rows};
+use super::table::{FIELDS, FieldAccess, TEXT, parse_rows};
 use crate::dry_run::POOL;
 
 /// Collects the fields that a deployer's spec can get to.
@@ -16,7 +16,7 @@ fn reachable(message: &MessageDescriptor, fields: &mut BTreeSet<(String, String)
             .0
             .iter()
             .find(|(key, _)| **key == (message.name(), field.name()));
-        let is_closed = matches!(class, Some((_, Class::Operator(_))));
+        let is_closed = matches!(class, Some((_, FieldAccess::Operator(_))));
         if let Some(inner) = field
             .kind()
             .as_message()
@@ -49,7 +49,7 @@ fn every_field_of_a_spec_has_one_row() {
         differing.is_empty(),
         "who may set these? Edit manager/core/src/rights/fields.txt: {differing:?}"
     );
-    let mentions = rows(TEXT).flat_map(|row| row.fields.split_whitespace());
+    let mentions = parse_rows(TEXT).flat_map(|row| row.fields.split_whitespace());
     assert_eq!(mentions.count(), listed.len(), "a field has two rows");
 }
 
@@ -59,7 +59,7 @@ fn manual() -> String {
         names.collect::<Vec<_>>().join(", ")
     };
     let mut text = String::from("| of | fields | for a deployer |\n| --- | --- | --- |\n");
-    for row in rows(TEXT).filter(|row| !row.class.is_empty()) {
+    for row in parse_rows(TEXT).filter(|row| !row.class.is_empty()) {
         let rule = match row.class {
             "operator" => format!("Refused: the object {}.", row.text),
             _ => row.text.to_owned(),
@@ -73,7 +73,9 @@ fn manual() -> String {
         .unwrap();
     }
     text.push_str("\n<details><summary>All other fields are free to use.</summary>\n\n| of | fields |\n| --- | --- |\n");
-    let free: Vec<_> = rows(TEXT).filter(|row| row.class.is_empty()).collect();
+    let free: Vec<_> = parse_rows(TEXT)
+        .filter(|row| row.class.is_empty())
+        .collect();
     for same in free.chunk_by(|a, b| a.message == b.message) {
         let fields: Vec<String> = same.iter().map(|row| quoted(row.fields)).collect();
         writeln!(text, "| {} | {} |", same[0].message, fields.join(", ")).unwrap();

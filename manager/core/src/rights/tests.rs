@@ -140,7 +140,7 @@ fn every_verb_has_a_row_and_obeys_it() {
     for ((name, request), expected) in verbs.iter().zip(rows(VERBS, &names)) {
         let verb = request.verb.as_ref().unwrap();
         let allowed = ROLES.map(|role| {
-            let refused = rights(role, &[], &[""]).write(&swarm.world, verb);
+            let refused = rights(role, &[], &[""]).check_write(&swarm.world, verb);
             // An empty request may be wrong for other reasons.
             !refused.is_err_and(|error| error.code() == Code::Permission)
         });
@@ -154,10 +154,14 @@ fn every_way_into_a_container_has_a_row_and_obeys_it() {
     let names: Vec<&str> = ways.iter().map(|(name, _)| name.as_str()).collect();
     for ((name, reach), expected) in ways.iter().zip(rows(WAYS, &names)) {
         let what = reach.what.as_ref();
-        let allowed = ROLES.map(|role| rights(role, &["shop"], &[]).reach(what).is_ok());
+        let allowed = ROLES.map(|role| {
+            rights(role, &["shop"], &[])
+                .check_container_access(what)
+                .is_ok()
+        });
         assert_eq!(allowed, *expected, "{name}");
     }
-    let unknown = ROLES.map(|role| rights(role, &[], &[]).reach(None).is_ok());
+    let unknown = ROLES.map(|role| rights(role, &[], &[]).check_container_access(None).is_ok());
     assert_eq!(unknown, [NO, NO, NO, YES]);
 }
 
@@ -172,7 +176,7 @@ fn tokens_keys_and_certificates_are_an_administrators() {
         };
         edit(&mut verb);
         let verb = Verb::UpdateCluster(verb);
-        rights(ContextRole::Operator, &[], &[]).write(&swarm.world, &verb)
+        rights(ContextRole::Operator, &[], &[]).check_write(&swarm.world, &verb)
     };
     assert_eq!(with(|_| {}), Ok(()));
     let history = with(|verb| verb.spec.as_mut().unwrap().task_history_limit = Some(2));
@@ -219,7 +223,7 @@ fn a_deployer_writes_the_objects_of_its_scope_only() {
     swarm.ok(create(spec("tmp_1")));
     swarm.ok(secret("bank_key", "bank"));
     let ann = rights(ContextRole::Deployer, &["shop"], &["tmp_"]);
-    let may = |verb: &Verb| ann.write(&swarm.world, verb);
+    let may = |verb: &Verb| ann.check_write(&swarm.world, verb);
     let scale = |service: &str| {
         Verb::ScaleService(ScaleService {
             service: service.to_owned(),
@@ -268,7 +272,10 @@ fn a_deployer_writes_the_objects_of_its_scope_only() {
     assert!(may(&network("bank_default")).is_err());
     swarm.ok(network("bank_default"));
     // Clients go on if their service's network is there already.
-    assert_eq!(ann.write(&swarm.world, &network("bank_default")), Ok(()));
+    assert_eq!(
+        ann.check_write(&swarm.world, &network("bank_default")),
+        Ok(())
+    );
     let exists = swarm.err(network("bank_default"));
     assert_eq!(exists.code(), Code::Exists);
 }
@@ -281,7 +288,7 @@ fn a_deployers_service_reaches_neither_hosts_nor_the_secrets_of_others() {
     let ann = rights(ContextRole::Deployer, &["shop"], &[]);
     let may = |edit: &dyn Fn(&mut ContainerSpec)| {
         let verb = create(of_stack(container(edit), "shop_web", "shop"));
-        ann.write(&swarm.world, &verb)
+        ann.check_write(&swarm.world, &verb)
     };
     let uses = |name: &str| {
         let name = name.to_owned();
@@ -361,12 +368,12 @@ fn a_revoked_name_is_refused_until_it_is_created_again() {
     };
     let record = |grant| Verb::RecordContext(RecordContext { grant: Some(grant) });
     let of = |swarm: &Swarm, role, not_after_ns| {
-        let holder = Holder {
+        let holder = ContextIdentity {
             name: "ann",
             role,
             not_after_ns,
         };
-        Rights::of(&swarm.cluster(), holder).map(|rights| rights.role)
+        Rights::for_context(&swarm.cluster(), holder).map(|rights| rights.role)
     };
     let (viewer, all) = (ContextRole::Viewer, ContextRole::Administrator);
     // From before contexts were recorded.
@@ -436,7 +443,7 @@ fn join_tokens_and_names_are_shown_to_administrators_only() {
     }));
     for role in ROLES {
         let mut object = Object::from(swarm.cluster());
-        rights(role, &[], &[]).hide(&mut object);
+        rights(role, &[], &[]).redact_object(&mut object);
         let Some(object::Object::Cluster(shown)) = object.object else {
             panic!("another object");
         };

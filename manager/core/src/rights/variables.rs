@@ -19,14 +19,14 @@ const PODS: [&str; 3] = [
 ];
 
 /// Replaces what comes from Secrets in all specs and templates of a service.
-pub(super) fn hide(service: &mut Service) {
+pub(super) fn redact_secret_env(service: &mut Service) {
     let specs = service.spec.iter_mut().chain(&mut service.previous_spec);
     let wordings = [&mut service.wording, &mut service.previous_wording];
     let wordings = wordings.into_iter().filter_map(Option::as_deref_mut);
     let mut is_of_kubernetes = false;
     for spec in specs.chain(wordings) {
         is_of_kubernetes |= spec.labels.contains_key(KUBE_OBJECT_LABEL);
-        hide_in_spec(spec);
+        redact_spec(spec);
     }
     if !is_of_kubernetes {
         return;
@@ -45,7 +45,7 @@ pub(super) fn hide(service: &mut Service) {
         let pairs = container.env.iter_mut();
         pairs
             .filter(|pair| !shown.contains(*pair))
-            .for_each(hide_value);
+            .for_each(redact_value);
         let words = container.command.iter_mut().chain(&mut container.args);
         words
             .filter(|word| !shown.contains(*word))
@@ -54,16 +54,17 @@ pub(super) fn hide(service: &mut Service) {
 }
 
 /// Returns the Secrets that the variables of a service come from, as the audit log names them.
-pub(super) fn secrets(spec: &ServiceSpec) -> Vec<String> {
-    let Some(pod) = pod_of(spec) else {
+pub(super) fn env_secret_names(spec: &ServiceSpec) -> Vec<String> {
+    let Some(pod) = original_pod_spec(spec) else {
         return Vec::new();
     };
     let space = spec.labels.get(STACK_LABEL);
     let space = space.map_or(KUBE_DEFAULT_SPACE, String::as_str);
     let names = containers(&pod).flat_map(|container| {
-        let whole = items(container, "envFrom").map(|from| text(from, "/secretRef/name"));
-        let single = items(container, "env");
-        whole.chain(single.map(|variable| text(variable, "/valueFrom/secretKeyRef/name")))
+        let whole =
+            array_items(container, "envFrom").map(|from| string_at(from, "/secretRef/name"));
+        let single = array_items(container, "env");
+        whole.chain(single.map(|variable| string_at(variable, "/valueFrom/secretKeyRef/name")))
     });
     let names = names.filter(|name| !name.is_empty());
     names.map(|name| format!("Secret {space}/{name}")).collect()
@@ -71,9 +72,11 @@ pub(super) fn secrets(spec: &ServiceSpec) -> Vec<String> {
 
 /// Returns the names of all Secrets that the kept workload of a service refers to, in any way.
 pub(super) fn referenced_secrets(spec: &ServiceSpec) -> BTreeSet<String> {
-    fn collect(value: &Value, names: &mut BTreeSet<String>) {
+    fn collect_secret_names(value: &Value, names: &mut BTreeSet<String>) {
         match value {
-            Value::Array(items) => items.iter().for_each(|item| collect(item, names)),
+            Value::Array(items) => items
+                .iter()
+                .for_each(|item| collect_secret_names(item, names)),
             Value::Object(fields) => {
                 let places = [
                     "/secretRef/name",
@@ -81,60 +84,64 @@ pub(super) fn referenced_secrets(spec: &ServiceSpec) -> BTreeSet<String> {
                     "/secret/name",
                     "/secret/secretName",
                 ];
-                let found = places.into_iter().map(|place| text(value, place));
+                let found = places.into_iter().map(|place| string_at(value, place));
                 names.extend(found.filter(|name| !name.is_empty()).map(str::to_owned));
-                fields.values().for_each(|field| collect(field, names));
+                fields
+                    .values()
+                    .for_each(|field| collect_secret_names(field, names));
             }
             _ => {}
         }
     }
     let mut names = BTreeSet::new();
     if let Some(kept) = spec.labels.get(KUBE_OBJECT_LABEL) {
-        collect(&serde_json::from_str(kept).unwrap_or_default(), &mut names);
+        collect_secret_names(&serde_json::from_str(kept).unwrap_or_default(), &mut names);
     }
     names
 }
 
-fn hide_in_spec(spec: &mut ServiceSpec) {
-    let Some(pod) = pod_of(spec) else { return };
+fn redact_spec(spec: &mut ServiceSpec) {
+    let Some(pod) = original_pod_spec(spec) else {
+        return;
+    };
     let Some(task) = &mut spec.task else { return };
     if let Some(container) = &mut task.container {
-        hide_in_container(container, items(&pod, "containers").next());
+        redact_container(container, array_items(&pod, "containers").next());
     }
     for companion in &mut task.companions {
-        let written = containers(&pod).find(|c| text(c, "/name") == companion.name);
+        let written = containers(&pod).find(|c| string_at(c, "/name") == companion.name);
         if let Some(container) = &mut companion.container {
-            hide_in_container(container, written);
+            redact_container(container, written);
         }
     }
 }
 
 /// Hides what may come from a Secret. `written`: the container in the kept object; without it, nothing
 /// tells what does, so everything is hidden.
-fn hide_in_container(container: &mut ContainerSpec, written: Option<&Value>) {
+fn redact_container(container: &mut ContainerSpec, written: Option<&Value>) {
     let Some(written) = written else {
-        container.env.iter_mut().for_each(hide_value);
+        container.env.iter_mut().for_each(redact_value);
         let words = container.command.iter_mut().chain(&mut container.args);
         return words.for_each(|word| HIDDEN.clone_into(word));
     };
-    let sources = Sources::of(written);
-    let names = container.env.iter().map(|pair| name_of(pair));
+    let sources = EnvSources::from_container(written);
+    let names = container.env.iter().map(|pair| variable_name(pair));
     let secret: BTreeSet<String> = names
-        .filter(|name| sources.have_secret(name))
+        .filter(|name| sources.may_contain_secret(name))
         .map(str::to_owned)
         .collect();
     let pairs = container.env.iter_mut();
     pairs
-        .filter(|pair| secret.contains(name_of(pair)))
-        .for_each(hide_value);
+        .filter(|pair| secret.contains(variable_name(pair)))
+        .for_each(redact_value);
     for (words, list) in [
         (&mut container.command, "command"),
         (&mut container.args, "args"),
     ] {
-        let has_secret = items(written, list).map(|word| {
+        let has_secret = array_items(written, list).map(|word| {
             let word = word.as_str().unwrap_or_default();
             // The variable itself may have been removed since.
-            references(word).any(|name| sources.have_secret(name))
+            variable_references(word).any(|name| sources.may_contain_secret(name))
         });
         let has_secret: Vec<bool> = has_secret.collect();
         // Another client may have changed the words since.
@@ -149,26 +156,29 @@ fn hide_in_container(container: &mut ContainerSpec, written: Option<&Value>) {
 
 /// Variables of a container, by where they come from.
 #[derive(Debug, Default)]
-struct Sources<'a> {
+struct EnvSources<'a> {
     secret: BTreeSet<&'a str>,
     literal: BTreeSet<&'a str>,
     /// Whether there are also all keys of a Secret, whose names the workload does not tell.
     has_whole_secret: bool,
 }
 
-impl<'a> Sources<'a> {
-    fn of(container: &'a Value) -> Self {
+impl<'a> EnvSources<'a> {
+    fn from_container(container: &'a Value) -> Self {
         let mut sources = Self {
-            has_whole_secret: items(container, "envFrom").any(|from| has(from, "/secretRef")),
+            has_whole_secret: array_items(container, "envFrom")
+                .any(|from| has_field(from, "/secretRef")),
             ..Self::default()
         };
-        for variable in items(container, "env") {
-            let name = text(variable, "/name");
-            if has(variable, "/valueFrom") {
-                if has(variable, "/valueFrom/secretKeyRef") {
+        for variable in array_items(container, "env") {
+            let name = string_at(variable, "/name");
+            if has_field(variable, "/valueFrom") {
+                if has_field(variable, "/valueFrom/secretKeyRef") {
                     sources.secret.insert(name);
                 }
-            } else if references(text(variable, "/value")).any(|name| sources.have_secret(name)) {
+            } else if variable_references(string_at(variable, "/value"))
+                .any(|name| sources.may_contain_secret(name))
+            {
                 sources.secret.insert(name);
             } else {
                 sources.literal.insert(name);
@@ -178,14 +188,14 @@ impl<'a> Sources<'a> {
     }
 
     /// Whether the variable has, or may have, a secret in it.
-    fn have_secret(&self, name: &str) -> bool {
+    fn may_contain_secret(&self, name: &str) -> bool {
         self.secret.contains(name) || (self.has_whole_secret && !self.literal.contains(name))
     }
 }
 
 /// Returns the pod's spec as it was written, if it may have variables from Secrets; null if it is not where
 /// this version looks for it.
-fn pod_of(spec: &ServiceSpec) -> Option<Value> {
+fn original_pod_spec(spec: &ServiceSpec) -> Option<Value> {
     let kept = spec.labels.get(KUBE_OBJECT_LABEL)?;
     // Spares most workloads the parsing.
     if !kept.contains("secretKeyRef") && !kept.contains("secretRef") {
@@ -193,40 +203,40 @@ fn pod_of(spec: &ServiceSpec) -> Option<Value> {
     }
     let kept: Value = serde_json::from_str(kept).unwrap_or_default();
     let mut pods = PODS.iter().filter_map(|place| kept.pointer(place));
-    let pod = pods.find(|pod| has(pod, "/containers"));
+    let pod = pods.find(|pod| has_field(pod, "/containers"));
     Some(pod.cloned().unwrap_or_default())
 }
 
 fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
-    items(pod, "containers").chain(items(pod, "initContainers"))
+    array_items(pod, "containers").chain(array_items(pod, "initContainers"))
 }
 
-fn items<'a>(value: &'a Value, list: &'static str) -> impl Iterator<Item = &'a Value> {
+fn array_items<'a>(value: &'a Value, list: &'static str) -> impl Iterator<Item = &'a Value> {
     let list = value.get(list).and_then(Value::as_array);
     list.into_iter().flatten()
 }
 
-fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
+fn string_at<'a>(value: &'a Value, pointer: &str) -> &'a str {
     let found = value.pointer(pointer).and_then(Value::as_str);
     found.unwrap_or_default()
 }
 
-fn has(value: &Value, pointer: &str) -> bool {
+fn has_field(value: &Value, pointer: &str) -> bool {
     value.pointer(pointer).is_some_and(|found| !found.is_null())
 }
 
 /// Returns the names in all `$(NAME)` of a text.
-fn references(text: &str) -> impl Iterator<Item = &str> {
+fn variable_references(text: &str) -> impl Iterator<Item = &str> {
     let after = text.split("$(").skip(1);
     after.filter_map(|rest| rest.split_once(')').map(|(name, _)| name))
 }
 
-fn name_of(pair: &str) -> &str {
+fn variable_name(pair: &str) -> &str {
     pair.split_once('=').map_or(pair, |(name, _)| name)
 }
 
-fn hide_value(pair: &mut String) {
-    *pair = format!("{}={HIDDEN}", name_of(pair));
+fn redact_value(pair: &mut String) {
+    *pair = format!("{}={HIDDEN}", variable_name(pair));
 }
 
 #[cfg(test)]
@@ -235,7 +245,7 @@ mod tests {
     use skep_proto::v1::{Companion, ContextRole, Object, Template, object};
 
     use super::*;
-    use crate::rights::Reading;
+    use crate::rights::AuditedRead;
     use crate::rights::tests::rights;
     use crate::testing::container;
 
@@ -290,7 +300,7 @@ mod tests {
 
     fn shown(service: &Service, role: ContextRole, stacks: &[&str]) -> Service {
         let mut object = Object::from(service.clone());
-        rights(role, stacks, &[]).hide(&mut object);
+        rights(role, stacks, &[]).redact_object(&mut object);
         match object.object {
             Some(object::Object::Service(service)) => service,
             _ => panic!("another object"),
@@ -389,7 +399,7 @@ mod tests {
 
     #[test]
     fn the_audit_log_names_the_secrets_of_variables() {
-        let read = Reading::of(&Object::from(Service {
+        let read = AuditedRead::from_object(&Object::from(Service {
             spec: Some(spec()),
             ..Service::default()
         }));

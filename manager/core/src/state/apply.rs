@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Change, Cluster, Config, Kind, Meta, Network, Node, NodePatch, Object, Removal, Secret,
     Service, SwarmVolume, Task, TaskPatch, Transaction, change, object,
@@ -53,18 +53,21 @@ pub enum Changed {
 impl Changed {
     /// Returns the kind and id of the changed object.
     pub fn key(&self) -> (Kind, &str) {
-        fn either<'a, T: Identified>(b: &'a Option<Arc<T>>, a: &'a Option<Arc<T>>) -> &'a str {
+        fn id_of_either<'a, T: Identified>(
+            b: &'a Option<Arc<T>>,
+            a: &'a Option<Arc<T>>,
+        ) -> &'a str {
             a.as_ref().or(b.as_ref()).map_or("", |o| o.id())
         }
         match self {
-            Self::Cluster(b, a) => (Kind::Cluster, either(b, a)),
-            Self::Node(b, a) => (Kind::Node, either(b, a)),
-            Self::Service(b, a) => (Kind::Service, either(b, a)),
-            Self::Task(b, a) => (Kind::Task, either(b, a)),
-            Self::Secret(b, a) => (Kind::Secret, either(b, a)),
-            Self::Config(b, a) => (Kind::Config, either(b, a)),
-            Self::Network(b, a) => (Kind::Network, either(b, a)),
-            Self::Volume(b, a) => (Kind::Volume, either(b, a)),
+            Self::Cluster(b, a) => (Kind::Cluster, id_of_either(b, a)),
+            Self::Node(b, a) => (Kind::Node, id_of_either(b, a)),
+            Self::Service(b, a) => (Kind::Service, id_of_either(b, a)),
+            Self::Task(b, a) => (Kind::Task, id_of_either(b, a)),
+            Self::Secret(b, a) => (Kind::Secret, id_of_either(b, a)),
+            Self::Config(b, a) => (Kind::Config, id_of_either(b, a)),
+            Self::Network(b, a) => (Kind::Network, id_of_either(b, a)),
+            Self::Volume(b, a) => (Kind::Volume, id_of_either(b, a)),
         }
     }
 
@@ -88,15 +91,15 @@ impl World {
     /// every manager. Changes of a missing object are ignored, because an earlier transaction
     /// removed it.
     pub fn apply(&mut self, transaction: &Transaction) -> Applied {
-        let mut applied = self.begin(transaction.at_ns);
+        let mut applied = self.begin_transaction(transaction.at_ns);
         for change in &transaction.changes {
-            self.apply_to(change, &mut applied);
+            self.apply_and_record(change, &mut applied);
         }
         for outcome in &transaction.outcomes {
             applied.remembered.push(outcome.request_id.clone());
             applied
                 .forgotten
-                .extend(self.remember(self.version, outcome.clone()));
+                .extend(self.remember_outcome(self.version, outcome.clone()));
         }
         applied.version = self.version;
         applied
@@ -104,30 +107,30 @@ impl World {
 
     /// Applies a transaction that consists of this change only.
     pub fn apply_change(&mut self, change: &Change, at_ns: i64) -> Applied {
-        let mut applied = self.begin(at_ns);
-        self.apply_to(change, &mut applied);
+        let mut applied = self.begin_transaction(at_ns);
+        self.apply_and_record(change, &mut applied);
         applied.version = self.version;
         applied
     }
 
     /// Applies a transaction that only stores this task, without copying it.
     pub fn apply_task(&mut self, task: Task, at_ns: i64) -> Applied {
-        let mut applied = self.begin(at_ns);
-        applied.changed.push(self.renew(task, at_ns));
+        let mut applied = self.begin_transaction(at_ns);
+        applied.changed.push(self.bump_version(task, at_ns));
         applied.version = self.version;
         applied
     }
 
     /// Applies a transaction that consists of this task patch only.
     pub fn apply_patch(&mut self, patch: &TaskPatch, at_ns: i64) -> Applied {
-        let mut applied = self.begin(at_ns);
+        let mut applied = self.begin_transaction(at_ns);
         let changed = self.patch_task(patch, at_ns);
         applied.changed.extend(changed);
         applied.version = self.version;
         applied
     }
 
-    fn begin(&mut self, at_ns: i64) -> Applied {
+    fn begin_transaction(&mut self, at_ns: i64) -> Applied {
         self.version += 1;
         Applied {
             at_ns,
@@ -135,11 +138,11 @@ impl World {
         }
     }
 
-    fn apply_to(&mut self, change: &Change, applied: &mut Applied) {
+    fn apply_and_record(&mut self, change: &Change, applied: &mut Applied) {
         if let Some(change::Change::Shift(shift)) = &change.change {
             applied
                 .changed
-                .extend(self.shift(shift.by_ns, applied.at_ns));
+                .extend(self.shift_timestamps(shift.by_ns, applied.at_ns));
             return;
         }
         let superseded = self.supersede(change, applied.at_ns);
@@ -172,17 +175,17 @@ impl World {
         match object.object.as_ref()? {
             object::Object::Secret(new) if new.superseded_by.is_empty() => {
                 let before = self.secret_named(new.name())?.clone();
-                self.outdate(&before, new.id(), at_ns, |old| &mut old.superseded_by)
+                self.mark_superseded(&before, new.id(), at_ns, |old| &mut old.superseded_by)
             }
             object::Object::Config(new) if new.superseded_by.is_empty() => {
                 let before = self.config_named(new.name())?.clone();
-                self.outdate(&before, new.id(), at_ns, |old| &mut old.superseded_by)
+                self.mark_superseded(&before, new.id(), at_ns, |old| &mut old.superseded_by)
             }
             _ => None,
         }
     }
 
-    fn outdate<T: Row>(
+    fn mark_superseded<T: Row>(
         &mut self,
         before: &Arc<T>,
         by: &str,
@@ -194,29 +197,29 @@ impl World {
         }
         let mut old = (**before).clone();
         by.clone_into(superseded_by(&mut old));
-        touch(old.meta_mut(), self.version, at_ns);
+        touch_meta(old.meta_mut(), self.version, at_ns);
         Some(self.replace(old))
     }
 
     fn apply_put(&mut self, object: &Object, at_ns: i64) -> Option<Changed> {
         use object::Object as O;
         Some(match object.object.as_ref()? {
-            O::Cluster(new) => self.renew(new.clone(), at_ns),
-            O::Node(new) => self.renew(new.clone(), at_ns),
-            O::Service(new) => self.renew(new.clone(), at_ns),
-            O::Task(new) => self.renew(new.clone(), at_ns),
-            O::Secret(new) => self.renew(new.clone(), at_ns),
-            O::Config(new) => self.renew(new.clone(), at_ns),
-            O::Network(new) => self.renew(new.clone(), at_ns),
-            O::Volume(new) => self.renew(new.clone(), at_ns),
+            O::Cluster(new) => self.bump_version(new.clone(), at_ns),
+            O::Node(new) => self.bump_version(new.clone(), at_ns),
+            O::Service(new) => self.bump_version(new.clone(), at_ns),
+            O::Task(new) => self.bump_version(new.clone(), at_ns),
+            O::Secret(new) => self.bump_version(new.clone(), at_ns),
+            O::Config(new) => self.bump_version(new.clone(), at_ns),
+            O::Network(new) => self.bump_version(new.clone(), at_ns),
+            O::Volume(new) => self.bump_version(new.clone(), at_ns),
         })
     }
 
-    fn renew<T: Row>(&mut self, mut new: T, at_ns: i64) -> Changed {
+    fn bump_version<T: Row>(&mut self, mut new: T, at_ns: i64) -> Changed {
         let before = T::held(self, new.id()).map(|before| &**before);
         let is_renewed = before.is_some_and(|b| new.meta().version > b.meta().version);
         let same_spec = !is_renewed && before.is_some_and(|before| before.same_spec(&new));
-        let mut meta = self.stamp(before, new.id(), same_spec, at_ns);
+        let mut meta = self.next_meta(before, new.id(), same_spec, at_ns);
         if new.meta().owner.is_some() {
             meta.owner.clone_from(&new.meta().owner);
         }
@@ -227,7 +230,7 @@ impl World {
     /// Returns the metadata of an object to store. The spec's version changes only if
     /// the spec did, or if the object came with a newer version. Otherwise an operator's
     /// update would fail as outdated whenever the object's progress was stored.
-    fn stamp<T: Identified>(
+    fn next_meta<T: Identified>(
         &self,
         before: Option<&T>,
         id: &str,
@@ -265,7 +268,7 @@ impl World {
         let version = self.version;
         let place = self.tasks.get_mut(&Id::from(patch.id.as_str()))?;
         let mut task = Task::clone(place);
-        touch(&mut task.meta, version, at_ns);
+        touch_meta(&mut task.meta, version, at_ns);
         if let Some(status) = &patch.status {
             task.status = Some(status.clone());
         }
@@ -315,7 +318,7 @@ impl World {
 
     fn patch_node(&mut self, patch: &NodePatch, at_ns: i64) -> Option<Changed> {
         let mut node = (**self.nodes.get(&Id::from(patch.id.as_str()))?).clone();
-        touch(&mut node.meta, self.version, at_ns);
+        touch_meta(&mut node.meta, self.version, at_ns);
         if let Some(status) = &patch.status {
             node.status = Some(status.clone());
         }
@@ -347,7 +350,7 @@ impl World {
     }
 }
 
-fn touch(meta: &mut Option<Meta>, version: u64, at_ns: i64) {
+fn touch_meta(meta: &mut Option<Meta>, version: u64, at_ns: i64) {
     if let Some(meta) = meta {
         meta.status_version = version;
         meta.updated_at_ns = at_ns;

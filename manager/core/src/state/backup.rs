@@ -10,8 +10,9 @@ use jiff::Timestamp;
 use skep_proto::v1::{BackupOutcome, BackupSchedule, BackupStatus, Cluster};
 use skep_proto::{Error, Result, bech32};
 
-use super::service::job::{canonical_time, timetable};
+use super::service::job::{canonical_time, parse_timetable};
 use super::{Nanos, check};
+pub use crate::compat::state_backup::*;
 
 /// Default number of files that are kept in a directory.
 pub const KEEP_DEFAULT: u64 = 7;
@@ -38,22 +39,27 @@ const NAME_ID_LEN: usize = 12;
 /// Validates a schedule. `field` is its path in the spec, for errors.
 pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
     if schedule.cron.trim().is_empty() {
-        return Err(
-            Error::invalid(format!("{field}.cron"), "is missing: backups need a schedule")
-                .hint("for example --backup-schedule \"0 3 * * *\"; an empty value with no other \
-                     backup flags disables backups"),
-        );
+        return Err(Error::invalid(
+            format!("{field}.cron"),
+            "is missing: backups need a schedule",
+        )
+        .hint(
+            "for example --backup-schedule \"0 3 * * *\"; an empty value with no other \
+                     backup flags disables backups",
+        ));
     }
-    timetable(field, &schedule.cron, &schedule.timezone)?;
-    recipients(&format!("{field}.recipients"), &schedule.recipients)?;
+    parse_timetable(field, &schedule.cron, &schedule.timezone)?;
+    validate_recipients(&format!("{field}.recipients"), &schedule.recipients)?;
     check::text(&format!("{field}.command"), &schedule.command)?;
     let at = format!("{field}.directory");
     check::text(&at, &schedule.directory)?;
     match (schedule.directory.as_str(), schedule.command.trim()) {
-        ("", "") => Err(Error::invalid(at, "is missing: backups need a destination").hint(
-            "use --backup-to /srv/backup (a directory on every manager) or --backup-command \
+        ("", "") => Err(
+            Error::invalid(at, "is missing: backups need a destination").hint(
+                "use --backup-to /srv/backup (a directory on every manager) or --backup-command \
              COMMAND",
-        )),
+            ),
+        ),
         ("", _) if schedule.keep.is_some() => Err(Error::invalid(
             format!("{field}.keep"),
             "only applies to a directory: Skep cannot track the backups that a command stores",
@@ -80,11 +86,13 @@ pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
     }
 }
 
-fn recipients(field: &str, keys: &[String]) -> Result<()> {
+fn validate_recipients(field: &str, keys: &[String]) -> Result<()> {
     let hint = "use --backup-recipient age1…; `skep swarm backup keygen > backup.key` generates a key, \
          which must be stored outside the swarm";
     if keys.is_empty() {
-        return Err(Error::invalid(field, "is empty: backups need a public key to encrypt to").hint(hint));
+        return Err(
+            Error::invalid(field, "is empty: backups need a public key to encrypt to").hint(hint),
+        );
     }
     if keys.len() > RECIPIENTS_MAX {
         return Err(Error::invalid(
@@ -134,12 +142,12 @@ fn next_after(schedule: &BackupSchedule, after: Nanos) -> Nanos {
 
 /// Returns the first due time after another time; 0 if there is none.
 pub fn next_due(cron: &str, timezone: &str, after: Nanos) -> Nanos {
-    let timetable = timetable("", cron, timezone).ok();
+    let timetable = parse_timetable("", cron, timezone).ok();
     timetable.and_then(|times| times.next(after)).unwrap_or(0)
 }
 
 /// Plans the next backup after the schedule `before` was replaced by that of `cluster`.
-pub fn updated(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: Nanos) {
+pub fn reschedule(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: Nanos) {
     let Some(new) = schedule(cluster).cloned() else {
         cluster.backup = None;
         return;
@@ -159,7 +167,7 @@ pub fn updated(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: Nano
 
 /// Computes the next due time anew after a correction of the clock, unless a backup is owed.
 /// `now` is the corrected time, `by` the correction.
-pub(super) fn shifted(cluster: &mut Cluster, by: Nanos, now: Nanos) {
+pub(super) fn shift_schedule(cluster: &mut Cluster, by: Nanos, now: Nanos) {
     let Some(schedule) = schedule(cluster).cloned() else {
         return;
     };
@@ -168,7 +176,7 @@ pub(super) fn shifted(cluster: &mut Cluster, by: Nanos, now: Nanos) {
     }
 }
 
-/// Corrects a due time, as [`shifted`] does. `next` returns the first one after another time.
+/// Corrects a due time, as [`shift_schedule`] does. `next` returns the first one after another time.
 pub(super) fn shift_due(
     status: &mut BackupStatus,
     by: Nanos,
@@ -226,7 +234,7 @@ pub fn record_in(
     if !outcome.error.is_empty() {
         if is_owed {
             status.failures = status.failures.saturating_add(1);
-            status.retry_at_ns = now.saturating_add(pause_ns(status.failures));
+            status.retry_at_ns = now.saturating_add(retry_delay_ns(status.failures));
             status.failed = Some(outcome);
         }
         return;
@@ -249,23 +257,23 @@ pub fn record_in(
 }
 
 /// Returns the pause after this many failures in a row.
-fn pause_ns(failures: u64) -> Nanos {
+fn retry_delay_ns(failures: u64) -> Nanos {
     let doublings = failures.saturating_sub(1).min(20);
     (RETRY_NS_MIN << doublings).min(RETRY_NS_MAX)
 }
 
 /// Returns the name of a backup's file: the swarm's id, and the time in UTC.
 pub fn file_name(cluster_id: &str, at: Nanos) -> String {
-    name_of("swarm", cluster_id, "", at)
+    format_file_name("swarm", cluster_id, "", at)
 }
 
 /// Returns the name of the file of a volume's backup: the swarm's id, the task (`db.1`), the volume,
 /// and the time in UTC.
 pub fn volume_file_name(cluster_id: &str, task: &str, volume: &str, at: Nanos) -> String {
-    name_of("volume", cluster_id, &format!("-{task}-{volume}"), at)
+    format_file_name("volume", cluster_id, &format!("-{task}-{volume}"), at)
 }
 
-fn name_of(what: &str, cluster_id: &str, of: &str, at: Nanos) -> String {
+fn format_file_name(what: &str, cluster_id: &str, of: &str, at: Nanos) -> String {
     let id = cluster_id.get(..NAME_ID_LEN).unwrap_or(cluster_id);
     let time = Timestamp::from_nanosecond(i128::from(at)).unwrap_or_default();
     let time = time.strftime("%Y%m%dT%H%M%SZ");
@@ -275,12 +283,12 @@ fn name_of(what: &str, cluster_id: &str, of: &str, at: Nanos) -> String {
 /// Returns which files of a directory to remove once `written` is complete there: older backups of the
 /// same swarm or volume, except the newest, so that `keep` remain with `written`, and what crashes
 /// have left of unfinished ones before these. All other files are somebody else's.
-pub fn obsolete(names: &[String], written: &str, keep: u64) -> Vec<String> {
-    obsolete_with(names, written, &[], keep)
+pub fn obsolete_files(names: &[String], written: &str, keep: u64) -> Vec<String> {
+    obsolete_with_aliases(names, written, &[], keep)
 }
 
-/// Does as [`obsolete`] does, for a series of backups whose earlier files may be named like `aliases`.
-pub fn obsolete_with(
+/// Does as [`obsolete_files`] does, for a series of backups whose earlier files may be named like `aliases`.
+pub fn obsolete_with_aliases(
     names: &[String],
     written: &str,
     aliases: &[String],

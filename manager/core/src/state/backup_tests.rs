@@ -21,7 +21,7 @@ fn daily() -> BackupSchedule {
 fn with(cluster: &mut Cluster, schedule: Option<BackupSchedule>, now: Nanos) {
     let spec = cluster.spec.get_or_insert_default();
     let before = std::mem::replace(&mut spec.backup, schedule);
-    updated(cluster, before.as_ref(), now);
+    reschedule(cluster, before.as_ref(), now);
 }
 
 fn of(schedule: BackupSchedule) -> Cluster {
@@ -129,10 +129,10 @@ fn an_outcome_that_comes_too_late_changes_no_plan() {
 fn a_corrected_clock_keeps_the_time_of_day_and_what_is_owed() {
     let mut cluster = of(daily());
     // The clock was 2 hours ahead: it is the evening before.
-    shifted(&mut cluster, -2 * HOUR, DAY - 2 * HOUR);
+    shift_schedule(&mut cluster, -2 * HOUR, DAY - 2 * HOUR);
     assert_eq!(begins_at(&cluster), Some(DAY + 3 * HOUR));
     let mut owed = of(daily());
-    shifted(&mut owed, -2 * HOUR, DAY + 4 * HOUR);
+    shift_schedule(&mut owed, -2 * HOUR, DAY + 4 * HOUR);
     assert_eq!(begins_at(&owed), Some(DAY + HOUR));
 }
 
@@ -154,7 +154,7 @@ fn only_old_files_of_the_same_schedule_are_removed() {
         .chain(others)
         .chain([part(1), part(4), part(5)])
         .collect();
-    let gone = |keep| obsolete(&names, &name(5), keep);
+    let gone = |keep| obsolete_files(&names, &name(5), keep);
     assert_eq!(gone(3), [name(2), name(1), part(1)]);
     assert_eq!(gone(5), [""; 0]);
     assert_eq!(gone(100), [""; 0]);
@@ -164,7 +164,7 @@ fn only_old_files_of_the_same_schedule_are_removed() {
     );
     // A clock that was set back does not make the new one the oldest.
     assert_eq!(
-        obsolete(&names, &name(1), 2),
+        obsolete_files(&names, &name(1), 2),
         [name(4), name(3), name(2), part(1), part(4)]
     );
 }
@@ -235,7 +235,7 @@ fn files_under_earlier_names_count_towards_those_to_keep() {
         name("db", 5),
     ];
     let aliases = [name("alpha-db", 5), name("zeta-db", 5)];
-    let removed = |keep| obsolete_with(&names, &name("db", 5), &aliases, keep);
+    let removed = |keep| obsolete_with_aliases(&names, &name("db", 5), &aliases, keep);
     assert_eq!(removed(3), [name("zeta-db", 1)]);
     assert_eq!(removed(2), [name("alpha-db", 3), name("zeta-db", 1)]);
 }

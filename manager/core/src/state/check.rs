@@ -26,13 +26,13 @@ pub(super) fn conflict(field: &str, other: &str, what: impl AsRef<str>) -> Error
 
 /// Creates an error about two fields that contradict each
 /// other, because with `other` the field `field` has no effect.
-pub(super) fn pair(field: &str, other: &str, what: &str) -> Error {
+pub(super) fn contradiction(field: &str, other: &str, what: &str) -> Error {
     Error::invalid(field, format!("{what}; conflicts with {other}"))
         .hint(format!("change or remove either {other} or {field}"))
 }
 
 /// Parses an enum value from a request.
-pub(super) fn known<E: Words + TryFrom<i32>>(field: &str, value: i32) -> Result<E> {
+pub(super) fn parse_enum<E: Words + TryFrom<i32>>(field: &str, value: i32) -> Result<E> {
     E::try_from(value).map_err(|_| {
         Error::invalid(field, format!("unsupported value {value}"))
             .hint(format!("valid values: {}", E::all_words()))
@@ -68,10 +68,7 @@ pub(crate) fn word(field: &str, value: &str) -> Result<()> {
 /// Checks a duration: neither negative nor longer than a year.
 pub(super) fn duration(field: &str, value: Nanos) -> Result<()> {
     if value < 0 {
-        return Err(Error::invalid(
-            field,
-            "must not be negative",
-        ));
+        return Err(Error::invalid(field, "must not be negative"));
     }
     if value > DURATION_NS_MAX {
         return Err(Error::invalid(
@@ -83,7 +80,7 @@ pub(super) fn duration(field: &str, value: Nanos) -> Result<()> {
 }
 
 /// Checks a duration that is 0 (the default) or at least `least_ns`.
-pub(super) fn duration_from(field: &str, value: Nanos, least_ns: Nanos) -> Result<()> {
+pub(super) fn duration_at_least(field: &str, value: Nanos, least_ns: Nanos) -> Result<()> {
     duration(field, value)?;
     if value != 0 && value < least_ns {
         return Err(Error::invalid(
@@ -127,7 +124,8 @@ pub(super) fn labels(field: &str, labels: &BTreeMap<String, String>) -> Result<(
 
 /// Checks a DNS label, which Swarm requires as a service's name.
 pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
-    let hint = "use at most 63 letters, digits, - and _, starting and ending with a letter or digit";
+    let hint =
+        "use at most 63 letters, digits, - and _, starting and ending with a letter or digit";
     if value.is_empty() {
         return Err(Error::invalid(field, "a name must be provided").hint(hint));
     }
@@ -166,7 +164,10 @@ pub(super) fn absolute_path(field: &str, value: &str) -> Result<()> {
         ));
     }
     if value.split('/').any(|part| part == "..") {
-        return Err(Error::invalid(field, format!("{value:?} must not contain ..")));
+        return Err(Error::invalid(
+            field,
+            format!("{value:?} must not contain .."),
+        ));
     }
     Ok(())
 }

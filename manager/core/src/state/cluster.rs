@@ -8,6 +8,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::{Nanos, backup, check, network, service};
+pub use crate::compat::state_cluster::*;
 
 /// The name of every cluster object.
 pub const NAME: &str = "default";
@@ -65,8 +66,10 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
     {
         return Err(Error::invalid(
             "task_history_limit",
-            format!("is {limit}; must be at most {TASK_HISTORY_LIMIT_MAX}, or negative to keep all \
-                 tasks"),
+            format!(
+                "is {limit}; must be at most {TASK_HISTORY_LIMIT_MAX}, or negative to keep all \
+                 tasks"
+            ),
         ));
     }
     if let Some(period) = spec.heartbeat_period_ns
@@ -78,9 +81,9 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
         ));
     }
     if let Some(driver) = &spec.log_driver {
-        service::log_driver("log_driver", driver)?;
+        service::validate_log_driver("log_driver", driver)?;
     }
-    check::known::<PlacementStrategy>("strategy", spec.strategy)?;
+    check::parse_enum::<PlacementStrategy>("strategy", spec.strategy)?;
     if let Some(expiry) = spec.node_cert_expiry_ns {
         check::duration("node_cert_expiry_ns", expiry)?;
         if expiry < NODE_CERT_EXPIRY_NS_MIN {
@@ -153,8 +156,8 @@ pub fn canonical(spec: &ClusterSpec) -> ClusterSpec {
             [] => vec![network::ADDRESS_POOL_DEFAULT.to_owned()],
             pools => pools.to_vec(),
         },
-        subnet_bits: or(spec.subnet_bits, network::SUBNET_BITS_DEFAULT),
-        data_path_port: or(spec.data_path_port, network::DATA_PATH_PORT_DEFAULT),
+        subnet_bits: nonzero_or(spec.subnet_bits, network::SUBNET_BITS_DEFAULT),
+        data_path_port: nonzero_or(spec.data_path_port, network::DATA_PATH_PORT_DEFAULT),
         forced_rotation: spec.forced_rotation,
         raft: spec.raft,
         forget_nodes_after_ns: spec.forget_nodes_after_ns,
@@ -162,19 +165,19 @@ pub fn canonical(spec: &ClusterSpec) -> ClusterSpec {
     }
 }
 
-fn or(value: u32, default: u32) -> u32 {
+fn nonzero_or(value: u32, default: u32) -> u32 {
     if value == 0 { default } else { value }
 }
 
 /// Fills in the settings that are fixed when a swarm is founded, and
 /// fails if the new spec changes them, because existing networks have
 /// subnets from these pools, and hosts exchange data on that port.
-pub fn keep_founded(old: &ClusterSpec, new: &mut ClusterSpec) -> Result<()> {
+pub fn keep_immutable_fields(old: &ClusterSpec, new: &mut ClusterSpec) -> Result<()> {
     if new.address_pools.is_empty() {
         new.address_pools.clone_from(&old.address_pools);
     }
-    new.subnet_bits = or(new.subnet_bits, old.subnet_bits);
-    new.data_path_port = or(new.data_path_port, old.data_path_port);
+    new.subnet_bits = nonzero_or(new.subnet_bits, old.subnet_bits);
+    new.data_path_port = nonzero_or(new.data_path_port, old.data_path_port);
     let (old, new) = (canonical(old), canonical(new));
     let changed = [
         ("address_pools", old.address_pools != new.address_pools),
@@ -199,7 +202,7 @@ pub fn unlock_key(cluster: &Cluster) -> Option<&[u8]> {
 
 /// Creates the unlock key if autolock is on and there is none, or if it is to be rotated;
 /// removes it if autolock is off.
-pub fn settle_unlock_key(cluster: &mut Cluster, rotate: bool, secret: &[u8]) -> Result<()> {
+pub fn update_unlock_key(cluster: &mut Cluster, rotate: bool, secret: &[u8]) -> Result<()> {
     if !cluster.spec.as_ref().is_some_and(|spec| spec.autolock) {
         cluster.unlock_key.clear();
         if rotate {
@@ -291,10 +294,7 @@ pub fn validate_root(root: &RootCa) -> Result<()> {
 fn validate_token(field: &str, digest: &str, token: &str) -> Result<()> {
     match JoinToken::parse(token) {
         Ok(token) if token.digest() == digest => Ok(()),
-        _ => Err(Error::invalid(
-            field,
-            "does not match the root certificate",
-        )),
+        _ => Err(Error::invalid(field, "does not match the root certificate")),
     }
 }
 

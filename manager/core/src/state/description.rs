@@ -11,6 +11,7 @@ use skep_proto::{Error, Result, volumes};
 
 use super::World;
 use super::network::attached;
+pub use crate::compat::state_description::*;
 
 /// Maximum size of a description, in bytes.
 const BYTES_MAX: usize = 256 << 10;
@@ -33,32 +34,32 @@ const KEY_BYTES: usize = 32;
 /// Returns the description as it is stored for the node with this number (0:
 /// it has none yet). Drops standalone containers that the node may not have on
 /// a network; any other value that a working node cannot report is an error.
-pub fn accepted(world: &World, number: u32, said: &NodeDescription) -> Result<NodeDescription> {
+pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<NodeDescription> {
     let at = |field: &str| format!("description.{field}");
-    most("description", "bytes", said.encoded_len(), BYTES_MAX)?;
-    name(&at("hostname"), &said.hostname, HOSTNAME_LEN_MAX)?;
-    name(&at("skep_version"), &said.skep_version, NAME_LEN_MAX)?;
+    check_count("description", "bytes", said.encoded_len(), BYTES_MAX)?;
+    check_name(&at("hostname"), &said.hostname, HOSTNAME_LEN_MAX)?;
+    check_name(&at("skep_version"), &said.skep_version, NAME_LEN_MAX)?;
     if let Some(platform) = &said.platform {
-        name(&at("platform.os"), &platform.os, NAME_LEN_MAX)?;
+        check_name(&at("platform.os"), &platform.os, NAME_LEN_MAX)?;
         let architecture = &platform.architecture;
-        name(&at("platform.architecture"), architecture, NAME_LEN_MAX)?;
+        check_name(&at("platform.architecture"), architecture, NAME_LEN_MAX)?;
     }
     let Resources {
         nano_cpus,
         memory_bytes,
     } = said.resources.unwrap_or_default();
-    amount(&at("resources.nano_cpus"), nano_cpus)?;
-    amount(&at("resources.memory_bytes"), memory_bytes)?;
-    generic(&at("generic"), &said.generic)?;
+    check_amount(&at("resources.nano_cpus"), nano_cpus)?;
+    check_amount(&at("resources.memory_bytes"), memory_bytes)?;
+    check_generic_resources(&at("generic"), &said.generic)?;
     if let Some(engine) = &said.engine {
         check_engine(&at("engine"), engine)?;
     }
-    most(&at("addrs"), "addresses", said.addrs.len(), ADDRS_MAX)?;
+    check_count(&at("addrs"), "addresses", said.addrs.len(), ADDRS_MAX)?;
     for addr in &said.addrs {
-        host_addr(&at("addrs"), addr)?;
+        check_host_addr(&at("addrs"), addr)?;
     }
     if !said.data_addr.is_empty() {
-        host_addr(&at("data_addr"), &said.data_addr)?;
+        check_host_addr(&at("data_addr"), &said.data_addr)?;
     }
     if u16::try_from(said.peer_port).is_err() {
         let text = format!("{} is not a valid port", said.peer_port);
@@ -76,7 +77,7 @@ pub fn accepted(world: &World, number: u32, said: &NodeDescription) -> Result<No
                 return Err(Error::invalid(at("encryption"), text));
             }
         }
-        most(
+        check_count(
             &at("encryption.error"),
             "bytes",
             error.len(),
@@ -84,24 +85,24 @@ pub fn accepted(world: &World, number: u32, said: &NodeDescription) -> Result<No
         )?;
     }
     let mut accepted = said.clone();
-    if !world.knows_volumes() {
+    if !world.supports_volumes() {
         accepted.volumes = None;
     }
-    if !world.knows_owners() {
+    if !world.supports_owners() {
         accepted.host_use = None;
     }
     if let Some(used) = &mut accepted.host_use {
-        most(
+        check_count(
             &at("host_use.routes"),
             "routes",
             used.routes.len(),
             ENTRIES_MAX,
         )?;
         for route in &used.routes {
-            name(&at("host_use.routes"), route, NAME_LEN_MAX)?;
+            check_name(&at("host_use.routes"), route, NAME_LEN_MAX)?;
         }
         for ports in [&mut used.tcp_ports, &mut used.udp_ports] {
-            most(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
+            check_count(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
             ports.sort_unstable();
         }
     }
@@ -111,59 +112,59 @@ pub fn accepted(world: &World, number: u32, said: &NodeDescription) -> Result<No
         volumes.volumes.dedup_by(|a, b| a.name == b.name);
     }
     if let Some(attached) = &mut accepted.attached {
-        *attached = attached::admitted(world, number, attached);
+        *attached = attached::filter_report(world, number, attached);
     }
     Ok(accepted)
 }
 
 fn check_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
-    most(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
+    check_count(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
     for volume in &reported.volumes {
-        name(at, &volume.name, volumes::NAME_BYTES_MAX)?;
-        name(at, &volume.id, NAME_LEN_MAX)?;
+        check_name(at, &volume.name, volumes::NAME_BYTES_MAX)?;
+        check_name(at, &volume.id, NAME_LEN_MAX)?;
     }
     Ok(())
 }
 
 fn check_engine(at: &str, engine: &EngineDescription) -> Result<()> {
-    name(&format!("{at}.version"), &engine.version, NAME_LEN_MAX)?;
+    check_name(&format!("{at}.version"), &engine.version, NAME_LEN_MAX)?;
     let error = &engine.error;
-    most(&format!("{at}.error"), "bytes", error.len(), REASON_LEN_MAX)?;
-    most(
+    check_count(&format!("{at}.error"), "bytes", error.len(), REASON_LEN_MAX)?;
+    check_count(
         &format!("{at}.labels"),
         "labels",
         engine.labels.len(),
         ENTRIES_MAX,
     )?;
     let plugins = format!("{at}.plugins");
-    most(&plugins, "plugins", engine.plugins.len(), ENTRIES_MAX)?;
+    check_count(&plugins, "plugins", engine.plugins.len(), ENTRIES_MAX)?;
     for plugin in &engine.plugins {
-        name(&plugins, &plugin.r#type, NAME_LEN_MAX)?;
-        name(&plugins, &plugin.name, NAME_LEN_MAX)?;
+        check_name(&plugins, &plugin.r#type, NAME_LEN_MAX)?;
+        check_name(&plugins, &plugin.name, NAME_LEN_MAX)?;
     }
     let devices = format!("{at}.cdi_devices");
-    most(&devices, "devices", engine.cdi_devices.len(), ENTRIES_MAX)?;
+    check_count(&devices, "devices", engine.cdi_devices.len(), ENTRIES_MAX)?;
     for device in &engine.cdi_devices {
-        name(&devices, device, NAME_LEN_MAX)?;
+        check_name(&devices, device, NAME_LEN_MAX)?;
     }
     Ok(())
 }
 
-fn generic(at: &str, resources: &[GenericResource]) -> Result<()> {
+fn check_generic_resources(at: &str, resources: &[GenericResource]) -> Result<()> {
     let names = resources.iter().map(|resource| resource.names.len());
     let entries = resources.len() + names.sum::<usize>();
-    most(at, "entries", entries, ENTRIES_MAX)?;
+    check_count(at, "entries", entries, ENTRIES_MAX)?;
     for resource in resources {
-        name(at, &resource.kind, NAME_LEN_MAX)?;
-        amount(at, resource.count)?;
+        check_name(at, &resource.kind, NAME_LEN_MAX)?;
+        check_amount(at, resource.count)?;
         for one in &resource.names {
-            name(at, one, NAME_LEN_MAX)?;
+            check_name(at, one, NAME_LEN_MAX)?;
         }
     }
     Ok(())
 }
 
-fn most(field: &str, what: &str, has: usize, max: usize) -> Result<()> {
+fn check_count(field: &str, what: &str, has: usize, max: usize) -> Result<()> {
     if has > max {
         let text = format!("has {has} {what}; at most {max} are allowed");
         return Err(Error::invalid(field, text));
@@ -171,23 +172,26 @@ fn most(field: &str, what: &str, has: usize, max: usize) -> Result<()> {
     Ok(())
 }
 
-fn name(field: &str, value: &str, max: usize) -> Result<()> {
-    most(field, "bytes", value.len(), max)?;
+fn check_name(field: &str, value: &str, max: usize) -> Result<()> {
+    check_count(field, "bytes", value.len(), max)?;
     if value.chars().any(char::is_control) {
         return Err(Error::invalid(field, "contains a control character"));
     }
     Ok(())
 }
 
-fn amount(field: &str, value: i64) -> Result<()> {
+fn check_amount(field: &str, value: i64) -> Result<()> {
     if !(0..=AMOUNT_MAX).contains(&value) {
-        return Err(Error::invalid(field, format!("{value} is not a valid amount")));
+        return Err(Error::invalid(
+            field,
+            format!("{value} is not a valid amount"),
+        ));
     }
     Ok(())
 }
 
 /// Checks an address at which other hosts could reach this one.
-fn host_addr(field: &str, value: &str) -> Result<()> {
+fn check_host_addr(field: &str, value: &str) -> Result<()> {
     let parsed = value.parse::<IpAddr>();
     if parsed.is_ok_and(|ip| !ip.is_unspecified() && !ip.is_multicast()) {
         return Ok(());
@@ -208,7 +212,7 @@ mod tests {
     fn refused(change: impl FnOnce(&mut NodeDescription)) -> String {
         let mut said = NodeDescription::default();
         change(&mut said);
-        let error = accepted(&World::default(), 1, &said).unwrap_err();
+        let error = sanitize(&World::default(), 1, &said).unwrap_err();
         error.field
     }
 
@@ -264,7 +268,7 @@ mod tests {
             ..NodeDescription::default()
         };
         let world = World::default();
-        assert_eq!(accepted(&world, 1, &honest), Ok(honest.clone()));
+        assert_eq!(sanitize(&world, 1, &honest), Ok(honest.clone()));
         let posing = NodeDescription {
             attached: Some(AttachedContainers {
                 containers: vec![AttachedContainer {
@@ -276,7 +280,7 @@ mod tests {
             }),
             ..honest
         };
-        let stored = accepted(&world, 0, &posing).unwrap();
+        let stored = sanitize(&world, 0, &posing).unwrap();
         assert!(stored.attached.unwrap().containers.is_empty());
     }
 }

@@ -28,18 +28,18 @@ impl World {
         if before.cluster != *cluster {
             changed.push(Changed::Cluster(before.cluster.clone(), cluster.clone()));
         }
-        changed.extend(compare(&before.nodes, nodes, Changed::Node));
-        changed.extend(compare(&before.secrets, secrets, Changed::Secret));
-        changed.extend(compare(&before.configs, configs, Changed::Config));
-        changed.extend(compare(&before.networks, networks, Changed::Network));
-        changed.extend(compare(&before.volumes, volumes, Changed::Volume));
-        changed.extend(compare(&before.services, services, Changed::Service));
-        changed.extend(compare(&before.tasks, tasks, Changed::Task));
+        changed.extend(diff_table(&before.nodes, nodes, Changed::Node));
+        changed.extend(diff_table(&before.secrets, secrets, Changed::Secret));
+        changed.extend(diff_table(&before.configs, configs, Changed::Config));
+        changed.extend(diff_table(&before.networks, networks, Changed::Network));
+        changed.extend(diff_table(&before.volumes, volumes, Changed::Volume));
+        changed.extend(diff_table(&before.services, services, Changed::Service));
+        changed.extend(diff_table(&before.tasks, tasks, Changed::Task));
         changed
     }
 }
 
-fn compare<T: PartialEq>(
+fn diff_table<T: PartialEq>(
     before: &OrdMap<Id, Arc<T>>,
     after: &OrdMap<Id, Arc<T>>,
     change: impl Fn(Option<Arc<T>>, Option<Arc<T>>) -> Changed,

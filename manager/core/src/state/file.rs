@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_proto::names::Words;
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     ContainerSpec, FileReference, FileSpec, Kind, Removal, Service, ServiceSpec, TaskSpec,
     UpdateStatus,
@@ -13,6 +13,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result, template};
 
 use super::{World, check};
+pub use crate::compat::state_file::*;
 
 /// Size limit of a secret's data, in bytes (exclusive).
 pub const SECRET_BYTES_MAX: usize = 500 << 10;
@@ -26,10 +27,10 @@ const NAME_LEN_MAX: usize = 64;
 const LABELS_BYTES_MAX: usize = 64 << 10;
 
 /// A secret or a config, accessed through their common trait.
-pub type File = Arc<dyn Filed + Send + Sync>;
+pub type File = Arc<dyn SecretOrConfig + Send + Sync>;
 
 /// Parses a kind that must be `KIND_SECRET` or `KIND_CONFIG`.
-pub fn kind(value: i32) -> Result<Kind> {
+pub fn parse_kind(value: i32) -> Result<Kind> {
     match Kind::try_from(value) {
         Ok(kind @ (Kind::Secret | Kind::Config)) => Ok(kind),
         _ => Err(Error::invalid("kind", "must be secret or config")),
@@ -38,7 +39,7 @@ pub fn kind(value: i32) -> Result<Kind> {
 
 /// Validates the spec of a secret or config.
 pub fn validate(kind: Kind, spec: &FileSpec) -> Result<()> {
-    name("spec.name", &spec.name)?;
+    validate_name("spec.name", &spec.name)?;
     validate_labels(spec)?;
     let max = bytes_max(kind);
     let bytes = spec.data.len();
@@ -87,7 +88,7 @@ pub fn bytes_max(kind: Kind) -> usize {
     }
 }
 
-fn name(field: &str, name: &str) -> Result<()> {
+fn validate_name(field: &str, name: &str) -> Result<()> {
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     let ends = [name.bytes().next(), name.bytes().next_back()];
     if name.len() <= NAME_LEN_MAX
@@ -126,14 +127,14 @@ pub fn kept_by(service: &Service) -> BTreeSet<&str> {
 }
 
 /// Returns the first reference in `spec` whose secret or config was removed.
-pub fn missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a FileReference> {
+pub fn first_missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a FileReference> {
     let mut files = spec.containers().flat_map(ContainerSpec::files);
     files.find(|file| by_id(world, &file.id).is_none())
 }
 
 /// Returns the names of services that would need the secret or
 /// config again if their update in progress failed and rolled back.
-pub fn fallen_back_on(world: &World, id: &str) -> BTreeSet<String> {
+pub fn rollback_users(world: &World, id: &str) -> BTreeSet<String> {
     use skep_proto::v1::update_status::State;
     world
         .services_keeping(id)

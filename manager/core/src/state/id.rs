@@ -16,10 +16,10 @@ const SHORT_LEN_MAX: usize = 30;
 /// characters, which encode when a task was created, so that tasks created together
 /// are next to each other in a table. All other ids sort before them, in text order.
 #[derive(Clone)]
-pub struct Id(Kept);
+pub struct Id(IdStorage);
 
 #[derive(Clone)]
-enum Kept {
+enum IdStorage {
     Here(u8, [u8; SHORT_LEN_MAX]),
     Elsewhere(Arc<str>),
 }
@@ -27,8 +27,8 @@ enum Kept {
 impl Id {
     fn bytes(&self) -> &[u8] {
         match &self.0 {
-            Kept::Here(len, bytes) => bytes.get(..usize::from(*len)).unwrap_or_default(),
-            Kept::Elsewhere(text) => text.as_bytes(),
+            IdStorage::Here(len, bytes) => bytes.get(..usize::from(*len)).unwrap_or_default(),
+            IdStorage::Elsewhere(text) => text.as_bytes(),
         }
     }
 }
@@ -39,9 +39,9 @@ impl From<&str> for Id {
         match (bytes.get_mut(..text.len()), u8::try_from(text.len())) {
             (Some(place), Ok(len)) => {
                 place.copy_from_slice(text.as_bytes());
-                Self(Kept::Here(len, bytes))
+                Self(IdStorage::Here(len, bytes))
             }
-            _ => Self(Kept::Elsewhere(text.into())),
+            _ => Self(IdStorage::Elsewhere(text.into())),
         }
     }
 }
@@ -52,23 +52,27 @@ impl Deref for Id {
     fn deref(&self) -> &str {
         match &self.0 {
             // Valid UTF-8, because it was created from a string.
-            Kept::Here(..) => std::str::from_utf8(self.bytes()).unwrap_or_default(),
-            Kept::Elsewhere(text) => text,
+            IdStorage::Here(..) => std::str::from_utf8(self.bytes()).unwrap_or_default(),
+            IdStorage::Elsewhere(text) => text,
         }
     }
 }
 
 /// Reads eight bytes as a big-endian number, whose order is that of the text. Comparisons are
 /// frequent, and the first number almost always decides.
-fn word(bytes: &[u8; SHORT_LEN_MAX], at: usize) -> u64 {
+fn read_u64(bytes: &[u8; SHORT_LEN_MAX], at: usize) -> u64 {
     let bytes = bytes.get(at..at + 8).and_then(|b| b.try_into().ok());
     bytes.map_or(0, u64::from_be_bytes)
 }
 
 /// Compares inline ids by the eight bytes at each offset in `places`.
-fn compare(a: &[u8; SHORT_LEN_MAX], b: &[u8; SHORT_LEN_MAX], places: [usize; 4]) -> Ordering {
+fn compare_inline(
+    a: &[u8; SHORT_LEN_MAX],
+    b: &[u8; SHORT_LEN_MAX],
+    places: [usize; 4],
+) -> Ordering {
     for at in places {
-        match word(a, at).cmp(&word(b, at)) {
+        match read_u64(a, at).cmp(&read_u64(b, at)) {
             Ordering::Equal => {}
             apart => return apart,
         }
@@ -84,7 +88,7 @@ const BACK: [usize; 4] = [ID_LEN - 8, ID_LEN - 16, ID_LEN - 24, 0];
 impl PartialEq for Id {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
-            (Kept::Here(a_len, a), Kept::Here(b_len, b)) => a_len == b_len && a == b,
+            (IdStorage::Here(a_len, a), IdStorage::Here(b_len, b)) => a_len == b_len && a == b,
             _ => self.bytes() == other.bytes(),
         }
     }
@@ -102,11 +106,11 @@ impl Ord for Id {
     fn cmp(&self, other: &Self) -> Ordering {
         const FULL: u8 = ID_LEN as u8;
         match (&self.0, &other.0) {
-            (Kept::Here(FULL, a), Kept::Here(FULL, b)) => compare(a, b, BACK),
-            (Kept::Here(FULL, _), _) => Ordering::Greater,
-            (_, Kept::Here(FULL, _)) => Ordering::Less,
-            (Kept::Here(a_len, a), Kept::Here(b_len, b)) => {
-                compare(a, b, FORTH).then(a_len.cmp(b_len))
+            (IdStorage::Here(FULL, a), IdStorage::Here(FULL, b)) => compare_inline(a, b, BACK),
+            (IdStorage::Here(FULL, _), _) => Ordering::Greater,
+            (_, IdStorage::Here(FULL, _)) => Ordering::Less,
+            (IdStorage::Here(a_len, a), IdStorage::Here(b_len, b)) => {
+                compare_inline(a, b, FORTH).then(a_len.cmp(b_len))
             }
             _ => self.bytes().cmp(other.bytes()),
         }
@@ -116,8 +120,8 @@ impl Ord for Id {
 impl Hash for Id {
     fn hash<H: Hasher>(&self, state: &mut H) {
         match &self.0 {
-            Kept::Here(_, bytes) => FORTH.map(|at| word(bytes, at)).hash(state),
-            Kept::Elsewhere(text) => text.hash(state),
+            IdStorage::Here(_, bytes) => FORTH.map(|at| read_u64(bytes, at)).hash(state),
+            IdStorage::Elsewhere(text) => text.hash(state),
         }
     }
 }

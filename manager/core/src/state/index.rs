@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use skep_proto::grants::{Owned, grant_name};
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Cluster, Config, Network, NetworkAddress, Node, Secret, Service, SwarmVolume, Task,
 };
@@ -16,10 +16,10 @@ use skep_proto::v1::{
 use super::file::kept_by;
 use super::id::Id;
 use super::network::Addresses;
-use super::network::attached::Attached;
-use super::network::chosen;
-use super::service::{PublishedPort, held};
-use super::volume::{has_work, reported_changes};
+use super::network::attached::AttachmentIndex;
+use super::network::static_addresses;
+use super::service::{PublishedPort, owned_ports};
+use super::volume::{has_pending_work, reported_changes};
 
 /// Maps look-up keys to ids. Sets are ordered by id.
 #[derive(Debug, Clone, Default)]
@@ -41,7 +41,7 @@ pub(super) struct Index {
     /// Service or task that each allocated IPv4 address belongs to.
     pub holders: OrdMap<u32, Id>,
     /// Standalone containers on attachable networks.
-    pub attached: Attached,
+    pub attached: AttachmentIndex,
     /// Addresses reserved in services' specs, and the service that reserves each.
     pub chosen: OrdMap<u32, Id>,
     /// Reference count per (network, service): the service's
@@ -58,7 +58,7 @@ pub(super) struct Index {
     pub removed: OrdSet<Id>,
     pub tasks_by_node: OrdMap<Id, OrdSet<Id>>,
     /// All task records of each slot. The key's order keeps a service's slots together.
-    pub tasks_by_slot: OrdMap<SlotKey, Records>,
+    pub tasks_by_slot: OrdMap<SlotKey, SlotRecords>,
     /// All task records that mount each volume.
     pub tasks_by_volume: OrdMap<Id, OrdSet<Id>>,
     /// Tasks that mount each volume, are placed on a node and have not ended.
@@ -86,7 +86,7 @@ pub struct SlotKey {
 
 impl SlotKey {
     /// Returns the slot that `task` belongs to.
-    pub fn of(task: &Task) -> Self {
+    pub fn for_task(task: &Task) -> Self {
         Self {
             service_id: task.service_id.as_str().into(),
             slot: task.slot,
@@ -101,12 +101,12 @@ impl SlotKey {
 
 /// Task ids of one slot. A single id needs no allocation, and is by far the most frequent case.
 #[derive(Debug, Clone)]
-pub(super) enum Records {
+pub(super) enum SlotRecords {
     One(Id),
     More(OrdSet<Id>),
 }
 
-impl Records {
+impl SlotRecords {
     pub fn iter(&self) -> impl Iterator<Item = &Id> {
         let (one, more) = match self {
             Self::One(id) => (Some(id), None),
@@ -148,8 +148,8 @@ impl Records {
 
 impl Index {
     pub fn cluster(&mut self, before: Option<&Arc<Cluster>>, after: Option<&Arc<Cluster>>) {
-        if !removed(before).eq(removed(after)) {
-            self.removed = removed(after).map(Id::from).collect();
+        if !removed_node_ids(before).eq(removed_node_ids(after)) {
+            self.removed = removed_node_ids(after).map(Id::from).collect();
         }
     }
 
@@ -183,32 +183,36 @@ impl Index {
         for file in new.difference(&old) {
             insert(&mut self.services_by_file, file.clone(), &id);
         }
-        let old = before.map(|s| held(s)).unwrap_or_default();
-        let new = after.map(|s| held(s)).unwrap_or_default();
+        let old = before.map(|s| owned_ports(s)).unwrap_or_default();
+        let new = after.map(|s| owned_ports(s)).unwrap_or_default();
         for port in old.difference(&new) {
             remove(&mut self.publishers, port, &id);
         }
         for port in new.difference(&old) {
             insert(&mut self.publishers, *port, &id);
         }
-        let old = before.map(|s| chosen::of(s)).unwrap_or_default();
-        let new = after.map(|s| chosen::of(s)).unwrap_or_default();
+        let old = before
+            .map(|s| static_addresses::reserved_addresses(s))
+            .unwrap_or_default();
+        let new = after
+            .map(|s| static_addresses::reserved_addresses(s))
+            .unwrap_or_default();
         for addr in old.difference(&new) {
-            self.addresses.choose(*addr, false);
+            self.addresses.set_reserved(*addr, false);
             self.chosen.remove(addr);
         }
         for addr in new.difference(&old) {
-            self.addresses.choose(*addr, true);
+            self.addresses.set_reserved(*addr, true);
             self.chosen.insert(*addr, id.clone());
         }
         let old = before.map_or(&[][..], |s| s.virtual_addresses.as_slice());
         let new = after.map_or(&[][..], |s| s.virtual_addresses.as_slice());
-        self.addresses_of(&id, &id, old, new);
+        self.update_addresses(&id, &id, old, new);
     }
 
     /// Updates the address indexes after an address change of `holder`: the service or one of its
     /// tasks.
-    fn addresses_of(
+    fn update_addresses(
         &mut self,
         holder: &Id,
         service: &Id,
@@ -226,7 +230,7 @@ impl Index {
                     .filter_map(|a| a.parse::<Ipv4Addr>().ok())
                 {
                     let addr = u32::from(addr);
-                    self.addresses.flip(addr);
+                    self.addresses.toggle_allocated(addr);
                     if given {
                         self.holders.insert(addr, holder.clone());
                     } else if self.holders.get(&addr) == Some(holder) {
@@ -246,16 +250,16 @@ impl Index {
     }
 
     pub fn secret(&mut self, before: Option<&Arc<Secret>>, after: Option<&Arc<Secret>>) {
-        file(&mut self.secret_by_name, before, after);
+        index_file_name(&mut self.secret_by_name, before, after);
     }
 
     pub fn config(&mut self, before: Option<&Arc<Config>>, after: Option<&Arc<Config>>) {
-        file(&mut self.config_by_name, before, after);
+        index_file_name(&mut self.config_by_name, before, after);
     }
 
     pub fn network(&mut self, before: Option<&Arc<Network>>, after: Option<&Arc<Network>>) {
         self.attached
-            .network(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
+            .update_network(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
         if let Some(old) = before {
             self.removed_networks.remove(&Id::from(old.id()));
         }
@@ -298,7 +302,7 @@ impl Index {
             }
             let owner = new.service_id.as_str().into();
             insert(&mut self.volumes_by_service, owner, &id);
-            if has_work(new) {
+            if has_pending_work(new) {
                 self.busy_volumes.insert(id);
             }
         }
@@ -313,7 +317,7 @@ impl Index {
             }
         }
         self.attached
-            .node(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
+            .update_node(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
         if let Some(node) = before {
             remove(
                 &mut self.nodes_by_hostname,
@@ -338,18 +342,18 @@ impl Index {
 
     pub fn task(&mut self, before: Option<&Arc<Task>>, after: Option<&Arc<Task>>) {
         let (old, new) = (
-            before.map_or(&[][..], |t| t.held()),
-            after.map_or(&[][..], |t| t.held()),
+            before.map_or(&[][..], |t| t.held_addresses()),
+            after.map_or(&[][..], |t| t.held_addresses()),
         );
         if let Some(task) = after.or(before)
             && old != new
         {
             let service = task.service_id.as_str().into();
-            self.addresses_of(&task.id().into(), &service, old, new);
+            self.update_addresses(&task.id().into(), &service, old, new);
         }
         let holds = |task: &&Arc<Task>| task.is_placed() && !task.is_terminal();
-        mounts(&mut self.tasks_by_volume, before, after);
-        mounts(
+        index_mounts(&mut self.tasks_by_volume, before, after);
+        index_mounts(
             &mut self.holders_by_volume,
             before.filter(holds),
             after.filter(holds),
@@ -364,7 +368,7 @@ impl Index {
         if let Some(task) = before {
             let id: Id = task.id().into();
             if !same_slot {
-                self.leave_slot(&SlotKey::of(task), &id);
+                self.remove_from_slot(&SlotKey::for_task(task), &id);
             }
             if !task.node_id.is_empty() {
                 remove(&mut self.tasks_by_node, &task.node_id.as_str().into(), &id);
@@ -376,16 +380,16 @@ impl Index {
                 insert(&mut self.tasks_by_node, task.node_id.as_str().into(), &id);
             }
             if !same_slot {
-                let key = SlotKey::of(task);
+                let key = SlotKey::for_task(task);
                 match self.tasks_by_slot.get_mut(&key) {
                     Some(records) => records.insert(id),
-                    None => drop(self.tasks_by_slot.insert(key, Records::One(id))),
+                    None => drop(self.tasks_by_slot.insert(key, SlotRecords::One(id))),
                 }
             }
         }
     }
 
-    fn leave_slot(&mut self, key: &SlotKey, id: &Id) {
+    fn remove_from_slot(&mut self, key: &SlotKey, id: &Id) {
         if let Some(records) = self.tasks_by_slot.get_mut(key)
             && records.remove(id)
         {
@@ -395,7 +399,7 @@ impl Index {
 }
 
 /// Indexes a task by its volumes.
-fn mounts(
+fn index_mounts(
     index: &mut OrdMap<Id, OrdSet<Id>>,
     before: Option<&Arc<Task>>,
     after: Option<&Arc<Task>>,
@@ -414,14 +418,14 @@ fn mounts(
     }
 }
 
-fn removed(cluster: Option<&Arc<Cluster>>) -> impl Iterator<Item = &str> {
+fn removed_node_ids(cluster: Option<&Arc<Cluster>>) -> impl Iterator<Item = &str> {
     let removed = cluster.into_iter().flat_map(|c| &c.removed_nodes);
     removed.map(|removed| removed.node_id.as_str())
 }
 
 /// Indexes a secret or config by name. A superseded revision gives up its name, and may be
 /// stored before or after its successor.
-fn file<T: Filed>(
+fn index_file_name<T: SecretOrConfig>(
     by_name: &mut OrdMap<String, String>,
     before: Option<&Arc<T>>,
     after: Option<&Arc<T>>,

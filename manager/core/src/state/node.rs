@@ -28,8 +28,8 @@ pub fn validate(spec: &NodeSpec) -> Result<()> {
         check::dns_name("name", &spec.name)?;
     }
     check::labels("labels", &spec.labels)?;
-    check::known::<Role>("role", spec.role)?;
-    check::known::<Availability>("availability", spec.availability)?;
+    check::parse_enum::<Role>("role", spec.role)?;
+    check::parse_enum::<Availability>("availability", spec.availability)?;
     Ok(())
 }
 
@@ -109,7 +109,7 @@ pub fn validate_id(field: &str, id: &str) -> Result<()> {
 }
 
 /// Whether a node has reported that a program of its host listens on a port.
-pub(crate) fn listens(node: &Node, protocol: PortProtocol, port: u32) -> bool {
+pub(crate) fn is_listening_on(node: &Node, protocol: PortProtocol, port: u32) -> bool {
     let mut used = node.description.iter().flat_map(|d| &d.host_use);
     used.any(|used| match protocol {
         PortProtocol::Tcp => used.tcp_ports.binary_search(&port).is_ok(),

@@ -20,7 +20,7 @@ pub(crate) fn is_named_after(name: &str, stack: &str) -> bool {
 
 impl World {
     /// Whether the state's level includes owners. Below it, labels stand in for them.
-    pub(crate) fn knows_owners(&self) -> bool {
+    pub(crate) fn supports_owners(&self) -> bool {
         self.level() >= LEVEL
     }
 
@@ -29,7 +29,7 @@ impl World {
         let mut contexts = self.cluster().into_iter().flat_map(|c| &c.contexts);
         let has_deployer =
             contexts.any(|c| c.role() == ContextRole::Deployer && c.revoked_at_ns == 0);
-        (has_deployer && !self.knows_owners()).then_some(LEVEL)
+        (has_deployer && !self.supports_owners()).then_some(LEVEL)
     }
 
     /// Returns the grant of an owner.

@@ -51,14 +51,14 @@ impl Seed {
     pub fn id_of_task(self, version: u64, number: u64) -> String {
         let mut id = self.id("task", &number.to_string());
         id.truncate(ID_LEN - MADE_LEN.0 - MADE_LEN.1);
-        digits(&mut id, version, MADE_LEN.0);
-        digits(&mut id, number, MADE_LEN.1);
+        push_base36(&mut id, version, MADE_LEN.0);
+        push_base36(&mut id, number, MADE_LEN.1);
         id
     }
 }
 
 /// Appends the last `len` base-36 digits of `n`.
-fn digits(text: &mut String, n: u64, len: usize) {
+fn push_base36(text: &mut String, n: u64, len: usize) {
     for place in (0..len).rev() {
         let place = u32::try_from(place).unwrap_or(0);
         let digit = u32::try_from(n / 36u64.pow(place) % 36).unwrap_or(0);

@@ -19,126 +19,126 @@ use super::table::Row;
 use super::{Nanos, World};
 
 /// Shifts one timestamp, unless it is 0, which means none.
-fn moved(at: &mut Nanos, by: Nanos) {
+fn shift_timestamp(at: &mut Nanos, by: Nanos) {
     if *at != 0 {
         // Never becomes 0, which would mean that there is no timestamp.
         *at = at.saturating_add(by).max(1);
     }
 }
 
-fn meta(meta: &mut Option<Meta>, by: Nanos) {
+fn shift_meta(meta: &mut Option<Meta>, by: Nanos) {
     if let Some(meta) = meta {
-        moved(&mut meta.created_at_ns, by);
-        moved(&mut meta.updated_at_ns, by);
+        shift_timestamp(&mut meta.created_at_ns, by);
+        shift_timestamp(&mut meta.updated_at_ns, by);
     }
 }
 
-fn cluster(cluster: &mut Cluster, by: Nanos, now: Nanos) {
-    backup::shifted(cluster, by, now);
+fn shift_cluster(cluster: &mut Cluster, by: Nanos, now: Nanos) {
+    backup::shift_schedule(cluster, by, now);
     if let Some(watch) = &mut cluster.watch {
-        moved(&mut watch.since_ns, by);
-        moved(&mut watch.at_ns, by);
+        shift_timestamp(&mut watch.since_ns, by);
+        shift_timestamp(&mut watch.at_ns, by);
     }
     if let Some(status) = &mut cluster.backup {
-        tried(status, by);
+        shift_backup_status(status, by);
     }
 }
 
-fn tried(status: &mut BackupStatus, by: Nanos) {
-    moved(&mut status.retry_at_ns, by);
+fn shift_backup_status(status: &mut BackupStatus, by: Nanos) {
+    shift_timestamp(&mut status.retry_at_ns, by);
     for outcome in [&mut status.last, &mut status.failed].into_iter().flatten() {
-        moved(&mut outcome.at_ns, by);
+        shift_timestamp(&mut outcome.at_ns, by);
     }
 }
 
-fn node(node: &mut Node, by: Nanos) {
+fn shift_node(node: &mut Node, by: Nanos) {
     if let Some(status) = &mut node.status {
-        moved(&mut status.since_ns, by);
+        shift_timestamp(&mut status.since_ns, by);
     }
 }
 
-fn service(service: &mut Service, by: Nanos, now: Nanos) {
-    moved(&mut service.resumed_at_ns, by);
+fn shift_service(service: &mut Service, by: Nanos, now: Nanos) {
+    shift_timestamp(&mut service.resumed_at_ns, by);
     if let Some(sleep) = &mut service.sleep {
-        moved(&mut sleep.at_ns, by);
+        shift_timestamp(&mut sleep.at_ns, by);
     }
     if let Some(scaled) = &mut service.scaled {
-        moved(&mut scaled.at_ns, by);
+        shift_timestamp(&mut scaled.at_ns, by);
     }
     for hold in &mut service.holds {
-        moved(&mut hold.since_ns, by);
-        moved(&mut hold.until_ns, by);
+        shift_timestamp(&mut hold.since_ns, by);
+        shift_timestamp(&mut hold.until_ns, by);
     }
     if let Some(job) = &mut service.job_status {
-        moved(&mut job.last_execution_at_ns, by);
+        shift_timestamp(&mut job.last_execution_at_ns, by);
     }
     if let Some(status) = &mut service.update_status {
-        moved(&mut status.started_at_ns, by);
-        moved(&mut status.completed_at_ns, by);
-        moved(&mut status.state_since_ns, by);
+        shift_timestamp(&mut status.started_at_ns, by);
+        shift_timestamp(&mut status.completed_at_ns, by);
+        shift_timestamp(&mut status.state_since_ns, by);
     }
     if let Some(image) = &mut service.followed_image {
-        moved(&mut image.at_ns, by);
-        moved(&mut image.error_at_ns, by);
+        shift_timestamp(&mut image.at_ns, by);
+        shift_timestamp(&mut image.error_at_ns, by);
     }
     for of in &mut service.volume_backups {
         let settings = of.settings.clone().unwrap_or_default();
         let next = |after| backup::next_due(&settings.cron, &settings.timezone, after);
         for status in of.slots.iter_mut().filter_map(|slot| slot.status.as_mut()) {
             backup::shift_due(status, by, now, next);
-            tried(status, by);
+            shift_backup_status(status, by);
         }
     }
     let Some(status) = &mut service.schedule_status else {
         return;
     };
     for run in &mut status.runs {
-        moved(&mut run.planned_at_ns, by);
-        moved(&mut run.started_at_ns, by);
-        moved(&mut run.ended_at_ns, by);
+        shift_timestamp(&mut run.planned_at_ns, by);
+        shift_timestamp(&mut run.started_at_ns, by);
+        shift_timestamp(&mut run.ended_at_ns, by);
     }
     // Schedules name times of day, so the next run is recomputed by the corrected clock.
     if status.next_at_ns != 0 {
-        job::plan(service, now);
+        job::plan_next_run(service, now);
     }
 }
 
-fn volume(volume: &mut SwarmVolume, by: Nanos) {
-    moved(&mut volume.emptied_at_ns, by);
+fn shift_volume(volume: &mut SwarmVolume, by: Nanos) {
+    shift_timestamp(&mut volume.emptied_at_ns, by);
     if let Some(backup) = &mut volume.backup {
-        moved(&mut backup.at_ns, by);
+        shift_timestamp(&mut backup.at_ns, by);
     }
     if let Some(moving) = &mut volume.r#move {
-        moved(&mut moving.stage_at_ns, by);
-        moved(&mut moving.stopped_at_ns, by);
-        moved(&mut moving.retry_at_ns, by);
+        shift_timestamp(&mut moving.stage_at_ns, by);
+        shift_timestamp(&mut moving.stopped_at_ns, by);
+        shift_timestamp(&mut moving.retry_at_ns, by);
     }
 }
 
-fn task(task: &mut Task, by: Nanos, now: Nanos) {
-    moved(&mut task.start_at_ns, by);
+fn shift_task(task: &mut Task, by: Nanos, now: Nanos) {
+    shift_timestamp(&mut task.start_at_ns, by);
     for at in task.restarts.iter_mut().flat_map(|r| &mut r.at_ns) {
-        moved(at, by);
+        shift_timestamp(at, by);
     }
     if let Some(verdict) = &mut task.verdict {
-        moved(&mut verdict.at_ns, by);
+        shift_timestamp(&mut verdict.at_ns, by);
     }
     if let Some(status) = &mut task.status {
-        said(status, by, now);
+        shift_task_status(status, by, now);
     }
 }
 
-fn said(status: &mut TaskStatus, by: Nanos, now: Nanos) {
-    moved(&mut status.applied_at_ns, by);
+fn shift_task_status(status: &mut TaskStatus, by: Nanos, now: Nanos) {
+    shift_timestamp(&mut status.applied_at_ns, by);
     // States after `Assigned` have a time by the node's own clock.
     if status.state() <= TaskState::Assigned || status.at_ns > now {
-        moved(&mut status.at_ns, by);
+        shift_timestamp(&mut status.at_ns, by);
     }
 }
 
 impl World {
     /// Shifts all timestamps by `by`; `now` is the corrected time.
-    pub(super) fn shift(&mut self, by: Nanos, now: Nanos) -> Vec<Changed> {
+    pub(super) fn shift_timestamps(&mut self, by: Nanos, now: Nanos) -> Vec<Changed> {
         let mut changed = Vec::new();
         let clusters: Vec<Arc<Cluster>> = self.cluster().cloned().into_iter().collect();
         let nodes: Vec<Arc<Node>> = self.nodes().cloned().collect();
@@ -148,18 +148,18 @@ impl World {
         let configs: Vec<Arc<Config>> = self.configs().cloned().collect();
         let networks: Vec<Arc<Network>> = self.networks().cloned().collect();
         let volumes: Vec<Arc<SwarmVolume>> = self.volumes().cloned().collect();
-        self.shift_all(clusters, by, |c| cluster(c, by, now), &mut changed);
-        self.shift_all(nodes, by, |n| node(n, by), &mut changed);
-        self.shift_all(services, by, |s| service(s, by, now), &mut changed);
-        self.shift_all(tasks, by, |t| task(t, by, now), &mut changed);
-        self.shift_all(secrets, by, |_| {}, &mut changed);
-        self.shift_all(configs, by, |_| {}, &mut changed);
-        self.shift_all(networks, by, |_| {}, &mut changed);
-        self.shift_all(volumes, by, |v| volume(v, by), &mut changed);
+        self.shift_objects(clusters, by, |c| shift_cluster(c, by, now), &mut changed);
+        self.shift_objects(nodes, by, |n| shift_node(n, by), &mut changed);
+        self.shift_objects(services, by, |s| shift_service(s, by, now), &mut changed);
+        self.shift_objects(tasks, by, |t| shift_task(t, by, now), &mut changed);
+        self.shift_objects(secrets, by, |_| {}, &mut changed);
+        self.shift_objects(configs, by, |_| {}, &mut changed);
+        self.shift_objects(networks, by, |_| {}, &mut changed);
+        self.shift_objects(volumes, by, |v| shift_volume(v, by), &mut changed);
         changed
     }
 
-    fn shift_all<T: Row>(
+    fn shift_objects<T: Row>(
         &mut self,
         all: Vec<Arc<T>>,
         by: Nanos,
@@ -168,7 +168,7 @@ impl World {
     ) {
         for old in all {
             let mut new = Arc::unwrap_or_clone(old);
-            meta(new.meta_mut(), by);
+            shift_meta(new.meta_mut(), by);
             rest(&mut new);
             changed.push(self.replace(new));
         }

@@ -67,12 +67,12 @@ pub(crate) fn is_single(volume: &SwarmVolume) -> bool {
 }
 
 /// Returns the id of the node with the current copy, which may have been removed.
-pub(crate) fn holder(volume: &SwarmVolume) -> Option<&str> {
+pub(crate) fn current_node_id(volume: &SwarmVolume) -> Option<&str> {
     volume.current().map(|copy| copy.node_id.as_str())
 }
 
 /// Returns why the current copy cannot be used; `None` if it can, or there is none.
-pub(crate) fn loss(world: &World, volume: &SwarmVolume) -> Option<String> {
+pub(crate) fn unavailable_reason(world: &World, volume: &SwarmVolume) -> Option<String> {
     let copy = volume.current()?;
     let host = &copy.hostname;
     match world.node(&copy.node_id) {
@@ -118,7 +118,7 @@ pub(crate) fn has_started(task: &Task) -> bool {
 }
 
 /// Whether the volume has an unfinished move or a discarded copy.
-pub(super) fn has_work(volume: &SwarmVolume) -> bool {
+pub(super) fn has_pending_work(volume: &SwarmVolume) -> bool {
     let mut moves = volume.r#move.iter();
     moves.any(|moving| moving.stage() != Stage::Done) || volume.copy_in(State::Discarded).is_some()
 }
@@ -138,7 +138,7 @@ pub(crate) fn reported_changes<'a>(
 
 /// Whether two descriptions of a node differ at most in its volumes, and in the ports and routes that
 /// its host uses.
-pub(crate) fn same_but_for_volumes(before: &Node, after: &Node) -> bool {
+pub(crate) fn same_except_volumes(before: &Node, after: &Node) -> bool {
     let rest = |node: &Node| {
         let description = node.description.clone();
         description.map(|d| NodeDescription {
@@ -151,7 +151,7 @@ pub(crate) fn same_but_for_volumes(before: &Node, after: &Node) -> bool {
 }
 
 /// Iterates over the objects of `table` that `index` lists under `key`.
-fn listed<'a, T>(
+fn indexed_objects<'a, T>(
     index: &'a OrdMap<Id, OrdSet<Id>>,
     key: &str,
     table: &'a OrdMap<Id, Arc<T>>,
@@ -162,13 +162,13 @@ fn listed<'a, T>(
 
 impl World {
     /// Whether the state's level includes volumes. Below it, only homes bind slots to nodes.
-    pub fn knows_volumes(&self) -> bool {
+    pub fn supports_volumes(&self) -> bool {
         self.level() >= LEVEL
     }
 
     /// Returns the level to which the state has to rise because a service mounts a named volume.
     pub fn level_for_volumes(&self) -> Option<u32> {
-        if self.knows_volumes() {
+        if self.supports_volumes() {
             return None;
         }
         let specs = self.services().filter_map(|service| service.spec.as_ref());
@@ -200,7 +200,7 @@ impl World {
         &'a self,
         node_id: &str,
     ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> + use<'a> {
-        listed(&self.index.volumes_by_node, node_id, &self.volumes)
+        indexed_objects(&self.index.volumes_by_node, node_id, &self.volumes)
     }
 
     /// Iterates over the volumes that a service owns, even if it was removed.
@@ -208,7 +208,7 @@ impl World {
         &'a self,
         service_id: &str,
     ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> + use<'a> {
-        listed(&self.index.volumes_by_service, service_id, &self.volumes)
+        indexed_objects(&self.index.volumes_by_service, service_id, &self.volumes)
     }
 
     /// Iterates over the volumes with an unfinished move or a discarded copy.
@@ -222,7 +222,7 @@ impl World {
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
-        listed(&self.index.tasks_by_volume, volume, &self.tasks)
+        indexed_objects(&self.index.tasks_by_volume, volume, &self.tasks)
     }
 
     /// Iterates over the tasks that mount a volume, have a node and have not ended.
@@ -230,7 +230,7 @@ impl World {
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
-        listed(&self.index.holders_by_volume, volume, &self.tasks)
+        indexed_objects(&self.index.holders_by_volume, volume, &self.tasks)
     }
 
     /// Iterates over the nodes that report a volume of this name.
@@ -238,6 +238,6 @@ impl World {
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<Node>> + use<'a> {
-        listed(&self.index.nodes_by_volume, volume, &self.nodes)
+        indexed_objects(&self.index.nodes_by_volume, volume, &self.nodes)
     }
 }

@@ -9,7 +9,7 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Change, Node, SwarmVolume, VolumeMove};
 
 use super::change::put;
-use super::volume::{change_copies, holder, make_current, set_copy};
+use super::volume::{change_copies, current_node_id, make_current, set_copy};
 use super::{Nanos, World};
 
 const SECOND_NS: Nanos = 1_000_000_000;
@@ -48,7 +48,7 @@ impl Move {
     }
 
     /// Returns the changes that store the move, for the volumes that differ.
-    pub fn changes(self, world: &World) -> Vec<Change> {
+    pub fn into_changes(self, world: &World) -> Vec<Change> {
         let state = Some(self.state);
         let volumes = self.volumes.into_iter().map(|volume| SwarmVolume {
             r#move: state.clone(),
@@ -58,13 +58,13 @@ impl Move {
         volumes.filter(differs).map(put).collect()
     }
 
-    pub fn enter(&mut self, stage: Stage, now: Nanos) {
+    pub fn enter_stage(&mut self, stage: Stage, now: Nanos) {
         self.state.set_stage(stage);
         self.state.stage_at_ns = now;
     }
 
     /// Sets the reason why the move fails or waits, and the advice.
-    pub fn explain(&mut self, error: &str, hint: String) {
+    pub fn set_reason(&mut self, error: &str, hint: String) {
         self.state.error = error.chars().take(ERROR_CHARS_MAX).collect();
         self.state.hint = hint;
     }
@@ -72,7 +72,10 @@ impl Move {
     /// Whether all current copies are on this node.
     pub fn is_on(&self, node_id: &str) -> bool {
         self.volumes.len() == self.state.volumes.len()
-            && self.volumes.iter().all(|v| holder(v) == Some(node_id))
+            && self
+                .volumes
+                .iter()
+                .all(|v| current_node_id(v) == Some(node_id))
     }
 
     /// Whether the node has a copy of every volume in this state.
@@ -89,12 +92,12 @@ impl Move {
     }
 
     /// Makes the target's copies current. The source's stay until the tasks have proved them.
-    pub fn switch(&mut self, target: &Node, now: Nanos) {
+    pub fn switch_to_target(&mut self, target: &Node, now: Nanos) {
         for volume in &mut self.volumes {
             make_current(volume, target, State::Previous);
         }
-        self.explain("", String::new());
-        self.enter(Stage::Starting, now);
+        self.set_reason("", String::new());
+        self.enter_stage(Stage::Starting, now);
     }
 
     /// Ends the move and discards the source's copies.
@@ -102,9 +105,9 @@ impl Move {
         for volume in &mut self.volumes {
             change_copies(volume, State::Previous, State::Discarded);
         }
-        self.explain("", String::new());
+        self.set_reason("", String::new());
         self.state.failures = 0;
-        self.enter(Stage::Done, now);
+        self.enter_stage(Stage::Done, now);
     }
 
     /// Makes the source's copies current again. The target's get the state `target`.
@@ -135,7 +138,7 @@ impl Move {
         let delay = least.saturating_mul(1 << self.state.failures.min(16));
         self.state.retry_at_ns = now.saturating_add(delay.min(RETRY_NS_MAX));
         self.state.failures = self.state.failures.saturating_add(1);
-        self.explain(error, hint);
-        self.enter(Stage::Failed, now);
+        self.set_reason(error, hint);
+        self.enter_stage(Stage::Failed, now);
     }
 }

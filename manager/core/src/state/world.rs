@@ -10,9 +10,9 @@ use skep_proto::v1::{
 
 use super::apply::Changed;
 use super::id::Id;
-use super::index::{Index, Records, SlotKey};
+use super::index::{Index, SlotKey, SlotRecords};
 use super::network::Addresses;
-use super::network::attached::Attached;
+use super::network::attached::AttachmentIndex;
 use super::service::PublishedPort;
 
 /// Maximum remembered responses, which make retries idempotent. At 2,000
@@ -189,12 +189,12 @@ impl World {
     }
 
     /// Returns the service whose spec reserves this address, for itself or for a task.
-    pub fn chooser(&self, addr: Ipv4Addr) -> Option<&Arc<Service>> {
+    pub fn service_reserving(&self, addr: Ipv4Addr) -> Option<&Arc<Service>> {
         self.services.get(self.index.chosen.get(&u32::from(addr))?)
     }
 
     /// Returns the index of standalone containers on attachable networks, and of their nodes.
-    pub fn attached(&self) -> &Attached {
+    pub fn attached(&self) -> &AttachmentIndex {
         &self.index.attached
     }
 
@@ -247,7 +247,7 @@ impl World {
     fn records_of_service<'a>(
         &'a self,
         service_id: &str,
-    ) -> impl Iterator<Item = (&'a SlotKey, &'a Records)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a SlotKey, &'a SlotRecords)> + use<'a> {
         let from = SlotKey {
             service_id: service_id.into(),
             slot: 0,
@@ -338,7 +338,7 @@ impl World {
         })
     }
 
-    pub(super) fn remember(&mut self, version: u64, outcome: Outcome) -> Option<String> {
+    pub(super) fn remember_outcome(&mut self, version: u64, outcome: Outcome) -> Option<String> {
         let id = outcome.request_id.clone();
         if let Some((old, _)) = self
             .outcomes

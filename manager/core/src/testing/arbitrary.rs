@@ -105,9 +105,9 @@ fn pick<T>(items: &[T], byte: u8) -> &T {
 }
 
 /// Bytes that are still to be read; zeros follow them.
-struct Bytes<'a>(&'a [u8]);
+struct FuzzInput<'a>(&'a [u8]);
 
-impl Bytes<'_> {
+impl FuzzInput<'_> {
     fn byte(&mut self) -> u8 {
         let (first, rest) = self.0.split_first().unwrap_or((&0, &[]));
         self.0 = rest;
@@ -153,7 +153,7 @@ impl Bytes<'_> {
         }
     }
 
-    fn field(&mut self, message: &mut DynamicMessage, field: &FieldDescriptor, depth: usize) {
+    fn read_field(&mut self, message: &mut DynamicMessage, field: &FieldDescriptor, depth: usize) {
         let kind = match field.kind() {
             Kind::Message(entry) if field.is_map() => entry.map_entry_value_field().kind(),
             kind => kind,
@@ -175,7 +175,7 @@ impl Bytes<'_> {
             && !fields.is_empty()
             && depth < DEPTH_MAX
         {
-            self.field(&mut message, pick(&fields, byte), depth);
+            self.read_field(&mut message, pick(&fields, byte), depth);
         }
         message
     }
@@ -184,7 +184,7 @@ impl Bytes<'_> {
         let mut request = DynamicMessage::new(REQUEST.clone());
         let name = *pick(VERBS, self.byte());
         let field = REQUEST.get_field_by_name(name).unwrap();
-        self.field(&mut request, &field, 0);
+        self.read_field(&mut request, &field, 0);
         let request: WriteRequest = request.transcode_to().unwrap();
         request.verb.unwrap()
     }
@@ -196,7 +196,7 @@ pub fn writes(data: &[u8]) {
     let mut swarm = Swarm::founded();
     swarm.put(node("n1"));
     swarm.put(node("n2"));
-    let mut bytes = Bytes(data);
+    let mut bytes = FuzzInput(data);
     for _ in 0..WRITES_MAX {
         if bytes.0.is_empty() {
             return;

@@ -39,13 +39,13 @@ pub struct Swarm {
 impl Default for Swarm {
     /// Returns a swarm that is not founded yet.
     fn default() -> Self {
-        Self::of(World::default(), NOW)
+        Self::from_world(World::default(), NOW)
     }
 }
 
 impl Swarm {
     /// Returns the swarm of a new leader that finds this state.
-    pub fn of(world: World, now: Nanos) -> Self {
+    pub fn from_world(world: World, now: Nanos) -> Self {
         Self {
             planner: Planner::new(&world),
             world,

@@ -10,7 +10,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::cluster::founded;
+use super::cluster::require_cluster;
 use super::{Context, Execution, put};
 use crate::planner::volume_backups;
 use crate::resolve;
@@ -21,7 +21,7 @@ const RETRY_STOPPED_NS_MIN: Nanos = 600_000_000_000;
 
 /// Makes a backup due now. The response has the swarm, or the service whose schedule it is.
 pub(super) fn run(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> {
-    let found = founded(context)?;
+    let found = require_cluster(context)?;
     if backup::schedule(found).is_none() {
         return Err(Error::precondition("the swarm has no scheduled backups")
             .hint(format!("set them up: {}", volume_backups::REMEDY)));
@@ -29,21 +29,21 @@ pub(super) fn run(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> 
     if verb.volume.is_empty() {
         let mut next = Arc::unwrap_or_clone(found.clone());
         next.backup.get_or_insert_default().request(context.now);
-        return Ok(context.answer(Kind::Cluster, found.id(), vec![put(next)], Vec::new()));
+        return Ok(context.respond(Kind::Cluster, found.id(), vec![put(next)], Vec::new()));
     }
-    let (service, places) = volume_backups::requested(context.world, &verb.volume)?;
+    let (service, places) = volume_backups::resolve_request(context.world, &verb.volume)?;
     let mut next = Service::clone(service);
     for place in &places {
         if let Some((_, status)) = status_of(&mut next, place) {
             status.request(context.now);
         }
     }
-    Ok(context.answer(Kind::Service, service.id(), vec![put(next)], Vec::new()))
+    Ok(context.respond(Kind::Service, service.id(), vec![put(next)], Vec::new()))
 }
 
 /// Records an outcome. That of a volume names its file with the directory, if it is in one.
 pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execution> {
-    let found = founded(context)?;
+    let found = require_cluster(context)?;
     let outcome = verb
         .outcome
         .clone()
@@ -57,19 +57,19 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execu
         ..outcome
     };
     if let Some(volume) = &verb.volume {
-        let noted = noted(context, verb, volume, &outcome);
+        let noted = with_latest_backup(context, verb, volume, &outcome);
         let name = outcome.name.rsplit('/').next().unwrap_or_default();
         let outcome = BackupOutcome {
             name: name.to_owned(),
             ..outcome
         };
         let mut services = BTreeMap::new();
-        for one in volume_backups::sharers(context.world, volume) {
+        for one in volume_backups::slots_sharing_volume(context.world, volume) {
             if let Some(found) = context.world.service(&one.service_id) {
                 let service = services
                     .entry(one.service_id.clone())
                     .or_insert_with(|| Service::clone(found));
-                of_volume(context, service, &one, verb.due_at_ns, outcome.clone());
+                record_for_volume(context, service, &one, verb.due_at_ns, outcome.clone());
             }
         }
         let is_new = |service: &Service| {
@@ -91,7 +91,7 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execu
 }
 
 /// Returns the volume's record with a complete backup as its newest; `None` if nothing changes.
-fn noted(
+fn with_latest_backup(
     context: &Context<'_>,
     verb: &RecordBackup,
     place: &SlotVolume,
@@ -130,7 +130,7 @@ fn status_of<'a>(
 }
 
 /// Records the outcome in the service, unless the slot or its schedule is gone since.
-fn of_volume(
+fn record_for_volume(
     context: &Context<'_>,
     service: &mut Service,
     volume: &SlotVolume,

@@ -9,7 +9,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, LEVEL, Result};
 
-use super::{Context, Execution, join_token, network, put, same_version};
+use super::{Context, Execution, check_version, join_token, network, put};
 use crate::planner::volume_backups;
 use crate::state::cluster::trust_digest;
 use crate::state::{backup, cluster, node};
@@ -21,7 +21,10 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
     if let Some(founded) = context.world.cluster() {
         return Err(Error::new(
             Code::Exists,
-            format!("this swarm is already initialised: its id is {}", founded.id()),
+            format!(
+                "this swarm is already initialised: its id is {}",
+                founded.id()
+            ),
         )
         .on(OBJECT)
         .hint("to create a new swarm, leave this one first: skep swarm leave --force"));
@@ -33,7 +36,8 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
     node::validate_id("cluster.meta.id", asked.id())?;
     let spec = asked.spec.clone().unwrap_or_default();
     cluster::validate(&spec).map_err(|e| e.on(OBJECT))?;
-    let (root, tokens) = root_and_tokens(asked.root_ca.as_ref(), asked.join_tokens.as_ref())?;
+    let (root, tokens) =
+        require_root_and_tokens(asked.root_ca.as_ref(), asked.join_tokens.as_ref())?;
     let first = verb.node.as_ref().ok_or_else(|| {
         Error::invalid("node", "is missing").hint("a swarm needs a first manager")
     })?;
@@ -56,12 +60,12 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
         backup: None,
         level: LEVEL,
     };
-    backup::updated(&mut founded, None, context.now);
-    cluster::settle_unlock_key(&mut founded, false, &asked.unlock_key)?;
+    backup::reschedule(&mut founded, None, context.now);
+    cluster::update_unlock_key(&mut founded, false, &asked.unlock_key)?;
     let manager = first_manager(context, first, node_spec);
     let id = asked.id().to_owned();
-    let ingress = network::first(context, &founded, &manager)?;
-    Ok(context.answer(
+    let ingress = network::initial_ingress(context, &founded, &manager)?;
+    Ok(context.respond(
         Kind::Cluster,
         &id,
         vec![put(founded), put(manager), put(ingress)],
@@ -92,8 +96,8 @@ fn first_manager(context: &Context<'_>, first: &Node, spec: NodeSpec) -> Node {
 
 /// Changes the spec, join tokens and unlock key, each if the request says so.
 pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Execution> {
-    let found = founded(context)?;
-    same_version(
+    let found = require_cluster(context)?;
+    check_version(
         OBJECT,
         "skep swarm inspect",
         found.meta().version,
@@ -103,12 +107,12 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
     if let Some(spec) = &verb.spec {
         let mut spec = spec.clone();
         let old = found.spec.clone().unwrap_or_default();
-        cluster::keep_founded(&old, &mut spec).map_err(|e| e.on(OBJECT))?;
+        cluster::keep_immutable_fields(&old, &mut spec).map_err(|e| e.on(OBJECT))?;
         cluster::validate(&spec).map_err(|e| e.on(OBJECT))?;
         next.spec = Some(cluster::canonical(&spec));
-        backup::updated(&mut next, old.backup.as_ref(), context.now);
+        backup::reschedule(&mut next, old.backup.as_ref(), context.now);
     }
-    cluster::settle_unlock_key(&mut next, verb.rotate_unlock_key, &verb.unlock_key_secret)
+    cluster::update_unlock_key(&mut next, verb.rotate_unlock_key, &verb.unlock_key_secret)
         .map_err(|e| e.on(OBJECT))?;
     let digest = next
         .root_ca
@@ -136,19 +140,19 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
     }
     let mut changes = Vec::new();
     if backup::schedule(&next) != backup::schedule(found) {
-        changes.extend(volume_backups::tried_at_once(context.world).map(put));
+        changes.extend(volume_backups::reschedule_failed(context.world).map(put));
     }
     if next != **found {
         changes.push(put(next));
     }
-    Ok(context.answer(Kind::Cluster, found.id(), changes, Vec::new()))
+    Ok(context.respond(Kind::Cluster, found.id(), changes, Vec::new()))
 }
 
 /// Takes one step of a root CA rotation. The first brings the new root, cross-signed by the
 /// present one; the second drops the old root once every node trusts the new one. Any other
 /// order would leave nodes that do not trust each other.
 pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Result<Execution> {
-    let found = founded(context)?;
+    let found = require_cluster(context)?;
     let present = found.root_ca.clone().unwrap_or_default();
     let root = verb
         .root_ca
@@ -156,32 +160,32 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
         .ok_or_else(|| Error::invalid("root_ca", "is missing"))?;
     if *root == present {
         // The new root is already in place, so a repeated request changes nothing.
-        return Ok(context.answer(Kind::Cluster, found.id(), Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Cluster, found.id(), Vec::new(), Vec::new()));
     }
     let tokens = verb.join_tokens.as_ref().or(found.join_tokens.as_ref());
-    let (root, tokens) = root_and_tokens(Some(root), tokens)?;
+    let (root, tokens) = require_root_and_tokens(Some(root), tokens)?;
     let begins = root.digest != present.digest;
     if begins {
-        begin(&present, root)?;
+        check_rotation_start(&present, root)?;
     } else {
-        end(context, found, root)?;
+        check_rotation_end(context, found, root)?;
     }
     let next = Cluster {
         labelled_tokens: if begins {
-join_token::for_root(found, root, &verb.labelled_secrets)?
-} else {
-found.labelled_tokens.clone()
-},
+            join_token::regenerate_for_root(found, root, &verb.labelled_secrets)?
+        } else {
+            found.labelled_tokens.clone()
+        },
         root_ca: Some(root.clone()),
         join_tokens: Some(tokens.clone()),
         ..(**found).clone()
     };
-    Ok(context.answer(Kind::Cluster, found.id(), vec![put(next)], Vec::new()))
+    Ok(context.respond(Kind::Cluster, found.id(), vec![put(next)], Vec::new()))
 }
 
 /// Raises the state's level. Whether all managers know it is for the caller to check.
 pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Execution> {
-    let found = founded(context)?;
+    let found = require_cluster(context)?;
     if verb.level > LEVEL {
         return Err(Error::invalid(
             "level",
@@ -189,17 +193,17 @@ pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Ex
         ));
     }
     let changes = if verb.level > context.world.level() {
-vec![put(Cluster {
+        vec![put(Cluster {
             level: verb.level,
             ..(**found).clone()
         })]
-} else {
-Vec::new()
-};
-    Ok(context.answer(Kind::Cluster, found.id(), changes, Vec::new()))
+    } else {
+        Vec::new()
+    };
+    Ok(context.respond(Kind::Cluster, found.id(), changes, Vec::new()))
 }
 
-fn begin(present: &RootCa, new: &RootCa) -> Result<()> {
+fn check_rotation_start(present: &RootCa, new: &RootCa) -> Result<()> {
     if !present.previous_pem.is_empty() {
         return Err(Error::precondition(
             "a root CA rotation is already in progress: some nodes have not renewed their \
@@ -218,7 +222,7 @@ fn begin(present: &RootCa, new: &RootCa) -> Result<()> {
     Ok(())
 }
 
-fn end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> Result<()> {
+fn check_rotation_end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> Result<()> {
     if !root.previous_pem.is_empty() {
         return Err(
             Error::invalid("root_ca.previous_pem", "must be empty to finish a rotation").on(OBJECT),
@@ -241,14 +245,14 @@ fn end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> Result<()> {
 }
 
 /// Returns the cluster object.
-pub(super) fn founded<'a>(context: &Context<'a>) -> Result<&'a Arc<Cluster>> {
+pub(super) fn require_cluster<'a>(context: &Context<'a>) -> Result<&'a Arc<Cluster>> {
     context
         .world
         .cluster()
         .ok_or_else(|| Error::precondition("this swarm has not been initialised yet"))
 }
 
-fn root_and_tokens<'a>(
+fn require_root_and_tokens<'a>(
     root: Option<&'a RootCa>,
     tokens: Option<&'a JoinTokens>,
 ) -> Result<(&'a RootCa, &'a JoinTokens)> {

@@ -7,7 +7,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::cluster::founded;
+use super::cluster::require_cluster;
 use super::{Context, Execution, put};
 use crate::state::Nanos;
 
@@ -40,8 +40,9 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
                 .hint("valid values: viewer, deployer, operator, administrator"));
         }
         ContextRole::Deployer if !has_scope => {
-            return Err(Error::invalid("role", "a deployer needs a scope")
-                .hint("use --stack NAME for a stack, or --prefix TEXT for names that start with TEXT"));
+            return Err(Error::invalid("role", "a deployer needs a scope").hint(
+                "use --stack NAME for a stack, or --prefix TEXT for names that start with TEXT",
+            ));
         }
         ContextRole::Deployer => {}
         _ if has_scope => {
@@ -83,7 +84,7 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordContext) -> Result<Exec
         .ok_or_else(|| Error::invalid("grant", "is missing"))?;
     validate(grant)?;
     let about = format!("context {}", grant.name);
-    let mut next = cluster(context)?;
+    let mut next = without_expired_contexts(context)?;
     let same =
         |old: &ContextGrant| old.name == grant.name && old.not_after_ns == grant.not_after_ns;
     if next.contexts.iter().any(same) {
@@ -124,7 +125,7 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
                 .hint(format!("skep node rm {name} removes it from the swarm")),
         );
     }
-    let mut next = cluster(context)?;
+    let mut next = without_expired_contexts(context)?;
     let mut revoked = 0;
     for grant in &mut next.contexts {
         if grant.name == *name && grant.revoked_at_ns == 0 {
@@ -155,8 +156,8 @@ pub(super) fn revoke(context: &Context<'_>, verb: &RevokeContext) -> Result<Exec
 }
 
 /// Returns the cluster object without contexts that have expired.
-fn cluster(context: &Context<'_>) -> Result<Cluster> {
-    let mut next = Arc::unwrap_or_clone(founded(context)?.clone());
+fn without_expired_contexts(context: &Context<'_>) -> Result<Cluster> {
+    let mut next = Arc::unwrap_or_clone(require_cluster(context)?.clone());
     next.contexts
         .retain(|grant| grant.not_after_ns > context.now);
     Ok(next)

@@ -16,21 +16,21 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::update_service::replaced;
-use super::{Context, Execution, put, references, remove as removal, same_version};
+use super::update_service::replace_spec;
+use super::{Context, Execution, check_version, put, references, remove as removal};
 use crate::resolve;
 use crate::state::file::{self, File};
 use crate::state::service::canonical;
 
 pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Execution> {
-    let kind = file::kind(verb.kind)?;
+    let kind = file::parse_kind(verb.kind)?;
     let spec = verb
         .spec
         .as_ref()
         .ok_or_else(|| Error::invalid("spec", "is missing"))?;
     let word = kind.word();
     file::validate(kind, spec).map_err(|e| e.on(format!("{word} {}", spec.name)))?;
-    if let Some(other) = named(context, kind, &spec.name) {
+    if let Some(other) = find_by_name(context, kind, &spec.name) {
         return Err(Error::new(
             Code::Exists,
             format!("{word} {} already exists", other.name()),
@@ -43,17 +43,17 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Executi
         )));
     }
     let id = new_id(context, kind, &spec.name)?;
-    let changes = vec![put(object(kind, &id, spec.clone(), 1))];
-    Ok(context.answer(kind, &id, changes, Vec::new()))
+    let changes = vec![put(to_object(kind, &id, spec.clone(), 1))];
+    Ok(context.respond(kind, &id, changes, Vec::new()))
 }
 
 pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Execution> {
-    let kind = file::kind(verb.kind)?;
+    let kind = file::parse_kind(verb.kind)?;
     let word = kind.word();
-    let found = found(context, kind, &verb.reference)?;
+    let found = resolve_file(context, kind, &verb.reference)?;
     let about = format!("{word} {}", found.name());
     let inspect = format!("skep {word} inspect {}", found.name());
-    same_version(&about, &inspect, found.meta().version, verb.version)?;
+    check_version(&about, &inspect, found.meta().version, verb.version)?;
     if !found.superseded_by().is_empty() {
         return Err(Error::precondition(format!(
             "{about} has a newer revision: {} is kept for services that use it",
@@ -79,25 +79,25 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
     let revision = revision(context, kind, found.id());
     let renews = spec.data != old.data || spec.templating != old.templating;
     if renews {
-        same_stack(kind, old, &spec).map_err(|e| e.on(about.as_str()))?;
+        check_same_stack(kind, old, &spec).map_err(|e| e.on(about.as_str()))?;
         file::validate(kind, &spec).map_err(|e| e.on(about.as_str()))?;
         let id = new_id(context, kind, &spec.name)?;
-        let new = put(object(kind, &id, spec, revision + 1));
-        return Ok(roll(context, verb, &found, &id, vec![new]));
+        let new = put(to_object(kind, &id, spec, revision + 1));
+        return Ok(update_services(context, verb, &found, &id, vec![new]));
     }
     let mut changes = Vec::new();
     if spec != *old {
-        changes.push(put(object(kind, found.id(), spec, revision)));
+        changes.push(put(to_object(kind, found.id(), spec, revision)));
     }
     if given.data.is_empty() {
-        return Ok(context.answer(kind, found.id(), changes, Vec::new()));
+        return Ok(context.respond(kind, found.id(), changes, Vec::new()));
     }
     // Content is unchanged, but services that still use an older revision are updated.
-    Ok(roll(context, verb, &found, found.id(), changes))
+    Ok(update_services(context, verb, &found, found.id(), changes))
 }
 
 /// Refuses to overwrite the content of one stack's file on behalf of another, whoever asks.
-fn same_stack(kind: Kind, old: &FileSpec, new: &FileSpec) -> Result<()> {
+fn check_same_stack(kind: Kind, old: &FileSpec, new: &FileSpec) -> Result<()> {
     let stack = if kind == Kind::Secret {
         labelled_stack
     } else {
@@ -136,7 +136,7 @@ fn next_spec(old: &FileSpec, given: &FileSpec) -> FileSpec {
 }
 
 /// Updates the services to revision `new`, unless the request keeps them as they are.
-fn roll(
+fn update_services(
     context: &Context<'_>,
     verb: &UpdateFile,
     found: &File,
@@ -152,11 +152,11 @@ fn roll(
         .collect();
     let mut moved: Vec<(Arc<Service>, Service)> = Vec::new();
     if !verb.keep_services {
-        for service in using(context, &old) {
+        for service in services_using(context, &old) {
             let before = service.spec.clone().unwrap_or_default();
-            let after = canonical(&references::renew(&before, &old, new));
+            let after = canonical(&references::replace_revisions(&before, &old, new));
             if after != before {
-                let service_after = replaced(context, &service, before, after);
+                let service_after = replace_spec(context, &service, before, after);
                 moved.push((service, service_after));
             }
         }
@@ -168,13 +168,13 @@ fn roll(
     names.sort();
     changes.extend(moved.into_iter().map(|(_, after)| put(after)));
     changes.extend(unused);
-    let mut execution = context.answer(kind, new, changes, Vec::new());
+    let mut execution = context.respond(kind, new, changes, Vec::new());
     execution.response.related = names;
     execution
 }
 
 /// Returns the services whose spec refers to one of the secrets or configs `ids`, in that order.
-fn using(context: &Context<'_>, ids: &[&str]) -> Vec<Arc<Service>> {
+fn services_using(context: &Context<'_>, ids: &[&str]) -> Vec<Arc<Service>> {
     let mut seen = BTreeSet::new();
     let mut services = Vec::new();
     for id in ids {
@@ -194,9 +194,9 @@ fn using(context: &Context<'_>, ids: &[&str]) -> Vec<Arc<Service>> {
 
 /// Removes a secret or config with all its revisions, or one superseded revision by its id.
 pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Execution> {
-    let kind = file::kind(verb.kind)?;
+    let kind = file::parse_kind(verb.kind)?;
     let word = kind.word();
-    let found = found(context, kind, &verb.reference)?;
+    let found = resolve_file(context, kind, &verb.reference)?;
     let going = if found.superseded_by().is_empty() {
         file::revisions(context.world, kind, found.name())
     } else {
@@ -207,7 +207,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
     let mut keepers = BTreeSet::new();
     for revision in &going {
         users.extend(file::users(context.world, revision.id()));
-        fallen_back_on.extend(file::fallen_back_on(context.world, revision.id()));
+        fallen_back_on.extend(file::rollback_users(context.world, revision.id()));
         let keeping = context.world.services_keeping(revision.id());
         keepers.extend(keeping.map(|s| s.name().to_owned()));
     }
@@ -231,7 +231,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
         )));
     }
     let mut services = context.world.services();
-    let measured = services.find(|s| references::is_measured_with(s, kind, found.name()));
+    let measured = services.find(|s| references::is_used_for_scaling(s, kind, found.name()));
     if let Some(service) = measured.filter(|_| found.superseded_by().is_empty()) {
         let name = service.name();
         return Err(Error::precondition(format!(
@@ -239,8 +239,10 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
             found.name()
         ))
         .on(format!("{word} {}", found.name()))
-        .hint("switch to another metric first, or disable autoscaling: skep service update \
-             --no-scale"));
+        .hint(
+            "switch to another metric first, or disable autoscaling: skep service update \
+             --no-scale",
+        ));
     }
     if let Some(service) = fallen_back_on.first() {
         let names: Vec<&str> = fallen_back_on.iter().map(String::as_str).collect();
@@ -271,7 +273,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
 /// Removes superseded revisions without references; with `all`, also secrets and configs of which
 /// no revision is referenced.
 pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Execution> {
-    let kind = file::kind(verb.kind)?;
+    let kind = file::parse_kind(verb.kind)?;
     let all: Vec<File> = if kind == Kind::Secret {
         let secrets = context.world.secrets();
         secrets.map(|s| s.clone() as File).collect()
@@ -304,7 +306,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executio
     Ok(execution)
 }
 
-fn found(context: &Context<'_>, kind: Kind, reference: &str) -> Result<File> {
+fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<File> {
     Ok(if kind == Kind::Secret {
         resolve::secret(context.world, reference)?.clone() as File
     } else {
@@ -312,7 +314,7 @@ fn found(context: &Context<'_>, kind: Kind, reference: &str) -> Result<File> {
     })
 }
 
-fn named(context: &Context<'_>, kind: Kind, name: &str) -> Option<File> {
+fn find_by_name(context: &Context<'_>, kind: Kind, name: &str) -> Option<File> {
     if kind == Kind::Secret {
         let secret = context.world.secret_named(name);
         secret.map(|s| s.clone() as File)
@@ -325,7 +327,10 @@ fn named(context: &Context<'_>, kind: Kind, name: &str) -> Option<File> {
 fn new_id(context: &Context<'_>, kind: Kind, name: &str) -> Result<String> {
     let id = context.seed.id(kind.word(), name);
     if file::by_id(context.world, &id).is_some() {
-        return Err(Error::internal("the id generated for the new file is already in use").hint("try again"));
+        return Err(
+            Error::internal("the id generated for the new file is already in use")
+                .hint("try again"),
+        );
     }
     Ok(id)
 }
@@ -337,7 +342,7 @@ fn revision(context: &Context<'_>, kind: Kind, id: &str) -> u64 {
     }
 }
 
-fn object(kind: Kind, id: &str, spec: FileSpec, revision: u64) -> Object {
+fn to_object(kind: Kind, id: &str, spec: FileSpec, revision: u64) -> Object {
     let meta = Some(Meta {
         id: id.to_owned(),
         ..Meta::default()

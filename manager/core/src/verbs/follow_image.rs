@@ -7,7 +7,7 @@ use skep_proto::image::digest;
 use skep_proto::v1::{FollowImage, FollowedImage, Platform, ResolvedImage, Service, ServiceSpec};
 use skep_proto::{Error, Result};
 
-use super::service::accept;
+use super::service::validate_spec;
 use super::{Context, Execution, update_service};
 use crate::planner::follow_image::followed_by;
 use crate::resolve;
@@ -24,14 +24,19 @@ pub(super) fn follow(context: &Context<'_>, verb: &FollowImage) -> Result<Execut
         )));
     }
     let service = match &verb.found {
-        Some(image) => updated(context, found, spec, image)?,
-        None => noted(context, found, &verb.error),
+        Some(image) => with_new_image(context, found, spec, image)?,
+        None => with_lookup_error(context, found, &verb.error),
     };
-    Ok(update_service::answer(context, found, service, Vec::new()))
+    Ok(update_service::build_response(
+        context,
+        found,
+        service,
+        Vec::new(),
+    ))
 }
 
 /// Records why the tag cannot be looked up; with an empty error, that it can be again.
-fn noted(context: &Context<'_>, found: &Arc<Service>, error: &str) -> Service {
+fn with_lookup_error(context: &Context<'_>, found: &Arc<Service>, error: &str) -> Service {
     let last = found.followed_image.clone().unwrap_or_default();
     let last = FollowedImage {
         error: error.to_owned(),
@@ -44,7 +49,7 @@ fn noted(context: &Context<'_>, found: &Arc<Service>, error: &str) -> Service {
     }
 }
 
-fn updated(
+fn with_new_image(
     context: &Context<'_>,
     found: &Arc<Service>,
     old: ServiceSpec,
@@ -54,7 +59,7 @@ fn updated(
         let mut spec = spec.clone();
         let task = spec.task.get_or_insert_default();
         let before = task.placement.clone().unwrap_or_default().platforms;
-        image.clone().settle(task, None);
+        image.clone().pin_task(task, None);
         if !task.companions.is_empty()
             && let Some(placement) = &mut task.placement
         {
@@ -68,9 +73,9 @@ fn updated(
         spec
     };
     let new = canonical(&with_image(&old));
-    accept(&new)?;
+    validate_spec(&new)?;
     let wording = found.wording.as_deref().map(with_image).map(Box::new);
-    let mut service = update_service::replaced(context, found, old, new);
+    let mut service = update_service::replace_spec(context, found, old, new);
     service.wording = wording;
     service.followed_image = Some(FollowedImage {
         digest: digest(&image.pinned).unwrap_or_default().to_owned(),

@@ -6,7 +6,7 @@ use skep_proto::v1::{HoldSlot, Service, SlotHold, SwarmVolume, TaskPatch, TaskSt
 use skep_proto::{Code, Error, Result};
 
 use super::{Context, Execution, home, patch_task, put};
-use crate::planner::{at_home, unfit_for};
+use crate::planner::{unfit_reason, with_slot_home};
 use crate::resolve;
 use crate::state::service::has_homes;
 use crate::state::volume::make_current;
@@ -23,7 +23,7 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
         slot: verb.slot,
         node_id: verb.node_id.as_str().into(),
     };
-    let slot = Slot {
+    let slot = HeldSlot {
         name: match verb.slot {
             0 => found.name().to_owned(),
             slot => format!("{}.{slot}", found.name()),
@@ -40,14 +40,14 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
         .filter(|hold| hold.until_ns > context.now)
         .cloned();
     if let Some(other) = active.as_ref().filter(|h| h.holder != verb.holder) {
-        return Err(slot.taken(other, context.now));
+        return Err(slot.already_held_error(other, context.now));
     }
     let mut patches = Vec::new();
     if verb.for_ns > 0 {
         let until_ns = context.now.saturating_add(verb.for_ns.min(FOR_NS_MAX));
         let since_ns = match &active {
             Some(hold) => hold.since_ns,
-            None if verb.renew => return Err(slot.over()),
+            None if verb.renew => return Err(slot.hold_ended_error()),
             None => context.now,
         };
         service.holds.push(SlotHold {
@@ -59,7 +59,7 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
         });
     } else if let Some(hold) = &active {
         if !verb.home.is_empty() {
-            service = slot.settled(context, &service, &verb.home)?;
+            service = slot.with_new_home(context, &service, &verb.home)?;
             let node = resolve::node(context.world, &verb.home)?;
             for found in home::own_volumes(context.world, found, verb.slot) {
                 let mut volume = SwarmVolume::clone(found);
@@ -81,7 +81,7 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
             ..hold.clone()
         });
     } else if !verb.home.is_empty() {
-        return Err(slot.over());
+        return Err(slot.hold_ended_error());
     } else {
         service.holds.extend(current);
     }
@@ -96,7 +96,7 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
         changes.push(put(service));
     }
     changes.extend(patches);
-    Ok(context.answer(
+    Ok(context.respond(
         skep_proto::v1::Kind::Service,
         found.id(),
         changes,
@@ -118,16 +118,19 @@ fn is_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> bool {
             .any(|task| task.meta().created_at_ns < hold.since_ns)
 }
 
-struct Slot {
+struct HeldSlot {
     /// `db.1`
     name: String,
     key: SlotKey,
 }
 
-impl Slot {
+impl HeldSlot {
     fn check(&self, context: &Context<'_>, service: &Service, verb: &HoldSlot) -> Result<()> {
         if verb.holder.is_empty() || verb.for_ns < 0 {
-            return Err(Error::invalid("holder", "a hold requires a holder and a duration"));
+            return Err(Error::invalid(
+                "holder",
+                "a hold requires a holder and a duration",
+            ));
         }
         if service.is_job() {
             return Err(Error::precondition(format!(
@@ -142,7 +145,7 @@ impl Slot {
         Ok(())
     }
 
-    fn taken(&self, hold: &SlotHold, now: Nanos) -> Error {
+    fn already_held_error(&self, hold: &SlotHold, now: Nanos) -> Error {
         let seconds = hold.until_ns.saturating_sub(now) / 1_000_000_000 + 1;
         Error::new(
             Code::Precondition,
@@ -156,7 +159,7 @@ impl Slot {
         ))
     }
 
-    fn over(&self) -> Error {
+    fn hold_ended_error(&self) -> Error {
         Error::precondition(format!(
             "{} is running again: its hold ended and the volume copy was aborted",
             self.name
@@ -165,7 +168,12 @@ impl Slot {
     }
 
     /// Returns the service with the slot's new home.
-    fn settled(&self, context: &Context<'_>, service: &Service, home: &str) -> Result<Service> {
+    fn with_new_home(
+        &self,
+        context: &Context<'_>,
+        service: &Service,
+        home: &str,
+    ) -> Result<Service> {
         let world = context.world;
         let node = world
             .node(home)
@@ -182,13 +190,13 @@ impl Slot {
                 task.short_name()
             )));
         }
-        if let Some(why) = unfit_for(world, service, self.key.slot, node.id(), context.now) {
+        if let Some(why) = unfit_reason(world, service, self.key.slot, node.id(), context.now) {
             return Err(Error::precondition(format!(
                 "{} cannot run on {}: {why}",
                 self.name,
                 resolve::node_name(node)
             )));
         }
-        Ok(at_home(service, self.key.slot, node.id()))
+        Ok(with_slot_home(service, self.key.slot, node.id()))
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn reset(
         let own = own_volumes(context.world, service, *slot);
         if !own.is_empty() && unbound.insert(*slot) {
             for found in own {
-                let volume = volume::abandoned(context, found);
+                let volume = volume::abandon_data(context, found);
                 abandoned.push(volume.map_err(|error| error.at(&at).on(&object))?);
             }
             continue;
@@ -133,7 +133,11 @@ mod tests {
         swarm.place("t2", "web", 2, NODE, TaskState::Failed);
         swarm.place("t4", "web", 4, "n2", TaskState::Running);
         for (slots, field, why) in [
-            (&[2, 3][..], "reset_homes[1]", "slot 3 is not bound to a node"),
+            (
+                &[2, 3][..],
+                "reset_homes[1]",
+                "slot 3 is not bound to a node",
+            ),
             (&[4, 4], "reset_homes[1]", "slot 4 is not bound to a node"),
             (&[5, 1], "reset_homes[1]", "web.1 runs on"),
         ] {

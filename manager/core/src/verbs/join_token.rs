@@ -7,7 +7,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::cluster::founded;
+use super::cluster::require_cluster;
 use super::{Context, Execution, put};
 use crate::state::{cluster, node};
 
@@ -15,7 +15,7 @@ const OBJECT: &str = "swarm default";
 
 /// Creates a token for a role and a set of labels, unless there is one, or replaces it.
 pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Execution> {
-    let mut next = Cluster::clone(founded(context)?);
+    let mut next = Cluster::clone(require_cluster(context)?);
     let role = verb.role().word();
     if verb.labels.is_empty() {
         return Err(Error::invalid("labels", "are missing")
@@ -66,12 +66,12 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Ex
             id
         }
     };
-    Ok(stored(context, next, &id))
+    Ok(store_cluster(context, next, &id))
 }
 
 /// Removes a token. Nodes that have joined with it stay.
 pub(super) fn remove(context: &Context<'_>, verb: &RemoveJoinToken) -> Result<Execution> {
-    let mut next = Cluster::clone(founded(context)?);
+    let mut next = Cluster::clone(require_cluster(context)?);
     let reference = verb.token.as_str();
     let is_it = |token: &&LabelledToken| token.id.starts_with(reference);
     let mut found = next.labelled_tokens.iter().filter(is_it);
@@ -90,12 +90,12 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveJoinToken) -> Result<Ex
         }
     };
     next.labelled_tokens.retain(|token| token.id != id);
-    Ok(stored(context, next, &id))
+    Ok(store_cluster(context, next, &id))
 }
 
 /// Returns the tokens for a new root, whose digest they contain, each with a new secret. One for which
 /// there is no secret is dropped, because nobody could join with it.
-pub(super) fn for_root(
+pub(super) fn regenerate_for_root(
     found: &Cluster,
     root: &RootCa,
     secrets: &[String],
@@ -111,11 +111,11 @@ pub(super) fn for_root(
 }
 
 /// Returns the execution that stores the cluster object; its response names the token.
-fn stored(context: &Context<'_>, next: Cluster, token_id: &str) -> Execution {
+fn store_cluster(context: &Context<'_>, next: Cluster, token_id: &str) -> Execution {
     let id = next.id().to_owned();
     let is_same = context.world.cluster().is_some_and(|found| **found == next);
     let changes = if is_same { Vec::new() } else { vec![put(next)] };
-    let mut execution = context.answer(Kind::Cluster, &id, changes, Vec::new());
+    let mut execution = context.respond(Kind::Cluster, &id, changes, Vec::new());
     execution.response.related = vec![token_id.to_owned()];
     execution
 }

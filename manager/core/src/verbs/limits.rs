@@ -9,10 +9,11 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::room;
+use super::size_budget;
 use crate::state::World;
 use crate::state::service::{
-    HOST_PORTS_MAX, SLOT_BACKUPS_MAX, has_volume_per_slot, is_tracked, of_tasks, slot_backups,
+    HOST_PORTS_MAX, SLOT_BACKUPS_MAX, has_volume_per_slot, is_tracked, slot_backups,
+    task_port_settings,
 };
 
 /// Maximum size of one change in a request, in bytes, because an entry cannot be split within a
@@ -40,23 +41,23 @@ const LIMITS: &[Limit] = &[
         "task.container.mounts",
         1_000,
         "mounts in all containers",
-        |s| in_all(s, |c| c.mounts.len()),
+        |s| sum_over_containers(s, |c| c.mounts.len()),
     ),
     ("task.container.hosts", 1_000, "entries", |s| {
-        in_all(s, |c| c.hosts.len())
+        sum_over_containers(s, |c| c.hosts.len())
     }),
     (
         "task.container.groups",
         1_000,
         "groups in all containers",
-        |s| in_all(s, |c| c.groups.len()),
+        |s| sum_over_containers(s, |c| c.groups.len()),
     ),
     (
         "task.container.dns",
         100,
         "servers, domains and options",
         |s| {
-            in_all(s, |c| {
+            sum_over_containers(s, |c| {
                 let dns = c.dns.as_ref();
                 dns.map_or(0, |d| {
                     d.nameservers.len() + d.search.len() + d.options.len()
@@ -70,14 +71,14 @@ const LIMITS: &[Limit] = &[
         "task.placement.constraints",
         500,
         "bytes in one entry",
-        |s| longest(placement(s).flat_map(|p| &p.constraints)),
+        |s| max_len(placement(s).flat_map(|p| &p.constraints)),
     ),
     (
         "task.placement.affinities",
         500,
         "bytes in one topology",
         |s| {
-            longest(
+            max_len(
                 placement(s)
                     .flat_map(|p| &p.affinities)
                     .map(|a| &a.topology),
@@ -86,22 +87,27 @@ const LIMITS: &[Limit] = &[
     ),
     ("task.placement.platforms", LIST_BYTES_MAX, "bytes", |s| {
         let platforms = placement(s).flat_map(|p| &p.platforms);
-        platforms.map(|p| listed(&[&p.os, &p.architecture])).sum()
+        platforms
+            .map(|p| joined_len(&[&p.os, &p.architecture]))
+            .sum()
     }),
     (
         "task.generic_resources",
         LIST_BYTES_MAX,
         "bytes in the names of one kind",
         |s| {
-            let resources = tasks(s).flat_map(|t| &t.generic_resources);
-            resources.map(|r| listed(&r.names)).max().unwrap_or(0)
+            let resources = task_specs(s).flat_map(|t| &t.generic_resources);
+            resources.map(|r| joined_len(&r.names)).max().unwrap_or(0)
         },
     ),
     ("task.gpus.ids", LIST_BYTES_MAX, "bytes", |s| {
-        tasks(s).flat_map(|t| &t.gpus).map(|g| listed(&g.ids)).sum()
+        task_specs(s)
+            .flat_map(|t| &t.gpus)
+            .map(|g| joined_len(&g.ids))
+            .sum()
     }),
     ("task.log_driver.name", NAME_BYTES_MAX, "bytes", |s| {
-        longest(tasks(s).flat_map(|t| &t.log_driver).map(|d| &d.name))
+        max_len(task_specs(s).flat_map(|t| &t.log_driver).map(|d| &d.name))
     }),
     (
         "task.container.mounts",
@@ -109,11 +115,11 @@ const LIMITS: &[Limit] = &[
         "bytes in one volume driver name",
         |s| {
             let mounts = s.containers().flat_map(|c| &c.mounts);
-            longest(mounts.map(|mount| &mount.volume_driver))
+            max_len(mounts.map(|mount| &mount.volume_driver))
         },
     ),
     ("endpoint.ports", NAME_BYTES_MAX, "bytes in one name", |s| {
-        longest(s.endpoint.iter().flat_map(|e| &e.ports).map(|p| &p.name))
+        max_len(s.endpoint.iter().flat_map(|e| &e.ports).map(|p| &p.name))
     }),
     (
         "replicated.replicas",
@@ -127,7 +133,8 @@ const LIMITS: &[Limit] = &[
         500_000,
         "named volumes in all tasks",
         |s| {
-            let mounts = in_all(s, |c| c.mounts.iter().filter(|m| is_tracked(m)).count());
+            let mounts =
+                sum_over_containers(s, |c| c.mounts.iter().filter(|m| is_tracked(m)).count());
             mounts.saturating_mul(usize::try_from(s.replicas()).unwrap_or(usize::MAX))
         },
     ),
@@ -139,28 +146,28 @@ const LIMITS: &[Limit] = &[
         "endpoint.ports",
         HOST_PORTS_MAX,
         "ports in mode host",
-        |s| of_tasks(s.endpoint.as_ref()).0.len(),
+        |s| task_port_settings(s.endpoint.as_ref()).0.len(),
     ),
 ];
 
-fn tasks(spec: &ServiceSpec) -> impl Iterator<Item = &TaskSpec> {
+fn task_specs(spec: &ServiceSpec) -> impl Iterator<Item = &TaskSpec> {
     spec.task.iter()
 }
 
 fn placement(spec: &ServiceSpec) -> impl Iterator<Item = &Placement> {
-    tasks(spec).flat_map(|task| &task.placement)
+    task_specs(spec).flat_map(|task| &task.placement)
 }
 
-fn in_all(spec: &ServiceSpec, count: fn(&ContainerSpec) -> usize) -> usize {
+fn sum_over_containers(spec: &ServiceSpec, count: fn(&ContainerSpec) -> usize) -> usize {
     spec.containers().map(count).sum()
 }
 
-fn longest<'a>(texts: impl Iterator<Item = &'a String>) -> usize {
+fn max_len<'a>(texts: impl Iterator<Item = &'a String>) -> usize {
     texts.map(String::len).max().unwrap_or(0)
 }
 
 /// Returns the length of texts that are listed with a separator of two characters.
-fn listed(texts: &[impl AsRef<str>]) -> usize {
+fn joined_len(texts: &[impl AsRef<str>]) -> usize {
     texts.iter().map(|text| text.as_ref().len() + 2).sum()
 }
 
@@ -177,11 +184,11 @@ pub(super) fn slots_with_volumes(spec: &ServiceSpec) -> usize {
 /// change would fail together with all others in its entry, and the leader would have to start anew.
 pub(super) fn check(world: &World, changes: &[Change]) -> Result<()> {
     for change in changes {
-        if let Some(service) = service_in(change) {
+        if let Some(service) = stored_service(change) {
             let before = world.service(service.id()).map(|s| &**s);
-            growth(before, service)?;
-            backups(before, service)?;
-            room::check(world, service)?;
+            check_growth(before, service)?;
+            check_backup_count(before, service)?;
+            size_budget::check(world, service)?;
             continue;
         }
         let bytes = change.encoded_len();
@@ -197,7 +204,7 @@ pub(super) fn check(world: &World, changes: &[Change]) -> Result<()> {
 }
 
 /// Returns the service that a change stores.
-pub(super) fn service_in(change: &Change) -> Option<&Service> {
+pub(super) fn stored_service(change: &Change) -> Option<&Service> {
     let Some(change::Change::Put(object)) = &change.change else {
         return None;
     };
@@ -208,7 +215,7 @@ pub(super) fn service_in(change: &Change) -> Option<&Service> {
 }
 
 /// Fails if a service is beyond a limit, and further than before the change.
-fn growth(before: Option<&Service>, service: &Service) -> Result<()> {
+fn check_growth(before: Option<&Service>, service: &Service) -> Result<()> {
     for (field, most, unit, measure) in LIMITS {
         // An update that is under way may go back to the previous spec.
         let largest = |service: &Service| {
@@ -228,7 +235,7 @@ fn growth(before: Option<&Service>, service: &Service) -> Result<()> {
 
 /// Fails if more volumes are to be backed up than a service can have statuses for. Scaling it is always
 /// possible: the planner then leaves some slots without backups, and says so.
-fn backups(before: Option<&Service>, service: &Service) -> Result<()> {
+fn check_backup_count(before: Option<&Service>, service: &Service) -> Result<()> {
     let per_slot = |service: &Service| {
         let spec = service.spec.as_ref();
         spec.map_or(0, |spec| spec.volume_backups.len())
@@ -237,9 +244,8 @@ fn backups(before: Option<&Service>, service: &Service) -> Result<()> {
     if asked <= SLOT_BACKUPS_MAX || per_slot(service) <= before.map_or(0, per_slot) {
         return Ok(());
     }
-    let what = format!(
-        "has {asked} volumes across all slots; at most {SLOT_BACKUPS_MAX} are allowed"
-    );
+    let what =
+        format!("has {asked} volumes across all slots; at most {SLOT_BACKUPS_MAX} are allowed");
     Err(Error::invalid("volume_backups", what)
         .on(format!("service {}", service.name()))
         .hint("back up fewer volumes, or split the tasks across several services"))

@@ -5,6 +5,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod adopt_tasks;
 mod backup;
 mod cluster;
 mod constraints;
@@ -18,7 +19,6 @@ mod limits;
 mod mounts;
 mod move_manager;
 mod network;
-mod newer;
 mod node;
 mod owners;
 mod rebalance;
@@ -26,11 +26,11 @@ mod references;
 mod remove_node;
 mod replace_task;
 mod restore;
-mod room;
 mod run_service;
 mod scale_by_load;
 mod service;
 mod session;
+mod size_budget;
 mod steer_update;
 mod template;
 mod update_service;
@@ -43,8 +43,9 @@ use skep_proto::v1::{Change, Kind, Object, Transaction, WriteRequest, WriteRespo
 use skep_proto::{Error, Result};
 
 pub(crate) use crate::state::change::{patch_node, patch_task, put, remove};
-pub use restore::{restored, was_manager};
+pub use restore::{restored_world, was_manager};
 
+pub use crate::compat::verbs::*;
 use crate::state::{Nanos, Seed, World};
 use crate::{redact, rights};
 
@@ -60,23 +61,28 @@ pub struct Execution {
 /// Turns a write into changes of `world`, which become its next version. `now` is the
 /// proposer's clock; `seed` is fresh for each request. Nothing changes if it fails.
 pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) -> Result<Execution> {
-    let verb = request
-        .verb
-        .as_ref()
-        .ok_or_else(|| Error::invalid("verb", "the request's verb is missing or not supported by this version"))?;
+    let verb = request.verb.as_ref().ok_or_else(|| {
+        Error::invalid(
+            "verb",
+            "the request's verb is missing or not supported by this version",
+        )
+    })?;
     if world.cluster().is_none() && !matches!(verb, Verb::InitCluster(_)) {
-        return Err(Error::precondition("this swarm has not been initialised yet")
-            .hint("run `skep swarm init` first"));
+        return Err(
+            Error::precondition("this swarm has not been initialised yet")
+                .hint("run `skep swarm init` first"),
+        );
     }
     let context = Context { world, now, seed };
-    let execution = room::made(&context, run(&context, verb, request.renew)?);
+    let execution =
+        size_budget::shrink_to_fit(&context, dispatch_verb(&context, verb, request.renew)?);
     limits::check(world, &execution.changes)?;
     if let Some(asker) = &request.asker {
         rights::check_outcome(world, asker, &execution.changes)?;
     }
     Ok(match updated_kind(verb) {
         Some(kind) if request.renew && !has_older_manager(world) => {
-            renewed(&context, kind, execution)
+            with_version_bump(&context, kind, execution)
         }
         _ => execution,
     })
@@ -104,10 +110,10 @@ fn updated_kind(verb: &Verb) -> Option<Kind> {
 }
 
 /// Adds a version bump of the object, if the update would leave its version as it is.
-fn renewed(context: &Context<'_>, kind: Kind, execution: Execution) -> Execution {
+fn with_version_bump(context: &Context<'_>, kind: Kind, execution: Execution) -> Execution {
     let id = &execution.response.id;
     let version = |world| {
-        let object: Object = held(world, kind, id)?;
+        let object: Object = stored_object(world, kind, id)?;
         object.identified().map(|object| object.meta().version)
     };
     let before = version(context.world);
@@ -120,7 +126,7 @@ fn renewed(context: &Context<'_>, kind: Kind, execution: Execution) -> Execution
     if before.is_none() || before != version(&after) {
         return execution;
     }
-    let Some(mut object) = held(&after, kind, id) else {
+    let Some(mut object) = stored_object(&after, kind, id) else {
         return execution;
     };
     if let Some(meta) = object.meta_mut() {
@@ -133,12 +139,12 @@ fn renewed(context: &Context<'_>, kind: Kind, execution: Execution) -> Execution
     let WriteResponse {
         warnings, related, ..
     } = execution.response;
-    let mut renewed = context.answer(kind, id, changes, warnings);
+    let mut renewed = context.respond(kind, id, changes, warnings);
     renewed.response.related = related;
     renewed
 }
 
-fn run(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Execution> {
+fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Execution> {
     match verb {
         Verb::CreateService(verb) => service::create(context, verb),
         Verb::UpdateService(verb) => update_service::update(context, verb, renew),
@@ -167,7 +173,7 @@ fn run(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Execution> {
         Verb::RemoveJoinToken(verb) => join_token::remove(context, verb),
         Verb::RegisterNode(verb) => node::register(context, verb),
         Verb::SetManager(verb) => node::set_manager(context, verb),
-        Verb::CertificateIssued(verb) => node::certificate_issued(context, verb),
+        Verb::CertificateIssued(verb) => node::record_certificate(context, verb),
         Verb::UpdateCluster(verb) => cluster::update(context, verb),
         Verb::InitCluster(verb) => cluster::init(context, verb),
         Verb::RotateRootCa(verb) => cluster::rotate_root_ca(context, verb),
@@ -179,9 +185,9 @@ fn run(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Execution> {
         Verb::ReportVolume(verb) => volume_report::report(context, verb),
         Verb::RaiseLevel(verb) => cluster::raise_level(context, verb),
         Verb::SetOwner(verb) => owners::transfer(context, verb),
-        Verb::SetGrant(verb) => owners::grant(context, verb),
-        Verb::NodeSeen(verb) => session::node_seen(context, verb),
-        Verb::NodeLost(verb) => session::node_lost(context, verb),
+        Verb::SetGrant(verb) => owners::set_grant(context, verb),
+        Verb::NodeSeen(verb) => session::mark_node_ready(context, verb),
+        Verb::NodeLost(verb) => session::mark_nodes_lost(context, verb),
         Verb::ReportStatuses(verb) => session::report_statuses(context, verb),
     }
 }
@@ -200,14 +206,14 @@ impl Context<'_> {
     }
 
     /// Builds the response with one object, as it is once `changes` are applied.
-    fn answer(
+    fn respond(
         &self,
         kind: Kind,
         id: &str,
         mut changes: Vec<Change>,
         warnings: Vec<String>,
     ) -> Execution {
-        owners::record(self.world, &mut changes);
+        owners::record_owners(self.world, &mut changes);
         let mut after = self.world.clone();
         if !changes.is_empty() {
             after.apply(&Transaction {
@@ -220,7 +226,7 @@ impl Context<'_> {
             changes,
             response: WriteResponse {
                 id: id.to_owned(),
-                object: shown(&after, kind, id),
+                object: response_object(&after, kind, id),
                 warnings,
                 version: after.version(),
                 related: Vec::new(),
@@ -249,11 +255,11 @@ impl Context<'_> {
 }
 
 /// Returns an object as the response to a write shows it.
-fn shown(world: &World, kind: Kind, id: &str) -> Option<Object> {
-    held(world, kind, id).map(redact::listed)
+fn response_object(world: &World, kind: Kind, id: &str) -> Option<Object> {
+    stored_object(world, kind, id).map(redact::for_listing)
 }
 
-fn held(world: &World, kind: Kind, id: &str) -> Option<Object> {
+fn stored_object(world: &World, kind: Kind, id: &str) -> Option<Object> {
     Some(match kind {
         Kind::Cluster => (**world.cluster()?).clone().into(),
         Kind::Node => (**world.node(id)?).clone().into(),
@@ -268,7 +274,7 @@ fn held(world: &World, kind: Kind, id: &str) -> Option<Object> {
 }
 
 /// Returns the current object for the response to a repeated request.
-pub fn shown_again(world: &World, id: &str) -> Option<Object> {
+pub fn replayed_object(world: &World, id: &str) -> Option<Object> {
     let is_cluster = world.cluster().is_some_and(|cluster| cluster.id() == id);
     let kinds = [
         (Kind::Cluster, is_cluster),
@@ -280,11 +286,11 @@ pub fn shown_again(world: &World, id: &str) -> Option<Object> {
         (Kind::Volume, true),
     ];
     let mut possible = kinds.into_iter().filter(|(_, can_be)| *can_be);
-    possible.find_map(|(kind, _)| shown(world, kind, id))
+    possible.find_map(|(kind, _)| response_object(world, kind, id))
 }
 
 /// Optimistic concurrency check: fails if the update was not made from the stored version.
-fn same_version(object: &str, inspect: &str, stored: u64, given: u64) -> Result<()> {
+fn check_version(object: &str, inspect: &str, stored: u64, given: u64) -> Result<()> {
     if given == 0 {
         return Err(Error::invalid(
             "version",
@@ -296,11 +302,15 @@ fn same_version(object: &str, inspect: &str, stored: u64, given: u64) -> Result<
     if given != stored {
         return Err(Error::new(
             skep_proto::Code::OutOfSequence,
-            format!("update out of sequence: it is based on version {given}, but {object} is at \
-                 {stored}"),
+            format!(
+                "update out of sequence: it is based on version {given}, but {object} is at \
+                 {stored}"
+            ),
         )
         .on(object)
-        .hint(format!("it was modified concurrently: read it again (`{inspect}`) and retry the change")));
+        .hint(format!(
+            "it was modified concurrently: read it again (`{inspect}`) and retry the change"
+        )));
     }
     Ok(())
 }

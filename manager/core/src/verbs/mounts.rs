@@ -9,12 +9,12 @@ use skep_proto::v1::{Mount, Service, ServiceSpec, SwarmVolume, VolumeKind};
 use skep_proto::volumes::is_shared;
 use skep_proto::{Error, Result};
 
-use crate::planner::volumes::{is_ignored, suits};
+use crate::planner::volumes::{ignores_plain_volumes, meets_placement};
 use crate::resolve::node_name;
 use crate::state::World;
 use crate::state::owner::is_named_after;
-use crate::state::service::{current_volumes, is_singleton, names_slot};
-use crate::state::volume::{holder, loss};
+use crate::state::service::{current_volumes, is_singleton, varies_by_slot};
+use crate::state::volume::{current_node_id, unavailable_reason};
 
 /// Maximum warnings about the volumes of one service.
 const WARNINGS_MAX: usize = 10;
@@ -26,7 +26,7 @@ pub(super) fn check(
     before: Option<&Service>,
     spec: &ServiceSpec,
 ) -> Result<Vec<String>> {
-    if !world.knows_volumes() {
+    if !world.supports_volumes() {
         return Ok(Vec::new());
     }
     let service = Service {
@@ -46,7 +46,7 @@ pub(super) fn check(
     for (name, mount) in current_volumes(&service, slot) {
         let is_new = !old.contains_key(&name);
         let Some(volume) = world.volume(&name) else {
-            warnings.extend(ambiguous(world, &name, spec, mount).filter(|_| is_new));
+            warnings.extend(ambiguous_copy_warning(world, &name, spec, mount).filter(|_| is_new));
             continue;
         };
         if is_new {
@@ -61,10 +61,10 @@ pub(super) fn check(
             check_driver(world, volume, mount)
                 .map_err(|error| error.on(format!("service {}", spec.name)))?;
         }
-        if !is_singleton(spec) && (was_singleton || is_new) && !names_slot(&mount.source) {
-            warnings.extend(for_several(world, volume, spec, mount, is_new));
+        if !is_singleton(spec) && (was_singleton || is_new) && !varies_by_slot(&mount.source) {
+            warnings.extend(multi_task_warning(world, volume, spec, mount, is_new));
         }
-        warnings.extend(of_place(world, volume, &service, mount, is_new));
+        warnings.extend(location_warning(world, volume, &service, mount, is_new));
     }
     warnings.dedup();
     warnings.truncate(WARNINGS_MAX);
@@ -123,10 +123,10 @@ fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()
     keys.dedup();
     // The values are left out, because they may contain passwords.
     let what = if keys.is_empty() {
-format!("the driver {}", driver(&volume.driver))
-} else {
-format!("different driver options ({})", keys.join(", "))
-};
+        format!("the driver {}", driver(&volume.driver))
+    } else {
+        format!("different driver options ({})", keys.join(", "))
+    };
     let copies: Vec<String> = hosts
         .iter()
         .take(WARNINGS_MAX)
@@ -144,7 +144,12 @@ format!("different driver options ({})", keys.join(", "))
 }
 
 /// Warns that several nodes have a volume of this name, none of which is known to be the current one.
-fn ambiguous(world: &World, name: &str, spec: &ServiceSpec, mount: &Mount) -> Option<String> {
+fn ambiguous_copy_warning(
+    world: &World,
+    name: &str,
+    spec: &ServiceSpec,
+    mount: &Mount,
+) -> Option<String> {
     let local = world
         .nodes_reporting(name)
         .filter(|node| node.volume(name).is_some_and(|v| !v.shared));
@@ -152,8 +157,9 @@ fn ambiguous(world: &World, name: &str, spec: &ServiceSpec, mount: &Mount) -> Op
         .take(WARNINGS_MAX)
         .map(|node| node_name(node))
         .collect();
-    let is_single =
-        is_singleton(spec) && mount.volume_kind() == VolumeKind::Unspecified && !is_ignored(world);
+    let is_single = is_singleton(spec)
+        && mount.volume_kind() == VolumeKind::Unspecified
+        && !ignores_plain_volumes(world);
     (is_single && hosts.len() > 1).then(|| {
         format!(
             "volume {name} exists on several nodes ({}): the copy on the node where {} starts \
@@ -165,7 +171,7 @@ fn ambiguous(world: &World, name: &str, spec: &ServiceSpec, mount: &Mount) -> Op
 }
 
 /// Says what it means for the volume that several tasks of the service mount it.
-fn for_several(
+fn multi_task_warning(
     world: &World,
     volume: &SwarmVolume,
     spec: &ServiceSpec,
@@ -176,7 +182,7 @@ fn for_several(
     let kind = match mount.volume_kind() {
         VolumeKind::Unspecified
             if volume.was_per_node
-                || (is_ignored(world) && volume.kind() == VolumeKind::Single) =>
+                || (ignores_plain_volumes(world) && volume.kind() == VolumeKind::Single) =>
         {
             VolumeKind::PerNode
         }
@@ -204,7 +210,7 @@ fn for_several(
 }
 
 /// Warns of what follows from where the volume's data is.
-fn of_place(
+fn location_warning(
     world: &World,
     volume: &SwarmVolume,
     service: &Service,
@@ -212,18 +218,18 @@ fn of_place(
     is_new: bool,
 ) -> Option<String> {
     let (name, spec) = (&volume.name, service.spec.as_ref()?);
-    if let Some(loss) = loss(world, volume) {
+    if let Some(loss) = unavailable_reason(world, volume) {
         return Some(format!(
             "{} is waiting for volume {name}: {loss}; skep explain {name} lists the options",
             spec.name
         ));
     }
-    if let Some(node) = holder(volume).and_then(|id| world.node(id)) {
+    if let Some(node) = current_node_id(volume).and_then(|id| world.node(id)) {
         let is_bound = matches!(
             mount.volume_kind(),
             VolumeKind::Unspecified | VolumeKind::Single
         );
-        return (is_bound && !suits(service, node)).then(|| {
+        return (is_bound && !meets_placement(service, node)).then(|| {
             format!(
                 "volume {name} is on {}, where {} cannot run: it will be moved, unless another \
                  service needs it there",
@@ -239,7 +245,10 @@ fn of_place(
     let is_spread = placed.any(|task| task.node_id != first.node_id);
     let wants_single = match mount.volume_kind() {
         VolumeKind::Unspecified => {
-            is_new && is_singleton(spec) && !is_ignored(world) && first.service_id != service.id()
+            is_new
+                && is_singleton(spec)
+                && !ignores_plain_volumes(world)
+                && first.service_id != service.id()
         }
         declared => declared == VolumeKind::Single && is_spread,
     };

@@ -38,12 +38,10 @@ pub(super) fn move_manager(context: &Context<'_>, verb: &MoveManager) -> Result<
         )
         .at("addr")
         .on(object)
-        .hint(format!(
-            "if {other} has moved, change its address first"
-        )));
+        .hint(format!("if {other} has moved, change its address first")));
     }
     if addr == manager.addr {
-        return Ok(context.answer(Kind::Node, found.id(), Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Node, found.id(), Vec::new(), Vec::new()));
     }
     let patch = NodePatch {
         id: found.id().to_owned(),
@@ -53,5 +51,5 @@ pub(super) fn move_manager(context: &Context<'_>, verb: &MoveManager) -> Result<
         }),
         ..NodePatch::default()
     };
-    Ok(context.answer(Kind::Node, found.id(), vec![patch_node(patch)], Vec::new()))
+    Ok(context.respond(Kind::Node, found.id(), vec![patch_node(patch)], Vec::new()))
 }

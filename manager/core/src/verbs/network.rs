@@ -10,10 +10,10 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::{Context, Execution, put, remove as removal};
-use crate::read::filter::Terms;
+use crate::read::filter::FilterTerms;
 use crate::resolve;
 use crate::state::World;
-use crate::state::network::{self, NETWORKS_MAX, Room, Users, attached};
+use crate::state::network::{self, AddressRange, NETWORKS_MAX, NetworkUsers, attached};
 
 const SECOND_NS: f64 = 1_000_000_000.0;
 
@@ -55,11 +55,15 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Exec
     }
     let new = new(context, context.world, spec).map_err(|e| e.on(about))?;
     let id = new.id().to_owned();
-    Ok(context.answer(Kind::Network, &id, vec![put(new)], warnings))
+    Ok(context.respond(Kind::Network, &id, vec![put(new)], warnings))
 }
 
 /// Returns the ingress network of a new swarm.
-pub(super) fn first(context: &Context<'_>, cluster: &Cluster, manager: &Node) -> Result<Network> {
+pub(super) fn initial_ingress(
+    context: &Context<'_>,
+    cluster: &Cluster,
+    manager: &Node,
+) -> Result<Network> {
     let mut world = World::default();
     for object in [put(cluster.clone()), put(manager.clone())] {
         world.apply_change(&object, context.now);
@@ -70,7 +74,10 @@ pub(super) fn first(context: &Context<'_>, cluster: &Cluster, manager: &Node) ->
 fn new(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Result<Network> {
     let id = context.seed.id("network", &spec.name);
     if world.network(&id).is_some() {
-        return Err(Error::internal("the id generated for the new network is already in use").hint("try again"));
+        return Err(
+            Error::internal("the id generated for the new network is already in use")
+                .hint("try again"),
+        );
     }
     Ok(Network {
         meta: Some(Meta {
@@ -88,8 +95,8 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
     if found.removed {
         return Ok(context.acknowledge(found.id(), Vec::new(), Vec::new()));
     }
-    let users = Users::of(context.world, found);
-    unused(found, &users)?;
+    let users = NetworkUsers::find(context.world, found);
+    check_unused(found, &users)?;
     let warnings = users
         .before
         .iter()
@@ -100,7 +107,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
             )
         })
         .collect();
-    if let Some(task) = running_on(context.world, found) {
+    if let Some(task) = live_task_on(context.world, found) {
         return Err(Error::precondition(format!(
             "network {} is in use by task {}",
             found.name(),
@@ -109,7 +116,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
         .on(format!("network {}", found.name()))
         .hint("its service is being updated: wait until the task has been replaced"));
     }
-    if let Some((node, container)) = attached::first_on(context.world, found.id()) {
+    if let Some((node, container)) = attached::first_container_on(context.world, found.id()) {
         let (name, host) = (&container.name, node.hostname());
         return Err(Error::precondition(format!(
             "network {} is in use by container {name} on {host}",
@@ -122,14 +129,18 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
             found.name()
         )));
     }
-    let change = gone(context.world, found);
+    let change = removal_change(context.world, found);
     Ok(context.acknowledge(found.id(), vec![change], warnings))
 }
 
 /// Returns a live task on the network, if there is one.
-fn running_on<'a>(world: &'a World, network: &Network) -> Option<&'a Arc<Task>> {
+fn live_task_on<'a>(world: &'a World, network: &Network) -> Option<&'a Arc<Task>> {
     let on_it = |task: &&Arc<Task>| {
-        task.is_live() && task.held().iter().any(|a| a.network_id == network.id())
+        task.is_live()
+            && task
+                .held_addresses()
+                .iter()
+                .any(|a| a.network_id == network.id())
     };
     let services = world.services_on(network.id());
     services
@@ -139,9 +150,9 @@ fn running_on<'a>(world: &'a World, network: &Network) -> Option<&'a Arc<Task>> 
 
 /// Removes the network. While tasks on it are still ending,
 /// it stays as a tombstone that reserves its subnet.
-fn gone(world: &World, network: &Network) -> Change {
-    let mut rooms = network.subnets.iter().filter_map(Room::of);
-    if rooms.any(|room| world.addresses().any(&room)) {
+fn removal_change(world: &World, network: &Network) -> Change {
+    let mut rooms = network.subnets.iter().filter_map(AddressRange::for_subnet);
+    if rooms.any(|room| world.addresses().any_allocated(&room)) {
         return put(Network {
             removed: true,
             ..network.clone()
@@ -150,7 +161,7 @@ fn gone(world: &World, network: &Network) -> Change {
     removal(Kind::Network, network.id())
 }
 
-fn unused(found: &Network, users: &Users) -> Result<()> {
+fn check_unused(found: &Network, users: &NetworkUsers) -> Result<()> {
     let name = found.name();
     let about = format!("network {name}");
     let joined = |names: &std::collections::BTreeSet<String>| {
@@ -191,14 +202,16 @@ fn unused(found: &Network, users: &Users) -> Result<()> {
 
 /// Removes networks that no service uses now, or used before its last update.
 pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execution> {
-    let terms = Terms::new(&verb.filters, &["label", "label!", "until"])?;
+    let terms = FilterTerms::new(&verb.filters, &["label", "label!", "until"])?;
     let mut until = i64::MAX;
     for value in terms.values("until") {
         let seconds: f64 = value
             .parse()
             .ok()
             .filter(|s: &f64| s.is_finite() && *s >= 0.0)
-            .ok_or_else(|| Error::invalid("filters", format!("until={value} is not a valid time")))?;
+            .ok_or_else(|| {
+                Error::invalid("filters", format!("until={value} is not a valid time"))
+            })?;
         #[allow(clippy::cast_possible_truncation)]
         let at = (seconds * SECOND_NS) as i64;
         until = until.min(at);
@@ -210,17 +223,20 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
         if network.removed
             || network.is_ingress()
             || network.meta().created_at_ns > until
-            || !terms.labels("label", labels)
-            || terms.any_label("label!", labels)
+            || !terms.matches_all_labels("label", labels)
+            || terms.matches_any_label("label!", labels)
             || in_use.contains(network.id())
-            || running_on(context.world, network).is_some()
-            || attached::first_on(context.world, network.id()).is_some()
+            || live_task_on(context.world, network).is_some()
+            || attached::first_container_on(context.world, network.id()).is_some()
         {
             continue;
         }
         pruned.push(network);
     }
-    let changes = pruned.iter().map(|n| gone(context.world, n)).collect();
+    let changes = pruned
+        .iter()
+        .map(|n| removal_change(context.world, n))
+        .collect();
     let mut execution = context.acknowledge("", changes, Vec::new());
     execution.response.related = pruned.iter().map(|n| n.name().to_owned()).collect();
     Ok(execution)

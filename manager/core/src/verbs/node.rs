@@ -12,7 +12,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, Execution, patch_node, put, same_version};
+use super::{Context, Execution, check_version, patch_node, put};
 use crate::resolve;
 use crate::state::cluster::trust_digest;
 use crate::state::node::wanted_role;
@@ -23,7 +23,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
     let found = resolve::node(context.world, &verb.node)?;
     let name = resolve::node_name(found);
     let object = format!("node {name}");
-    same_version(
+    check_version(
         &object,
         &format!("skep node inspect {name}"),
         found.meta().version,
@@ -34,7 +34,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
         .as_ref()
         .ok_or_else(|| Error::invalid("spec", "is missing").on(object.as_str()))?;
     node::validate(spec).map_err(|e| e.on(object.as_str()))?;
-    if let Some(other) = same_name(context, found, &spec.name) {
+    if let Some(other) = other_node_named(context, found, &spec.name) {
         return Err(Error::new(
             Code::Exists,
             format!(
@@ -69,10 +69,10 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
         }
         vec![put(node)]
     };
-    Ok(context.answer(Kind::Node, found.id(), changes, Vec::new()))
+    Ok(context.respond(Kind::Node, found.id(), changes, Vec::new()))
 }
 
-fn same_name<'a>(context: &Context<'a>, found: &Node, name: &str) -> Option<&'a Arc<Node>> {
+fn other_node_named<'a>(context: &Context<'a>, found: &Node, name: &str) -> Option<&'a Arc<Node>> {
     if name.is_empty() {
         return None;
     }
@@ -92,11 +92,11 @@ pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Exe
     let spec = asked.spec.clone().unwrap_or_default();
     node::validate(&spec)?;
     if context.world.is_removed(id) {
-        return Err(removed(id));
+        return Err(removed_node_error(id));
     }
     let known = context.world.node(id);
     let number = known.map_or(0, |known| known.number);
-    let accepted = |said| description::accepted(context.world, number, said);
+    let accepted = |said| description::sanitize(context.world, number, said);
     let description = asked.description.as_ref().map(accepted).transpose()?;
     let node = match known {
         Some(known) => Node {
@@ -124,7 +124,7 @@ pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Exe
         Some(known) if **known == node => Vec::new(),
         _ => vec![put(node)],
     };
-    Ok(context.answer(Kind::Node, id, changes, Vec::new()))
+    Ok(context.respond(Kind::Node, id, changes, Vec::new()))
 }
 
 /// Records that a node entered or left the Raft group.
@@ -136,9 +136,9 @@ pub(super) fn set_manager(context: &Context<'_>, verb: &SetManager) -> Result<Ex
             None => Ok(context.acknowledge(id, Vec::new(), Vec::new())),
         };
     };
-    let manager = verb.manager.clone().map(stored);
+    let manager = verb.manager.clone().map(stored_manager_status);
     if node.manager == manager {
-        return Ok(context.answer(Kind::Node, id, Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Node, id, Vec::new(), Vec::new()));
     }
     let patch = NodePatch {
         id: id.clone(),
@@ -146,11 +146,11 @@ pub(super) fn set_manager(context: &Context<'_>, verb: &SetManager) -> Result<Ex
         manager,
         ..NodePatch::default()
     };
-    Ok(context.answer(Kind::Node, id, vec![patch_node(patch)], Vec::new()))
+    Ok(context.respond(Kind::Node, id, vec![patch_node(patch)], Vec::new()))
 }
 
 /// Returns the part of a manager's status that is stored; the rest is added in responses.
-fn stored(manager: ManagerStatus) -> ManagerStatus {
+fn stored_manager_status(manager: ManagerStatus) -> ManagerStatus {
     ManagerStatus {
         raft_id: manager.raft_id,
         addr: manager.addr,
@@ -160,7 +160,7 @@ fn stored(manager: ManagerStatus) -> ManagerStatus {
 
 /// Records the certificate that a node is about to receive. Fails if it would record
 /// roots that are not trusted any more, or a role that the node should not have.
-pub(super) fn certificate_issued(
+pub(super) fn record_certificate(
     context: &Context<'_>,
     verb: &CertificateIssued,
 ) -> Result<Execution> {
@@ -168,10 +168,10 @@ pub(super) fn certificate_issued(
     let cluster = context.world.cluster();
     let Some(node) = context.world.node(id) else {
         return Err(if context.world.is_removed(id) {
-removed(id)
-} else {
-Error::not_found("node", id)
-});
+            removed_node_error(id)
+        } else {
+            Error::not_found("node", id)
+        });
     };
     let object = format!("node {}", resolve::node_name(node));
     let again = "renew the certificate again";
@@ -183,11 +183,11 @@ Error::not_found("node", id)
         .hint(again));
     }
     if verb.role() == Role::Manager && wanted_role(node) != Role::Manager {
-        return Err(
-            Error::precondition("the node was demoted while the certificate was being issued")
-                .on(object)
-                .hint(again),
-        );
+        return Err(Error::precondition(
+            "the node was demoted while the certificate was being issued",
+        )
+        .on(object)
+        .hint(again));
     }
     let patch = NodePatch {
         id: id.clone(),
@@ -197,11 +197,11 @@ Error::not_found("node", id)
         newest_cert_at_ns: Some(context.now),
         ..NodePatch::default()
     };
-    Ok(context.answer(Kind::Node, id, vec![patch_node(patch)], Vec::new()))
+    Ok(context.respond(Kind::Node, id, vec![patch_node(patch)], Vec::new()))
 }
 
 /// Error for a node that an operator removed.
-pub(super) fn removed(id: &str) -> Error {
+pub(super) fn removed_node_error(id: &str) -> Error {
     Error::permission(format!("node {id} was removed from the swarm"))
         .on(format!("node {id}"))
         .hint("on that host, run `skep swarm leave --force`, then join with a fresh token")

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use skep_proto::grants::{Owned, Quota};
 use skep_proto::names::{KUBE_DEFAULT_SPACE, KUBE_LABEL, STACK_LABEL};
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Change, FileSpec, Kind, Meta, Object, SetGrant, SetOwner, StackGrant, change, object,
 };
 use skep_proto::{Code, Error, Result};
 
-use super::cluster::founded;
+use super::cluster::require_cluster;
 use super::{Context, Execution, put};
 use crate::resolve;
 use crate::state::service::PRIORITY_MAX;
@@ -25,13 +25,13 @@ const ENTRIES_MAX: usize = 100;
 
 /// Records the owner of each object that `changes` store. It is the stack of the object's labels if
 /// the object is new, or if the write changes that label; whether the caller may is up to its rights.
-pub(super) fn record(world: &World, changes: &mut [Change]) {
-    fn owner<T: Owned>(before: Option<&Arc<T>>, after: &T) -> String {
+pub(super) fn record_owners(world: &World, changes: &mut [Change]) {
+    fn resolve_owner<T: Owned>(before: Option<&Arc<T>>, after: &T) -> String {
         let kept = before.filter(|before| before.claimed_owner() == after.claimed_owner());
         let owner = kept.map_or(after.claimed_owner(), |before| before.owner_stack());
         owner.to_owned()
     }
-    if !world.knows_owners() {
+    if !world.supports_owners() {
         return;
     }
     for change in changes {
@@ -39,10 +39,10 @@ pub(super) fn record(world: &World, changes: &mut [Change]) {
             continue;
         };
         let owner = match &stored.object {
-            Some(object::Object::Service(new)) => owner(world.service(new.id()), new),
-            Some(object::Object::Network(new)) => owner(world.network(new.id()), new),
-            Some(object::Object::Secret(new)) => owner(world.secret(new.id()), new),
-            Some(object::Object::Config(new)) => owner(world.config(new.id()), new),
+            Some(object::Object::Service(new)) => resolve_owner(world.service(new.id()), new),
+            Some(object::Object::Network(new)) => resolve_owner(world.network(new.id()), new),
+            Some(object::Object::Secret(new)) => resolve_owner(world.secret(new.id()), new),
+            Some(object::Object::Config(new)) => resolve_owner(world.config(new.id()), new),
             _ => continue,
         };
         if let Some(meta) = stored.meta_mut() {
@@ -118,21 +118,24 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
         }
     };
     let id = object.id().to_owned();
-    Ok(context.answer(verb.kind(), &id, vec![put(object)], Vec::new()))
+    Ok(context.respond(verb.kind(), &id, vec![put(object)], Vec::new()))
 }
 
 /// Replaces the grant of a stack. Services that exceed it keep running.
-pub(super) fn grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execution> {
+pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execution> {
     let grant = verb.grant.as_ref();
     let grant = grant.ok_or_else(|| Error::invalid("grant", "is missing"))?;
     validate(grant).map_err(|error| error.on(format!("stack {}", grant.stack)))?;
-    let found = founded(context)?;
+    let found = require_cluster(context)?;
     if verb
         .replaces
         .as_ref()
         .is_some_and(|old| *old != found.grant(&grant.stack))
     {
-        let message = format!("the grant of stack {} was modified concurrently", grant.stack);
+        let message = format!(
+            "the grant of stack {} was modified concurrently",
+            grant.stack
+        );
         return Err(Error::new(Code::OutOfSequence, message).hint("try again"));
     }
     let mut next = Arc::unwrap_or_clone(found.clone());

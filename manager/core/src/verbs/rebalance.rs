@@ -24,18 +24,18 @@ pub(super) fn rebalance(context: &Context<'_>, verb: &RebalanceService) -> Resul
                 lines.push("run the command again to move more tasks".to_owned());
                 break;
             }
-            one(context, service, left, &mut changes, &mut lines);
+            rebalance_service(context, service, left, &mut changes, &mut lines);
         }
         return Ok(context.acknowledge("", changes, lines));
     }
     let service = resolve::service(context.world, &verb.service)?;
     let mut changes = Vec::new();
     let mut lines = Vec::new();
-    one(context, service, verb.max_moves, &mut changes, &mut lines);
-    Ok(context.answer(Kind::Service, service.id(), changes, lines))
+    rebalance_service(context, service, verb.max_moves, &mut changes, &mut lines);
+    Ok(context.respond(Kind::Service, service.id(), changes, lines))
 }
 
-fn one(
+fn rebalance_service(
     context: &Context<'_>,
     service: &Arc<Service>,
     most: u64,

@@ -1,13 +1,13 @@
 //! Resolves a service's references to secrets, configs and networks.
 
 use skep_proto::names::Words;
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{Change, ContainerSpec, FileReference, Kind, Service, ServiceSpec, TaskSpec};
 use skep_proto::{Code, Error, Result};
 
 use super::{Context, remove};
 use crate::resolve as find;
-use crate::state::network::{is_of_the_engine, missing};
+use crate::state::network::{first_missing, is_predefined};
 use crate::state::{World, file};
 
 /// Fills in the id of each reference; a name alone refers to the newest revision.
@@ -20,10 +20,10 @@ pub(super) fn resolve(world: &World, spec: &mut ServiceSpec) -> Result<()> {
         .enumerate()
     {
         let field = format!("task.networks[{i}].network");
-        attachment.network =
-            network(world, &field, &attachment.network).map_err(|e| e.on(object.as_str()))?;
+        attachment.network = resolve_network(world, &field, &attachment.network)
+            .map_err(|e| e.on(object.as_str()))?;
     }
-    measure(world, spec).map_err(|e| e.on(object.as_str()))?;
+    check_prometheus_files(world, spec).map_err(|e| e.on(object.as_str()))?;
     let Some(task) = &mut spec.task else {
         return Ok(());
     };
@@ -35,19 +35,19 @@ pub(super) fn resolve(world: &World, spec: &mut ServiceSpec) -> Result<()> {
         Some((field, companion.container.as_mut()?))
     });
     for (field, container) in main.chain(companions) {
-        files(world, &field, container).map_err(|e| e.on(object.as_str()))?;
+        resolve_files(world, &field, container).map_err(|e| e.on(object.as_str()))?;
     }
     Ok(())
 }
 
 /// Fills in the ids of a container's secrets and configs.
-fn files(world: &World, field: &str, container: &mut ContainerSpec) -> Result<()> {
+fn resolve_files(world: &World, field: &str, container: &mut ContainerSpec) -> Result<()> {
     for (list, kind, references) in [
         ("secrets", Kind::Secret, &mut container.secrets),
         ("configs", Kind::Config, &mut container.configs),
     ] {
         for (i, reference) in references.iter_mut().enumerate() {
-            one(world, kind, &format!("{field}.{list}[{i}]"), reference)?;
+            resolve_file(world, kind, &format!("{field}.{list}[{i}]"), reference)?;
         }
     }
     Ok(())
@@ -55,7 +55,7 @@ fn files(world: &World, field: &str, container: &mut ContainerSpec) -> Result<()
 
 /// Checks that the secret and the config for a service's Prometheus server exist. The spec keeps
 /// their names, so that the newest revision counts.
-fn measure(world: &World, spec: &ServiceSpec) -> Result<()> {
+fn check_prometheus_files(world: &World, spec: &ServiceSpec) -> Result<()> {
     let measure = spec.scaling.as_ref().and_then(|s| s.prometheus.as_ref());
     let Some(measure) = measure else {
         return Ok(());
@@ -87,7 +87,7 @@ fn measure(world: &World, spec: &ServiceSpec) -> Result<()> {
 }
 
 /// Whether a service's Prometheus server needs the secret or config `name`.
-pub(super) fn is_measured_with(service: &Service, kind: Kind, name: &str) -> bool {
+pub(super) fn is_used_for_scaling(service: &Service, kind: Kind, name: &str) -> bool {
     let scaling = service.spec.as_ref().and_then(|s| s.scaling.as_ref());
     let measure = scaling.and_then(|s| s.prometheus.as_ref());
     measure.is_some_and(|measure| {
@@ -100,8 +100,8 @@ pub(super) fn is_measured_with(service: &Service, kind: Kind, name: &str) -> boo
 }
 
 /// Returns the id of the referenced network.
-fn network(world: &World, field: &str, reference: &str) -> Result<String> {
-    if is_of_the_engine(reference) {
+fn resolve_network(world: &World, field: &str, reference: &str) -> Result<String> {
+    if is_predefined(reference) {
         return Ok(reference.to_owned());
     }
     let found = find::network(world, reference).and_then(|network| {
@@ -132,7 +132,12 @@ fn network(world: &World, field: &str, reference: &str) -> Result<String> {
     Ok(found.id().to_owned())
 }
 
-fn one(world: &World, kind: Kind, field: &str, reference: &mut FileReference) -> Result<()> {
+fn resolve_file(
+    world: &World,
+    kind: Kind,
+    field: &str,
+    reference: &mut FileReference,
+) -> Result<()> {
     let word = kind.word();
     let missing = |what: &str| {
         let error = Error::invalid(field, format!("{word} not found: {what}"))
@@ -148,8 +153,8 @@ fn one(world: &World, kind: Kind, field: &str, reference: &mut FileReference) ->
     }
     if reference.id.is_empty() {
         let (id, name) = match kind {
-            Kind::Secret => named(world.secret_named(&reference.name)),
-            _ => named(world.config_named(&reference.name)),
+            Kind::Secret => id_and_name(world.secret_named(&reference.name)),
+            _ => id_and_name(world.config_named(&reference.name)),
         }
         .ok_or_else(|| missing(&reference.name))?;
         (reference.id, reference.name) = (id, name);
@@ -183,14 +188,14 @@ fn one(world: &World, kind: Kind, field: &str, reference: &mut FileReference) ->
     Ok(())
 }
 
-fn named<T: Filed>(found: Option<&std::sync::Arc<T>>) -> Option<(String, String)> {
+fn id_and_name<T: SecretOrConfig>(found: Option<&std::sync::Arc<T>>) -> Option<(String, String)> {
     found.map(|file| (file.id().to_owned(), file.name().to_owned()))
 }
 
 /// Fails a rollback to a spec whose secrets, configs or networks were removed.
-pub(super) fn still_there(world: &World, previous: &ServiceSpec) -> Result<()> {
-    let file = file::missing(world, previous).map(|reference| reference.name.clone());
-    let network = || missing(world, previous).map(|id| format!("network {id}"));
+pub(super) fn check_still_exist(world: &World, previous: &ServiceSpec) -> Result<()> {
+    let file = file::first_missing(world, previous).map(|reference| reference.name.clone());
+    let network = || first_missing(world, previous).map(|id| format!("network {id}"));
     let Some(gone) = file.or_else(network) else {
         return Ok(());
     };
@@ -214,7 +219,7 @@ pub(super) fn drop_unused<'a>(
 }
 
 /// Replaces references to the revisions in `old` by `new`.
-pub(super) fn renew(spec: &ServiceSpec, old: &[&str], new: &str) -> ServiceSpec {
+pub(super) fn replace_revisions(spec: &ServiceSpec, old: &[&str], new: &str) -> ServiceSpec {
     let mut spec = spec.clone();
     for container in spec.task.iter_mut().flat_map(TaskSpec::containers_mut) {
         for reference in container.secrets.iter_mut().chain(&mut container.configs) {

@@ -6,10 +6,10 @@ use skep_proto::v1::{NodeSpec, NodeState, RemoveNode, Role, SwarmVolume};
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution};
-use crate::planner::volumes::{listed, only_copies};
+use crate::planner::volumes::{format_volume_names, only_copies};
 use crate::resolve;
-use crate::state::departure::removal;
 use crate::state::node::wanted_role;
+use crate::state::node_removal::removal_changes;
 
 /// Removes a node for good, unless it is a manager or still lives.
 pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Execution> {
@@ -36,21 +36,21 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Executi
                 "run `skep swarm leave` on it, or force its removal: skep node rm --force {name}"
             )));
     }
-    let changes = removal(context.world, found, context.now, "");
-    let stranded = only_copies(context.world, id).filter(|volume| !goes_back(volume));
+    let changes = removal_changes(context.world, found, context.now, "");
+    let stranded = only_copies(context.world, id).filter(|volume| !reverts_to_old_copy(volume));
     let stranded: Vec<&str> = stranded.map(|volume| volume.name.as_str()).collect();
     let warning = stranded.first().map(|first| {
         format!(
             "{name} has the only copy of {}: tasks that need the data wait until the host \
              rejoins, or until you run skep volume recover or skep volume abandon; see skep \
              explain {first}",
-            listed(&stranded)
+            format_volume_names(&stranded)
         )
     });
     Ok(context.acknowledge(id, changes, warning.into_iter().collect()))
 }
 
 /// Whether the volume was moving to its node, and continues with the old copy without it.
-fn goes_back(volume: &SwarmVolume) -> bool {
+fn reverts_to_old_copy(volume: &SwarmVolume) -> bool {
     volume.copy_in(State::Previous).is_some()
 }

@@ -24,7 +24,7 @@ pub(super) fn replace(context: &Context<'_>, verb: &ReplaceTask) -> Result<Execu
         );
     }
     // Records of earlier tasks would put off the new one by the restart delay.
-    let records = context.world.tasks_in_slot(&SlotKey::of(found));
+    let records = context.world.tasks_in_slot(&SlotKey::for_task(found));
     let gone = records.filter(|task| {
         let is_earlier = !task.is_live() && task.job_iteration == found.job_iteration;
         is_earlier || task.id() == found.id()
@@ -37,5 +37,5 @@ pub(super) fn replace(context: &Context<'_>, verb: &ReplaceTask) -> Result<Execu
         })
     });
     let changes = changes.collect();
-    Ok(context.answer(Kind::Service, &found.service_id, changes, Vec::new()))
+    Ok(context.respond(Kind::Service, &found.service_id, changes, Vec::new()))
 }

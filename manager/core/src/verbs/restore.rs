@@ -18,7 +18,7 @@ const VERSIONS_PER_SECOND: u64 = 1 << 16;
 /// - The other nodes are awaited, however long they take to find the new manager.
 /// - Versions continue above all that the swarm has used since the backup, because workers ignore
 ///   older assignments.
-pub fn restored(mut world: World, node: Node, now: Nanos) -> World {
+pub fn restored_world(mut world: World, node: Node, now: Nanos) -> World {
     let second = u64::try_from(now / 1_000_000_000).unwrap_or(0);
     let version =
         (world.version() + VERSIONS_PER_SECOND).max(second.saturating_mul(VERSIONS_PER_SECOND));
@@ -31,7 +31,7 @@ pub fn restored(mut world: World, node: Node, now: Nanos) -> World {
             ..Cluster::clone(cluster)
         })
     });
-    let others = world.nodes().filter_map(|old| left_behind(old, now));
+    let others = world.nodes().filter_map(|old| node_after_restore(old, now));
     let changes = cluster.into_iter().chain(others.map(put));
     let changes = changes.chain([put(node)]).collect();
     world.apply(&Transaction {
@@ -52,7 +52,7 @@ pub fn was_manager(node: &Node) -> bool {
 }
 
 /// Returns a node of the backup after the loss of all managers; `None` if nothing changes.
-fn left_behind(old: &Arc<Node>, now: Nanos) -> Option<Node> {
+fn node_after_restore(old: &Arc<Node>, now: Nanos) -> Option<Node> {
     let mut node = Node::clone(old);
     let (state, message, awaited) = if was_manager(old) {
         if let Some(spec) = &mut node.spec {

@@ -4,7 +4,7 @@
 use skep_proto::v1::{Concurrency, RestartService, RunService, Service, SetStopped};
 use skep_proto::{Error, Result};
 
-use super::update_service::{answer, names, replaced};
+use super::update_service::{build_response, object_and_inspect_command, replace_spec};
 use super::{Context, Execution};
 use crate::resolve;
 use crate::state::service::job;
@@ -12,7 +12,7 @@ use crate::state::service::job;
 /// Starts another run of a job.
 pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
-    let (object, _) = names(found);
+    let (object, _) = object_and_inspect_command(found);
     let name = found.name();
     if !found.is_job() {
         return Err(Error::precondition(format!(
@@ -24,7 +24,7 @@ pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution>
         )));
     }
     if found.is_stopped() {
-        return Err(stopped(found).on(object));
+        return Err(stopped_error(found).on(object));
     }
     let mut service = (**found).clone();
     let goes_on = job::open_runs(found).last().map(|r| r.iteration);
@@ -43,7 +43,10 @@ pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution>
         _ if job::open_runs(found).count() >= job::OPEN_RUNS_MAX => {
             return Err(Error::new(
                 skep_proto::Code::Exhausted,
-                format!("{} runs of {name} are already in progress", job::OPEN_RUNS_MAX),
+                format!(
+                    "{} runs of {name} are already in progress",
+                    job::OPEN_RUNS_MAX
+                ),
             )
             .on(object)
             .hint("wait for some of them to finish"));
@@ -51,13 +54,13 @@ pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution>
         _ => {}
     }
     job::begin_run(&mut service, 0, context.now);
-    Ok(answer(context, found, service, Vec::new()))
+    Ok(build_response(context, found, service, Vec::new()))
 }
 
 /// Replaces every task, as an update would that changes nothing else.
 pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
-    let (object, _) = names(found);
+    let (object, _) = object_and_inspect_command(found);
     let name = found.name();
     if found.is_job() {
         return Err(Error::precondition(format!(
@@ -67,14 +70,14 @@ pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<Ex
         .hint(format!("`skep service run {name}` runs it again")));
     }
     if found.is_stopped() {
-        return Err(stopped(found).on(object));
+        return Err(stopped_error(found).on(object));
     }
     let old = found.spec.clone().unwrap_or_default();
     let mut new = old.clone();
     let task = new.task.get_or_insert_default();
     task.force_update = task.force_update.wrapping_add(1);
-    let service = replaced(context, found, old, new);
-    Ok(answer(context, found, service, Vec::new()))
+    let service = replace_spec(context, found, old, new);
+    Ok(build_response(context, found, service, Vec::new()))
 }
 
 /// Stops a service, or starts it again with new tasks, against which earlier failures do not count.
@@ -86,16 +89,16 @@ pub(super) fn set_stopped(context: &Context<'_>, verb: &SetStopped) -> Result<Ex
             spec.stopped = verb.stopped;
         }
         if verb.stopped {
-            job::halted(&mut service, context.now);
+            job::stop(&mut service, context.now);
         } else {
-            job::set_off(&mut service, context.now);
+            job::start(&mut service, context.now);
             service.resumed_at_ns = context.now;
         }
     }
-    Ok(answer(context, found, service, Vec::new()))
+    Ok(build_response(context, found, service, Vec::new()))
 }
 
-fn stopped(service: &Service) -> Error {
+fn stopped_error(service: &Service) -> Error {
     let name = service.name();
     Error::precondition(format!("service {name} is stopped"))
         .hint(format!("start it first: skep service start {name}"))

@@ -18,7 +18,7 @@ use crate::state::service::{REPLICAS_MAX, addresses, sleep};
 pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
     if verb.waited_ns > 0 {
-        return Ok(waited(context, found, verb.waited_ns));
+        return Ok(record_wake_latency(context, found, verb.waited_ns));
     }
     let spec = found
         .spec
@@ -79,7 +79,7 @@ pub(super) fn wake_for_update(
 
 /// Records how long the connection that started the first task was held. Ignores later reports of
 /// other connections.
-fn waited(context: &Context<'_>, found: &Arc<Service>, waited_ns: i64) -> Execution {
+fn record_wake_latency(context: &Context<'_>, found: &Arc<Service>, waited_ns: i64) -> Execution {
     let mut service = Arc::unwrap_or_clone(found.clone());
     let first = service.scaled.as_mut();
     let first = first.filter(|last| last.from == 0 && last.waited_ns == 0);

@@ -20,14 +20,14 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
         .ok_or_else(|| Error::invalid("spec", "is missing"))?;
     let mut spec = spec.clone();
     references::resolve(context.world, &mut spec)?;
-    let mut warnings = accept(&spec)?;
+    let mut warnings = validate_spec(&spec)?;
     warnings.extend(service::depend::check_order(context.world, &spec)?);
     warnings.extend(volume_backups::warning(context.world, &spec));
-    warnings.extend(volume_backups::surplus(context.world, &spec));
+    warnings.extend(volume_backups::over_limit_warning(context.world, &spec));
     warnings.extend(mounts::check(context.world, None, &spec)?);
-    service::free_to_publish(context.world, "", &spec)
+    service::check_ports_free(context.world, "", &spec)
         .map_err(|e| e.on(format!("service {}", spec.name)))?;
-    network::chosen::free(context.world, "", &spec)
+    network::static_addresses::check_available(context.world, "", &spec)
         .map_err(|e| e.on(format!("service {}", spec.name)))?;
     if let Some(other) = context.world.service_named(&spec.name) {
         return Err(Error::new(
@@ -52,7 +52,10 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
     }
     let id = context.seed.id("service", &spec.name);
     if context.world.service(&id).is_some() {
-        return Err(Error::internal("the id generated for the new service is already in use").hint("try again"));
+        return Err(
+            Error::internal("the id generated for the new service is already in use")
+                .hint("try again"),
+        );
     }
     let mut new = Service {
         meta: Some(Meta {
@@ -61,11 +64,11 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
         }),
         ..Service::default()
     };
-    template::first(context, &mut new, &spec);
-    new.wording = service::wording(written, &spec);
+    template::set_initial(context, &mut new, &spec);
+    new.wording = service::original_spec(written, &spec);
     new.spec = Some(spec);
-    service::job::set_off(&mut new, context.now);
-    Ok(context.answer(Kind::Service, &id, vec![put(new)], warnings))
+    service::job::start(&mut new, context.now);
+    Ok(context.respond(Kind::Service, &id, vec![put(new)], warnings))
 }
 
 /// Removes a service. Its name can be reused at once; the planner ends its tasks.
@@ -78,7 +81,7 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveService) -> Result<Exec
 }
 
 /// Validates a spec against every rule. Returns warnings.
-pub(super) fn accept(spec: &ServiceSpec) -> Result<Vec<String>> {
+pub(super) fn validate_spec(spec: &ServiceSpec) -> Result<Vec<String>> {
     let object = |error: Error| {
         if error.object.is_empty() && !spec.name.is_empty() {
             error.on(format!("service {}", spec.name))

@@ -1,7 +1,7 @@
 //! Write operations for what workers' sessions report: nodes connected or lost, and task statuses.
 
-use std::collections::BTreeSet;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -10,7 +10,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::{Change, Context, Execution, newer, node, patch_node, patch_task};
+use super::{Change, Context, Execution, adopt_tasks, node, patch_node, patch_task};
 use crate::state::{Nanos, World, description};
 
 /// Maximum length of the message and the error in a task's status, in bytes. Limited because the
@@ -20,11 +20,11 @@ const STATUS_TEXT_BYTES_MAX: usize = 1024;
 const STATUS_BYTES_MAX: usize = 64 << 10;
 
 /// Marks a node READY, because its session began or it sent a new description.
-pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execution> {
+pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<Execution> {
     let id = &verb.node_id;
     let Some(found) = context.world.node(id) else {
         return Err(if context.world.is_removed(id) {
-            node::removed(id)
+            node::removed_node_error(id)
         } else {
             Error::not_found("node", id)
         });
@@ -38,7 +38,7 @@ pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execut
     let is_ready = stored.state() == NodeState::Ready && found.status.is_some();
     let status = NodeStatus {
         state: NodeState::Ready.into(),
-        message: cut(&verb.message),
+        message: truncate_text(&verb.message),
         since_ns: if is_ready {
             stored.since_ns
         } else {
@@ -47,16 +47,16 @@ pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execut
         addr,
         awaited: false,
     };
-    let replaced = former_nodes(context, found, &status.addr);
+    let replaced = retire_former_nodes(context, found, &status.addr);
     let number = match found.number {
         0 => context.world.attached().free_number(),
         number => number,
     };
-    let accepted = |said| description::accepted(context.world, number, said);
+    let accepted = |said| description::sanitize(context.world, number, said);
     let description = verb.description.as_ref().map(accepted).transpose();
     let mut description = description.map_err(|e| e.on(format!("node {id}")))?;
     if let Some(used) = description.as_mut().and_then(|d| d.host_use.as_mut()) {
-        without_ports_of_tasks(context.world, id, used);
+        remove_task_ports(context.world, id, used);
     }
     let patch = NodePatch {
         id: id.clone(),
@@ -71,15 +71,15 @@ pub(super) fn node_seen(context: &Context<'_>, verb: &NodeSeen) -> Result<Execut
     }
     changes.extend(replaced);
     let mut warnings = Vec::new();
-    changes.extend(statuses(context, id, &verb.running, &mut warnings));
+    changes.extend(status_patches(context, id, &verb.running, &mut warnings));
     if stored.awaited {
-        changes.extend(newer::adopted(context, id, &verb.running));
+        changes.extend(adopt_tasks::adopt_tasks(context, id, &verb.running));
     }
     Ok(context.acknowledge(id, changes, warnings))
 }
 
 /// Removes the ports on which the engine listens for the node's tasks: they are free again with these.
-fn without_ports_of_tasks(world: &World, node_id: &str, used: &mut HostUse) {
+fn remove_task_ports(world: &World, node_id: &str, used: &mut HostUse) {
     let tasks = world
         .tasks_on_node(node_id)
         .filter(|task| !task.is_terminal());
@@ -96,7 +96,7 @@ fn without_ports_of_tasks(world: &World, node_id: &str, used: &mut HostUse) {
 
 /// Marks as down the nodes that a restored swarm awaits in vain, because their host has since joined
 /// as `node`, with the same hostname and from the same address.
-fn former_nodes(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
+fn retire_former_nodes(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
     let restored_at_ns = context.world.cluster().map_or(0, |c| c.restored_at_ns);
     if node.meta().created_at_ns < restored_at_ns || node.is_awaited() || addr.is_empty() {
         return Vec::new();
@@ -122,7 +122,7 @@ fn former_nodes(context: &Context<'_>, node: &Node, addr: &str) -> Vec<Change> {
 
 /// Marks nodes as lost, because their sessions broke or fell silent, or because a new leader has
 /// yet to hear from them.
-pub(super) fn node_lost(context: &Context<'_>, verb: &NodeLost) -> Result<Execution> {
+pub(super) fn mark_nodes_lost(context: &Context<'_>, verb: &NodeLost) -> Result<Execution> {
     let state = NodeState::try_from(verb.state)
         .ok()
         .filter(|s| *s != NodeState::Ready)
@@ -133,7 +133,7 @@ pub(super) fn node_lost(context: &Context<'_>, verb: &NodeLost) -> Result<Execut
             continue;
         };
         let stored = found.status.clone().unwrap_or_default();
-        let (is_same, message) = (found.state() == state, cut(&verb.message));
+        let (is_same, message) = (found.state() == state, truncate_text(&verb.message));
         let is_news = match found.state() {
             _ if verb.awaited => !stored.awaited || stored.message != message,
             // A node that is down stays down until it opens a new session.
@@ -166,13 +166,13 @@ pub(super) fn node_lost(context: &Context<'_>, verb: &NodeLost) -> Result<Execut
 /// Applies a batch of task statuses from one node.
 pub(super) fn report_statuses(context: &Context<'_>, verb: &ReportStatuses) -> Result<Execution> {
     let mut warnings = Vec::new();
-    let changes = statuses(context, &verb.node_id, &verb.reports, &mut warnings);
+    let changes = status_patches(context, &verb.node_id, &verb.reports, &mut warnings);
     Ok(context.acknowledge(&verb.node_id, changes, warnings))
 }
 
 /// Returns one patch per task whose status changes. Ignores reports about unknown tasks
 /// (their records were removed) and about other nodes' tasks.
-fn statuses(
+fn status_patches(
     context: &Context<'_>,
     node_id: &str,
     reports: &[TaskReport],
@@ -191,12 +191,12 @@ fn statuses(
         }
         let stored = task.status.as_ref();
         let newest = moved.get(report.task_id.as_str()).or(stored);
-        let status = cleaned(status);
+        let status = sanitize_status(status);
         if prost::Message::encoded_len(&status) > STATUS_BYTES_MAX {
             large += 1;
             continue;
         }
-        if moves(newest, &status) {
+        if may_replace_status(newest, &status) {
             moved.insert(&report.task_id, status);
         }
     }
@@ -215,7 +215,7 @@ fn statuses(
         patch_task(TaskPatch {
             id: id.to_owned(),
             status: Some(TaskStatus {
-                applied_at_ns: since(context, id, status.state()),
+                applied_at_ns: state_entered_at(context, id, status.state()),
                 ..status
             }),
             ..TaskPatch::default()
@@ -225,7 +225,7 @@ fn statuses(
 }
 
 /// Returns when a task entered this state; further details of the same state do not reset it.
-fn since(context: &Context<'_>, id: &str, state: TaskState) -> Nanos {
+fn state_entered_at(context: &Context<'_>, id: &str, state: TaskState) -> Nanos {
     let task = context.world.task(id);
     task.and_then(|t| t.status.as_ref())
         .filter(|stored| stored.state() == state && stored.applied_at_ns != 0)
@@ -234,7 +234,7 @@ fn since(context: &Context<'_>, id: &str, state: TaskState) -> Nanos {
 
 /// Whether a reported status may replace the stored one: observed states only move forward
 /// and a terminal state is final, but details of the same state may change.
-fn moves(stored: Option<&TaskStatus>, new: &TaskStatus) -> bool {
+fn may_replace_status(stored: Option<&TaskStatus>, new: &TaskStatus) -> bool {
     let reportable = TaskState::try_from(new.state)
         .is_ok_and(|state| (TaskState::Accepted..=TaskState::Rejected).contains(&state));
     let Some(stored) = stored else {
@@ -253,25 +253,25 @@ fn moves(stored: Option<&TaskStatus>, new: &TaskStatus) -> bool {
 
 /// Returns the status to store: texts truncated, and without a timestamp, which only the
 /// leader sets.
-pub(super) fn cleaned(status: &TaskStatus) -> TaskStatus {
+pub(super) fn sanitize_status(status: &TaskStatus) -> TaskStatus {
     TaskStatus {
-        message: cut(&status.message),
-        error: cut(&status.error),
+        message: truncate_text(&status.message),
+        error: truncate_text(&status.error),
         applied_at_ns: 0,
-        companions: status.companions.iter().map(cleaned_companion).collect(),
+        companions: status.companions.iter().map(sanitize_companion).collect(),
         ..status.clone()
     }
 }
 
-fn cleaned_companion(status: &CompanionStatus) -> CompanionStatus {
+fn sanitize_companion(status: &CompanionStatus) -> CompanionStatus {
     CompanionStatus {
-        message: cut(&status.message),
-        error: cut(&status.error),
+        message: truncate_text(&status.message),
+        error: truncate_text(&status.error),
         ..status.clone()
     }
 }
 
-fn cut(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     if text.len() <= STATUS_TEXT_BYTES_MAX {
         return text.to_owned();
     }

@@ -19,28 +19,30 @@ pub(super) fn steer(context: &Context<'_>, verb: &SteerUpdate) -> Result<Executi
     let state = found.update_status.as_ref().map(UpdateStatus::state);
     let service = match (action, state) {
         (Action::Pause, Some(State::Updating | State::RollbackStarted)) => {
-            with(found, paused(status, context.now))
+            with_update_status(found, pause_update(status, context.now))
         }
         (Action::Resume, Some(State::Paused | State::RollbackPaused)) => {
-            with(found, resumed(status, context.now))
+            with_update_status(found, resume_update(status, context.now))
         }
-        (Action::Promote, Some(State::Canary)) => with(found, promoted(status, context.now)),
+        (Action::Promote, Some(State::Canary)) => {
+            with_update_status(found, promote_canaries(status, context.now))
+        }
         (Action::Promote, Some(State::Updating)) if has_canaries(found) => {
-            with(found, promoted(status, context.now))
+            with_update_status(found, promote_canaries(status, context.now))
         }
         (Action::Abort, Some(State::Updating | State::Paused | State::Canary)) => {
-            update_service::taken_back(context, found, follow_image::ABORTED)?
+            update_service::roll_back(context, found, follow_image::ABORTED)?
         }
         // Idempotent: the update is in that state already.
         (Action::Pause, Some(State::Paused | State::RollbackPaused))
         | (Action::Promote, Some(State::Updating))
         | (Action::Resume, Some(State::Updating | State::RollbackStarted))
         | (Action::Abort, Some(State::RollbackStarted)) => {
-            return Ok(context.answer(Kind::Service, found.id(), Vec::new(), Vec::new()));
+            return Ok(context.respond(Kind::Service, found.id(), Vec::new(), Vec::new()));
         }
-        (action, state) => return Err(refused(found, action, state)),
+        (action, state) => return Err(invalid_action_error(found, action, state)),
     };
-    Ok(context.answer(Kind::Service, found.id(), vec![put(service)], Vec::new()))
+    Ok(context.respond(Kind::Service, found.id(), vec![put(service)], Vec::new()))
 }
 
 fn has_canaries(service: &Service) -> bool {
@@ -49,14 +51,14 @@ fn has_canaries(service: &Service) -> bool {
     !promoted && config.is_some_and(|c| c.canary > 0)
 }
 
-fn with(service: &Service, status: UpdateStatus) -> Service {
+fn with_update_status(service: &Service, status: UpdateStatus) -> Service {
     Service {
         update_status: Some(status),
         ..service.clone()
     }
 }
 
-fn paused(status: UpdateStatus, now: Nanos) -> UpdateStatus {
+fn pause_update(status: UpdateStatus, now: Nanos) -> UpdateStatus {
     let (state, message) = match status.state() {
         State::RollbackStarted => (State::RollbackPaused, "rollback paused by its operator"),
         _ => (State::Paused, "update paused by its operator"),
@@ -71,7 +73,7 @@ fn paused(status: UpdateStatus, now: Nanos) -> UpdateStatus {
 }
 
 /// Resumes a paused update. The failures that paused it are reset.
-pub(super) fn resumed(status: UpdateStatus, now: Nanos) -> UpdateStatus {
+pub(super) fn resume_update(status: UpdateStatus, now: Nanos) -> UpdateStatus {
     let (state, message) = match status.state() {
         State::Paused => (State::Updating, "update in progress"),
         State::RollbackPaused => (State::RollbackStarted, "rollback in progress"),
@@ -80,10 +82,10 @@ pub(super) fn resumed(status: UpdateStatus, now: Nanos) -> UpdateStatus {
     // A rollback keeps the message of the failure that caused it.
     let is_kept = status.by_operator || state == State::RollbackStarted;
     let first_failure = if is_kept {
-status.first_failure.clone()
-} else {
-String::new()
-};
+        status.first_failure.clone()
+    } else {
+        String::new()
+    };
     let failures = if status.by_operator {
         status.failures
     } else {
@@ -100,7 +102,7 @@ String::new()
     }
 }
 
-fn promoted(status: UpdateStatus, now: Nanos) -> UpdateStatus {
+fn promote_canaries(status: UpdateStatus, now: Nanos) -> UpdateStatus {
     UpdateStatus {
         state: State::Updating.into(),
         state_since_ns: now,
@@ -113,7 +115,7 @@ fn promoted(status: UpdateStatus, now: Nanos) -> UpdateStatus {
     }
 }
 
-fn refused(service: &Service, action: Action, state: Option<State>) -> Error {
+fn invalid_action_error(service: &Service, action: Action, state: Option<State>) -> Error {
     let name = service.name();
     let back = format!("skep service rollback {name} reverts to the previous spec");
     let (what, hint) = match (action, state) {
@@ -127,8 +129,10 @@ fn refused(service: &Service, action: Action, state: Option<State>) -> Error {
         ),
         (Action::Promote, Some(State::Paused)) => (
             "is paused",
-            format!("skep service resume {name} continues the update, skep service abort {name} \
-                 aborts it"),
+            format!(
+                "skep service resume {name} continues the update, skep service abort {name} \
+                 aborts it"
+            ),
         ),
         (Action::Promote, Some(State::RollbackStarted | State::RollbackPaused)) => {
             ("has no canaries: it is being rolled back", String::new())

@@ -10,10 +10,10 @@ use super::Context;
 use crate::state::service::replaces_tasks;
 
 /// Sets the first task template of a new service.
-pub(super) fn first(context: &Context<'_>, service: &mut Service, spec: &ServiceSpec) {
-    let task = resolved(spec.task.as_ref(), default_log_driver(context));
+pub(super) fn set_initial(context: &Context<'_>, service: &mut Service, spec: &ServiceSpec) {
+    let task = with_log_driver(spec.task.as_ref(), default_log_driver(context));
     service.template_version = context.next_version();
-    service.templates = vec![template(service.template_version, task, spec)];
+    service.templates = vec![new_template(service.template_version, task, spec)];
 }
 
 /// Makes `spec`'s template the current one. Its version changes only if tasks have to
@@ -23,7 +23,7 @@ pub(super) fn first(context: &Context<'_>, service: &mut Service, spec: &Service
 /// `service.spec` is still the old one. A service without a log driver keeps
 /// the swarm's default from when its template was made until its tasks are
 /// replaced anyway, so that a change of the default alone restarts nothing.
-pub(super) fn follow(context: &Context<'_>, service: &mut Service, spec: &ServiceSpec) {
+pub(super) fn set_current(context: &Context<'_>, service: &mut Service, spec: &ServiceSpec) {
     let names_none = |spec: Option<&ServiceSpec>| {
         let task = spec.and_then(|s| s.task.as_ref());
         task.is_none_or(|t| t.log_driver.is_none())
@@ -41,8 +41,8 @@ pub(super) fn follow(context: &Context<'_>, service: &mut Service, spec: &Servic
     service
         .templates
         .retain(|t| t.version == current || in_use.contains(&t.version));
-    let as_it_was = resolved(spec.task.as_ref(), kept);
-    let anew = resolved(spec.task.as_ref(), default_log_driver(context));
+    let as_it_was = with_log_driver(spec.task.as_ref(), kept);
+    let anew = with_log_driver(spec.task.as_ref(), default_log_driver(context));
     let fits = |t: &Template, task: &Option<TaskSpec>| {
         !replaces_tasks(
             (t.task.as_ref(), t.endpoint.as_ref()),
@@ -66,11 +66,11 @@ pub(super) fn follow(context: &Context<'_>, service: &mut Service, spec: &Servic
     service
         .templates
         .retain(|t| t.version != version && in_use.contains(&t.version));
-    service.templates.push(template(version, task, spec));
+    service.templates.push(new_template(version, task, spec));
 }
 
 /// Fills in the swarm's log driver if the task names none.
-fn resolved(task: Option<&TaskSpec>, default: Option<LogDriver>) -> Option<TaskSpec> {
+fn with_log_driver(task: Option<&TaskSpec>, default: Option<LogDriver>) -> Option<TaskSpec> {
     task.map(|task| TaskSpec {
         log_driver: task.log_driver.clone().or(default),
         ..task.clone()
@@ -82,7 +82,7 @@ fn default_log_driver(context: &Context<'_>) -> Option<LogDriver> {
     cluster.spec.as_ref()?.log_driver.clone()
 }
 
-fn template(version: u64, task: Option<TaskSpec>, spec: &ServiceSpec) -> Template {
+fn new_template(version: u64, task: Option<TaskSpec>, spec: &ServiceSpec) -> Template {
     Template {
         version,
         task,

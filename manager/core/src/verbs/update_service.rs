@@ -10,17 +10,18 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::service::accept;
+use super::service::validate_spec;
 use super::{
-    Context, Execution, home, mounts, put, references, same_version, scale_by_load, steer_update,
+    Context, Execution, check_version, home, mounts, put, references, scale_by_load, steer_update,
     template,
 };
 use crate::planner::{follow_image, volume_backups};
 use crate::resolve;
-use crate::state::network::chosen;
+use crate::state::network::static_addresses;
 use crate::state::service::depend::check_order;
 use crate::state::service::{
-    REPLICAS_MAX, addresses, canonical, free_to_publish, job, registry, with_old_wording, wording,
+    REPLICAS_MAX, addresses, canonical, check_ports_free, job, keep_original_form, original_spec,
+    registry,
 };
 
 /// Sets a new spec, or rolls back to the previous one. Either way the state of an earlier
@@ -34,8 +35,8 @@ pub(super) fn update(
     renew: bool,
 ) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
-    let (object, inspect) = names(found);
-    same_version(&object, &inspect, found.meta().version, verb.version)?;
+    let (object, inspect) = object_and_inspect_command(found);
+    check_version(&object, &inspect, found.meta().version, verb.version)?;
     let old = found.spec.clone().unwrap_or_default();
     if verb.rollback && !verb.reset_homes.is_empty() {
         return Err(Error::invalid(
@@ -46,8 +47,8 @@ pub(super) fn update(
         .hint("do them in separate updates"));
     }
     if verb.rollback {
-        let service = taken_back(context, found, follow_image::ROLLED_BACK)?;
-        return Ok(answer(context, found, service, Vec::new()));
+        let service = roll_back(context, found, follow_image::ROLLED_BACK)?;
+        return Ok(build_response(context, found, service, Vec::new()));
     }
     let spec = verb
         .spec
@@ -61,16 +62,17 @@ pub(super) fn update(
     // Only the commands `start` and `stop` change whether a service is stopped.
     spec.stopped = old.stopped;
     references::resolve(context.world, &mut spec)?;
-    let mut warnings = accept(&spec)?;
+    let mut warnings = validate_spec(&spec)?;
     warnings.extend(check_order(context.world, &spec)?);
     warnings.extend(volume_backups::warning(context.world, &spec));
-    warnings.extend(volume_backups::surplus(context.world, &spec));
+    warnings.extend(volume_backups::over_limit_warning(context.world, &spec));
     let of_volumes = mounts::check(context.world, Some(found), &spec)?;
     if verb.reset_homes.is_empty() {
         warnings.extend(of_volumes);
     }
-    free_to_publish(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
-    chosen::free(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
+    check_ports_free(context.world, found.id(), &spec).map_err(|e| e.on(object.as_str()))?;
+    static_addresses::check_available(context.world, found.id(), &spec)
+        .map_err(|e| e.on(object.as_str()))?;
     if spec.name != old.name {
         return Err(
             Error::new(Code::Unsupported, "renaming services is not supported")
@@ -90,29 +92,29 @@ pub(super) fn update(
     keep_registry_auth(&old, &mut spec, &mut warnings);
     let meant = canonical(&spec);
     let is_changed = old != meant;
-    let mut service = replaced(context, found, old, meant.clone());
+    let mut service = replace_spec(context, found, old, meant.clone());
     if is_changed {
-        service.followed_image = follow_image::kept(found, &service);
+        service.followed_image = follow_image::retained_image(found, &service);
     } else if renew && !is_updating(found) {
         service.previous_spec.clone_from(&found.spec);
         service.previous_wording.clone_from(&found.wording);
         service.update_status = None;
     }
     if !renew {
-        spec = with_old_wording(found, spec);
+        spec = keep_original_form(found, spec);
     }
-    service.wording = wording(spec, &meant);
+    service.wording = original_spec(spec, &meant);
     let abandoned = home::reset(context, &mut service, &verb.reset_homes)?;
-    let mut changes = answer(context, found, service, Vec::new()).changes;
+    let mut changes = build_response(context, found, service, Vec::new()).changes;
     changes.extend(abandoned.into_iter().map(put));
-    Ok(context.answer(Kind::Service, found.id(), changes, warnings))
+    Ok(context.respond(Kind::Service, found.id(), changes, warnings))
 }
 
 /// Sets the number of replicas, whatever else changed in between. Scaling neither ends nor
 /// resumes an update in progress, and a rollback keeps the new number.
 pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
-    let (object, _) = names(found);
+    let (object, _) = object_and_inspect_command(found);
     let old = found.spec.clone().unwrap_or_default();
     if old.is_global() {
         return Err(Error::precondition(format!(
@@ -139,13 +141,13 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
         }),
     });
     if old.mode == mode {
-        return Ok(context.answer(Kind::Service, found.id(), Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Service, found.id(), Vec::new(), Vec::new()));
     }
     let spec = ServiceSpec { mode, ..old };
     addresses::validate(&spec).map_err(|e| e.on(object))?;
     let mut service = Arc::unwrap_or_clone(found.clone());
     if is_updating(found) {
-        with_mode(&mut service.previous_wording, mode);
+        set_mode(&mut service.previous_wording, mode);
         if let Some(previous) = &mut service.previous_spec {
             previous.mode = mode;
             addresses::validate(previous).map_err(|e| {
@@ -167,17 +169,17 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execut
             scaling.max
         )
     });
-    let warnings = warnings.chain(volume_backups::surplus(context.world, &spec));
+    let warnings = warnings.chain(volume_backups::over_limit_warning(context.world, &spec));
     let warnings = warnings.chain(mounts::check(context.world, Some(found), &spec)?);
     let warnings = warnings.collect();
     let before = spec.schedule.clone();
-    with_mode(&mut service.wording, mode);
+    set_mode(&mut service.wording, mode);
     service.spec = Some(spec);
-    job::updated(&mut service, before.as_ref(), context.now);
-    Ok(context.answer(Kind::Service, found.id(), vec![put(service)], warnings))
+    job::handle_update(&mut service, before.as_ref(), context.now);
+    Ok(context.respond(Kind::Service, found.id(), vec![put(service)], warnings))
 }
 
-fn with_mode(spec: &mut Option<Box<ServiceSpec>>, mode: Option<Mode>) {
+fn set_mode(spec: &mut Option<Box<ServiceSpec>>, mode: Option<Mode>) {
     if let Some(spec) = spec {
         spec.mode = mode;
     }
@@ -185,7 +187,7 @@ fn with_mode(spec: &mut Option<Box<ServiceSpec>>, mode: Option<Mode>) {
 
 /// Replaces the spec and remembers the old one. If the change replaces no task, an update in
 /// progress continues and keeps its rollback target; any update resumes a paused one.
-pub(super) fn replaced(
+pub(super) fn replace_spec(
     context: &Context<'_>,
     found: &Service,
     old: ServiceSpec,
@@ -193,13 +195,13 @@ pub(super) fn replaced(
 ) -> Service {
     let mut service = found.clone();
     let before = old.schedule.clone();
-    let resumed = |status| steer_update::resumed(status, context.now);
+    let resumed = |status| steer_update::resume_update(status, context.now);
     if old == new {
         service.update_status = service.update_status.map(resumed);
-        job::updated(&mut service, before.as_ref(), context.now);
+        job::handle_update(&mut service, before.as_ref(), context.now);
         return service;
     }
-    template::follow(context, &mut service, &new);
+    template::set_current(context, &mut service, &new);
     if is_updating(found) && service.template_version == found.template_version {
         service.update_status = service.update_status.map(resumed);
         let wording = service.previous_wording.as_deref_mut();
@@ -211,16 +213,16 @@ pub(super) fn replaced(
         service.previous_wording = service.wording.take();
         service.update_status = None;
     }
-    service.wording = wording(with_old_wording(found, new.clone()), &new);
+    service.wording = original_spec(keep_original_form(found, new.clone()), &new);
     service.spec = Some(new);
-    job::updated(&mut service, before.as_ref(), context.now);
+    job::handle_update(&mut service, before.as_ref(), context.now);
     service
 }
 
 /// Rolls back to the previous spec, which swaps places with the present one. The update
 /// status becomes a rollback with the reason in `message`.
-pub(super) fn taken_back(context: &Context<'_>, found: &Service, message: &str) -> Result<Service> {
-    let (object, _) = names(found);
+pub(super) fn roll_back(context: &Context<'_>, found: &Service, message: &str) -> Result<Service> {
+    let (object, _) = object_and_inspect_command(found);
     let mut previous = found.previous_spec.clone().ok_or_else(|| {
         Error::precondition(format!(
             "service {} does not have a previous spec",
@@ -233,14 +235,14 @@ pub(super) fn taken_back(context: &Context<'_>, found: &Service, message: &str) 
     let before = found.spec.as_ref().and_then(|s| s.schedule.clone());
     // A service that was stopped in between stays stopped.
     previous.stopped = found.spec.as_ref().is_some_and(|s| s.stopped);
-    references::still_there(context.world, &previous)?;
-    free_to_publish(context.world, found.id(), &previous)
+    references::check_still_exist(context.world, &previous)?;
+    check_ports_free(context.world, found.id(), &previous)
         .map_err(|e| e.on(format!("service {}", found.name())))?;
-    chosen::free(context.world, found.id(), &previous)
+    static_addresses::check_available(context.world, found.id(), &previous)
         .map_err(|e| e.on(format!("service {}", found.name())))?;
     if found.spec.as_ref() != Some(&previous) {
-        follow_image::taken_back(&mut service, message, context.now);
-        template::follow(context, &mut service, &previous);
+        follow_image::record_rollback(&mut service, message, context.now);
+        template::set_current(context, &mut service, &previous);
     }
     if let Some(wording) = &mut service.previous_wording {
         wording.stopped = previous.stopped;
@@ -256,11 +258,11 @@ pub(super) fn taken_back(context: &Context<'_>, found: &Service, message: &str) 
         message: message.to_owned(),
         ..UpdateStatus::default()
     });
-    job::updated(&mut service, before.as_ref(), context.now);
+    job::handle_update(&mut service, before.as_ref(), context.now);
     Ok(service)
 }
 
-pub(super) fn answer(
+pub(super) fn build_response(
     context: &Context<'_>,
     found: &Service,
     service: Service,
@@ -275,7 +277,7 @@ pub(super) fn answer(
         changes.extend(unused);
         changes
     };
-    context.answer(Kind::Service, found.id(), changes, warnings)
+    context.respond(Kind::Service, found.id(), changes, warnings)
 }
 
 fn is_updating(service: &Service) -> bool {
@@ -296,12 +298,12 @@ fn keep_registry_auth(old: &ServiceSpec, new: &mut ServiceSpec, warnings: &mut V
     for name in names {
         if let (Some(old), Some(new)) = (old.container_named(&name), new.container_named_mut(&name))
         {
-            keep_auth_of(old, new, warnings);
+            keep_container_auth(old, new, warnings);
         }
     }
 }
 
-fn keep_auth_of(old: &ContainerSpec, new: &mut ContainerSpec, warnings: &mut Vec<String>) {
+fn keep_container_auth(old: &ContainerSpec, new: &mut ContainerSpec, warnings: &mut Vec<String>) {
     if old.registry_auth.is_empty() || !new.registry_auth.is_empty() {
         return;
     }
@@ -316,7 +318,7 @@ fn keep_auth_of(old: &ContainerSpec, new: &mut ContainerSpec, warnings: &mut Vec
     }
 }
 
-pub(super) fn names(service: &Service) -> (String, String) {
+pub(super) fn object_and_inspect_command(service: &Service) -> (String, String) {
     (
         format!("service {}", service.name()),
         format!("skep service inspect {}", service.name()),

@@ -14,10 +14,11 @@ use skep_proto::volumes::NAME_BYTES_MAX;
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, put};
-use crate::planner::volumes::target::{Group, Obstacle};
+use crate::planner::volumes::target::{Obstacle, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::{
-    change_copies, has_started, holder, is_single, loss, make_current, new_volume, owner, set_copy,
+    change_copies, current_node_id, has_started, is_single, make_current, new_volume, owner,
+    set_copy, unavailable_reason,
 };
 use crate::state::volume_move::Move;
 use crate::state::{World, check};
@@ -28,15 +29,17 @@ const MOVE_ID_LEN_MAX: usize = 64;
 const BACKUP_BYTES_MAX: usize = 4_400;
 
 pub(super) fn change(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
-    let about = |error: Error| if error.object.is_empty() {
-error.on(format!("volume {}", verb.name))
-} else {
-error
-};
-    run(context, verb).map_err(about)
+    let about = |error: Error| {
+        if error.object.is_empty() {
+            error.on(format!("volume {}", verb.name))
+        } else {
+            error
+        }
+    };
+    apply_action(context, verb).map_err(about)
 }
 
-fn run(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
+fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
     let (world, name) = (context.world, verb.name.as_str());
     let found = || resolve::volume(world, name);
     let mut related = Vec::new();
@@ -48,32 +51,32 @@ fn run(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution> {
             ));
         }
         Some(Action::Move(asked)) => return start_move(context, name, asked),
-        Some(Action::Abandon(_)) => abandoned(context, found()?)?,
+        Some(Action::Abandon(_)) => abandon_data(context, found()?)?,
         Some(Action::BeginRecovery(asked)) => {
-            let (volume, node) = recovering(context, found()?, &asked.node)?;
+            let (volume, node) = begin_recovery(context, found()?, &asked.node)?;
             related.push(node);
             volume
         }
-        Some(Action::UseCopy(asked)) => with_copy(world, found()?, &asked.node)?,
-        Some(Action::Adopt(asked)) => adopted(world, name, asked)?,
+        Some(Action::UseCopy(asked)) => with_current_copy(world, found()?, &asked.node)?,
+        Some(Action::Adopt(asked)) => adopt_copy(world, name, asked)?,
         // A claim's volume has no record if no task has mounted it since an upgrade.
         Some(Action::Discard(asked))
             if asked.when_unused && world.nodes_reporting(name).next().is_some() =>
         {
-            discarded(context, &known_or_new(world, name)?, asked)?
+            discard_copies(context, &existing_or_new(world, name)?, asked)?
         }
-        Some(Action::Discard(asked)) => discarded(context, found()?, asked)?,
+        Some(Action::Discard(asked)) => discard_copies(context, found()?, asked)?,
         Some(Action::NoteBackup(backup)) => with_backup(context, found()?, backup)?,
     };
     let is_changed = world.volume(name).is_none_or(|before| **before != volume);
     let changes = is_changed.then(|| put(volume)).into_iter().collect();
-    let mut execution = context.answer(Kind::Volume, name, changes, Vec::new());
+    let mut execution = context.respond(Kind::Volume, name, changes, Vec::new());
     execution.response.related = related;
     Ok(execution)
 }
 
 /// Returns a task that uses, or is about to use, the volume on a node that is not down.
-fn user_on<'a>(world: &'a World, name: &str, node_id: &str) -> Option<&'a Arc<Task>> {
+fn task_using_on<'a>(world: &'a World, name: &str, node_id: &str) -> Option<&'a Arc<Task>> {
     world
         .node(node_id)
         .filter(|node| node.state() != NodeState::Down)?;
@@ -94,9 +97,9 @@ fn check_idle(world: &World, volume: &SwarmVolume) -> Result<()> {
     if volume
         .active_move()
         .is_some_and(|moving| moving.stage() < Stage::Starting)
-        && loss(world, volume).is_none()
+        && unavailable_reason(world, volume).is_none()
     {
-        return Err(being_moved(name));
+        return Err(being_moved_error(name));
     }
     let Some(copy) = volume.current() else {
         return Ok(());
@@ -119,14 +122,14 @@ fn check_idle(world: &World, volume: &SwarmVolume) -> Result<()> {
     }
 }
 
-fn being_moved(name: &str) -> Error {
+fn being_moved_error(name: &str) -> Error {
     Error::precondition(format!("volume {name} is being moved")).hint(format!(
         "wait for the move to finish; skep explain {name} shows its progress"
     ))
 }
 
 /// Returns the volume without a current copy, so that its next task starts with an empty one.
-pub(super) fn abandoned(context: &Context<'_>, found: &SwarmVolume) -> Result<SwarmVolume> {
+pub(super) fn abandon_data(context: &Context<'_>, found: &SwarmVolume) -> Result<SwarmVolume> {
     check_idle(context.world, found)?;
     let mut volume = found.clone();
     if volume.current().is_none() {
@@ -143,15 +146,17 @@ pub(super) fn abandoned(context: &Context<'_>, found: &SwarmVolume) -> Result<Sw
 }
 
 /// Returns the volume with an incoming copy for a backup, and the id of that copy's node.
-fn recovering(
+fn begin_recovery(
     context: &Context<'_>,
     found: &Arc<SwarmVolume>,
     reference: &str,
 ) -> Result<(SwarmVolume, String)> {
     let (world, name) = (context.world, &found.name);
     let is_there = |node: &&Arc<Node>| !node.lacks_volume(name);
-    let intact = holder(found).and_then(|id| world.node(id)).filter(is_there);
-    if let Some(node) = intact.filter(|_| loss(world, found).is_none()) {
+    let intact = current_node_id(found)
+        .and_then(|id| world.node(id))
+        .filter(is_there);
+    if let Some(node) = intact.filter(|_| unavailable_reason(world, found).is_none()) {
         return Err(Error::precondition(format!(
             "volume {name} is not lost: it is on {}",
             node_name(node)
@@ -161,7 +166,7 @@ fn recovering(
         )));
     }
     check_idle(world, found)?;
-    let group = Group::lost(world, found);
+    let group = VolumeGroup::for_lost_volume(world, found);
     let refused = |node: &str, obstacle: &Obstacle| {
         let (why, hint) = obstacle.explain(node);
         Error::precondition(format!("cannot recover volume {name}: {why}")).hint(hint)
@@ -183,9 +188,9 @@ fn recovering(
             .best_node(world, context.now)
             .map_err(|nearest| match nearest {
                 Some((node, obstacle)) => refused(&node, &obstacle),
-                None => Error::precondition(format!(
-                    "cannot recover volume {name}: no suitable node"
-                )),
+                None => {
+                    Error::precondition(format!("cannot recover volume {name}: no suitable node"))
+                }
             })?
     };
     if found
@@ -217,7 +222,7 @@ fn recovering(
 }
 
 /// Returns the volume with the node's copy as the current one.
-fn with_copy(world: &World, found: &SwarmVolume, reference: &str) -> Result<SwarmVolume> {
+fn with_current_copy(world: &World, found: &SwarmVolume, reference: &str) -> Result<SwarmVolume> {
     let node = resolve::node(world, reference)?;
     let (name, host) = (&found.name, node_name(node));
     let copy = found.copy_on(node.id());
@@ -238,16 +243,16 @@ fn with_copy(world: &World, found: &SwarmVolume, reference: &str) -> Result<Swar
         );
     }
     if found.active_move().is_some() && copy.is_some_and(|copy| copy.state() == State::Incoming) {
-        return Err(being_moved(name));
+        return Err(being_moved_error(name));
     }
     make_current(&mut volume, node, State::Outdated);
     Ok(volume)
 }
 
 /// Returns the volume with the node as its holder, unless it has one.
-fn adopted(world: &World, name: &str, asked: &AdoptVolume) -> Result<SwarmVolume> {
+fn adopt_copy(world: &World, name: &str, asked: &AdoptVolume) -> Result<SwarmVolume> {
     let node = resolve::node(world, &asked.node)?;
-    let mut volume = known_or_new(world, name)?;
+    let mut volume = existing_or_new(world, name)?;
     check::text("stack", &asked.stack)?;
     if asked.stack.len() > NAME_BYTES_MAX {
         return Err(Error::invalid(
@@ -271,15 +276,17 @@ fn adopted(world: &World, name: &str, asked: &AdoptVolume) -> Result<SwarmVolume
 }
 
 /// Returns the record of a volume. A new one has a single copy unless its first service needs more.
-fn known_or_new(world: &World, name: &str) -> Result<SwarmVolume> {
+fn existing_or_new(world: &World, name: &str) -> Result<SwarmVolume> {
     if let Some(volume) = world.volume(name) {
         return Ok(SwarmVolume::clone(volume));
     }
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
     if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
-        return Err(Error::invalid("name", "is not a valid volume name").hint(format!(
-            "volume names have up to {NAME_BYTES_MAX} letters, digits, _ . and -"
-        )));
+        return Err(
+            Error::invalid("name", "is not a valid volume name").hint(format!(
+                "volume names have up to {NAME_BYTES_MAX} letters, digits, _ . and -"
+            )),
+        );
     }
     Ok(SwarmVolume {
         kind: VolumeKind::Single.into(),
@@ -288,7 +295,7 @@ fn known_or_new(world: &World, name: &str) -> Result<SwarmVolume> {
 }
 
 /// Returns the volume with one copy, or all, marked for deletion.
-fn discarded(
+fn discard_copies(
     context: &Context<'_>,
     found: &SwarmVolume,
     asked: &DiscardVolume,
@@ -327,10 +334,10 @@ fn discarded(
         .active_move()
         .is_some_and(|m| m.from_node_id == node_id || m.to_node_id == node_id)
     {
-        return Err(being_moved(name));
+        return Err(being_moved_error(name));
     }
-    let is_current = holder(found) == Some(node_id);
-    if let Some(task) = user_on(world, name, node_id)
+    let is_current = current_node_id(found) == Some(node_id);
+    if let Some(task) = task_using_on(world, name, node_id)
         .filter(|task| task.is_live())
         .or(waiting.filter(|_| is_current))
     {
@@ -390,13 +397,13 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
             "must be 1 to 64 letters, digits and hyphens",
         ));
     }
-    let mut volume = known_or_new(context.world, name)?;
+    let mut volume = existing_or_new(context.world, name)?;
     if volume
         .r#move
         .as_ref()
         .is_some_and(|moving| moving.id == asked.id)
     {
-        return Ok(context.answer(Kind::Volume, name, Vec::new(), Vec::new()));
+        return Ok(context.respond(Kind::Volume, name, Vec::new(), Vec::new()));
     }
     let from = resolve::node(context.world, &asked.from)?;
     let to = resolve::node(context.world, &asked.to)?;
@@ -428,7 +435,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
     if volume.current().is_none() && volume.copy_on(from.id()).is_none() {
         set_copy(&mut volume, from, State::Current);
     }
-    if holder(&volume) != Some(from.id()) {
+    if current_node_id(&volume) != Some(from.id()) {
         return Err(Error::precondition(format!(
             "the copy of volume {name} on {source} is not the current one"
         ))
@@ -444,11 +451,11 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
     }
     let mut world = context.world.clone();
     world.apply_change(&put(volume), context.now);
-    let group = Group::containing(&world, resolve::volume(&world, name)?);
+    let group = VolumeGroup::containing(&world, resolve::volume(&world, name)?);
     if let Some(other) = group.volumes.values().find(|v| v.active_move().is_some()) {
-        return Err(being_moved(&other.name));
+        return Err(being_moved_error(&other.name));
     }
-    if let Some(why) = group.immovable() {
+    if let Some(why) = group.immovable_reason() {
         return Err(Error::precondition(format!(
             "volume {name} cannot be moved: {why}"
         )));
@@ -470,7 +477,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
             }
         });
     }
-    let state = group.start(asked.id.clone(), from.id(), to.id(), context.now);
-    let changes = Move::load(&world, state).changes(&world);
-    Ok(context.answer(Kind::Volume, name, changes, Vec::new()))
+    let state = group.start_move(asked.id.clone(), from.id(), to.id(), context.now);
+    let changes = Move::load(&world, state).into_changes(&world);
+    Ok(context.respond(Kind::Volume, name, changes, Vec::new()))
 }

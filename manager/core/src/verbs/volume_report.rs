@@ -10,21 +10,21 @@ use skep_proto::v1::{Change, NodePatch, ReportVolume, SwarmVolume, Task};
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, patch_node, put};
-use crate::planner::volumes::target::{Group, Obstacle};
+use crate::planner::volumes::target::{Obstacle, VolumeGroup};
 use crate::resolve::{self, node_name};
-use crate::state::volume::holder;
+use crate::state::volume::current_node_id;
 use crate::state::volume_move::Move;
 
 pub(super) fn report(context: &Context<'_>, verb: &ReportVolume) -> Result<Execution> {
     let changes = match verb.event() {
-        Event::Deleted => deleted(context, verb),
-        _ => moved(context, verb)?,
+        Event::Deleted => record_deletion(context, verb),
+        _ => record_move_step(context, verb)?,
     };
     Ok(context.acknowledge(&verb.name, changes, Vec::new()))
 }
 
 /// Forgets a node's copy, also in the node's last report, which would bring it back.
-fn deleted(context: &Context<'_>, verb: &ReportVolume) -> Vec<Change> {
+fn record_deletion(context: &Context<'_>, verb: &ReportVolume) -> Vec<Change> {
     let mut changes = Vec::new();
     let node = context.world.node(&verb.node_id);
     if let Some(node) = node.filter(|node| node.volume(&verb.name).is_some()) {
@@ -41,10 +41,10 @@ fn deleted(context: &Context<'_>, verb: &ReportVolume) -> Vec<Change> {
     if let Some(found) = context.world.volume(&verb.name) {
         let mut volume = SwarmVolume::clone(found);
         // Earlier tasks on that node no longer tell where data is.
-        if holder(found).is_none_or(|id| id == verb.node_id) {
+        if current_node_id(found).is_none_or(|id| id == verb.node_id) {
             volume.emptied_at_ns = context.now;
         }
-        if holder(found) == Some(&verb.node_id) {
+        if current_node_id(found) == Some(&verb.node_id) {
             volume.backup = None;
         }
         volume.copies.retain(|copy| copy.node_id != verb.node_id);
@@ -53,7 +53,7 @@ fn deleted(context: &Context<'_>, verb: &ReportVolume) -> Vec<Change> {
     changes
 }
 
-fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
+fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
     let (world, now) = (context.world, context.now);
     let volume = resolve::volume(world, &verb.name)?;
     let state = volume
@@ -81,13 +81,13 @@ fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
             moving.begin_copies(target);
         }
         (Event::Copied, Stage::Copying) => {
-            let group = Group::containing(world, volume);
+            let group = VolumeGroup::containing(world, volume);
             let is_same = group
                 .volumes
                 .keys()
                 .all(|name| state.volumes.contains(name));
             if let Some(why) = reason_to_wait(context, &moving, &group) {
-                moving.explain("", why);
+                moving.set_reason("", why);
             } else if !is_same {
                 moving.fail("its tasks now mount additional volumes", stays(), now);
             } else if let Some(obstacle @ (Obstacle::Busy(_) | Obstacle::Unsuitable(_))) =
@@ -95,16 +95,16 @@ fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
             {
                 moving.fail(&obstacle.explain(node_name(target)).0, stays(), now);
             } else {
-                moving.explain("", String::new());
+                moving.set_reason("", String::new());
                 moving.state.stopped_at_ns = now;
-                moving.enter(Stage::Stopping, now);
+                moving.enter_stage(Stage::Stopping, now);
             }
         }
         (Event::Finished, Stage::Finishing) => {
             if moving.has_copies(source.id(), State::Current)
                 && moving.has_copies(target.id(), State::Incoming)
             {
-                moving.switch(target, now);
+                moving.switch_to_target(target, now);
             } else {
                 moving.fail("a copy was removed during the move", stays(), now);
             }
@@ -113,11 +113,11 @@ fn moved(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Change>> {
         // Progress, or a repetition.
         _ => {}
     }
-    Ok(moving.changes(world))
+    Ok(moving.into_changes(world))
 }
 
 /// Returns why the tasks should not stop for the move yet; `None` if they may.
-fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &Group) -> Option<String> {
+fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &VolumeGroup) -> Option<String> {
     let world = context.world;
     let mut tasks = moving
         .state

@@ -110,7 +110,7 @@ impl History {
         let running = |world: &World| -> Vec<String> {
             let is_alone = |task: &Task| {
                 world
-                    .tasks_in_slot(&SlotKey::of(task))
+                    .tasks_in_slot(&SlotKey::for_task(task))
                     .filter(|t| t.is_live())
                     .count()
                     == 1
@@ -141,7 +141,7 @@ impl History {
     fn described(&self, id: &str) -> Option<NodeDescription> {
         let known = self.swarm.world.node(id)?.description.clone()?;
         let volumes = Some(self.workers.get(id)?.disks.report());
-        (self.swarm.world.knows_volumes() && known.volumes != volumes)
+        (self.swarm.world.supports_volumes() && known.volumes != volumes)
             .then_some(NodeDescription { volumes, ..known })
     }
 
@@ -207,14 +207,14 @@ impl History {
                     if dice.percent(50) {
                         *spec = testing::spec(&spec.name);
                     }
-                    volumes::mount(dice, spec, world.knows_volumes());
+                    volumes::mount(dice, spec, world.supports_volumes());
                 }
                 Verb::UpdateService(UpdateService {
                     spec: Some(spec),
                     reset_homes,
                     ..
                 }) if reset_homes.is_empty() && dice.percent(15) => {
-                    volumes::mount(dice, spec, world.knows_volumes());
+                    volumes::mount(dice, spec, world.supports_volumes());
                 }
                 Verb::ScaleService(scale) if dice.percent(60) => scale.replicas %= 2,
                 _ => {}

@@ -318,15 +318,15 @@ fn change(dice: &mut Dice, spec: &mut ServiceSpec) {
             let task = spec.task.get_or_insert_default();
             let container = task.container.get_or_insert_default();
             container.mounts = if dice.percent(60) {
-vec![Mount {
+                vec![Mount {
                     r#type: MountType::Volume.into(),
                     source: "data-{{.Task.Slot}}".to_owned(),
                     target: "/data".to_owned(),
                     ..Mount::default()
                 }]
-} else {
-Vec::new()
-};
+            } else {
+                Vec::new()
+            };
         }
         15 => {
             let placement = spec

@@ -65,7 +65,7 @@ impl DerefMut for Swarm {
 
 impl Swarm {
     pub fn new(seed: u64) -> Self {
-        let mut swarm = testing::Swarm::of(World::default(), START);
+        let mut swarm = testing::Swarm::from_world(World::default(), START);
         swarm.put(Cluster {
             spec: Some(ClusterSpec {
                 name: "default".to_owned(),

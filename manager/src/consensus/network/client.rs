@@ -24,13 +24,14 @@ use skep_proto::v1::{
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::beats::Beats;
-use super::{Lane, Peers};
+use super::heartbeats::HeartbeatStream;
+use super::{Peers, TrafficClass};
 use crate::consensus::abstain::Eligibility;
 use crate::consensus::convert::{
-    append_out, appended_in, log_id_in, log_id_out, required_vote, vote_out,
+    append_result_from_proto, append_to_proto, log_id_from_proto, log_id_to_proto, required_vote,
+    vote_to_proto,
 };
-use crate::consensus::evidence::Evidence;
+use crate::consensus::evidence::PeerEvidence;
 use crate::consensus::store::{Published, SnapshotFile};
 use crate::consensus::types::{Member, RaftId, Snapshot, TypeConfig, Vote};
 
@@ -45,7 +46,7 @@ type RpcError = RPCError<TypeConfig>;
 #[derive(Clone)]
 pub(in crate::consensus) struct Network {
     pub(in crate::consensus) peers: Arc<Peers>,
-    pub(in crate::consensus) evidence: Arc<Evidence>,
+    pub(in crate::consensus) evidence: Arc<PeerEvidence>,
     pub(in crate::consensus) eligibility: Arc<Eligibility>,
     pub(in crate::consensus) published: Arc<Published>,
 }
@@ -56,18 +57,18 @@ pub(in crate::consensus) struct PeerClient {
     target: RaftId,
     addr: String,
     /// Whether the client carries log entries or heartbeats.
-    lane: Lane,
-    beats: Beats,
+    lane: TrafficClass,
+    beats: HeartbeatStream,
 }
 
 impl Network {
-    fn peer(&self, target: RaftId, member: &Member, lane: Lane) -> PeerClient {
+    fn peer(&self, target: RaftId, member: &Member, lane: TrafficClass) -> PeerClient {
         PeerClient {
             network: self.clone(),
             target,
             addr: member.addr.clone(),
             lane,
-            beats: Beats::default(),
+            beats: HeartbeatStream::default(),
         }
     }
 
@@ -87,7 +88,7 @@ impl Network {
         let known = match self.evidence.level(target) {
             Some(level) if self.evidence.is_up(target) => level,
             _ => {
-                within(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}))
+                call_with_timeout(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}))
                     .await?
                     .level
             }
@@ -95,7 +96,7 @@ impl Network {
         if known.max(1) >= needed {
             return Ok(());
         }
-        Err(failed(Status::failed_precondition(format!(
+        Err(status_to_rpc_error(Status::failed_precondition(format!(
             "the manager at {addr} runs an older version of Skep that does not support state \
              level {needed}: upgrade it"
         ))))
@@ -106,24 +107,24 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: RaftId, node: &Member) -> PeerClient {
-        self.peer(target, node, Lane::Log)
+        self.peer(target, node, TrafficClass::Log)
     }
 
     async fn new_heartbeat_client(&mut self, target: RaftId, node: &Member) -> PeerClient {
-        self.peer(target, node, Lane::Control)
+        self.peer(target, node, TrafficClass::Control)
     }
 }
 
 impl PeerClient {
-    fn client(&self, lane: Lane) -> RaftClient<Channel> {
+    fn client(&self, lane: TrafficClass) -> RaftClient<Channel> {
         self.network.peers.client(self.target, &self.addr, lane)
     }
 
-    fn vote_out(&self, request: &VoteRequest<TypeConfig>) -> RaftVoteRequest {
+    fn vote_request_to_proto(&self, request: &VoteRequest<TypeConfig>) -> RaftVoteRequest {
         RaftVoteRequest {
             to: self.target,
-            vote: Some(vote_out(&request.vote)),
-            last: request.last_log_id.as_ref().map(log_id_out),
+            vote: Some(vote_to_proto(&request.vote)),
+            last: request.last_log_id.as_ref().map(log_id_to_proto),
             leadership_transfer: request.leadership_transfer,
             acknowledged: self.network.eligibility.acknowledged(self.target),
         }
@@ -131,7 +132,7 @@ impl PeerClient {
 
     /// Asks for a vote, unless this manager may not campaign. The answer may show that it has lost
     /// entries, and then does not count.
-    async fn canvass(
+    async fn request_vote(
         &self,
         request: &VoteRequest<TypeConfig>,
         ask: impl Future<Output = Result<RaftVoteResponse, RpcError>>,
@@ -141,17 +142,17 @@ impl PeerClient {
             return Ok(VoteResponse::new(Vote::new(0, 0), None, false));
         }
         let response = ask.await?;
-        let acknowledged = response.acknowledged.as_ref().map(log_id_in);
-        let counts = eligibility.counts_votes(acknowledged, request.last_log_id);
+        let acknowledged = response.acknowledged.as_ref().map(log_id_from_proto);
+        let counts = eligibility.may_count_votes(acknowledged, request.last_log_id);
         Ok(VoteResponse {
-            vote: required_vote(response.vote.as_ref()).map_err(garbled)?,
+            vote: required_vote(response.vote.as_ref()).map_err(decode_error)?,
             vote_granted: response.granted && counts,
-            last_log_id: response.last.as_ref().map(log_id_in),
+            last_log_id: response.last.as_ref().map(log_id_from_proto),
         })
     }
 }
 
-fn failed(status: Status) -> RpcError {
+fn status_to_rpc_error(status: Status) -> RpcError {
     let text = format!("{}: {}", status.code(), status.message());
     match status.code() {
         // The manager counts as unreachable, so that Raft retries after a pause, not at once.
@@ -163,7 +164,7 @@ fn failed(status: Status) -> RpcError {
     }
 }
 
-fn garbled(error: io::Error) -> RpcError {
+fn decode_error(error: io::Error) -> RpcError {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
@@ -172,16 +173,18 @@ async fn call<T>(
     option: &RPCOption,
     answer: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, RpcError> {
-    within(option.hard_ttl(), answer).await
+    call_with_timeout(option.hard_ttl(), answer).await
 }
 
-async fn within<T>(
+async fn call_with_timeout<T>(
     patience: Duration,
     answer: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, RpcError> {
     match tokio::time::timeout(patience, answer).await {
-        Ok(answer) => answer.map(tonic::Response::into_inner).map_err(failed),
-        Err(_) => Err(failed(Status::deadline_exceeded(format!(
+        Ok(answer) => answer
+            .map(tonic::Response::into_inner)
+            .map_err(status_to_rpc_error),
+        Err(_) => Err(status_to_rpc_error(Status::deadline_exceeded(format!(
             "no response within {patience:?}"
         )))),
     }
@@ -199,7 +202,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let mut answers = self.stream_append(once, option).await?;
         match answers.next().await {
             Some(answer) => answer.map(Into::into),
-            None => Err(failed(Status::unavailable("the stream ended"))),
+            None => Err(status_to_rpc_error(Status::unavailable("the stream ended"))),
         }
     }
 
@@ -221,13 +224,13 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             let Some(first) = input.next().await else {
                 return Ok(futures_util::stream::empty().boxed());
             };
-            if self.lane == Lane::Control {
+            if self.lane == TrafficClass::Control {
                 // A heartbeat is a single request.
                 let pause = option.hard_ttl() / 2;
-                let request = append_out(target, &first);
+                let request = append_to_proto(target, &first);
                 let answer = self.beats.exchange(client, request, pause).await;
-                let answer = answer.map_err(failed)?;
-                let answer = appended_in(&answer).map_err(garbled)?;
+                let answer = answer.map_err(status_to_rpc_error)?;
+                let answer = append_result_from_proto(&answer).map_err(decode_error)?;
                 return Ok(futures_util::stream::iter([Ok(answer)]).boxed());
             }
             self.network
@@ -235,11 +238,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 .await?;
             let requests = futures_util::stream::iter([first])
                 .chain(input)
-                .map(move |request| append_out(target, &request));
-            let answers = within(OPEN_TIMEOUT, client.append(requests)).await?;
+                .map(move |request| append_to_proto(target, &request));
+            let answers = call_with_timeout(OPEN_TIMEOUT, client.append(requests)).await?;
             let answers = answers.map(|answer| match answer {
-                Ok(answer) => appended_in(&answer).map_err(garbled),
-                Err(status) => Err(failed(status)),
+                Ok(answer) => append_result_from_proto(&answer).map_err(decode_error),
+                Err(status) => Err(status_to_rpc_error(status)),
             });
             Ok(answers.boxed())
         })
@@ -250,8 +253,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let (message, mut client) = (self.vote_out(&request), self.client(Lane::Control));
-        self.canvass(&request, call(&option, client.vote(message)))
+        let (message, mut client) = (
+            self.vote_request_to_proto(&request),
+            self.client(TrafficClass::Control),
+        );
+        self.request_vote(&request, call(&option, client.vote(message)))
             .await
     }
 
@@ -260,8 +266,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let (message, mut client) = (self.vote_out(&request), self.client(Lane::Control));
-        self.canvass(&request, call(&option, client.pre_vote(message)))
+        let (message, mut client) = (
+            self.vote_request_to_proto(&request),
+            self.client(TrafficClass::Control),
+        );
+        self.request_vote(&request, call(&option, client.pre_vote(message)))
             .await
     }
 
@@ -272,16 +281,16 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = self.client(Lane::Bulk);
+        let mut client = self.client(TrafficClass::Bulk);
         self.network
             .check_level(self.target, &self.addr, &mut client)
             .await?;
-        let chunks = chunks(self.target, vote, snapshot.snapshot);
+        let chunks = snapshot_chunks(self.target, vote, snapshot.snapshot);
         let sent = call(&option, client.install_snapshot(chunks));
         tokio::select! {
             answer = sent => {
                 let answer = answer?;
-                let vote = required_vote(answer.vote.as_ref()).map_err(garbled)?;
+                let vote = required_vote(answer.vote.as_ref()).map_err(decode_error)?;
                 Ok(SnapshotResponse::new(vote))
             }
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -294,23 +303,29 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         // This manager, too, has to allow the successor's election.
-        self.network.evidence.handed_over(*request.from_leader());
+        self.network
+            .evidence
+            .record_handover(*request.from_leader());
         let message = RaftTransferRequest {
             to: self.target,
-            from_leader: Some(vote_out(request.from_leader())),
+            from_leader: Some(vote_to_proto(request.from_leader())),
             successor: *request.to_node_id(),
-            last: request.last_log_id().map(log_id_out),
+            last: request.last_log_id().map(log_id_to_proto),
         };
-        let answer = call(&option, self.client(Lane::Control).transfer_leader(message)).await?;
+        let answer = call(
+            &option,
+            self.client(TrafficClass::Control).transfer_leader(message),
+        )
+        .await?;
         if answer.refused.is_empty() {
             return Ok(Ok(()));
         }
-        Err(failed(Status::aborted(answer.refused)))
+        Err(status_to_rpc_error(Status::aborted(answer.refused)))
     }
 }
 
 /// Streams a snapshot in chunks, read at the receiver's pace.
-fn chunks(
+fn snapshot_chunks(
     to: RaftId,
     vote: Vote,
     file: SnapshotFile,
@@ -334,7 +349,7 @@ fn chunks(
             let chunk = SnapshotChunk {
                 data,
                 to,
-                vote: (offset == 0).then(|| vote_out(&vote)),
+                vote: (offset == 0).then(|| vote_to_proto(&vote)),
                 total_bytes: length,
             };
             Some((chunk, Some(next)))

@@ -14,7 +14,7 @@ use skep_proto::v1::{RaftHelloRequest, RaftLinkBeat, RaftReportRequest};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::Lane;
+use super::TrafficClass;
 use crate::consensus::core::Core;
 use crate::consensus::types::{Member, RaftId};
 
@@ -26,7 +26,7 @@ const KNOCK_TIMEOUT: Duration = Duration::from_millis(300);
 const PAUSES_MS: [u64; 9] = [1, 2, 5, 10, 20, 50, 100, 200, 400];
 
 /// Keeps a failure detection stream to every other manager open until consensus stops.
-pub(in crate::consensus) async fn keep_links(core: Arc<Core>) {
+pub(in crate::consensus) async fn maintain_links(core: Arc<Core>) {
     let (mut members, stop) = (core.members.subscribe(), &core.stop);
     let mut kept: BTreeMap<RaftId, (Member, CancellationToken)> = BTreeMap::new();
     let mut tasks = JoinSet::new();
@@ -48,7 +48,7 @@ pub(in crate::consensus) async fn keep_links(core: Arc<Core>) {
             }
             let stop = stop.child_token();
             kept.insert(id, (member.clone(), stop.clone()));
-            let keeper = Keeper {
+            let keeper = LinkMonitor {
                 core: core.clone(),
                 id,
                 addr: member.addr,
@@ -66,23 +66,23 @@ pub(in crate::consensus) async fn keep_links(core: Arc<Core>) {
     tasks.shutdown().await;
 }
 
-struct Keeper {
+struct LinkMonitor {
     core: Arc<Core>,
     id: RaftId,
     addr: String,
 }
 
-impl Keeper {
+impl LinkMonitor {
     async fn run(self) {
         let mut failures = 0usize;
         loop {
             // Warns only once, because another process at this address is likely to stay there.
-            if self.hold(failures == 0).await {
+            if self.read_link(failures == 0).await {
                 failures = 0;
                 self.core.evidence.link_down(self.id);
             }
-            if self.nobody_listens().await {
-                self.core.evidence.refused(self.id);
+            if self.is_connection_refused().await {
+                self.core.evidence.record_refused(self.id);
             }
             let pause = PAUSES_MS.get(failures).or(PAUSES_MS.last());
             tokio::time::sleep(Duration::from_millis(pause.copied().unwrap_or(400))).await;
@@ -91,9 +91,12 @@ impl Keeper {
     }
 
     /// Reads a failure detection stream to its end. Returns whether it could be opened.
-    async fn hold(&self, is_news: bool) -> bool {
-        let mut client = self.core.peers.client(self.id, &self.addr, Lane::Control);
-        let hello = futures_util::stream::once(futures_util::future::ready(self.core.beat()))
+    async fn read_link(&self, is_news: bool) -> bool {
+        let mut client = self
+            .core
+            .peers
+            .client(self.id, &self.addr, TrafficClass::Control);
+        let hello = futures_util::stream::once(futures_util::future::ready(self.core.link_beat()))
             .chain(futures_util::future::pending().into_stream());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
             let mut beats = client.link(hello).await?.into_inner();
@@ -102,7 +105,7 @@ impl Keeper {
         });
         let mut beats = match opened.await {
             Ok(Ok((beats, Some(first)))) if first.raft_id == self.id => {
-                self.core.evidence.knows(self.id, first.level);
+                self.core.evidence.record_level(self.id, first.level);
                 if !self.fetch_report(first).await {
                     return false;
                 }
@@ -131,7 +134,11 @@ impl Keeper {
                 return false;
             }
             Ok(Err(error)) => {
-                tracing::debug!(addr = self.addr, error = error.message(), "cannot establish link");
+                tracing::debug!(
+                    addr = self.addr,
+                    error = error.message(),
+                    "cannot establish link"
+                );
                 return false;
             }
             Err(_) => return false,
@@ -148,7 +155,7 @@ impl Keeper {
                 }
             }
         };
-        futures_util::future::join(until_it_ends, self.warm()).await;
+        futures_util::future::join(until_it_ends, self.preconnect()).await;
         true
     }
 
@@ -156,7 +163,10 @@ impl Keeper {
     async fn fetch_report(&self, beat: RaftLinkBeat) -> bool {
         let mut report = None;
         if beat.has_report {
-            let mut client = self.core.peers.client(self.id, &self.addr, Lane::Control);
+            let mut client = self
+                .core
+                .peers
+                .client(self.id, &self.addr, TrafficClass::Control);
             let asked = client.report(RaftReportRequest { to: self.id });
             let Ok(Ok(answer)) = tokio::time::timeout(OPEN_TIMEOUT, asked).await else {
                 return false;
@@ -169,17 +179,24 @@ impl Keeper {
 
     /// Opens the connection for log entries ahead of time, because a new leader is effective only
     /// once others have its first entry.
-    async fn warm(&self) {
-        let mut client = self.core.peers.client(self.id, &self.addr, Lane::Log);
+    async fn preconnect(&self) {
+        let mut client = self
+            .core
+            .peers
+            .client(self.id, &self.addr, TrafficClass::Log);
         let hello = tokio::time::timeout(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}));
         if let Ok(Err(error)) = hello.await {
-            tracing::debug!(addr = self.addr, error = error.message(), "cannot pre-open the replication connection");
+            tracing::debug!(
+                addr = self.addr,
+                error = error.message(),
+                "cannot pre-open the replication connection"
+            );
         }
     }
 
     /// Whether the address refuses connections. Only a refusal proves that the process is gone;
     /// silence may be the network.
-    async fn nobody_listens(&self) -> bool {
+    async fn is_connection_refused(&self) -> bool {
         match tokio::time::timeout(KNOCK_TIMEOUT, host::connect(&self.addr)).await {
             Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
             Ok(Ok(_)) | Err(_) => false,

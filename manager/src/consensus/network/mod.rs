@@ -1,17 +1,17 @@
 //! Network between managers: connection cache, Raft's client calls and gRPC service, and streams
 //! that detect a dead process.
 
-mod beats;
 mod client;
+mod heartbeats;
 mod link;
 mod peers;
 mod server;
 
-#[cfg(test)]
-pub(super) use beats::Beats;
 pub(super) use client::Network;
-pub(super) use link::keep_links;
-pub(super) use peers::{Lane, Peers};
+#[cfg(test)]
+pub(super) use heartbeats::HeartbeatStream;
+pub(super) use link::maintain_links;
+pub(super) use peers::{Peers, TrafficClass};
 pub use server::RaftService;
 
 /// Maximum message size, sent or received: about a MiB of entries, one entry of any size beyond

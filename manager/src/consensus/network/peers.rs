@@ -15,7 +15,7 @@ use crate::consensus::types::{Member, RaftId};
 
 /// Traffic class with its own connection, because entries and snapshots must not delay heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::consensus) enum Lane {
+pub(in crate::consensus) enum TrafficClass {
     /// Heartbeats, votes, failure detection, queries.
     Control,
     /// Log entries.
@@ -34,7 +34,7 @@ struct Connection {
 pub(in crate::consensus) struct Peers {
     credentials: Credentials,
     runtime: Handle,
-    connections: Mutex<BTreeMap<(RaftId, Lane), Connection>>,
+    connections: Mutex<BTreeMap<(RaftId, TrafficClass), Connection>>,
     /// Newest address of each member. Raft keeps a client for as long as its member is one, whatever
     /// address it had at first.
     addrs: Mutex<BTreeMap<RaftId, String>>,
@@ -51,7 +51,7 @@ impl Peers {
     }
 
     /// Records the members' addresses, which [`Self::client`] dials from now on.
-    pub(in crate::consensus) fn locate(&self, members: &BTreeMap<RaftId, Member>) {
+    pub(in crate::consensus) fn update_addresses(&self, members: &BTreeMap<RaftId, Member>) {
         let addrs = members
             .iter()
             .map(|(id, member)| (*id, member.addr.clone()));
@@ -64,14 +64,12 @@ impl Peers {
         &self,
         id: RaftId,
         addr: &str,
-        lane: Lane,
+        lane: TrafficClass,
     ) -> RaftClient<Channel> {
         let certificate = self.credentials.cert_pem();
         let addrs = self.addrs.lock();
         let addr = addrs.get(&id).map_or(addr, String::as_str);
-        let mut connections = self
-            .connections
-            .lock();
+        let mut connections = self.connections.lock();
         if let Some(known) = connections.get(&(id, lane))
             && known.addr == addr
             && known.certificate == certificate
@@ -92,16 +90,16 @@ impl Peers {
 
     /// Returns a client on a separate, uncached connection.
     pub(in crate::consensus) fn dial(&self, addr: &str) -> RaftClient<Channel> {
-        self.dial_for(Lane::Control, addr)
+        self.dial_for(TrafficClass::Control, addr)
     }
 
-    fn dial_for(&self, lane: Lane, addr: &str) -> RaftClient<Channel> {
+    fn dial_for(&self, lane: TrafficClass, addr: &str) -> RaftClient<Channel> {
         // The connection's Tokio tasks must run on consensus' own threads, whoever calls this.
         let _inside = self.runtime.enter();
         let keepalive_interval = match lane {
-            Lane::Control => Duration::from_secs(2),
+            TrafficClass::Control => Duration::from_secs(2),
             // These connections are mostly idle; the timeout detects a host that fails silently.
-            Lane::Log | Lane::Bulk => Duration::from_secs(10),
+            TrafficClass::Log | TrafficClass::Bulk => Duration::from_secs(10),
         };
         let options = DialOptions {
             connect_timeout: Duration::from_millis(1500),
@@ -118,8 +116,6 @@ impl Peers {
 
     /// Closes the connections to a removed manager.
     pub(in crate::consensus) fn forget(&self, id: RaftId) {
-        self.connections
-            .lock()
-            .retain(|(known, _), _| *known != id);
+        self.connections.lock().retain(|(known, _), _| *known != id);
     }
 }

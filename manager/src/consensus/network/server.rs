@@ -22,11 +22,12 @@ use skep_proto::{Error, LEVEL, host};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::consensus::convert::{
-    append_in, appended_out, log_id_in, log_id_out, required_vote, vote_out,
+    append_from_proto, append_result_to_proto, log_id_from_proto, log_id_to_proto, required_vote,
+    vote_to_proto,
 };
 use crate::consensus::core::Core;
 use crate::consensus::health::Problem;
-use crate::consensus::members::Change;
+use crate::consensus::members::MembershipChange;
 use crate::consensus::store::{SNAPSHOT_BYTES_MAX, SealedWriter, SnapshotFile};
 use crate::consensus::types::{Member, RaftId, Snapshot, TypeConfig, Vote};
 use crate::identity::authorize_member;
@@ -38,8 +39,8 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum time spent on a membership change or leadership transfer for a caller.
 const CHANGE_MAX: Duration = Duration::from_secs(120);
 
-type Answer<T> = Result<Response<T>, Status>;
-type Answers<T> = Answer<BoxStream<'static, Result<T, Status>>>;
+type RpcResult<T> = Result<Response<T>, Status>;
+type ResponseStream<T> = RpcResult<BoxStream<'static, Result<T, Status>>>;
 
 /// Serves Raft calls to managers of this cluster that have not been removed.
 #[derive(Clone)]
@@ -47,7 +48,7 @@ pub struct RaftService(pub(in crate::consensus) Arc<Core>);
 
 impl RaftService {
     /// Returns the calling manager, unless it was removed.
-    fn manager<T>(&self, request: &Request<T>) -> Result<Peer, Status> {
+    fn authorize_manager<T>(&self, request: &Request<T>) -> Result<Peer, Status> {
         let caller = caller(request)?;
         let world = self.0.published.world.load();
         Ok(authorize_member(&world, &caller)?.clone())
@@ -66,37 +67,40 @@ impl RaftService {
 
     /// Whether an election may ignore the leader's valid lease, because this manager has evidence
     /// that the leader's process is gone, or the leader announced a transfer.
-    async fn excused(&self, request: &RaftVoteRequest) -> bool {
+    async fn may_ignore_lease(&self, request: &RaftVoteRequest) -> bool {
         if !request.leadership_transfer {
             return false;
         }
-        match self.0.vote_and_last().await {
+        match self.0.vote_and_last_log_id().await {
             Ok((vote, _)) if vote.committed => {
-                self.0.evidence.excuses(vote, EVIDENCE_PATIENCE).await
+                self.0
+                    .evidence
+                    .may_ignore_lease(vote, EVIDENCE_PATIENCE)
+                    .await
             }
             _ => false,
         }
     }
 
     /// Answers a request for a vote with `decision`, which is not awaited if this manager abstains.
-    async fn ballot(
+    async fn respond_to_vote(
         &self,
         request: &RaftVoteRequest,
         decision: impl Future<Output = Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>>>,
-    ) -> Answer<RaftVoteResponse> {
+    ) -> RpcResult<RaftVoteResponse> {
         let (core, eligibility) = (&self.0, &self.0.eligibility);
         core.check_log(request.acknowledged.as_ref()).await?;
-        let response = if eligibility.abstains() {
-            let (vote, last) = core.vote_and_last().await?;
+        let response = if eligibility.is_abstaining() {
+            let (vote, last) = core.vote_and_last_log_id().await?;
             VoteResponse::new(vote, last, false)
         } else {
-            decision.await.map_err(|e| stopped(&e))?
+            decision.await.map_err(|e| stopped_status(&e))?
         };
         let candidate = request.vote.as_ref().map(|vote| vote.node);
         Ok(Response::new(RaftVoteResponse {
-            vote: Some(vote_out(&response.vote)),
+            vote: Some(vote_to_proto(&response.vote)),
             granted: response.vote_granted,
-            last: response.last_log_id.as_ref().map(log_id_out),
+            last: response.last_log_id.as_ref().map(log_id_to_proto),
             acknowledged: candidate.and_then(|id| eligibility.acknowledged(id)),
         }))
     }
@@ -104,21 +108,21 @@ impl RaftService {
     /// Refuses a leader that this manager is known to have helped to replace.
     fn check_leader(&self, leader: &Vote) -> Result<(), Status> {
         if self.0.eligibility.is_deposed(leader) {
-Err(Error::precondition("a newer leader has been elected").into())
-} else {
-Ok(())
-}
+            Err(Error::precondition("a newer leader has been elected").into())
+        } else {
+            Ok(())
+        }
     }
 }
 
-fn vote_in(request: &RaftVoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+fn vote_request_from_proto(request: &RaftVoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
     Ok(VoteRequest::new(
         required_vote(request.vote.as_ref())?,
-        request.last.as_ref().map(log_id_in),
+        request.last.as_ref().map(log_id_from_proto),
     ))
 }
 
-fn stopped(error: &dyn std::fmt::Display) -> Status {
+fn stopped_status(error: &dyn std::fmt::Display) -> Status {
     Error::unavailable(format!("consensus has stopped on this manager: {error}")).into()
 }
 
@@ -132,8 +136,11 @@ impl RaftRpc for RaftService {
     type AppendStream = BoxStream<'static, Result<RaftAppended, Status>>;
     type LinkStream = BoxStream<'static, Result<RaftLinkBeat, Status>>;
 
-    async fn append(&self, request: Request<Streaming<RaftAppend>>) -> Answers<RaftAppended> {
-        self.manager(&request)?;
+    async fn append(
+        &self,
+        request: Request<Streaming<RaftAppend>>,
+    ) -> ResponseStream<RaftAppended> {
+        self.authorize_manager(&request)?;
         let caller = caller(&request)?;
         let refusal = Arc::new(OnceLock::new());
         let (service, why) = (self.clone(), refusal.clone());
@@ -144,7 +151,7 @@ impl RaftRpc for RaftService {
                 service.check_target(message.to)?;
                 let world = service.0.published.world.load();
                 authorize_member(&world, &caller)?;
-                let request = append_in(message)
+                let request = append_from_proto(message)
                     .map_err(|error| Status::from(Error::invalid("append", error.to_string())))?;
                 service.check_leader(&request.vote)?;
                 Ok(request)
@@ -160,8 +167,8 @@ impl RaftRpc for RaftService {
             .raft
             .stream_append(requests)
             .map(|answer| match answer {
-                Ok(answer) => Ok(appended_out(&answer)),
-                Err(fatal) => Err(stopped(&fatal)),
+                Ok(answer) => Ok(append_result_to_proto(&answer)),
+                Err(fatal) => Err(stopped_status(&fatal)),
             });
         let last = futures_util::stream::once(async move { refusal.get().cloned() })
             .filter_map(|refusal| futures_util::future::ready(refusal.map(Err)));
@@ -171,28 +178,29 @@ impl RaftRpc for RaftService {
         Ok(Response::new(open.boxed()))
     }
 
-    async fn vote(&self, request: Request<RaftVoteRequest>) -> Answer<RaftVoteResponse> {
-        self.manager(&request)?;
+    async fn vote(&self, request: Request<RaftVoteRequest>) -> RpcResult<RaftVoteResponse> {
+        self.authorize_manager(&request)?;
         let message = request.into_inner();
         self.check_target(message.to)?;
-        let mut vote = vote_in(&message)?;
-        vote.leadership_transfer = self.excused(&message).await;
-        self.ballot(&message, self.0.raft.vote(vote)).await
+        let mut vote = vote_request_from_proto(&message)?;
+        vote.leadership_transfer = self.may_ignore_lease(&message).await;
+        self.respond_to_vote(&message, self.0.raft.vote(vote)).await
     }
 
-    async fn pre_vote(&self, request: Request<RaftVoteRequest>) -> Answer<RaftVoteResponse> {
-        self.manager(&request)?;
+    async fn pre_vote(&self, request: Request<RaftVoteRequest>) -> RpcResult<RaftVoteResponse> {
+        self.authorize_manager(&request)?;
         let message = request.into_inner();
         self.check_target(message.to)?;
-        let vote = vote_in(&message)?;
-        self.ballot(&message, self.0.raft.pre_vote(vote)).await
+        let vote = vote_request_from_proto(&message)?;
+        self.respond_to_vote(&message, self.0.raft.pre_vote(vote))
+            .await
     }
 
     async fn transfer_leader(
         &self,
         request: Request<RaftTransferRequest>,
-    ) -> Answer<RaftTransferResponse> {
-        let peer = self.manager(&request)?;
+    ) -> RpcResult<RaftTransferResponse> {
+        let peer = self.authorize_manager(&request)?;
         let message = request.into_inner();
         self.check_target(message.to)?;
         let vote = required_vote(message.from_leader.as_ref())?;
@@ -200,15 +208,15 @@ impl RaftRpc for RaftService {
         if leader.is_none_or(|leader| leader.node_id != peer.node_id) {
             return Err(Error::permission("only the leader can transfer leadership").into());
         }
-        self.0.evidence.handed_over(vote);
-        if message.successor == self.0.me.raft_id && self.0.eligibility.abstains() {
+        self.0.evidence.record_handover(vote);
+        if message.successor == self.0.me.raft_id && self.0.eligibility.is_abstaining() {
             let refused = Problem::LostWrites.to_string();
             return Ok(Response::new(RaftTransferResponse { refused }));
         }
-        let last = message.last.as_ref().map(log_id_in);
+        let last = message.last.as_ref().map(log_id_from_proto);
         let request = TransferLeaderRequest::new(vote, message.successor, last);
         let answer = self.0.raft.handle_transfer_leader(request).await;
-        let refused = match answer.map_err(|e| stopped(&e))? {
+        let refused = match answer.map_err(|e| stopped_status(&e))? {
             Ok(()) => String::new(),
             Err(error) => error.to_string(),
         };
@@ -218,70 +226,77 @@ impl RaftRpc for RaftService {
     async fn install_snapshot(
         &self,
         request: Request<Streaming<SnapshotChunk>>,
-    ) -> Answer<RaftSnapshotResponse> {
-        self.manager(&request)?;
-        let (vote, snapshot) = self.receive(request.into_inner()).await?;
+    ) -> RpcResult<RaftSnapshotResponse> {
+        self.authorize_manager(&request)?;
+        let (vote, snapshot) = self.receive_snapshot(request.into_inner()).await?;
         self.check_leader(&vote)?;
         let installed = self.0.raft.install_full_snapshot(vote, snapshot).await;
-        let installed = installed.map_err(|e| stopped(&e))?;
+        let installed = installed.map_err(|e| stopped_status(&e))?;
         Ok(Response::new(RaftSnapshotResponse {
-            vote: Some(vote_out(&installed.vote)),
+            vote: Some(vote_to_proto(&installed.vote)),
         }))
     }
 
-    async fn confirm(&self, request: Request<RaftConfirmRequest>) -> Answer<RaftConfirmResponse> {
-        self.manager(&request)?;
+    async fn confirm(
+        &self,
+        request: Request<RaftConfirmRequest>,
+    ) -> RpcResult<RaftConfirmResponse> {
+        self.authorize_manager(&request)?;
         let message = request.into_inner();
         self.check_target(message.to)?;
         let leader = required_vote(message.leader.as_ref())?.leader_id;
         Ok(Response::new(RaftConfirmResponse {
-            follows: self.0.vote().await?.leader_id == leader && !self.0.eligibility.abstains(),
+            follows: self.0.vote().await?.leader_id == leader
+                && !self.0.eligibility.is_abstaining(),
         }))
     }
 
     async fn read_index(
         &self,
         request: Request<RaftReadIndexRequest>,
-    ) -> Answer<RaftReadIndexResponse> {
-        let peer = self.manager(&request)?;
+    ) -> RpcResult<RaftReadIndexResponse> {
+        let peer = self.authorize_manager(&request)?;
         let message = request.into_inner();
         self.check_target(message.to)?;
         let member = self.0.member(message.from);
         let is_member = member.is_some_and(|member| member.node_id == peer.node_id);
         let follows = required_vote(message.leader.as_ref())?;
         let asker = is_member.then_some((message.from, follows));
-        let log_id = self.0.read_index_here(asker).await?;
+        let log_id = self.0.read_index_as_leader(asker).await?;
         Ok(Response::new(RaftReadIndexResponse {
-            log_id: Some(log_id_out(&log_id)),
+            log_id: Some(log_id_to_proto(&log_id)),
         }))
     }
 
     async fn evidence(
         &self,
         request: Request<RaftEvidenceRequest>,
-    ) -> Answer<RaftEvidenceResponse> {
-        self.manager(&request)?;
+    ) -> RpcResult<RaftEvidenceResponse> {
+        self.authorize_manager(&request)?;
         let message = request.into_inner();
         self.check_target(message.to)?;
         let evidence = &self.0.evidence;
         let gone = evidence.wait_gone(message.leader, EVIDENCE_PATIENCE).await;
-        let (vote, last) = self.0.vote_and_last().await?;
+        let (vote, last) = self.0.vote_and_last_log_id().await?;
         Ok(Response::new(RaftEvidenceResponse {
             // A takeover must neither count on this manager nor wait for it.
-            gone: gone && !self.0.eligibility.abstains(),
-            vote: Some(vote_out(&vote)),
-            last: last.as_ref().map(log_id_out),
+            gone: gone && !self.0.eligibility.is_abstaining(),
+            vote: Some(vote_to_proto(&vote)),
+            last: last.as_ref().map(log_id_to_proto),
         }))
     }
 
-    async fn link(&self, request: Request<Streaming<RaftLinkBeat>>) -> Answers<RaftLinkBeat> {
-        self.manager(&request)?;
+    async fn link(
+        &self,
+        request: Request<Streaming<RaftLinkBeat>>,
+    ) -> ResponseStream<RaftLinkBeat> {
+        self.authorize_manager(&request)?;
         let mut theirs = request.into_inner();
         // Reads the other side's stream only to detect its end.
         let until_theirs_ends = async move { while let Ok(Some(_)) = theirs.message().await {} };
         let mut reports = self.0.report.subscribe();
         reports.mark_changed();
-        let beat = self.0.beat();
+        let beat = self.0.link_beat();
         let beats = futures_util::stream::unfold(reports, move |mut reports| async move {
             reports.changed().await.ok()?;
             Some((Ok(beat), reports))
@@ -292,8 +307,8 @@ impl RaftRpc for RaftService {
         Ok(Response::new(ours.boxed()))
     }
 
-    async fn hello(&self, request: Request<RaftHelloRequest>) -> Answer<RaftHelloResponse> {
-        self.manager(&request)?;
+    async fn hello(&self, request: Request<RaftHelloRequest>) -> RpcResult<RaftHelloResponse> {
+        self.authorize_manager(&request)?;
         Ok(Response::new(RaftHelloResponse {
             raft_id: self.0.me.raft_id,
             node_id: self.0.me.node_id.clone(),
@@ -301,24 +316,24 @@ impl RaftRpc for RaftService {
         }))
     }
 
-    async fn report(&self, request: Request<RaftReportRequest>) -> Answer<RaftReport> {
-        self.manager(&request)?;
+    async fn report(&self, request: Request<RaftReportRequest>) -> RpcResult<RaftReport> {
+        self.authorize_manager(&request)?;
         self.check_target(request.get_ref().to)?;
         Ok(Response::new(self.0.report.borrow().clone()))
     }
 
-    async fn probe(&self, request: Request<RaftProbeRequest>) -> Answer<RaftProbeResponse> {
-        self.manager(&request)?;
+    async fn probe(&self, request: Request<RaftProbeRequest>) -> RpcResult<RaftProbeResponse> {
+        self.authorize_manager(&request)?;
         self.check_target(request.get_ref().to)?;
-        let problem = self.0.probe_here().await.unwrap_or_default();
+        let problem = self.0.probe_local_disk().await.unwrap_or_default();
         Ok(Response::new(RaftProbeResponse { problem }))
     }
 
     async fn add_member(
         &self,
         request: Request<RaftAddMemberRequest>,
-    ) -> Answer<RaftMemberResponse> {
-        self.manager(&request)?;
+    ) -> RpcResult<RaftMemberResponse> {
+        self.authorize_manager(&request)?;
         let message = request.into_inner();
         self.check_target(message.to)?;
         let member = message
@@ -330,7 +345,7 @@ impl RaftRpc for RaftService {
             addr: member.addr,
         };
         self.0
-            .change_here(&Change::Add(raft_id, member), by)
+            .change_as_leader(&MembershipChange::Add(raft_id, member), by)
             .await?;
         Ok(Response::new(RaftMemberResponse {}))
     }
@@ -338,13 +353,13 @@ impl RaftRpc for RaftService {
     async fn remove_member(
         &self,
         request: Request<RaftRemoveMemberRequest>,
-    ) -> Answer<RaftMemberResponse> {
-        self.manager(&request)?;
+    ) -> RpcResult<RaftMemberResponse> {
+        self.authorize_manager(&request)?;
         let message = request.into_inner();
         self.check_target(message.to)?;
         let by = deadline(message.deadline_ns);
         self.0
-            .change_here(&Change::Remove(message.raft_id), by)
+            .change_as_leader(&MembershipChange::Remove(message.raft_id), by)
             .await?;
         Ok(Response::new(RaftMemberResponse {}))
     }
@@ -352,22 +367,24 @@ impl RaftRpc for RaftService {
     async fn step_down(
         &self,
         request: Request<RaftStepDownRequest>,
-    ) -> Answer<RaftStepDownResponse> {
-        self.manager(&request)?;
+    ) -> RpcResult<RaftStepDownResponse> {
+        self.authorize_manager(&request)?;
         let message = request.into_inner();
         self.check_target(message.to)?;
-        self.0.transfer_away(deadline(message.deadline_ns)).await?;
+        self.0
+            .transfer_leadership(deadline(message.deadline_ns))
+            .await?;
         Ok(Response::new(RaftStepDownResponse {}))
     }
 }
 
 impl RaftService {
     /// Receives a snapshot into a separate file and verifies it.
-    async fn receive(
+    async fn receive_snapshot(
         &self,
         mut chunks: Streaming<SnapshotChunk>,
     ) -> Result<(Vote, Snapshot), Status> {
-        let first = next(&mut chunks)
+        let first = next_chunk(&mut chunks)
             .await?
             .ok_or_else(|| Error::invalid("snapshot", "is empty"))?;
         self.check_target(first.to)?;
@@ -382,7 +399,7 @@ impl RaftService {
             .place
             .snapshots()
             .join(format!("{}.part", rand::random::<u64>()));
-        let mut file = blocking({
+        let mut file = run_blocking({
             let (path, sealer) = (path.clone(), self.0.place.sealer().clone());
             move || SealedWriter::create(&path, &sealer)
         })
@@ -394,15 +411,18 @@ impl RaftService {
             if received > total {
                 break;
             }
-            file = blocking(move || file.write_all(&data).map(|()| file)).await?;
-            chunk = next(&mut chunks).await?;
+            file = run_blocking(move || file.write_all(&data).map(|()| file)).await?;
+            chunk = next_chunk(&mut chunks).await?;
         }
         let sealer = self.0.place.sealer().clone();
-        let checked = blocking(move || {
+        let checked = run_blocking(move || {
             file.finish()?;
             let file = SnapshotFile::open(&path, &sealer)?;
             if file.length() != total {
-                let text = format!("incomplete snapshot: received {} of {total} bytes", file.length());
+                let text = format!(
+                    "incomplete snapshot: received {} of {total} bytes",
+                    file.length()
+                );
                 let _ = std::fs::remove_file(&path);
                 return Err(std::io::Error::other(text));
             }
@@ -418,13 +438,15 @@ impl RaftService {
     }
 }
 
-async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<SnapshotChunk>, Status> {
+async fn next_chunk(
+    chunks: &mut Streaming<SnapshotChunk>,
+) -> Result<Option<SnapshotChunk>, Status> {
     tokio::time::timeout(CHUNK_TIMEOUT, chunks.message())
         .await
         .map_err(|_| Status::deadline_exceeded("snapshot transfer stalled"))?
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
     let done = host::spawn_blocking(work).await;

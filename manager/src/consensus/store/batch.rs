@@ -4,17 +4,17 @@ use std::io;
 
 use rocksdb::WriteBatch;
 
-use super::{Store, place};
+use super::{Store, associated_data};
 
 /// Changes that are written atomically.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    changes: Vec<Change>,
+    changes: Vec<BatchOp>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-enum Change {
+enum BatchOp {
     Put(&'static str, Vec<u8>, Vec<u8>),
     Delete(&'static str, Vec<u8>),
     DeleteRange(&'static str, Vec<u8>, Vec<u8>),
@@ -25,12 +25,12 @@ impl Batch {
     pub fn put(&mut self, family: &'static str, key: impl Into<Vec<u8>>, value: Vec<u8>) {
         let key = key.into();
         self.bytes += key.len() + value.len();
-        self.changes.push(Change::Put(family, key, value));
+        self.changes.push(BatchOp::Put(family, key, value));
     }
 
     /// Removes a key.
     pub fn delete(&mut self, family: &'static str, key: impl Into<Vec<u8>>) {
-        self.changes.push(Change::Delete(family, key.into()));
+        self.changes.push(BatchOp::Delete(family, key.into()));
     }
 
     /// Removes all keys from `from` up to `to`.
@@ -41,27 +41,27 @@ impl Batch {
         to: impl Into<Vec<u8>>,
     ) {
         self.changes
-            .push(Change::DeleteRange(family, from.into(), to.into()));
+            .push(BatchOp::DeleteRange(family, from.into(), to.into()));
     }
 
     /// Returns the size of the batch in bytes.
-    pub fn bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         self.bytes
     }
 
     /// Encrypts the batch for the database. The guard of `Sealer::sealing` must be held until the
     /// batch is written.
-    pub fn sealed(self, store: &Store) -> io::Result<WriteBatch> {
-        let sealer = store.place().sealer();
+    pub fn encrypt(self, store: &Store) -> io::Result<WriteBatch> {
+        let sealer = store.location().sealer();
         let mut batch = WriteBatch::default();
         for change in self.changes {
             match change {
-                Change::Put(family, key, value) => {
-                    let value = sealer.seal(&place(family, &key), &value)?;
+                BatchOp::Put(family, key, value) => {
+                    let value = sealer.seal(&associated_data(family, &key), &value)?;
                     batch.put_cf(store.family(family)?, key, value);
                 }
-                Change::Delete(family, key) => batch.delete_cf(store.family(family)?, key),
-                Change::DeleteRange(family, from, to) => {
+                BatchOp::Delete(family, key) => batch.delete_cf(store.family(family)?, key),
+                BatchOp::DeleteRange(family, from, to) => {
                     batch.delete_range_cf(store.family(family)?, from, to);
                 }
             }

@@ -12,11 +12,11 @@ use skep_proto::backup::{Decoder, Item};
 use skep_proto::v1::{Kind, Object};
 
 use super::{open, snapshot};
-use crate::keys::{Found, ManagerKeys};
+use crate::keys::{LoadedKeys, ManagerKeys};
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/format-1");
 
-fn copy(from: &Path, to: &Path) {
+fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let (from, to) = (
@@ -24,14 +24,14 @@ fn copy(from: &Path, to: &Path) {
             to.join(entry.unwrap().file_name()),
         );
         if from.is_dir() {
-            copy(&from, &to);
+            copy_dir(&from, &to);
         } else {
             fs::copy(from, to).unwrap();
         }
     }
 }
 
-fn by_id(objects: impl Iterator<Item = Object>) -> BTreeMap<(Kind, String), Object> {
+fn index_by_id(objects: impl Iterator<Item = Object>) -> BTreeMap<(Kind, String), Object> {
     let key = |object: &Object| {
         let identified = object.identified().unwrap();
         (identified.kind(), identified.id().to_owned())
@@ -40,11 +40,11 @@ fn by_id(objects: impl Iterator<Item = Object>) -> BTreeMap<(Kind, String), Obje
 }
 
 /// Returns the version and the objects of the state, as the first version backed them up.
-fn backed_up() -> (u64, Vec<Object>) {
+fn read_fixture_backup() -> (u64, Vec<Object>) {
     let mut decoder = Decoder::default();
     decoder.push(&fs::read(Path::new(FIXTURE).join("swarm.backup")).unwrap());
     let (mut version, mut objects) = (0, Vec::new());
-    while let Some(item) = decoder.item().unwrap() {
+    while let Some(item) = decoder.next_item().unwrap() {
         match item {
             Item::Head(head) => version = head.version,
             Item::Object(object) => objects.push(*object),
@@ -57,22 +57,25 @@ fn backed_up() -> (u64, Vec<Object>) {
 #[tokio::test]
 async fn a_store_of_the_first_version_opens_object_by_object() {
     let dir = tempfile::tempdir().unwrap();
-    copy(Path::new(FIXTURE), dir.path());
+    copy_dir(Path::new(FIXTURE), dir.path());
     let raft = dir.path().join("raft");
     assert!(
         !raft.join("format").exists(),
         "the first version named none"
     );
     let path = crate::keys::path(&dir.path().join("certificates"));
-    let Some(Found::Open(keys)) = ManagerKeys::load(&path).unwrap() else {
+    let Some(LoadedKeys::Open(keys)) = ManagerKeys::load(&path).unwrap() else {
         panic!("the fixture has its key");
     };
     let mut opened = open(&raft, keys, Arc::default(), false).unwrap();
 
-    let (version, objects) = backed_up();
-    let world = opened.store.world().unwrap();
+    let (version, objects) = read_fixture_backup();
+    let world = opened.store.load_world().unwrap();
     assert_eq!((world.version(), world.level()), (version, 1));
-    let (found, expected) = (by_id(world.objects()), by_id(objects.into_iter()));
+    let (found, expected) = (
+        index_by_id(world.objects()),
+        index_by_id(objects.into_iter()),
+    );
     assert!(expected.len() > 8, "{:?}", expected.keys());
     for kind in 1..=7 {
         let kind = Kind::try_from(kind).unwrap();
@@ -85,7 +88,9 @@ async fn a_store_of_the_first_version_opens_object_by_object() {
 
     let log = opened.log.get_log_state().await.unwrap();
     assert!(log.last_log_id > log.last_purged_log_id, "{log:?}");
-    let (at, file) = snapshot::newest(opened.store.place()).unwrap().unwrap();
+    let (at, file) = snapshot::find_latest(opened.store.location())
+        .unwrap()
+        .unwrap();
     assert!(at.last_log_id < log.last_log_id);
     assert!(file.world().unwrap().cluster().is_some());
     let format = fs::read_to_string(raft.join("format")).unwrap();
@@ -93,9 +98,9 @@ async fn a_store_of_the_first_version_opens_object_by_object() {
 
     // The store takes new writes, and the older version may still open it.
     let before = fs::read(&path).unwrap();
-    opened.store.prepare_for(&world).unwrap();
+    opened.store.record_level(&world).unwrap();
     assert_eq!(fs::read(&path).unwrap(), before);
-    let place = opened.store.place().clone();
+    let place = opened.store.location().clone();
     drop(opened);
     place.closed().await;
 }

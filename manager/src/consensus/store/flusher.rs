@@ -28,12 +28,12 @@ impl Flusher {
     }
 
     /// Calls back once everything written so far is on disk, in the order of these calls.
-    pub async fn flushed(&self, callback: IOFlushed<TypeConfig>) -> io::Result<()> {
+    pub async fn notify_when_flushed(&self, callback: IOFlushed<TypeConfig>) -> io::Result<()> {
         match self.0.send(callback).await {
             Ok(()) => Ok(()),
             Err(refused) => {
-                refused.0.io_completed(Err(stopped()));
-                Err(stopped())
+                refused.0.io_completed(Err(closed_error()));
+                Err(closed_error())
             }
         }
     }
@@ -41,12 +41,12 @@ impl Flusher {
     /// Waits until everything written so far is on disk.
     pub async fn wait(&self) -> io::Result<()> {
         let (sender, receiver) = TypeConfig::oneshot();
-        self.flushed(IOFlushed::signal(sender)).await?;
-        receiver.await.unwrap_or_else(|_| Err(stopped()))
+        self.notify_when_flushed(IOFlushed::signal(sender)).await?;
+        receiver.await.unwrap_or_else(|_| Err(closed_error()))
     }
 }
 
-fn stopped() -> io::Error {
+fn closed_error() -> io::Error {
     io::Error::other("the store is closed")
 }
 

@@ -12,7 +12,7 @@ use super::meta::put_vote;
 use super::{Batch, Store};
 use crate::clock::now_ns;
 use crate::consensus::types::{Entry, LeaderId, LogId, Member, RaftId, Vote};
-use crate::identity::above_all_terms;
+use crate::identity::next_safe_term;
 
 /// Maximum by which a worker's report raises the term, so that a false one cannot exhaust the terms.
 const REPORTED_LEAD_MAX: u64 = 1 << 40;
@@ -21,7 +21,7 @@ impl Store {
     /// Appends, in a term above all known ones, a membership entry with this manager as the only
     /// member. After that it elects itself and commits everything in its log. Only for a store on
     /// which no Raft is running. `reported`: the newest term that a worker has reported.
-    pub(in crate::consensus) fn force_alone(
+    pub(in crate::consensus) fn force_single_member(
         &self,
         me: RaftId,
         member: Member,
@@ -39,7 +39,7 @@ impl Store {
             .max(vote.map_or(0, |vote| vote.leader_id.term));
         // Workers that have not called yet may know a newer term too.
         let known = reported.clamp(own, own.saturating_add(REPORTED_LEAD_MAX));
-        let term = above_all_terms(known, now_ns());
+        let term = next_safe_term(known, now_ns());
         let group = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, member)]))
             .map_err(io::Error::other)?;
         let at = LogId::new(LeaderId::new(term, me), last.map_or(0, |id| id.index + 1));
@@ -49,6 +49,6 @@ impl Store {
         self.write(batch)?;
         self.flush()?;
         // From here on, this log is the swarm's history, whatever it has lost.
-        self.place().clear_lost_writes()
+        self.location().clear_lost_writes()
     }
 }

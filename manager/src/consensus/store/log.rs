@@ -14,7 +14,7 @@ use skep_proto::v1::RaftEntry;
 use super::flusher::Flusher;
 use super::meta::{put_purged, put_vote};
 use super::{Batch, LOG, Store};
-use crate::consensus::convert::{entry_in, entry_out, malformed};
+use crate::consensus::convert::{entry_from_proto, entry_to_proto, malformed_error};
 use crate::consensus::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 /// Maximum bytes of entries read for one message to another manager; the first entry is read
@@ -47,13 +47,13 @@ impl LogStore {
 impl Store {
     /// Rejects a log in which entries are missing, in the middle or after the purged ones.
     pub(super) fn check_log(&self) -> io::Result<()> {
-        let first = self.purged()?.map_or(0, |id| id.index + 1);
+        let first = self.last_purged()?.map_or(0, |id| id.index + 1);
         for (next, item) in (first..).zip(self.log_range(first, None)?) {
             if item?.0 != next {
-                return Err(malformed(format!("log entry {next} is missing")));
+                return Err(malformed_error(format!("log entry {next} is missing")));
             }
         }
-        self.last_log()?;
+        self.last_entry()?;
         self.vote().map(|_| ())
     }
 
@@ -74,35 +74,35 @@ impl Store {
             IteratorMode::From(&from, Direction::Forward),
         );
         Ok(iterator.map(|item| {
-            let (key, value) = item.map_err(|error| self.failed("read", error))?;
-            Ok((index_of(&key)?, value))
+            let (key, value) = item.map_err(|error| self.io_error("read", error))?;
+            Ok((index_from_key(&key)?, value))
         }))
     }
 
-    pub(super) fn last_log(&self) -> io::Result<Option<Entry>> {
+    pub(super) fn last_entry(&self) -> io::Result<Option<Entry>> {
         self.db()
             .iterator_cf(self.family(LOG)?, IteratorMode::End)
             .next()
             .map(|item| {
-                let (key, value) = item.map_err(|error| self.failed("read", error))?;
-                self.entry(&key, &value)
+                let (key, value) = item.map_err(|error| self.io_error("read", error))?;
+                self.decode_entry(&key, &value)
             })
             .transpose()
     }
 
     /// Returns the id of the last log entry, even if it has been purged.
     pub(super) fn last_log_id(&self) -> io::Result<Option<LogId>> {
-        match self.last_log()? {
+        match self.last_entry()? {
             Some(entry) => Ok(Some(entry.log_id)),
-            None => self.purged(),
+            None => self.last_purged(),
         }
     }
 
-    fn entry(&self, key: &[u8], value: &[u8]) -> io::Result<Entry> {
-        let value = self.unsealed(LOG, key, value)?;
+    fn decode_entry(&self, key: &[u8], value: &[u8]) -> io::Result<Entry> {
+        let value = self.decrypt_value(LOG, key, value)?;
         let entry = RaftEntry::decode(value.as_slice())
-            .map_err(|error| malformed(format!("log: {error}")))?;
-        entry_in(entry)
+            .map_err(|error| malformed_error(format!("log: {error}")))?;
+        entry_from_proto(entry)
     }
 
     pub(super) fn entries(
@@ -118,23 +118,23 @@ impl Store {
             if !entries.is_empty() && bytes > bytes_max {
                 break;
             }
-            entries.push(self.entry(&index.to_be_bytes(), &value)?);
+            entries.push(self.decode_entry(&index.to_be_bytes(), &value)?);
         }
         Ok(entries)
     }
 }
 
-fn index_of(key: &[u8]) -> io::Result<u64> {
+fn index_from_key(key: &[u8]) -> io::Result<u64> {
     key.try_into()
         .map(u64::from_be_bytes)
-        .map_err(|_| malformed("log entry key is not a valid index"))
+        .map_err(|_| malformed_error("log entry key is not a valid index"))
 }
 
 pub(super) fn put_entry(batch: &mut Batch, entry: &Entry) {
     batch.put(
         LOG,
         entry.log_id.index.to_be_bytes(),
-        entry_out(entry).encode_to_vec(),
+        entry_to_proto(entry).encode_to_vec(),
     );
 }
 
@@ -176,7 +176,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         Ok(LogState {
-            last_purged_log_id: self.store.purged()?,
+            last_purged_log_id: self.store.last_purged()?,
             last_log_id: self.store.last_log_id()?,
         })
     }
@@ -209,11 +209,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         for entry in entries {
             put_entry(&mut batch, &entry);
         }
-        let log_bytes = &self.store.place().log_bytes;
-        log_bytes.fetch_add(batch.bytes(), Ordering::Relaxed);
+        let log_bytes = &self.store.location().log_bytes;
+        log_bytes.fetch_add(batch.size_bytes(), Ordering::Relaxed);
         let written = self.store.write(batch);
         match written {
-            Ok(()) => self.flusher.flushed(callback).await,
+            Ok(()) => self.flusher.notify_when_flushed(callback).await,
             Err(error) => {
                 callback.io_completed(Err(io::Error::new(error.kind(), error.to_string())));
                 Err(error)

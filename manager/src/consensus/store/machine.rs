@@ -3,18 +3,18 @@
 use std::io;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
+use parking_lot::Mutex;
 use skep_proto::host;
 use tokio::sync::{broadcast, watch};
 
 use super::meta::put_applied;
 use super::state::put_changes;
 use super::{Batch, SnapshotFile, Store, snapshot};
-use crate::consensus::convert::malformed;
+use crate::consensus::convert::malformed_error;
 use crate::consensus::types::{LogId, Response, Snapshot, SnapshotMeta, StoredGroup, TypeConfig};
 use crate::state::{Applied, World};
 
@@ -44,7 +44,7 @@ impl Default for Published {
     }
 }
 
-type Newest = Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>;
+type LatestSnapshot = Arc<Mutex<Option<(SnapshotMeta, SnapshotFile)>>>;
 
 /// State machine; owned by Raft.
 pub struct Machine {
@@ -53,7 +53,7 @@ pub struct Machine {
     world: World,
     /// Log position and membership that `world` corresponds to.
     at: SnapshotMeta,
-    newest: Newest,
+    newest: LatestSnapshot,
 }
 
 impl Machine {
@@ -63,7 +63,7 @@ impl Machine {
         published: Arc<Published>,
         newest: Option<(SnapshotMeta, SnapshotFile)>,
     ) -> io::Result<Self> {
-        let (world, at) = (store.world()?, store.applied()?);
+        let (world, at) = (store.load_world()?, store.last_applied()?);
         let machine = Self {
             store,
             published,
@@ -94,7 +94,7 @@ impl Machine {
                 }
                 EntryPayload::Normal(proposal) => {
                     let transaction = proposal.transaction().map_err(|error| {
-                        malformed(format!("log entry {}: {error}", entry.log_id.index))
+                        malformed_error(format!("log entry {}: {error}", entry.log_id.index))
                     })?;
                     let applied = self.world.apply(&transaction);
                     put_changes(&mut batch, &self.world, &applied);
@@ -104,7 +104,7 @@ impl Machine {
             done.push((applied, responder));
         }
         put_applied(&mut batch, &self.at);
-        self.store.prepare_for(&self.world)?;
+        self.store.record_level(&self.world)?;
         self.store.write(batch)?;
         self.publish();
         for (applied, responder) in done {
@@ -125,7 +125,7 @@ pub struct SnapshotBuilder {
     store: Store,
     world: World,
     at: SnapshotMeta,
-    newest: Newest,
+    newest: LatestSnapshot,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
@@ -133,11 +133,11 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (place, at, world) = (
-            self.store.place().clone(),
+            self.store.location().clone(),
             self.at.clone(),
             std::mem::take(&mut self.world),
         );
-        let file = blocking(move || snapshot::write(&place, &at, &world)).await?;
+        let file = run_blocking(move || snapshot::write(&place, &at, &world)).await?;
         let mut newest = self.newest.lock();
         if newest
             .as_ref()
@@ -192,12 +192,14 @@ impl RaftStateMachine<TypeConfig> for Machine {
         snapshot: SnapshotFile,
     ) -> io::Result<()> {
         let (store, at) = (self.store.clone(), meta.clone());
-        let (world, file) = blocking(move || {
+        let (world, file) = run_blocking(move || {
             if snapshot.verify()? != at {
-                return Err(malformed("snapshot does not match its announced metadata"));
+                return Err(malformed_error(
+                    "snapshot does not match its announced metadata",
+                ));
             }
-            let world = store.install(&at, &snapshot)?;
-            let file = snapshot::adopt(store.place(), &snapshot, &at)?;
+            let world = store.install_snapshot(&at, &snapshot)?;
+            let file = snapshot::adopt(store.location(), &snapshot, &at)?;
             Ok((world, file))
         })
         .await?;
@@ -224,7 +226,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     host::spawn_blocking(work)

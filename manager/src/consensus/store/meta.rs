@@ -7,7 +7,8 @@ use skep_proto::v1::{RaftLinkBeat, RaftLogId, RaftSnapshotHeader, RaftVote};
 
 use super::{Batch, META, Store};
 use crate::consensus::convert::{
-    header_in, header_out, log_id_in, log_id_out, malformed, vote_in, vote_out,
+    header_from_proto, header_to_proto, log_id_from_proto, log_id_to_proto, malformed_error,
+    vote_from_proto, vote_to_proto,
 };
 use crate::consensus::types::{LogId, RaftId, SnapshotMeta, Vote};
 
@@ -18,8 +19,11 @@ const APPLIED: &[u8] = b"applied";
 
 impl Store {
     /// Returns this manager's Raft id; stores `proposed` if there is none yet.
-    pub(in crate::consensus) fn identity(&self, proposed: RaftId) -> io::Result<RaftId> {
-        if let Some(me) = self.stored_identity()? {
+    pub(in crate::consensus) fn load_or_init_raft_id(
+        &self,
+        proposed: RaftId,
+    ) -> io::Result<RaftId> {
+        if let Some(me) = self.stored_raft_id()? {
             return Ok(me);
         }
         let me = RaftLinkBeat {
@@ -33,37 +37,43 @@ impl Store {
         Ok(proposed)
     }
 
-    pub(super) fn stored_identity(&self) -> io::Result<Option<RaftId>> {
-        Ok(self.meta::<RaftLinkBeat>(ME)?.map(|me| me.raft_id))
+    pub(super) fn stored_raft_id(&self) -> io::Result<Option<RaftId>> {
+        Ok(self.read_meta::<RaftLinkBeat>(ME)?.map(|me| me.raft_id))
     }
 
     pub(super) fn vote(&self) -> io::Result<Option<Vote>> {
-        Ok(self.meta::<RaftVote>(VOTE)?.as_ref().map(vote_in))
+        Ok(self
+            .read_meta::<RaftVote>(VOTE)?
+            .as_ref()
+            .map(vote_from_proto))
     }
 
     /// Returns the id of the last purged log entry, which a snapshot covers.
-    pub(super) fn purged(&self) -> io::Result<Option<LogId>> {
-        Ok(self.meta::<RaftLogId>(PURGED)?.as_ref().map(log_id_in))
+    pub(super) fn last_purged(&self) -> io::Result<Option<LogId>> {
+        Ok(self
+            .read_meta::<RaftLogId>(PURGED)?
+            .as_ref()
+            .map(log_id_from_proto))
     }
 
     /// Returns the log position and membership that the stored state corresponds to.
-    pub(super) fn applied(&self) -> io::Result<SnapshotMeta> {
-        match self.meta::<RaftSnapshotHeader>(APPLIED)? {
-            Some(header) => header_in(header),
+    pub(super) fn last_applied(&self) -> io::Result<SnapshotMeta> {
+        match self.read_meta::<RaftSnapshotHeader>(APPLIED)? {
+            Some(header) => header_from_proto(header),
             None => Ok(SnapshotMeta::default()),
         }
     }
 
-    fn meta<M: Message + Default>(&self, key: &[u8]) -> io::Result<Option<M>> {
+    fn read_meta<M: Message + Default>(&self, key: &[u8]) -> io::Result<Option<M>> {
         let value = self
             .db()
             .get_pinned_cf(self.family(META)?, key)
-            .map_err(|error| self.failed("read", error))?;
+            .map_err(|error| self.io_error("read", error))?;
         value
             .map(|sealed| {
-                let bytes = self.unsealed(META, key, &sealed)?;
+                let bytes = self.decrypt_value(META, key, &sealed)?;
                 M::decode(bytes.as_slice()).map_err(|error| {
-                    malformed(format!("{}: {error}", String::from_utf8_lossy(key)))
+                    malformed_error(format!("{}: {error}", String::from_utf8_lossy(key)))
                 })
             })
             .transpose()
@@ -71,13 +81,13 @@ impl Store {
 }
 
 pub(super) fn put_vote(batch: &mut Batch, vote: &Vote) {
-    batch.put(META, VOTE, vote_out(vote).encode_to_vec());
+    batch.put(META, VOTE, vote_to_proto(vote).encode_to_vec());
 }
 
 pub(super) fn put_purged(batch: &mut Batch, log_id: &LogId) {
-    batch.put(META, PURGED, log_id_out(log_id).encode_to_vec());
+    batch.put(META, PURGED, log_id_to_proto(log_id).encode_to_vec());
 }
 
 pub(super) fn put_applied(batch: &mut Batch, applied: &SnapshotMeta) {
-    batch.put(META, APPLIED, header_out(applied).encode_to_vec());
+    batch.put(META, APPLIED, header_to_proto(applied).encode_to_vec());
 }

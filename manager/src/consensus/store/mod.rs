@@ -7,7 +7,7 @@
 //! is consistent. A [`watermark`] tells such a prefix from a log that lost flushed writes.
 //!
 //! Every value is encrypted when written ([`Store::write`]) and decrypted when read
-//! ([`Store::unsealed`]); the database keys, which are ids, are not. Snapshots are encrypted files.
+//! ([`Store::decrypt_value`]); the database keys, which are ids, are not. Snapshots are encrypted files.
 
 mod batch;
 #[cfg(test)]
@@ -48,13 +48,14 @@ use self::batch::Batch;
 use self::watermark::Watermark;
 pub use log::LogStore;
 pub use machine::{Machine, Published};
-pub(super) use open::{Opened, open};
+pub(super) use open::{OpenedStore, open};
 pub(super) use restored::create;
 pub use sealed_file::SealedWriter;
 pub use sealer::Sealer;
 pub use snapshot::{SNAPSHOT_BYTES_MAX, SnapshotFile};
 
-use crate::consensus::convert::malformed;
+pub use crate::compat::consensus_store::*;
+use crate::consensus::convert::malformed_error;
 use crate::keys::ManagerKeys;
 
 /// Log bytes since the last snapshot that trigger a new one, if entries are few but large.
@@ -73,7 +74,7 @@ const FAMILIES: [&str; 3] = [LOG, META, STATE];
 #[derive(Debug, Clone)]
 pub struct Store {
     database: Arc<Database>,
-    place: Place,
+    place: StoreLocation,
 }
 
 #[derive(Debug)]
@@ -89,7 +90,7 @@ struct Database {
 #[derive(Debug)]
 pub struct WeakStore {
     database: Weak<Database>,
-    place: Place,
+    place: StoreLocation,
 }
 
 impl WeakStore {
@@ -104,20 +105,20 @@ impl WeakStore {
 
 /// Location and status of a store. Holding it does not keep the store open.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct StoreLocation {
     dir: PathBuf,
     closed: CancellationToken,
     /// Error of the first failed write. Nothing may be acknowledged after it, because the disk may
     /// not hold it.
     broken: Arc<OnceLock<String>>,
-    /// Bytes of log entries appended since [`Place::take_large_log`] last returned true.
+    /// Bytes of log entries appended since [`StoreLocation::take_large_log`] last returned true.
     log_bytes: Arc<AtomicUsize>,
     /// Held while snapshot files are put in place and removed.
     adopting: Arc<Mutex<()>>,
     sealer: Sealer,
 }
 
-impl Place {
+impl StoreLocation {
     /// Returns the folder that contains the whole store.
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -162,11 +163,11 @@ impl Place {
 
 /// Returns the associated data of a value's encryption. It binds the value to its key and column
 /// family, so that a copy elsewhere cannot be decrypted.
-fn place(family: &str, key: &[u8]) -> Vec<u8> {
+fn associated_data(family: &str, key: &[u8]) -> Vec<u8> {
     [family.as_bytes(), b"/", key].concat()
 }
 
-fn described(family: &str, key: &[u8]) -> String {
+fn describe_key(family: &str, key: &[u8]) -> String {
     match <[u8; 8]>::try_from(key) {
         Ok(index) if family == LOG => format!("log entry {}", u64::from_be_bytes(index)),
         _ => format!("{family} record {}", String::from_utf8_lossy(key)),
@@ -182,7 +183,7 @@ impl Store {
                 watermark,
                 _closed: closed.clone().drop_guard(),
             }),
-            place: Place {
+            place: StoreLocation {
                 dir,
                 closed,
                 broken: Arc::default(),
@@ -202,7 +203,7 @@ impl Store {
     }
 
     /// Returns the store's location, which does not keep it open.
-    pub fn place(&self) -> &Place {
+    pub fn location(&self) -> &StoreLocation {
         &self.place
     }
 
@@ -224,30 +225,30 @@ impl Store {
 
     /// Encrypts and writes a batch without a flush. It is readable on return.
     fn write(&self, batch: Batch) -> io::Result<()> {
-        self.refuse_if_broken()?;
+        self.check_not_broken()?;
         // Held until the write is done, so that nothing is encrypted with an old key after the
         // re-encryption has finished.
-        let _sealing = self.place.sealer.sealing();
-        let batch = batch.sealed(self)?;
+        let _sealing = self.place.sealer.lock_shared();
+        let batch = batch.encrypt(self)?;
         self.db()
             .write(batch)
-            .map_err(|error| self.broke("write to", error))
+            .map_err(|error| self.mark_broken("write to", error))
     }
 
     /// Decrypts the value stored under `key`.
-    fn unsealed(&self, family: &str, key: &[u8], value: &[u8]) -> io::Result<Vec<u8>> {
+    fn decrypt_value(&self, family: &str, key: &[u8], value: &[u8]) -> io::Result<Vec<u8>> {
         self.place
             .sealer
-            .open(&place(family, key), value)
-            .map_err(|why| malformed(format!("{} {why}", described(family, key))))
+            .open(&associated_data(family, key), value)
+            .map_err(|why| malformed_error(format!("{} {why}", describe_key(family, key))))
     }
 
     fn flush(&self) -> io::Result<()> {
-        self.refuse_if_broken()?;
+        self.check_not_broken()?;
         let sequence = self.db().latest_sequence_number();
         self.db()
             .flush_wal(true)
-            .map_err(|error| self.broke("flush", error))?;
+            .map_err(|error| self.mark_broken("flush", error))?;
         // The writes are safe even if the watermark stays behind.
         if let Some(watermark) = &self.database.watermark
             && let Err(error) = watermark.set(sequence)
@@ -257,7 +258,7 @@ impl Store {
         Ok(())
     }
 
-    fn refuse_if_broken(&self) -> io::Result<()> {
+    fn check_not_broken(&self) -> io::Result<()> {
         if let Some(cause) = self.place.broken.get() {
             return Err(io::Error::other(format!(
                 "an earlier write to {} failed: {cause}",
@@ -267,12 +268,12 @@ impl Store {
         Ok(())
     }
 
-    fn broke(&self, verb: &str, error: rocksdb::Error) -> io::Error {
+    fn mark_broken(&self, verb: &str, error: rocksdb::Error) -> io::Error {
         self.place.broken.get_or_init(|| error.to_string());
-        self.failed(verb, error)
+        self.io_error(verb, error)
     }
 
-    fn failed(&self, verb: &str, error: rocksdb::Error) -> io::Error {
+    fn io_error(&self, verb: &str, error: rocksdb::Error) -> io::Error {
         io::Error::other(format!(
             "cannot {verb} {}: {error}",
             self.place.dir.display()

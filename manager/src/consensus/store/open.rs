@@ -33,7 +33,7 @@ const FORMAT: Format = Format {
 };
 
 /// An open store: its log and its state machine, to be owned by Raft.
-pub struct Opened {
+pub struct OpenedStore {
     /// The database. It closes only after this handle is dropped.
     pub store: Store,
     /// The Raft log.
@@ -57,29 +57,30 @@ pub fn open(
     keys: Arc<ManagerKeys>,
     published: Arc<Published>,
     force: bool,
-) -> Result<Opened> {
+) -> Result<OpenedStore> {
     let store = open_database(dir, keys, force)?;
     store
-        .seal_all_anew(&|| false)
-        .map_err(|error| unusable(dir, "cannot encrypt it with its newest key", &error))?;
-    let snapshot = snapshot::newest(store.place())
-        .map_err(|error| unread(dir, "its snapshots cannot be read", error))?;
+        .reencrypt_all(&|| false)
+        .map_err(|error| unusable_error(dir, "cannot encrypt it with its newest key", &error))?;
+    let snapshot = snapshot::find_latest(store.location())
+        .map_err(|error| unreadable_error(dir, "its snapshots cannot be read", error))?;
     store
         .check_log()
-        .map_err(|error| unusable(dir, "its log cannot be read", &error))?;
+        .map_err(|error| unusable_error(dir, "its log cannot be read", &error))?;
     let snapshot = store
         .recover(snapshot)
-        .map_err(|error| unread(dir, "its state and log cannot be reconciled", error))?;
-    let lost_writes = watermark::has_lost_writes(dir).map_err(|error| unwritable(dir, &error))?;
+        .map_err(|error| unreadable_error(dir, "its state and log cannot be reconciled", error))?;
+    let lost_writes =
+        watermark::has_lost_writes(dir).map_err(|error| unwritable_error(dir, &error))?;
     if lost_writes && !force {
         require_other_voters(&store)?;
     }
     let machine = Machine::load(store.clone(), published, snapshot)
-        .map_err(|error| unusable(dir, "its state cannot be read", &error))?;
+        .map_err(|error| unusable_error(dir, "its state cannot be read", &error))?;
     let flusher = Flusher::start(store.clone()).map_err(|error| {
         Error::internal(format!("cannot start the disk flushing thread: {error}"))
     })?;
-    Ok(Opened {
+    Ok(OpenedStore {
         log: LogStore::new(store.clone(), flusher),
         store,
         machine,
@@ -89,10 +90,10 @@ pub fn open(
 
 pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>, force: bool) -> Result<Store> {
     FORMAT.open(dir)?;
-    let unwritable = |error: std::io::Error| unwritable(dir, &error);
+    let unwritable = |error: std::io::Error| unwritable_error(dir, &error);
     fs::create_dir_all(dir.join("snapshots")).map_err(unwritable)?;
     let path = dir.join("db");
-    let refused = |error: rocksdb::Error| refused(dir, &path, &error);
+    let refused = |error: rocksdb::Error| open_error(dir, &path, &error);
     let families = || FAMILIES.map(|name| ColumnFamilyDescriptor::new(name, family_options()));
     let flushed = Watermark::read(dir).map_err(unwritable)?;
     let mut options = database_options();
@@ -124,10 +125,10 @@ pub(super) fn open_database(dir: &Path, keys: Arc<ManagerKeys>, force: bool) -> 
 
 /// Refuses a store that lost acknowledged writes, unless another manager can supply them.
 fn require_other_voters(store: &Store) -> Result<()> {
-    let dir = store.place().dir();
+    let dir = store.location().dir();
     let has_others = store
         .has_other_voters()
-        .map_err(|error| unusable(dir, "its log cannot be read", &error))?;
+        .map_err(|error| unusable_error(dir, "its log cannot be read", &error))?;
     if has_others {
         return Ok(());
     }
@@ -144,12 +145,12 @@ fn require_other_voters(store: &Store) -> Result<()> {
     ))
 }
 
-fn unwritable(dir: &Path, error: &std::io::Error) -> Error {
+fn unwritable_error(dir: &Path, error: &std::io::Error) -> Error {
     Error::precondition(format!("cannot use {}: {error}", dir.display()))
         .hint("the folder must exist on a writable disk and belong to the daemon's user")
 }
 
-fn refused(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
+fn open_error(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
     let text = error.as_ref().to_lowercase();
     if text.contains("lock") && error.kind() == rocksdb::ErrorKind::IOError {
         return Error::precondition(format!("another skep daemon is using {}", dir.display()))
@@ -164,21 +165,22 @@ fn refused(dir: &Path, path: &Path, error: &rocksdb::Error) -> Error {
     ) || text.contains("no such file")
         || text.contains("truncat");
     if corrupt {
-        return unusable(dir, "its database is damaged", error);
+        return unusable_error(dir, "its database is damaged", error);
     }
-    Error::precondition(format!("cannot open {}: {error}", path.display()))
-        .hint("the folder must be on a writable disk with free space and belong to the daemon's user")
+    Error::precondition(format!("cannot open {}: {error}", path.display())).hint(
+        "the folder must be on a writable disk with free space and belong to the daemon's user",
+    )
 }
 
 /// Returns an error about data that cannot be read. One with its own remedy is passed on, because data
 /// of a newer version must not be given up.
-fn unread(dir: &Path, what: &str, error: std::io::Error) -> Error {
+fn unreadable_error(dir: &Path, what: &str, error: std::io::Error) -> Error {
     error
         .downcast::<Error>()
-        .unwrap_or_else(|error| unusable(dir, what, &error))
+        .unwrap_or_else(|error| unusable_error(dir, what, &error))
 }
 
-fn unusable(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {
+fn unusable_error(dir: &Path, what: &str, error: &dyn std::fmt::Display) -> Error {
     Error::internal(format!("{} cannot be used, {what}: {error}", dir.display())).hint(format!(
         "move {} aside, remove this manager from the swarm with `skep node rm --force` on another \
          manager, and join again; if it is the only manager, restore the folder from a backup",

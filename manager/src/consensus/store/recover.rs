@@ -13,12 +13,16 @@ use crate::state::World;
 
 impl Store {
     /// Durably replaces the state with that of a verified snapshot, and returns it.
-    pub(super) fn install(&self, at: &SnapshotMeta, snapshot: &SnapshotFile) -> io::Result<World> {
+    pub(super) fn install_snapshot(
+        &self,
+        at: &SnapshotMeta,
+        snapshot: &SnapshotFile,
+    ) -> io::Result<World> {
         let world = snapshot.world()?;
         let mut batch = Batch::default();
         put_world(&mut batch, &world);
         put_applied(&mut batch, at);
-        self.prepare_for(&world)?;
+        self.record_level(&world)?;
         self.write(batch)?;
         self.flush()?;
         Ok(world)
@@ -31,22 +35,24 @@ impl Store {
         snapshot: Option<(SnapshotMeta, SnapshotFile)>,
     ) -> io::Result<Option<(SnapshotMeta, SnapshotFile)>> {
         if let Some((at, file)) = &snapshot
-            && at.last_log_id > self.applied()?.last_log_id
+            && at.last_log_id > self.last_applied()?.last_log_id
         {
-            self.install(at, file)?;
+            self.install_snapshot(at, file)?;
         }
         self.drop_superseded_log()?;
-        let purged = self.purged()?;
+        let purged = self.last_purged()?;
         Ok(snapshot.filter(|(at, _)| at.last_log_id >= purged))
     }
 
     /// Drops a log that does not lead to the state, which therefore came from a snapshot.
     fn drop_superseded_log(&self) -> io::Result<()> {
-        let Some(applied) = self.applied()?.last_log_id else {
+        let Some(applied) = self.last_applied()?.last_log_id else {
             return Ok(());
         };
         let logged = self.entries(applied.index, Some(applied.index + 1), usize::MAX)?;
-        if Some(applied) <= self.purged()? || logged.iter().any(|entry| entry.log_id == applied) {
+        if Some(applied) <= self.last_purged()?
+            || logged.iter().any(|entry| entry.log_id == applied)
+        {
             return Ok(());
         }
         let mut batch = Batch::default();
@@ -63,10 +69,10 @@ impl Store {
 
     /// Whether the newest stored membership has a voter besides this manager.
     pub(super) fn has_other_voters(&self) -> io::Result<bool> {
-        let Some(me) = self.stored_identity()? else {
+        let Some(me) = self.stored_raft_id()? else {
             return Ok(false);
         };
-        let applied = self.applied()?;
+        let applied = self.last_applied()?;
         let next = applied.last_log_id.map_or(0, |id| id.index + 1);
         let mut group = applied.last_membership.membership().clone();
         for entry in self.entries(next, None, usize::MAX)? {

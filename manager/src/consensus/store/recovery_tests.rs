@@ -11,17 +11,17 @@ use openraft::{EntryPayload, Membership, StorageHelper};
 use skep_core::testing::{self as fixtures, meta, put};
 use skep_proto::v1::{Config, Kind, Network, Secret, SwarmVolume, Transaction};
 
-use super::suite::{Disk, append, entries};
+use super::suite::{TestDisk, append, entries};
 use super::{Batch, Published, SnapshotFile, open, snapshot};
 use crate::consensus::types::{LeaderId, LogId, Member, SnapshotMeta};
 use crate::state::World;
 
 /// Returns the disk of manager 1 in a group of `voters`, with 50 acknowledged entries and an
 /// unflushed one, and the length of the flushed part of its write-ahead log.
-async fn crashed(voters: &[u64]) -> (Disk, usize) {
-    let mut disk = Disk::new();
+async fn crashed(voters: &[u64]) -> (TestDisk, usize) {
+    let mut disk = TestDisk::new();
     let mut opened = disk.open().unwrap();
-    opened.store.identity(1).unwrap();
+    opened.store.load_or_init_raft_id(1).unwrap();
     let members: BTreeMap<_, _> = voters.iter().map(|id| (*id, Member::default())).collect();
     let voters: BTreeSet<u64> = members.keys().copied().collect();
     let mut first = entries(0, 1);
@@ -44,13 +44,13 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     paths.map(|p| (p.clone(), fs::read(p).unwrap())).collect()
 }
 
-fn wal(disk: &Disk) -> PathBuf {
+fn wal(disk: &TestDisk) -> PathBuf {
     let mut paths = files(&disk.0.path().join("db")).into_keys();
     let is_wal = |path: &PathBuf| path.extension().is_some_and(|e| e == "log");
     paths.rfind(is_wal).unwrap()
 }
 
-fn edit_wal(disk: &Disk, edit: impl FnOnce(&mut Vec<u8>)) {
+fn edit_wal(disk: &TestDisk, edit: impl FnOnce(&mut Vec<u8>)) {
     let path = wal(disk);
     let mut bytes = fs::read(&path).unwrap();
     edit(&mut bytes);
@@ -100,7 +100,10 @@ async fn a_sole_voter_that_lost_writes_starts_only_by_force() {
 
         let opened = disk.open_with(true, Arc::default()).unwrap();
         assert_eq!(opened.store.last_log_id().unwrap().unwrap().index, 48);
-        opened.store.force_alone(1, Member::default(), 0).unwrap();
+        opened
+            .store
+            .force_single_member(1, Member::default(), 0)
+            .unwrap();
         drop(opened);
         disk.wait_closed();
         assert!(!disk.open().unwrap().lost_writes);
@@ -125,7 +128,7 @@ async fn a_member_of_a_group_remembers_lost_writes_until_they_are_cleared() {
         let opened = disk.open().unwrap();
         assert!(opened.lost_writes);
         if is_last {
-            opened.store.place().clear_lost_writes().unwrap();
+            opened.store.location().clear_lost_writes().unwrap();
         }
         drop(opened);
         disk.wait_closed();
@@ -150,7 +153,7 @@ fn position(term: u64, index: u64) -> SnapshotMeta {
 }
 
 /// Returns a snapshot as it is received, with an object called `id` in every table.
-fn received(disk: &Disk, at: &SnapshotMeta, id: &str) -> SnapshotFile {
+fn received(disk: &TestDisk, at: &SnapshotMeta, id: &str) -> SnapshotFile {
     let service = fixtures::service(id, fixtures::spec(id), 1);
     macro_rules! object {
         ($kind:ident) => {
@@ -177,7 +180,7 @@ fn received(disk: &Disk, at: &SnapshotMeta, id: &str) -> SnapshotFile {
     });
     let sender = tempfile::tempdir().unwrap();
     let opened = open(sender.path(), disk.keys(), Arc::default(), false).unwrap();
-    let place = opened.store.place().clone();
+    let place = opened.store.location().clone();
     let file = snapshot::write(&place, at, &world).unwrap();
     drop(opened);
     while !place.is_closed() {
@@ -191,14 +194,14 @@ async fn a_crash_during_a_snapshot_installation_is_repaired() {
     // Beyond the log, and in place of entries of an earlier leader.
     for at in [position(2, 100), position(2, 5)] {
         for (has_state, has_file) in [(true, false), (true, true), (false, true)] {
-            let mut disk = Disk::new();
+            let mut disk = TestDisk::new();
             let mut opened = disk.open().unwrap();
             append(&mut opened.log, entries(0, 10)).await;
-            let place = opened.store.place();
+            let place = opened.store.location();
             snapshot::write(place, &SnapshotMeta::default(), &World::default()).unwrap();
             let file = received(&disk, &at, "a");
             if has_state {
-                opened.store.install(&at, &file).unwrap();
+                opened.store.install_snapshot(&at, &file).unwrap();
             }
             if has_file {
                 snapshot::adopt(place, &file, &at).unwrap();
@@ -224,7 +227,7 @@ async fn a_crash_during_a_snapshot_installation_is_repaired() {
 async fn a_snapshot_built_late_does_not_replace_an_installed_one() {
     use openraft::storage::RaftSnapshotBuilder;
 
-    let mut disk = Disk::new();
+    let mut disk = TestDisk::new();
     let mut opened = disk.open().unwrap();
     let mut builder = opened.machine.get_snapshot_builder().await;
     let at = position(2, 100);
@@ -233,13 +236,15 @@ async fn a_snapshot_built_late_does_not_replace_an_installed_one() {
     builder.build_snapshot().await.unwrap();
     let current = opened.machine.get_current_snapshot().await.unwrap();
     assert_eq!(current.unwrap().meta, at);
-    let (on_disk, _) = snapshot::newest(opened.store.place()).unwrap().unwrap();
+    let (on_disk, _) = snapshot::find_latest(opened.store.location())
+        .unwrap()
+        .unwrap();
     assert_eq!(on_disk, at);
 }
 
 #[tokio::test]
 async fn watchers_get_the_changes_of_every_table_from_a_snapshot() {
-    let mut disk = Disk::new();
+    let mut disk = TestDisk::new();
     let published = Arc::new(Published::default());
     let mut feed = published.applied.subscribe();
     let mut opened = disk.open_with(false, published).unwrap();

@@ -8,7 +8,7 @@ use rocksdb::{
 };
 use skep_proto::seal::{KeyId, sealed_with};
 
-use super::{FAMILIES, Store, place, snapshot};
+use super::{FAMILIES, Store, associated_data, snapshot};
 
 /// Maximum values re-encrypted per batch, while other writes wait.
 const VALUES_MAX: usize = 256;
@@ -19,8 +19,8 @@ impl Store {
     /// Re-encrypts everything with the newest key, and purges the old values from the database
     /// files. Other writes may go on meanwhile. Does nothing when there is only one key and
     /// everything is encrypted with it. Ends early when `stopped`. Blocks.
-    pub(in crate::consensus) fn seal_all_anew(&self, stopped: &dyn Fn() -> bool) -> io::Result<()> {
-        let sealer = self.place().sealer();
+    pub(in crate::consensus) fn reencrypt_all(&self, stopped: &dyn Fn() -> bool) -> io::Result<()> {
+        let sealer = self.location().sealer();
         loop {
             let keys = sealer.keys().data_keys();
             if keys.is_settled() {
@@ -34,14 +34,14 @@ impl Store {
                     if stopped() {
                         return Ok(());
                     }
-                    let (next, count) = self.seal_some_anew(family, &key, newest, plain)?;
+                    let (next, count) = self.reencrypt_batch(family, &key, newest, plain)?;
                     from = next;
                     sealed += count;
                 }
             }
-            snapshot::seal_anew(self.place(), plain)?;
+            snapshot::reencrypt_all(self.location(), plain)?;
             self.flush()?;
-            self.forget_replaced()?;
+            self.purge_old_values()?;
             // Drops the older keys last, because some data is encrypted with them until now.
             sealer.keys().settle(newest).map_err(io::Error::other)?;
             tracing::info!(
@@ -53,16 +53,16 @@ impl Store {
 
     /// Re-encrypts one batch of values from `from` on. Returns the key at which to continue, and
     /// the number of values that were re-encrypted.
-    fn seal_some_anew(
+    fn reencrypt_batch(
         &self,
         family: &'static str,
         from: &[u8],
         newest: KeyId,
         plain: bool,
     ) -> io::Result<(Option<Vec<u8>>, usize)> {
-        self.refuse_if_broken()?;
-        let sealer = self.place().sealer();
-        let _alone = sealer.alone();
+        self.check_not_broken()?;
+        let sealer = self.location().sealer();
+        let _alone = sealer.lock_exclusive();
         let (mut batch, mut bytes) = (WriteBatch::default(), 0);
         let mut next = None;
         let mode = IteratorMode::From(from, Direction::Forward);
@@ -71,7 +71,7 @@ impl Store {
             .iterator_cf(self.family(family)?, mode)
             .enumerate()
         {
-            let (key, value) = item.map_err(|error| self.failed("read", error))?;
+            let (key, value) = item.map_err(|error| self.io_error("read", error))?;
             if seen >= VALUES_MAX || bytes >= BYTES_MAX {
                 next = Some(key.into_vec());
                 break;
@@ -79,21 +79,21 @@ impl Store {
             let content = match sealed_with(&value) {
                 Some(id) if id == newest => continue,
                 None if plain => value.into_vec(),
-                _ => self.unsealed(family, &key, &value)?,
+                _ => self.decrypt_value(family, &key, &value)?,
             };
             bytes += content.len();
-            let anew = sealer.seal(&place(family, &key), &content)?;
+            let anew = sealer.seal(&associated_data(family, &key), &content)?;
             batch.put_cf(self.family(family)?, key, anew);
         }
         let count = batch.len();
         self.db()
             .write(batch)
-            .map_err(|error| self.broke("write to", error))?;
+            .map_err(|error| self.mark_broken("write to", error))?;
         Ok((next, count))
     }
 
     /// Purges replaced and deleted values from the database files and the write-ahead log.
-    fn forget_replaced(&self) -> io::Result<()> {
+    fn purge_old_values(&self) -> io::Result<()> {
         let mut flush = FlushOptions::default();
         flush.set_wait(true);
         let mut compact = CompactOptions::default();
@@ -102,7 +102,7 @@ impl Store {
         for family in FAMILIES {
             self.db()
                 .flush_cf_opt(self.family(family)?, &flush)
-                .map_err(|error| self.failed("flush", error))?;
+                .map_err(|error| self.io_error("flush", error))?;
         }
         for family in FAMILIES {
             self.db().compact_range_cf_opt(

@@ -28,7 +28,7 @@ pub fn create(
     world: &World,
 ) -> Result<()> {
     let store = open_database(dir, keys, false)?;
-    write(&store, (me, member), term, world).map_err(|error| {
+    write_initial_state(&store, (me, member), term, world).map_err(|error| {
         Error::precondition(format!(
             "cannot write the state to {}: {error}",
             dir.display()
@@ -37,13 +37,13 @@ pub fn create(
     })
 }
 
-fn write(
+fn write_initial_state(
     store: &Store,
     (me, member): (RaftId, Member),
     term: u64,
     world: &World,
 ) -> io::Result<()> {
-    store.identity(me)?;
+    store.load_or_init_raft_id(me)?;
     let at = LogId::new(LeaderId::new(term, me), 1);
     let group = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, member)]))
         .map_err(io::Error::other)?;
@@ -56,9 +56,9 @@ fn write(
     put_applied(&mut batch, &meta);
     put_purged(&mut batch, &at);
     put_vote(&mut batch, &Vote::new(term, me));
-    store.prepare_for(world)?;
+    store.record_level(world)?;
     store.write(batch)?;
     store.flush()?;
     // Managers that join need a snapshot, because no log leads to this state.
-    snapshot::write(store.place(), &meta, world).map(|_| ())
+    snapshot::write(store.location(), &meta, world).map(|_| ())
 }

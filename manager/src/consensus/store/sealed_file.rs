@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use skep_proto::seal::{Key, KeyId, OVERHEAD_BYTES, random};
 
 use super::Sealer;
-use crate::consensus::convert::malformed;
+use crate::consensus::convert::malformed_error;
 
 const MARK: &[u8; 8] = b"SKEPSLD1";
 const ID_BYTES: usize = 16;
@@ -21,7 +21,7 @@ const SEALED_FRAME_BYTES: usize = FRAME_BYTES + OVERHEAD_BYTES;
 
 type FileId = [u8; ID_BYTES];
 
-fn place(id: &FileId, index: u64, last: bool) -> Vec<u8> {
+fn associated_data(id: &FileId, index: u64, last: bool) -> Vec<u8> {
     let number = index.to_be_bytes();
     [b"file/".as_slice(), id, &number, &[u8::from(last)]].concat()
 }
@@ -41,7 +41,7 @@ pub(super) struct SealedFile {
 impl SealedFile {
     /// Opens the file; its content is still unverified.
     pub fn open(path: &Path, sealer: &Sealer) -> io::Result<Self> {
-        let wrong = |what: &str| malformed(format!("{} {what}", path.display()));
+        let wrong = |what: &str| malformed_error(format!("{} {what}", path.display()));
         let file = File::open(path)?;
         let sealed = file.metadata()?.len();
         let mut head = [0; HEAD_BYTES + OVERHEAD_BYTES];
@@ -81,7 +81,7 @@ impl SealedFile {
     }
 
     /// Decrypts one frame; all but the last are full.
-    fn frame(&self, index: u64) -> io::Result<Vec<u8>> {
+    fn read_frame(&self, index: u64) -> io::Result<Vec<u8>> {
         let last = index + 1 >= self.frames;
         let from = index.saturating_mul(FRAME_BYTES as u64);
         let content = self.length.saturating_sub(from).min(FRAME_BYTES as u64);
@@ -90,9 +90,9 @@ impl SealedFile {
         let at = HEAD_BYTES as u64 + index.saturating_mul(SEALED_FRAME_BYTES as u64);
         self.file.read_exact_at(&mut sealed, at)?;
         self.key
-            .open(&place(&self.id, index, last), &sealed)
+            .open(&associated_data(&self.id, index, last), &sealed)
             .ok_or_else(|| {
-                malformed(format!(
+                malformed_error(format!(
                     "{} was modified, truncated or damaged: integrity check failed",
                     self.path.display()
                 ))
@@ -104,7 +104,7 @@ impl SealedFile {
         if offset >= self.length {
             return Ok(0);
         }
-        let frame = self.frame(offset / FRAME_BYTES as u64)?;
+        let frame = self.read_frame(offset / FRAME_BYTES as u64)?;
         let skip = usize::try_from(offset % FRAME_BYTES as u64).unwrap_or(0);
         let content = frame.get(skip..).unwrap_or_default();
         let length = content.len().min(into.len());
@@ -147,7 +147,7 @@ impl SealedWriter {
         file.write_all(&id)?;
         Ok(Self {
             file,
-            key: sealer.current(),
+            key: sealer.current_key(),
             id,
             frames: 0,
             content: Vec::with_capacity(FRAME_BYTES),
@@ -156,12 +156,12 @@ impl SealedWriter {
 
     /// Writes the last frame; the file is on disk on return.
     pub fn finish(mut self) -> io::Result<()> {
-        self.frame(true)?;
+        self.write_frame(true)?;
         self.file.sync_all()
     }
 
-    fn frame(&mut self, last: bool) -> io::Result<()> {
-        let place = place(&self.id, self.frames, last);
+    fn write_frame(&mut self, last: bool) -> io::Result<()> {
+        let place = associated_data(&self.id, self.frames, last);
         let sealed = self
             .key
             .seal(&place, &self.content)
@@ -176,7 +176,7 @@ impl Write for SealedWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // A full frame is held back, because it may be the last.
         if self.content.len() == FRAME_BYTES && !bytes.is_empty() {
-            self.frame(false)?;
+            self.write_frame(false)?;
         }
         let length = bytes.len().min(FRAME_BYTES - self.content.len());
         self.content

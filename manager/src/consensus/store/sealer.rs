@@ -30,25 +30,26 @@ impl Sealer {
     }
 
     /// Blocks re-encryption while a value is encrypted and written.
-    pub(super) fn sealing(&self) -> RwLockReadGuard<'_, ()> {
+    pub(super) fn lock_shared(&self) -> RwLockReadGuard<'_, ()> {
         self.anew.read()
     }
 
     /// Blocks all other writes.
-    pub(super) fn alone(&self) -> RwLockWriteGuard<'_, ()> {
+    pub(super) fn lock_exclusive(&self) -> RwLockWriteGuard<'_, ()> {
         self.anew.write()
     }
 
     /// Returns the key that encrypts new data.
-    pub(super) fn current(&self) -> Key {
+    pub(super) fn current_key(&self) -> Key {
         self.keys.data_keys().current.clone()
     }
 
     /// Returns the key with which `sealed` was encrypted.
     pub(super) fn key_of(&self, sealed: &[u8]) -> Result<Key, String> {
         let keys = self.keys.data_keys();
-        let id = sealed_with(sealed)
-            .ok_or("is not encrypted, although the store is: it was added from outside or damaged")?;
+        let id = sealed_with(sealed).ok_or(
+            "is not encrypted, although the store is: it was added from outside or damaged",
+        )?;
         keys.all()
             .find(|key| key.id() == id)
             .cloned()
@@ -56,14 +57,14 @@ impl Sealer {
                 format!(
                     "is encrypted with key {}, which is not in {}: restore that file from the \
                      same backup",
-                    seal::name(id),
+                    seal::format_key_id(id),
                     self.keys.path().display()
                 )
             })
     }
 
     pub(super) fn seal(&self, place: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {
-        self.current()
+        self.current_key()
             .seal(place, content)
             .map_err(io::Error::other)
     }

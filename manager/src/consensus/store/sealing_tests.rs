@@ -6,7 +6,7 @@ use prost::Message;
 use rocksdb::{IteratorMode, WriteBatch};
 use skep_proto::v1::{Change, FileSpec, Meta, Secret, Transaction, change};
 
-use super::suite::{Disk, append, entries};
+use super::suite::{TestDisk, append, entries};
 use super::{FAMILIES, LOG, META, Store, snapshot};
 use crate::consensus::types::{Entry, Proposal, SnapshotMeta};
 use crate::keys::ManagerKeys;
@@ -45,19 +45,19 @@ fn unseal(store: &Store) {
         let cf = store.family(family).unwrap();
         for item in store.db().iterator_cf(cf, IteratorMode::Start) {
             let (key, value) = item.unwrap();
-            batch.put_cf(cf, &key, store.unsealed(family, &key, &value).unwrap());
+            batch.put_cf(cf, &key, store.decrypt_value(family, &key, &value).unwrap());
         }
     }
     store.db().write(batch).unwrap();
-    for entry in fs::read_dir(store.place().snapshots()).unwrap() {
+    for entry in fs::read_dir(store.location().snapshots()).unwrap() {
         let path = entry.unwrap().path();
-        let snapshot = super::SnapshotFile::open(&path, store.place().sealer()).unwrap();
+        let snapshot = super::SnapshotFile::open(&path, store.location().sealer()).unwrap();
         let length = usize::try_from(snapshot.length()).unwrap();
         fs::write(&path, snapshot.chunk(0, length).unwrap()).unwrap();
     }
 }
 
-fn on_disk(disk: &Disk, needle: &[u8]) -> bool {
+fn on_disk(disk: &TestDisk, needle: &[u8]) -> bool {
     ["db", "snapshots"].iter().any(|folder| {
         fs::read_dir(disk.0.path().join(folder))
             .unwrap()
@@ -69,7 +69,7 @@ fn on_disk(disk: &Disk, needle: &[u8]) -> bool {
 }
 
 /// Returns a store with a vote, and with the secret word in its log, state and snapshot.
-async fn filled(disk: &mut Disk) -> Store {
+async fn filled(disk: &mut TestDisk) -> Store {
     let mut opened = disk.open().unwrap();
     let transaction = secret();
     let entry = entries(0, 1).into_iter().map(|entry| Entry {
@@ -87,13 +87,13 @@ async fn filled(disk: &mut Disk) -> Store {
     super::state::put_changes(&mut batch, &world, &applied);
     super::meta::put_applied(&mut batch, &at);
     opened.store.write(batch).unwrap();
-    snapshot::write(opened.store.place(), &at, &world).unwrap();
+    snapshot::write(opened.store.location(), &at, &world).unwrap();
     opened.store
 }
 
 #[tokio::test]
 async fn a_store_that_was_not_sealed_is_sealed_when_it_is_opened() {
-    let mut disk = Disk::new();
+    let mut disk = TestDisk::new();
     let store = filled(&mut disk).await;
     assert!(!on_disk(&disk, WORD));
     unseal(&store);
@@ -108,14 +108,16 @@ async fn a_store_that_was_not_sealed_is_sealed_when_it_is_opened() {
     ManagerKeys::create(&crate::keys::path(disk.0.path()), true).unwrap();
     let mut opened = disk.open().unwrap();
     assert!(!on_disk(&disk, WORD), "the word is still there");
-    let world = opened.store.world().unwrap();
+    let world = opened.store.load_world().unwrap();
     assert_eq!(
         world.secret("s1").unwrap().spec.as_ref().unwrap().data,
         WORD
     );
     let log = opened.log.get_log_state().await.unwrap();
     assert_eq!(log.last_log_id.map(|id| id.index), Some(0));
-    let (_, file) = snapshot::newest(opened.store.place()).unwrap().unwrap();
+    let (_, file) = snapshot::find_latest(opened.store.location())
+        .unwrap()
+        .unwrap();
     assert_eq!(file.world().unwrap().secrets().count(), 1);
 }
 
@@ -126,7 +128,7 @@ async fn what_was_changed_is_named_with_the_remedy() {
         (super::STATE, b"o/5/s1".to_vec(), "o/5/s1"),
         (META, b"applied".to_vec(), "meta record applied"),
     ] {
-        let mut disk = Disk::new();
+        let mut disk = TestDisk::new();
         let store = filled(&mut disk).await;
         let cf = store.family(family).unwrap();
         let mut value = store.db().get_cf(cf, &key).unwrap().unwrap_or_default();
@@ -147,7 +149,7 @@ async fn what_was_changed_is_named_with_the_remedy() {
 
 #[tokio::test]
 async fn a_value_that_was_moved_to_another_place_is_refused() {
-    let mut disk = Disk::new();
+    let mut disk = TestDisk::new();
     let mut opened = disk.open().unwrap();
     append(&mut opened.log, entries(0, 3)).await;
     let cf = opened.store.family(LOG).unwrap();
@@ -169,7 +171,7 @@ async fn a_value_that_was_moved_to_another_place_is_refused() {
 
 #[tokio::test]
 async fn keys_of_another_store_are_told() {
-    let mut disk = Disk::new();
+    let mut disk = TestDisk::new();
     drop(filled(&mut disk).await);
     disk.wait_closed();
     ManagerKeys::create(&crate::keys::path(disk.0.path()), false).unwrap();
@@ -180,7 +182,7 @@ async fn keys_of_another_store_are_told() {
 
 #[tokio::test]
 async fn a_snapshot_that_was_cut_or_changed_is_named() {
-    let mut disk = Disk::new();
+    let mut disk = TestDisk::new();
     let store = filled(&mut disk).await;
     // Makes the snapshot large enough for several frames.
     let mut world = World::default();
@@ -198,7 +200,7 @@ async fn a_snapshot_that_was_cut_or_changed_is_named() {
         last_log_id: entries(0, 1).first().map(|entry| entry.log_id),
         ..SnapshotMeta::default()
     };
-    let place = store.place();
+    let place = store.location();
     let file = snapshot::write(place, &at, &world).unwrap();
     assert!(file.length() > 400_000);
     assert_eq!(file.verify().unwrap(), at);
@@ -224,7 +226,7 @@ async fn a_snapshot_that_was_cut_or_changed_is_named() {
     .concat();
     for bad in [cut, changed, swapped] {
         fs::write(&path, bad).unwrap();
-        let error = snapshot::newest(place).map(|_| ()).unwrap_err();
+        let error = snapshot::find_latest(place).map(|_| ()).unwrap_err();
         assert!(error.to_string().contains(".snapshot"), "{error}");
         assert!(error.to_string().contains("integrity check"), "{error}");
     }

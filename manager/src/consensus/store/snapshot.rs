@@ -16,8 +16,8 @@ use skep_proto::v1::{RaftSnapshotHeader, Record};
 use skep_proto::{Code, Error};
 
 use super::sealed_file::{FRAME_BYTES, SealedFile, SealedWriter};
-use super::{Place, Sealer};
-use crate::consensus::convert::{header_in, header_out, malformed};
+use super::{Sealer, StoreLocation};
+use crate::consensus::convert::{header_from_proto, header_to_proto, malformed_error};
 use crate::consensus::types::SnapshotMeta;
 use crate::state::World;
 
@@ -60,8 +60,8 @@ impl SnapshotFile {
 
     /// Verifies the snapshot's format and checksum, and returns its header.
     pub fn verify(&self) -> io::Result<SnapshotMeta> {
-        let body = self.body()?;
-        self.check_mark()?;
+        let body = self.body_len()?;
+        self.check_magic()?;
         let mut sum = Context::new(&SHA256);
         let mut reader = self.reader(0, body);
         let mut buffer = vec![0; 64 << 10];
@@ -75,35 +75,37 @@ impl SnapshotFile {
         let mut expected = [0; SHA256_OUTPUT_LEN];
         self.file.read_exact_at(&mut expected, body)?;
         if sum.finish().as_ref() != expected {
-            return Err(malformed(format!(
+            return Err(malformed_error(format!(
                 "snapshot {}: checksum mismatch",
                 self.path.display()
             )));
         }
-        Ok(self.start()?.0)
+        Ok(self.read_header()?.0)
     }
 
     /// Reads the replicated state. Call [`Self::verify`] first.
     pub fn world(&self) -> io::Result<World> {
-        let (_, mut reader) = self.start()?;
+        let (_, mut reader) = self.read_header()?;
         let mut world = World::default();
         while let Some(bytes) = read_delimited(&mut reader)? {
             let record = Record::decode(bytes.as_slice())
-                .map_err(|error| malformed(format!("snapshot record: {error}")))?;
+                .map_err(|error| malformed_error(format!("snapshot record: {error}")))?;
             world.load(record);
         }
         Ok(world)
     }
 
-    fn body(&self) -> io::Result<u64> {
+    fn body_len(&self) -> io::Result<u64> {
         self.length()
             .checked_sub(SHA256_OUTPUT_LEN as u64)
             .filter(|body| *body > MARK.len() as u64)
-            .ok_or_else(|| malformed(format!("snapshot {} is truncated", self.path.display())))
+            .ok_or_else(|| {
+                malformed_error(format!("snapshot {} is truncated", self.path.display()))
+            })
     }
 
-    fn reader(&self, from: u64, until: u64) -> BufReader<Section> {
-        let section = Section {
+    fn reader(&self, from: u64, until: u64) -> BufReader<SectionReader> {
+        let section = SectionReader {
             file: self.file.clone(),
             from,
             until,
@@ -112,7 +114,7 @@ impl SnapshotFile {
     }
 
     /// Refuses a file of another format, the rest of which may have any structure.
-    fn check_mark(&self) -> io::Result<()> {
+    fn check_magic(&self) -> io::Result<()> {
         let mut mark = [0; MARK.len()];
         self.file.read_exact_at(&mut mark, 0)?;
         if &mark == MARK {
@@ -120,7 +122,7 @@ impl SnapshotFile {
         }
         let (path, [name @ .., format]) = (self.path.display(), mark);
         if !MARK.starts_with(&name) {
-            return Err(malformed(format!("{path} is not a snapshot")));
+            return Err(malformed_error(format!("{path} is not a snapshot")));
         }
         let newer = Error::new(
             Code::Unsupported,
@@ -135,25 +137,26 @@ impl SnapshotFile {
         )))
     }
 
-    fn start(&self) -> io::Result<(SnapshotMeta, BufReader<Section>)> {
-        self.check_mark()?;
-        let mut reader = self.reader(MARK.len() as u64, self.body()?);
-        let header = read_delimited(&mut reader)?
-            .ok_or_else(|| malformed(format!("snapshot {} is truncated", self.path.display())))?;
+    fn read_header(&self) -> io::Result<(SnapshotMeta, BufReader<SectionReader>)> {
+        self.check_magic()?;
+        let mut reader = self.reader(MARK.len() as u64, self.body_len()?);
+        let header = read_delimited(&mut reader)?.ok_or_else(|| {
+            malformed_error(format!("snapshot {} is truncated", self.path.display()))
+        })?;
         let header = RaftSnapshotHeader::decode(header.as_slice())
-            .map_err(|error| malformed(format!("snapshot header: {error}")))?;
-        Ok((header_in(header)?, reader))
+            .map_err(|error| malformed_error(format!("snapshot header: {error}")))?;
+        Ok((header_from_proto(header)?, reader))
     }
 }
 
 /// Reader for a part of a file, with its own position.
-struct Section {
+struct SectionReader {
     file: Arc<SealedFile>,
     from: u64,
     until: u64,
 }
 
-impl Read for Section {
+impl Read for SectionReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let left = usize::try_from(self.until.saturating_sub(self.from)).unwrap_or(usize::MAX);
         let length = left.min(buffer.len());
@@ -173,7 +176,7 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
             return if shift == 0 {
                 Ok(None)
             } else {
-                Err(malformed("snapshot record is truncated"))
+                Err(malformed_error("snapshot record is truncated"))
             };
         }
         let [byte] = byte;
@@ -183,26 +186,26 @@ fn read_delimited(reader: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
         }
         shift += 7;
         if shift > 56 {
-            return Err(malformed("snapshot record has an invalid length"));
+            return Err(malformed_error("snapshot record has an invalid length"));
         }
     }
     if length > RECORD_BYTES_MAX {
-        return Err(malformed("snapshot record has an invalid length"));
+        return Err(malformed_error("snapshot record has an invalid length"));
     }
     let mut bytes = Vec::new();
     reader.by_ref().take(length).read_to_end(&mut bytes)?;
     if bytes.len() as u64 != length {
-        return Err(malformed("snapshot record is truncated"));
+        return Err(malformed_error("snapshot record is truncated"));
     }
     Ok(Some(bytes))
 }
 
-struct Summed<W> {
+struct ChecksumWriter<W> {
     inner: W,
     sum: Context,
 }
 
-impl<W: Write> Summed<W> {
+impl<W: Write> ChecksumWriter<W> {
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.sum.update(bytes);
         self.inner.write_all(bytes)
@@ -210,14 +213,20 @@ impl<W: Write> Summed<W> {
 }
 
 /// Writes a snapshot of the state and makes it the newest. Blocks.
-pub fn write(place: &Place, meta: &SnapshotMeta, world: &World) -> io::Result<SnapshotFile> {
-    let unfinished = place.snapshots().join(format!("{}.part", name_of(meta)));
-    let mut out = Summed {
+pub fn write(
+    place: &StoreLocation,
+    meta: &SnapshotMeta,
+    world: &World,
+) -> io::Result<SnapshotFile> {
+    let unfinished = place
+        .snapshots()
+        .join(format!("{}.part", snapshot_file_name(meta)));
+    let mut out = ChecksumWriter {
         inner: SealedWriter::create(&unfinished, place.sealer())?,
         sum: Context::new(&SHA256),
     };
     out.put(MARK)?;
-    out.put(&header_out(meta).encode_length_delimited_to_vec())?;
+    out.put(&header_to_proto(meta).encode_length_delimited_to_vec())?;
     for record in world.records() {
         out.put(&record.encode_length_delimited_to_vec())?;
     }
@@ -231,18 +240,20 @@ pub fn write(place: &Place, meta: &SnapshotMeta, world: &World) -> io::Result<Sn
 
 /// Puts a complete, verified snapshot in place, and removes older ones. A file in this folder is
 /// renamed, unless it is encrypted with a key that is being dropped; any other is copied.
-pub fn adopt(place: &Place, whole: &SnapshotFile, meta: &SnapshotMeta) -> io::Result<SnapshotFile> {
-    let _adopting = place
-        .adopting
-        .lock();
-    let _sealing = place.sealer().sealing();
-    let (folder, name) = (place.snapshots(), name_of(meta));
+pub fn adopt(
+    place: &StoreLocation,
+    whole: &SnapshotFile,
+    meta: &SnapshotMeta,
+) -> io::Result<SnapshotFile> {
+    let _adopting = place.adopting.lock();
+    let _sealing = place.sealer().lock_shared();
+    let (folder, name) = (place.snapshots(), snapshot_file_name(meta));
     let path = folder.join(&name);
     let ours = whole.path.parent() == Some(folder.as_path());
-    if ours && whole.file.key_id() == place.sealer().current().id() {
+    if ours && whole.file.key_id() == place.sealer().current_key().id() {
         fs::rename(&whole.path, &path)?;
     } else {
-        copy(&mut whole.reader(0, whole.length()), &path, place.sealer())?;
+        write_encrypted(&mut whole.reader(0, whole.length()), &path, place.sealer())?;
     }
     File::open(&folder)?.sync_all()?;
     for entry in fs::read_dir(folder)? {
@@ -257,7 +268,7 @@ pub fn adopt(place: &Place, whole: &SnapshotFile, meta: &SnapshotMeta) -> io::Re
 }
 
 /// Encrypts the content into a new file and atomically replaces `path`.
-fn copy(content: &mut impl Read, path: &Path, sealer: &Sealer) -> io::Result<()> {
+fn write_encrypted(content: &mut impl Read, path: &Path, sealer: &Sealer) -> io::Result<()> {
     let unfinished = path.with_extension("part");
     let mut file = SealedWriter::create(&unfinished, sealer)?;
     io::copy(content, &mut file)?;
@@ -267,8 +278,8 @@ fn copy(content: &mut impl Read, path: &Path, sealer: &Sealer) -> io::Result<()>
 
 /// Re-encrypts every snapshot with the newest key. Unencrypted ones of an older version are
 /// accepted if `plain`.
-pub fn seal_anew(place: &Place, plain: bool) -> io::Result<()> {
-    let (_alone, sealer) = (place.sealer().alone(), place.sealer());
+pub fn reencrypt_all(place: &StoreLocation, plain: bool) -> io::Result<()> {
+    let (_alone, sealer) = (place.sealer().lock_exclusive(), place.sealer());
     let folder = place.snapshots();
     for entry in fs::read_dir(&folder)? {
         let path = entry?.path();
@@ -279,19 +290,19 @@ pub fn seal_anew(place: &Place, plain: bool) -> io::Result<()> {
         let mut file = File::open(&path)?;
         file.read_exact(&mut mark)?;
         if plain && &mark == MARK {
-            copy(&mut mark.chain(file), &path, sealer)?;
+            write_encrypted(&mut mark.chain(file), &path, sealer)?;
             continue;
         }
         let snapshot = SnapshotFile::open(&path, sealer)?;
-        if snapshot.file.key_id() != sealer.current().id() {
-            copy(&mut snapshot.reader(0, snapshot.length()), &path, sealer)?;
+        if snapshot.file.key_id() != sealer.current_key().id() {
+            write_encrypted(&mut snapshot.reader(0, snapshot.length()), &path, sealer)?;
         }
     }
     File::open(&folder)?.sync_all()
 }
 
 /// Returns the newest complete snapshot of a folder. Removes unfinished files.
-pub fn newest(place: &Place) -> io::Result<Option<(SnapshotMeta, SnapshotFile)>> {
+pub fn find_latest(place: &StoreLocation) -> io::Result<Option<(SnapshotMeta, SnapshotFile)>> {
     let mut newest: Option<(SnapshotMeta, SnapshotFile)> = None;
     for entry in fs::read_dir(place.snapshots())? {
         let path = entry?.path();
@@ -313,7 +324,7 @@ pub fn newest(place: &Place) -> io::Result<Option<(SnapshotMeta, SnapshotFile)>>
     Ok(newest)
 }
 
-fn name_of(meta: &SnapshotMeta) -> String {
+fn snapshot_file_name(meta: &SnapshotMeta) -> String {
     let (term, index) = meta
         .last_log_id
         .map_or((0, 0), |id| (id.leader_id.term, id.index));

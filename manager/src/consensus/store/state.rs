@@ -8,7 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Head, Kind, Object, Record, Remembered, object, record};
 
 use super::{Batch, STATE, Store};
-use crate::consensus::convert::malformed;
+use crate::consensus::convert::malformed_error;
 use crate::state::{Applied, World};
 
 /// Key of the record with the state's version.
@@ -20,24 +20,24 @@ fn object_key(kind: Kind, id: &str) -> Vec<u8> {
     format!("o/{}/{id}", kind as i32).into_bytes()
 }
 
-fn remembered_key(request_id: &str) -> Vec<u8> {
+fn response_key(request_id: &str) -> Vec<u8> {
     format!("r/{request_id}").into_bytes()
 }
 
-fn key_of(record: &record::Record) -> Option<Vec<u8>> {
+fn record_key(record: &record::Record) -> Option<Vec<u8>> {
     Some(match record {
         record::Record::Head(_) => HEAD.to_vec(),
         record::Record::Object(object) => {
-            let (kind, id) = identity(object)?;
+            let (kind, id) = kind_and_id(object)?;
             object_key(kind, id)
         }
         record::Record::Remembered(remembered) => {
-            remembered_key(&remembered.outcome.as_ref()?.request_id)
+            response_key(&remembered.outcome.as_ref()?.request_id)
         }
     })
 }
 
-fn identity(object: &Object) -> Option<(Kind, &str)> {
+fn kind_and_id(object: &Object) -> Option<(Kind, &str)> {
     Some(match object.object.as_ref()? {
         object::Object::Cluster(o) => (Kind::Cluster, o.id()),
         object::Object::Node(o) => (Kind::Node, o.id()),
@@ -50,7 +50,7 @@ fn identity(object: &Object) -> Option<(Kind, &str)> {
     })
 }
 
-fn encoded(record: record::Record) -> Vec<u8> {
+fn encode_record(record: record::Record) -> Vec<u8> {
     Record {
         record: Some(record),
     }
@@ -60,26 +60,26 @@ fn encoded(record: record::Record) -> Vec<u8> {
 impl Store {
     /// Records that the store is about to have a state of this level, if it is a new one. Refuses one
     /// of a newer version.
-    pub(super) fn prepare_for(&self, world: &World) -> io::Result<()> {
+    pub(super) fn record_level(&self, world: &World) -> io::Result<()> {
         if world.cluster().is_none() {
             return Ok(());
         }
         world.check_level().map_err(io::Error::other)?;
-        let keys = self.place().sealer().keys();
-        keys.needs_level(world.level()).map_err(io::Error::other)
+        let keys = self.location().sealer().keys();
+        keys.record_level(world.level()).map_err(io::Error::other)
     }
 
     /// Loads the replicated state from disk.
-    pub(super) fn world(&self) -> io::Result<World> {
+    pub(super) fn load_world(&self) -> io::Result<World> {
         let mut world = World::default();
         for item in self
             .db()
             .iterator_cf(self.family(STATE)?, IteratorMode::Start)
         {
-            let (key, value) = item.map_err(|error| self.failed("read", error))?;
-            let value = self.unsealed(STATE, &key, &value)?;
+            let (key, value) = item.map_err(|error| self.io_error("read", error))?;
+            let value = self.decrypt_value(STATE, &key, &value)?;
             let record = Record::decode(value.as_slice()).map_err(|error| {
-                malformed(format!("record {}: {error}", String::from_utf8_lossy(&key)))
+                malformed_error(format!("record {}: {error}", String::from_utf8_lossy(&key)))
             })?;
             world.load(record);
         }
@@ -93,7 +93,7 @@ pub(super) fn put_changes(batch: &mut Batch, world: &World, applied: &Applied) {
         let (kind, id) = changed.key();
         let key = object_key(kind, id);
         match changed.after() {
-            Some(object) => batch.put(STATE, key, encoded(record::Record::Object(object))),
+            Some(object) => batch.put(STATE, key, encode_record(record::Record::Object(object))),
             None => batch.delete(STATE, key),
         }
     }
@@ -103,24 +103,24 @@ pub(super) fn put_changes(batch: &mut Batch, world: &World, applied: &Applied) {
                 version: applied.version,
                 outcome: Some((**outcome).clone()),
             };
-            let record = encoded(record::Record::Remembered(remembered));
-            batch.put(STATE, remembered_key(request_id), record);
+            let record = encode_record(record::Record::Remembered(remembered));
+            batch.put(STATE, response_key(request_id), record);
         }
     }
     for request_id in &applied.forgotten {
-        batch.delete(STATE, remembered_key(request_id));
+        batch.delete(STATE, response_key(request_id));
     }
     let head = Head {
         version: applied.version,
     };
-    batch.put(STATE, HEAD, encoded(record::Record::Head(head)));
+    batch.put(STATE, HEAD, encode_record(record::Record::Head(head)));
 }
 
 /// Replaces the stored state with `world`.
 pub(super) fn put_world(batch: &mut Batch, world: &World) {
     batch.delete_range(STATE, &b""[..], END);
     for record in world.records() {
-        if let Some(key) = record.record.as_ref().and_then(key_of) {
+        if let Some(key) = record.record.as_ref().and_then(record_key) {
             batch.put(STATE, key, record.encode_to_vec());
         }
     }

@@ -12,21 +12,21 @@ use openraft::{EntryPayload, RaftLogReader, StorageError};
 use skep_proto::Code;
 use tempfile::TempDir;
 
-use super::{LogStore, Machine, Opened, Place, Published, open};
+use super::{LogStore, Machine, OpenedStore, Published, StoreLocation, open};
 use crate::consensus::types::{Entry, LeaderId, LogId, Proposal, TypeConfig};
-use crate::keys::{Found, ManagerKeys};
+use crate::keys::{LoadedKeys, ManagerKeys};
 
 struct Builder;
 
 /// Test disk that outlives the stores opened on it.
-pub(super) struct Disk(pub TempDir, Vec<Place>);
+pub(super) struct TestDisk(pub TempDir, Vec<StoreLocation>);
 
-impl Disk {
+impl TestDisk {
     pub fn new() -> Self {
         Self(tempfile::tempdir().unwrap(), Vec::new())
     }
 
-    pub fn open(&mut self) -> Result<Opened, skep_proto::Error> {
+    pub fn open(&mut self) -> Result<OpenedStore, skep_proto::Error> {
         self.open_with(false, Arc::default())
     }
 
@@ -34,17 +34,17 @@ impl Disk {
         &mut self,
         force: bool,
         published: Arc<Published>,
-    ) -> Result<Opened, skep_proto::Error> {
+    ) -> Result<OpenedStore, skep_proto::Error> {
         let opened = open(self.0.path(), self.keys(), published, force)?;
-        self.1.push(opened.store.place().clone());
+        self.1.push(opened.store.location().clone());
         Ok(opened)
     }
 
     pub fn keys(&self) -> Arc<ManagerKeys> {
         let path = crate::keys::path(self.0.path());
         match ManagerKeys::load(&path).unwrap() {
-            Some(Found::Open(keys)) => keys,
-            Some(Found::Locked(_)) => panic!("the keys are unexpectedly locked"),
+            Some(LoadedKeys::Open(keys)) => keys,
+            Some(LoadedKeys::Locked(_)) => panic!("the keys are unexpectedly locked"),
             None => ManagerKeys::create(&path, false).unwrap(),
         }
     }
@@ -59,7 +59,7 @@ impl Disk {
     }
 }
 
-impl Drop for Disk {
+impl Drop for TestDisk {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             self.wait_closed();
@@ -67,9 +67,9 @@ impl Drop for Disk {
     }
 }
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, Disk> for Builder {
-    async fn build(&self) -> Result<(Disk, LogStore, Machine), StorageError<TypeConfig>> {
-        let mut disk = Disk::new();
+impl StoreBuilder<TypeConfig, LogStore, Machine, TestDisk> for Builder {
+    async fn build(&self) -> Result<(TestDisk, LogStore, Machine), StorageError<TypeConfig>> {
+        let mut disk = TestDisk::new();
         let opened = disk.open().unwrap();
         Ok((disk, opened.log, opened.machine))
     }
@@ -87,7 +87,7 @@ fn the_store_passes_openrafts_suite() {
 
 #[test]
 fn a_second_daemon_on_the_same_folder_is_refused() {
-    let mut disk = Disk::new();
+    let mut disk = TestDisk::new();
     let _first = disk.open().unwrap();
     let error = disk.open().map(|_| ()).unwrap_err();
     assert_eq!(error.code(), Code::Precondition);
@@ -99,7 +99,7 @@ fn a_second_daemon_on_the_same_folder_is_refused() {
 
 #[test]
 fn a_damaged_store_is_named_and_not_opened() {
-    let mut disk = Disk::new();
+    let mut disk = TestDisk::new();
     drop(disk.open().unwrap());
     disk.wait_closed();
     for entry in std::fs::read_dir(disk.0.path().join("db")).unwrap() {
@@ -149,7 +149,7 @@ pub(super) async fn append(log: &mut LogStore, entries: Vec<Entry>) {
 
 #[tokio::test]
 async fn one_message_of_the_log_is_bounded_but_never_empty() {
-    let mut disk = Disk::new();
+    let mut disk = TestDisk::new();
     let mut opened = disk.open().unwrap();
     let large = |index| {
         let at = LogId::new(LeaderId::new(1, 1), index);

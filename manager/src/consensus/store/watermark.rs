@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::{Place, Store};
+use super::{Store, StoreLocation};
 
 /// File with the sequence number and, as its checksum, the number's complement.
 const WATERMARK: &str = "watermark";
@@ -71,17 +71,17 @@ pub(super) fn record_lost_writes(dir: &Path) -> io::Result<()> {
 impl Store {
     /// Durably records that acknowledged writes are missing. Blocks.
     pub(in crate::consensus) fn record_lost_writes(&self) -> io::Result<()> {
-        record_lost_writes(self.place().dir())
+        record_lost_writes(self.location().dir())
     }
 
     /// Flushes the writes that make up for the lost ones, and then forgets the loss. Blocks.
     pub(in crate::consensus) fn confirm_caught_up(&self) -> io::Result<()> {
         self.flush()?;
-        self.place().clear_lost_writes()
+        self.location().clear_lost_writes()
     }
 }
 
-impl Place {
+impl StoreLocation {
     /// Durably records that no acknowledged write is missing any more. Blocks.
     pub(in crate::consensus) fn clear_lost_writes(&self) -> io::Result<()> {
         match fs::remove_file(self.dir.join(LOST_WRITES)) {

@@ -64,7 +64,7 @@ impl Swarm {
         let end = Instant::now() + ELECTIONS;
         while Instant::now() < end {
             for (id, manager) in &self.alive {
-                assert!(!manager.consensus.core.leads(), "{id} was elected");
+                assert!(!manager.consensus.core.is_leader(), "{id} was elected");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -105,7 +105,7 @@ async fn an_old_copy_does_not_vote_before_it_has_caught_up_even_after_a_restart(
     swarm.until_unhealthy(&[], "").await;
     swarm.kill(reverted);
     swarm.start(reverted).await;
-    assert!(!swarm.at(reverted).core.eligibility.abstains());
+    assert!(!swarm.at(reverted).core.eligibility.is_abstaining());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,8 +7,8 @@ use skep_proto::v1::RaftAppend;
 use skep_proto::v1::raft_appended::Result as Answer;
 
 use super::Swarm;
-use crate::consensus::convert::append_out;
-use crate::consensus::network::{Beats, Lane};
+use crate::consensus::convert::append_to_proto;
+use crate::consensus::network::{HeartbeatStream, TrafficClass};
 use crate::consensus::types::{RaftId, Vote};
 
 /// Retry pause for heartbeats that are expected to succeed.
@@ -21,7 +21,7 @@ fn beat(to: RaftId, vote: Vote) -> RaftAppend {
         entries: Vec::new(),
         leader_commit: None,
     };
-    append_out(to, &request)
+    append_to_proto(to, &request)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -31,9 +31,9 @@ async fn a_stream_of_beats_lasts_as_long_as_they_are_answered() {
     let to = *swarm.alive.keys().find(|id| **id != leader).unwrap();
     let core = swarm.at(leader).core.clone();
     let addr = swarm.alive[&to].member.addr.clone();
-    let client = || core.peers.client(to, &addr, Lane::Control);
-    let (vote, _) = core.vote_and_last().await.unwrap();
-    let mut beats = Beats::default();
+    let client = || core.peers.client(to, &addr, TrafficClass::Control);
+    let (vote, _) = core.vote_and_last_log_id().await.unwrap();
+    let mut beats = HeartbeatStream::default();
     for _ in 0..3 {
         let answer = beats.exchange(client(), beat(to, vote), PAUSE).await;
         assert!(matches!(answer.unwrap().result, Some(Answer::Matched(_))));

@@ -24,7 +24,14 @@ async fn a_manager_that_joins_after_the_log_was_purged_gets_a_snapshot() {
         swarm.write(name).await;
     }
     let raft = raft(&swarm, 1);
-    let last = swarm.at(1).core.vote_and_last().await.unwrap().1.unwrap();
+    let last = swarm
+        .at(1)
+        .core
+        .vote_and_last_log_id()
+        .await
+        .unwrap()
+        .1
+        .unwrap();
     raft.trigger().snapshot().await.unwrap();
     let wait = raft.wait(Some(super::PATIENCE));
     let built = wait.metrics(|m| m.snapshot == Some(last), "snapshot");
@@ -147,7 +154,7 @@ async fn a_false_claim_of_a_hand_over_deposes_nobody() {
         .copied()
         .find(|id| *id != leader)
         .unwrap();
-    let (_, last) = swarm.at(leader).core.vote_and_last().await.unwrap();
+    let (_, last) = swarm.at(leader).core.vote_and_last_log_id().await.unwrap();
     let trust = Trust::Credentials(swarm.authority.credentials("node3", "swarm-manager"));
     let addr = &swarm.alive[&voter].member.addr;
     let channel = dial(addr, &trust, &DialOptions::default()).await.unwrap();
@@ -158,7 +165,9 @@ async fn a_false_claim_of_a_hand_over_deposes_nobody() {
             node: 77,
             committed: false,
         }),
-        last: last.as_ref().map(crate::consensus::convert::log_id_out),
+        last: last
+            .as_ref()
+            .map(crate::consensus::convert::log_id_to_proto),
         leadership_transfer: true,
         acknowledged: None,
     };
@@ -171,11 +180,14 @@ async fn a_false_claim_of_a_hand_over_deposes_nobody() {
 async fn a_change_that_is_too_large_is_refused_before_it_is_proposed() {
     let swarm = Swarm::founded().await;
     let (_, term) = swarm.leader().await;
-    let before = swarm.at(1).core.vote_and_last().await.unwrap().1;
+    let before = swarm.at(1).core.vote_and_last_log_id().await.unwrap().1;
     let large = super::put_node(&"x".repeat(PROPOSAL_BYTES_MAX));
     let error = swarm.at(1).propose(&large, term).await.unwrap_err();
     assert_eq!(error.code(), Code::Exhausted);
-    assert_eq!(swarm.at(1).core.vote_and_last().await.unwrap().1, before);
+    assert_eq!(
+        swarm.at(1).core.vote_and_last_log_id().await.unwrap().1,
+        before
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

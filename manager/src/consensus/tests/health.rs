@@ -75,11 +75,11 @@ async fn a_leader_with_a_closed_port_hands_over_and_stays_a_follower() {
     port.send_replace(false);
     swarm.leader_after(3).await;
     swarm.until_unhealthy(&[3], "").await;
-    until("it has resigned", || !swarm.at(3).core.leads()).await;
+    until("it has resigned", || !swarm.at(3).core.is_leader()).await;
     let end = Instant::now() + Duration::from_secs(3);
     while Instant::now() < end {
         swarm.write("meanwhile").await;
-        assert!(!swarm.at(3).core.leads());
+        assert!(!swarm.at(3).core.is_leader());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     port.send_replace(true);
@@ -95,7 +95,7 @@ async fn a_failed_store_is_reported_everywhere_and_does_not_count() {
     let other = 6 - leader - failed;
     swarm.at(failed).core.place.break_writes();
     swarm.write("missed").await;
-    let error = tokio::time::timeout_at(by().into(), swarm.at(failed).failed()).await;
+    let error = tokio::time::timeout_at(by().into(), swarm.at(failed).wait_for_failure()).await;
     assert!(error.unwrap().message.contains("cannot write"));
     swarm.until_unhealthy(&[failed], "store has failed").await;
     let refused = swarm.at(leader).remove_member(other, by()).await;
@@ -117,7 +117,7 @@ async fn a_probe_finds_a_disk_that_fails_in_an_idle_swarm_and_its_leader_hands_o
     // No file can be created where a folder has its name.
     let obstacle = swarm.disk(old).join("probe");
     std::fs::create_dir(&obstacle).unwrap();
-    let problems = swarm.at(old % 3 + 1).probe().await;
+    let problems = swarm.at(old % 3 + 1).probe_disks().await;
     let problems: Vec<(RaftId, String)> = problems.into_iter().collect();
     assert_eq!(problems, [(old, "writes to its disk fail".to_owned())]);
     swarm.leader_after(old).await;

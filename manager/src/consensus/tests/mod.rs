@@ -21,9 +21,9 @@ use skep_proto::v1::{Change, Cluster, Meta, Node, Transaction, change};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
-use super::store::Place;
+use super::store::StoreLocation;
 use super::{Config, Consensus, Member, RaftId};
-use crate::keys::{Found, ManagerKeys};
+use crate::keys::{LoadedKeys, ManagerKeys};
 use crate::seam::Follow;
 
 /// Timeout of the tests, which run beside many others on few cores.
@@ -84,7 +84,7 @@ struct Swarm {
     /// Addresses at which managers behind a proxy listen.
     listen: BTreeMap<RaftId, String>,
     /// Every store that was ever opened.
-    stores: Vec<Place>,
+    stores: Vec<StoreLocation>,
 }
 
 impl Drop for Swarm {
@@ -102,8 +102,8 @@ impl Drop for Swarm {
 fn keys_in(dir: &Path) -> Arc<ManagerKeys> {
     let path = crate::keys::path(dir);
     match ManagerKeys::load(&path).unwrap() {
-        Some(Found::Open(keys)) => keys,
-        Some(Found::Locked(_)) => panic!("nobody locked it"),
+        Some(LoadedKeys::Open(keys)) => keys,
+        Some(LoadedKeys::Locked(_)) => panic!("nobody locked it"),
         None => ManagerKeys::create(&path, false).unwrap(),
     }
 }

@@ -50,7 +50,14 @@ async fn put_secret(swarm: &Swarm, id: &str, data: &[u8]) {
 
 async fn snapshot(swarm: &Swarm, id: u64) {
     let raft = swarm.at(id).core.raft.clone();
-    let last = swarm.at(id).core.vote_and_last().await.unwrap().1.unwrap();
+    let last = swarm
+        .at(id)
+        .core
+        .vote_and_last_log_id()
+        .await
+        .unwrap()
+        .1
+        .unwrap();
     raft.trigger().snapshot().await.unwrap();
     let wait = raft.wait(Some(super::PATIENCE));
     let built = wait.metrics(|m| m.snapshot == Some(last), "snapshot");
@@ -94,7 +101,7 @@ async fn a_lock_seals_everything_anew_while_the_manager_runs() {
     let lock = UnlockKey::from_bytes(&[9; 32]).unwrap();
     let manager = swarm.at(1).core.place.sealer().clone();
     assert!(manager.keys().lock_with(Some(&lock), 1).unwrap());
-    let (sealed, ()) = tokio::join!(swarm.at(1).seal_anew(), async {
+    let (sealed, ()) = tokio::join!(swarm.at(1).reencrypt(), async {
         for n in 0..50 {
             put_secret(&swarm, &format!("meanwhile{n}"), b"x").await;
         }

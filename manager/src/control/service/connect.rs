@@ -7,7 +7,7 @@ use skep_proto::{Result, companions};
 
 use super::ControlService;
 use crate::control::call::Call;
-use crate::control::pending::Pending;
+use crate::control::pending::PendingAudit;
 use crate::control::reach::{self, Requests, Responses};
 use crate::control::{containers, volumes};
 use crate::state::World;
@@ -23,17 +23,17 @@ impl ControlService {
         reach: Reach,
         requests: Requests,
     ) -> Result<Responses> {
-        let world = self.fresh(call).await?;
-        let allowed = call.rights.reach(reach.what.as_ref());
+        let world = self.fresh_world_for(call).await?;
+        let allowed = call.rights.check_container_access(reach.what.as_ref());
         allowed.inspect_err(|error| self.record_forbidden(call, &reach, error))?;
-        let mut pending = self.pending(call, &reach);
+        let mut pending = self.pending_audit(call, &reach);
         let opened = if reach.node.is_empty() {
             self.connect_to_task(call, &world, reach, requests, &mut pending)
                 .await
         } else {
-            volumes::reach(&self.parts, &world, &call.caller, reach, requests).await
+            volumes::connect_to_node(&self.parts, &world, &call.caller, reach, requests).await
         };
-        pending.follow(opened)
+        pending.record_on_response(opened)
     }
 
     async fn connect_to_task(
@@ -42,13 +42,13 @@ impl ControlService {
         world: &World,
         mut reach: Reach,
         requests: Requests,
-        pending: &mut Pending,
+        pending: &mut PendingAudit,
     ) -> Result<Responses> {
         let (reference, container) = companions::split(&reach.reference);
-        let task = reach::running(world, reference)?;
-        containers::of_task(world, task, container)?;
+        let task = reach::find_running_task(world, reference)?;
+        containers::check_task_container(world, task, container)?;
         pending.set_object(companions::reference(&task.short_name(), container));
-        reach::log(world, &call.caller, task, &reach);
+        reach::log_access(world, &call.caller, task, &reach);
         reach.reference = companions::reference(task.id(), container);
         if let Some(What::Processes(processes)) = &mut reach.what
             && !call.rights.may_see_arguments(world, task)
@@ -56,6 +56,6 @@ impl ControlService {
             WITHOUT_ARGUMENTS.clone_into(&mut processes.arguments);
         }
         let responses = self.parts.reach.reach(reach, requests, false).await?;
-        Ok(reach::named(responses, world, task))
+        Ok(reach::with_task_names(responses, world, task))
     }
 }

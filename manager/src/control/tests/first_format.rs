@@ -22,7 +22,7 @@ async fn restored() -> Lab {
     let mut decoder = Decoder::default();
     decoder.push(&std::fs::read(Path::new(BACKUP)).unwrap());
     let (mut head, mut world) = (BackupHead::default(), World::default());
-    while let Some(item) = decoder.item().unwrap() {
+    while let Some(item) = decoder.next_item().unwrap() {
         match item {
             Item::Head(found) => head = found,
             Item::Object(object) => world.load(Record {

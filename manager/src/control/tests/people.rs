@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use http_body_util::Full;
 use skep_proto::access::METHODS;
 use skep_proto::transport::{Caller, Peer, PeerInfo};
+use skep_proto::v1::reach::What;
 use tonic::body::Body;
 use tonic::codegen::{Service as _, http};
 use tonic::service::Routes;
-use skep_proto::v1::reach::What;
 
 use super::*;
 use crate::identity::issue_context;
@@ -201,7 +201,7 @@ async fn every_method_has_a_row_and_obeys_it() {
         for (peer, expected) in peers.iter().zip(expected) {
             let caller = Caller::Certified(peer.clone(), ([10, 0, 0, 9], 5120).into());
             // The listener refuses what is for nodes alone, and the service decides the rest.
-            let allowed = match method.who.least() {
+            let allowed = match method.who.minimum_role() {
                 None => method.who.admit(&caller).is_ok(),
                 Some(_) => {
                     served += 1;

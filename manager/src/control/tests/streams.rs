@@ -4,7 +4,7 @@ use skep_proto::transport::Caller;
 use tokio::sync::Semaphore;
 
 use super::*;
-use crate::control::stream::{Ending, until};
+use crate::control::stream::{StreamTerminator, stream_until};
 
 /// Streams the items to this caller, as the service does.
 fn streamed<T: Send + 'static>(
@@ -12,13 +12,13 @@ fn streamed<T: Send + 'static>(
     caller: Caller,
     items: impl futures_util::Stream<Item = Result<T>> + Send + 'static,
 ) -> BoxStream<'static, Result<T, tonic::Status>> {
-    let ending = Ending {
+    let ending = StreamTerminator {
         follow: lab.memory.clone(),
         caller,
         shutdown: lab.shutdown.clone(),
     };
     let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-    until(items, ending, slot)
+    stream_until(items, ending, slot)
 }
 
 async fn next(events: &mut tonic::Streaming<Event>) -> Event {
@@ -237,7 +237,7 @@ async fn a_backup_is_the_whole_state_at_one_version() {
     let (mut decoder, mut objects, mut version) = (Decoder::default(), Vec::new(), 0);
     while let Some(part) = parts.message().await.unwrap() {
         decoder.push(&part.data);
-        while let Some(item) = decoder.item().unwrap() {
+        while let Some(item) = decoder.next_item().unwrap() {
             match item {
                 Item::Head(head) => version = head.version,
                 Item::Object(object) => objects.push(*object),

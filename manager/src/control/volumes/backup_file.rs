@@ -60,6 +60,7 @@ async fn open_on(parts: &Parts, node: &Node, asked: ReadBackup) -> Result<Respon
     let object = format!("node {}", names.hostname);
     let mut responses = with_names(responses.await?, names, object);
     let first = responses.next().await;
-    let first = first.ok_or_else(|| Error::unavailable("the connection to the node was lost"))??;
+    let first =
+        first.ok_or_else(|| Error::unavailable("the connection to the node was lost"))??;
     Ok(stream::iter([Ok(first)]).chain(responses).boxed())
 }

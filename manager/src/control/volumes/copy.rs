@@ -10,8 +10,8 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{Node, ReadVolume, WriteVolume};
 use skep_proto::{Error, Result};
 
-use super::direct::Direct;
-use super::line::Line;
+use super::direct::DirectTransfer;
+use super::node_stream::VolumeStream;
 use crate::control::parts::Parts;
 
 /// Maximum time without data from a node: it may read millions of files that are unchanged.
@@ -46,12 +46,12 @@ impl<'a> Copier<'a> {
     }
 
     /// Makes one pass over each volume. `still`: fails if a container runs with it.
-    pub(super) async fn passes(&self, volumes: &[String], still: bool) -> Result<()> {
+    pub(super) async fn copy_all(&self, volumes: &[String], still: bool) -> Result<()> {
         for volume in volumes {
             let deadline = Instant::now() + RETRY_TIMEOUT;
             // Without the earlier pass, if this one does not fit it.
             let mut anew = false;
-            while let Err((error, had_earlier)) = self.pass(volume, still, anew).await {
+            while let Err((error, had_earlier)) = self.copy_volume(volume, still, anew).await {
                 let again = had_earlier && !anew;
                 anew |= had_earlier;
                 if !again && (!error.is_retryable() || Instant::now() > deadline) {
@@ -64,7 +64,12 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies a volume, or what has changed in it. The error says whether an earlier pass was used.
-    async fn pass(&self, volume: &str, still: bool, anew: bool) -> Result<(), (Error, bool)> {
+    async fn copy_volume(
+        &self,
+        volume: &str,
+        still: bool,
+        anew: bool,
+    ) -> Result<(), (Error, bool)> {
         let write = WriteVolume {
             name: volume.to_owned(),
             copy: self.id.clone(),
@@ -77,44 +82,47 @@ impl<'a> Copier<'a> {
         };
         if !self.carries.load(Ordering::Relaxed) {
             let nodes = [&*self.from, &*self.to];
-            let begun = Direct::begin(self.parts, nodes, read.clone(), write.clone(), anew).await;
+            let begun =
+                DirectTransfer::begin(self.parts, nodes, read.clone(), write.clone(), anew).await;
             if let Some(direct) = begun.map_err(|error| (error, false))? {
                 let had_earlier = direct.had_earlier;
                 let count = |bytes| {
                     self.sent.fetch_add(bytes, Ordering::Relaxed);
                 };
-                let copied = direct.end(SILENCE_MAX, count).await;
+                let copied = direct.wait_until_done(SILENCE_MAX, count).await;
                 return copied.map_err(|error| (error, had_earlier));
             }
         }
-        self.carry(read, write, anew).await?;
+        self.copy_via_manager(read, write, anew).await?;
         self.carries.store(true, Ordering::Relaxed);
         Ok(())
     }
 
     /// Copies a volume through this manager.
-    async fn carry(
+    async fn copy_via_manager(
         &self,
         read: ReadVolume,
         write: WriteVolume,
         anew: bool,
     ) -> Result<(), (Error, bool)> {
         let first = async {
-            let mut into = Line::open(self.parts, self.to.id(), What::WriteVolume(write)).await?;
+            let mut into =
+                VolumeStream::open(self.parts, self.to.id(), What::WriteVolume(write)).await?;
             let mark = into.from.next(SILENCE_MAX).await?;
             Ok::<_, Error>((into, mark.map(|mark| mark.data).unwrap_or_default()))
         };
         let (into, mark) = first.await.map_err(|error| (error, false))?;
-        let Line { to, mut from } = into;
+        let VolumeStream { to, mut from } = into;
         let since = if anew {
-String::new()
-} else {
-String::from_utf8_lossy(&mark).into_owned()
-};
+            String::new()
+        } else {
+            String::from_utf8_lossy(&mark).into_owned()
+        };
         let had_earlier = !since.is_empty();
         let read = ReadVolume { since, ..read };
         let carry = async {
-            let mut out = Line::open(self.parts, self.from.id(), What::ReadVolume(read)).await?;
+            let mut out =
+                VolumeStream::open(self.parts, self.from.id(), What::ReadVolume(read)).await?;
             while let Some(data) = out.from.next(SILENCE_MAX).await? {
                 // Files that change while they are read are copied again by the next pass.
                 if data.stderr {
@@ -122,12 +130,12 @@ String::from_utf8_lossy(&mark).into_owned()
                 }
                 let length = u64::try_from(data.data.len()).unwrap_or(0);
                 self.sent.fetch_add(length, Ordering::Relaxed);
-                if to.data(data).await.is_err() {
+                if to.send_data(data).await.is_err() {
                     break;
                 }
             }
             // Its answer tells whether the data arrived.
-            let _ = to.end().await;
+            let _ = to.send_end().await;
             Ok::<_, Error>(())
         };
         let written = async {

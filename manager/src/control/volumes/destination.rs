@@ -11,7 +11,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{Node, NodeState, Problem, TryBackupDestination};
 use tokio::sync::Mutex;
 
-use super::line::Line;
+use super::node_stream::VolumeStream;
 use crate::control::parts::Parts;
 use crate::control::resolve::node_name;
 use crate::state::{World, backup};
@@ -27,25 +27,25 @@ const REASON_CHARS_MAX: usize = 200;
 
 /// The last trial of the destination.
 #[derive(Default)]
-pub(in crate::control) struct Trials(Mutex<Option<Trial>>);
+pub(in crate::control) struct DestinationChecker(Mutex<Option<DestinationCheck>>);
 
-struct Trial {
+struct DestinationCheck {
     asked: TryBackupDestination,
     node_ids: Vec<String>,
     valid_until: Instant,
     problems: Vec<Problem>,
 }
 
-impl Trials {
+impl DestinationChecker {
     /// Returns a problem for each reason why managers cannot write backups. Those that do not answer
     /// are left out. Gives up half-way to `deadline`.
     pub async fn problems(&self, parts: &Parts, world: &World, deadline: Instant) -> Vec<Problem> {
         let limit = deadline.saturating_duration_since(Instant::now()) / 2;
-        let tried = tokio::time::timeout(limit, self.tried(parts, world));
+        let tried = tokio::time::timeout(limit, self.check_managers(parts, world));
         tried.await.unwrap_or_default()
     }
 
-    async fn tried(&self, parts: &Parts, world: &World) -> Vec<Problem> {
+    async fn check_managers(&self, parts: &Parts, world: &World) -> Vec<Problem> {
         let Some(schedule) = world.cluster().and_then(|found| backup::schedule(found)) else {
             return Vec::new();
         };
@@ -65,7 +65,7 @@ impl Trials {
         }
         let reasons: Vec<_> = node_ids
             .iter()
-            .map(|id| reason(parts, id, &asked))
+            .map(|id| failure_reason(parts, id, &asked))
             .collect();
         let mut failed = BTreeMap::<String, Vec<&str>>::new();
         for (reason, node) in join_all(reasons).await.into_iter().zip(nodes) {
@@ -80,9 +80,9 @@ impl Trials {
         };
         let problems = failed
             .into_iter()
-            .map(|(why, on)| problem(&asked, on, &why));
+            .map(|(why, on)| destination_problem(&asked, on, &why));
         let problems: Vec<Problem> = problems.collect();
-        *last = Some(Trial {
+        *last = Some(DestinationCheck {
             asked,
             node_ids,
             valid_until: Instant::now() + valid,
@@ -93,10 +93,14 @@ impl Trials {
 }
 
 /// Returns why a node cannot write backups; `None` if it can, or does not say.
-async fn reason(parts: &Parts, node_id: &str, asked: &TryBackupDestination) -> Option<String> {
+async fn failure_reason(
+    parts: &Parts,
+    node_id: &str,
+    asked: &TryBackupDestination,
+) -> Option<String> {
     let answer = async {
         let what = What::TryBackupDestination(asked.clone());
-        let mut line = Line::open(parts, node_id, what).await?;
+        let mut line = VolumeStream::open(parts, node_id, what).await?;
         line.from.next(TRIAL_TIMEOUT).await
     };
     let answer = tokio::time::timeout(TRIAL_TIMEOUT, answer)
@@ -107,7 +111,11 @@ async fn reason(parts: &Parts, node_id: &str, asked: &TryBackupDestination) -> O
     Some(text.chars().take(REASON_CHARS_MAX).collect())
 }
 
-fn problem(asked: &TryBackupDestination, mut hosts: Vec<&str>, reason: &str) -> Problem {
+fn destination_problem(
+    asked: &TryBackupDestination,
+    mut hosts: Vec<&str>,
+    reason: &str,
+) -> Problem {
     hosts.sort_unstable();
     let (action, remedy) = match asked.directory.as_str() {
         "" => (

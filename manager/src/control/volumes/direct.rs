@@ -9,7 +9,7 @@ use skep_proto::v1::reach::What;
 use skep_proto::v1::{FetchVolume, FetchedVolume, Node, OfferVolume, ReadVolume, WriteVolume};
 use skep_proto::{Code, Error, Result};
 
-use super::line::{Line, Receiver};
+use super::node_stream::{Receiver, VolumeStream};
 use crate::control::parts::Parts;
 use crate::images::peer_addr;
 
@@ -17,15 +17,15 @@ use crate::images::peer_addr;
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A volume on its way from one node to another.
-pub struct Direct {
+pub struct DirectTransfer {
     /// Open for as long as the volume is offered.
-    _offer: Line,
-    fetched: Line,
+    _offer: VolumeStream,
+    fetched: VolumeStream,
     /// Whether only what has changed since an earlier pass is copied.
     pub had_earlier: bool,
 }
 
-impl Direct {
+impl DirectTransfer {
     /// Begins to copy a volume to the node `to`. `None`, with the reason in the log: the nodes do
     /// not reach each other, or one of them is of an older version or refuses. `anew`: copies
     /// everything.
@@ -39,13 +39,15 @@ impl Direct {
         let volume = write.name.clone();
         let begun = async {
             let addr = peer_addr(from);
-            let addr = addr.ok_or_else(|| Error::precondition("the node does not accept connections from other nodes"))?;
+            let addr = addr.ok_or_else(|| {
+                Error::precondition("the node does not accept connections from other nodes")
+            })?;
             let offer = OfferVolume {
                 read: Some(read),
                 reader: to.id().to_owned(),
             };
-            let mut offer = Line::open(parts, from.id(), What::OfferVolume(offer)).await?;
-            let id = first(&mut offer.from).await?;
+            let mut offer = VolumeStream::open(parts, from.id(), What::OfferVolume(offer)).await?;
+            let id = first_response(&mut offer.from).await?;
             let fetch = FetchVolume {
                 write: Some(write),
                 offer: String::from_utf8_lossy(&id).into_owned(),
@@ -53,8 +55,9 @@ impl Direct {
                 addr,
                 anew,
             };
-            let mut fetched = Line::open(parts, to.id(), What::FetchVolume(fetch)).await?;
-            let had_earlier = decoded(&first(&mut fetched.from).await?)?.had_earlier;
+            let mut fetched = VolumeStream::open(parts, to.id(), What::FetchVolume(fetch)).await?;
+            let had_earlier =
+                decode_progress(&first_response(&mut fetched.from).await?)?.had_earlier;
             Ok::<_, Error>(Self {
                 _offer: offer,
                 fetched,
@@ -75,10 +78,10 @@ impl Direct {
 
     /// Waits until the volume is copied, at most `silence` without news. `count` is called with the
     /// number of bytes that have arrived since the last call.
-    pub async fn end(mut self, silence: Duration, count: impl Fn(u64)) -> Result<()> {
+    pub async fn wait_until_done(mut self, silence: Duration, count: impl Fn(u64)) -> Result<()> {
         let mut seen = 0;
         while let Some(data) = self.fetched.from.next(silence).await? {
-            let FetchedVolume { bytes, broken, .. } = decoded(&data.data)?;
+            let FetchedVolume { bytes, broken, .. } = decode_progress(&data.data)?;
             if !broken.is_empty() {
                 return Err(Error::unavailable(broken));
             }
@@ -89,13 +92,13 @@ impl Direct {
     }
 }
 
-async fn first(from: &mut Receiver) -> Result<bytes::Bytes> {
+async fn first_response(from: &mut Receiver) -> Result<bytes::Bytes> {
     let data = from.next(BEGIN_TIMEOUT).await?;
     let data = data.ok_or_else(|| Error::new(Code::Internal, "the node sent an empty response"))?;
     Ok(data.data)
 }
 
-fn decoded(data: &[u8]) -> Result<FetchedVolume> {
+fn decode_progress(data: &[u8]) -> Result<FetchedVolume> {
     let decoded = FetchedVolume::decode(data);
     decoded.map_err(|error| Error::internal(format!("invalid response from the node: {error}")))
 }

@@ -4,8 +4,8 @@ mod backup_file;
 mod copy;
 mod destination;
 mod direct;
-mod line;
 mod mover;
+mod node_stream;
 mod progress;
 mod removal;
 
@@ -25,16 +25,16 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-pub(super) use self::destination::Trials;
-use self::line::Line;
+pub(super) use self::destination::DestinationChecker;
 pub(super) use self::mover::run as tend;
-pub(super) use self::progress::begin as begin_move;
-use self::removal::note_deleted;
+use self::node_stream::VolumeStream;
+pub(super) use self::progress::start_move as begin_move;
+use self::removal::record_deleted;
 use super::parts::Parts;
-use super::reach::{Requests, Responses, what, who, with_names};
+use super::reach::{Requests, Responses, describe_caller, describe_request, with_names};
 use super::resolve;
 use crate::state::World;
-use skep_core::read::volumes::{VolumeFilter, annotate, recorded, removed_holders};
+use skep_core::read::volumes::{VolumeFilter, annotate, recorded_volumes, removed_holders};
 
 /// Maximum nodes that are asked at a time.
 const AT_ONCE: usize = 64;
@@ -62,7 +62,7 @@ pub(super) fn list(
     world: Arc<World>,
     asked: VolumesRequest,
 ) -> Result<impl Stream<Item = Result<NodeVolumes>> + use<>> {
-    let nodes = named(&world, &asked.nodes)?;
+    let nodes = resolve_nodes(&world, &asked.nodes)?;
     let filter = Arc::new(VolumeFilter::new(&asked.filters)?);
     let ask = ListVolumes {
         name: asked.name,
@@ -71,8 +71,8 @@ pub(super) fn list(
     let mut removed = Vec::new();
     if asked.nodes.is_empty() {
         for (node_id, hostname) in removed_holders(&world) {
-            let mut volumes = recorded(&world, &node_id);
-            volumes.retain(|volume| is_asked(&ask, volume) && filter.fits(volume));
+            let mut volumes = recorded_volumes(&world, &node_id);
+            volumes.retain(|volume| matches_request(&ask, volume) && filter.fits(volume));
             removed.extend((!volumes.is_empty()).then(|| NodeVolumes {
                 node_id,
                 hostname,
@@ -91,7 +91,7 @@ pub(super) fn list(
                 hostname: resolve::node_name(&node).to_owned(),
                 ..NodeVolumes::default()
             };
-            match of_node(&parts, &node, ask.clone()).await {
+            match list_on_node(&parts, &node, ask.clone()).await {
                 Ok(volumes) => answer.volumes = volumes,
                 Err(error) => answer.error = error.message,
             }
@@ -103,9 +103,9 @@ pub(super) fn list(
                     .and_then(|record| record.copy_on(node.id()));
                 let is_lost =
                     || copy.is_some_and(|copy| copy.missing) && node.volume(&volume.name).is_none();
-                is_asked(&ask, volume) && (!answer.error.is_empty() || is_lost())
+                matches_request(&ask, volume) && (!answer.error.is_empty() || is_lost())
             };
-            let mut unlisted = recorded(&world, node.id());
+            let mut unlisted = recorded_volumes(&world, node.id());
             unlisted.retain(is_unlisted);
             unlisted.retain(|lost| answer.volumes.iter().all(|volume| volume.name != lost.name));
             answer.volumes.extend(unlisted);
@@ -119,12 +119,12 @@ pub(super) fn list(
         .chain(stream::iter(removed).map(Ok)))
 }
 
-fn is_asked(ask: &ListVolumes, volume: &Volume) -> bool {
+fn matches_request(ask: &ListVolumes, volume: &Volume) -> bool {
     ask.name.is_empty() || ask.name == volume.name
 }
 
 /// Adds the sizes to the volumes of a drain's plan, as far as their node measures them by `deadline`.
-pub(super) async fn measure(parts: &Parts, planned: &mut [PlannedVolume], deadline: Instant) {
+pub(super) async fn add_sizes(parts: &Parts, planned: &mut [PlannedVolume], deadline: Instant) {
     let world = parts.follow.world();
     let sizes = stream::iter(planned).for_each_concurrent(4, |planned| async {
         let copy = world
@@ -137,14 +137,14 @@ pub(super) async fn measure(parts: &Parts, planned: &mut [PlannedVolume], deadli
             name: planned.name.clone(),
             sizes: true,
         };
-        let found = of_node(parts, node, ask).await.unwrap_or_default();
+        let found = list_on_node(parts, node, ask).await.unwrap_or_default();
         planned.size_bytes = found.first().and_then(|volume| volume.size_bytes);
     });
     let _ = tokio::time::timeout_at(deadline.into(), sizes).await;
 }
 
 /// Returns the nodes that `references` refer to; without references, all nodes.
-fn named(world: &World, references: &[String]) -> Result<Vec<Arc<Node>>> {
+fn resolve_nodes(world: &World, references: &[String]) -> Result<Vec<Arc<Node>>> {
     if references.is_empty() {
         return Ok(world.nodes().cloned().collect());
     }
@@ -152,7 +152,7 @@ fn named(world: &World, references: &[String]) -> Result<Vec<Arc<Node>>> {
     Ok(nodes.into_iter().cloned().collect())
 }
 
-async fn of_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Volume>> {
+async fn list_on_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Volume>> {
     if node.state() != NodeState::Ready {
         return Err(Error::unavailable("the node is not connected"));
     }
@@ -162,7 +162,7 @@ async fn of_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Vol
         LIST_TIMEOUT
     };
     let asked = async {
-        let mut line = Line::open(parts, node.id(), What::ListVolumes(ask)).await?;
+        let mut line = VolumeStream::open(parts, node.id(), What::ListVolumes(ask)).await?;
         let mut data = Vec::new();
         while let Some(piece) = line.from.next(limit).await? {
             data.extend_from_slice(&piece.data);
@@ -183,7 +183,7 @@ async fn of_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Vec<Vol
 }
 
 /// Opens a client's stream to the volumes or the engine of a node.
-pub(super) async fn reach(
+pub(super) async fn connect_to_node(
     parts: &Arc<Parts>,
     world: &World,
     caller: &Caller,
@@ -209,7 +209,7 @@ pub(super) async fn reach(
     let mut removed = None;
     match &mut reach.what {
         Some(What::RemoveVolume(asked)) => {
-            removal::check(world, node, asked)?;
+            removal::check_removable(world, node, asked)?;
             removed = Some(asked.name.clone());
         }
         Some(What::WriteVolume(asked))
@@ -226,12 +226,13 @@ pub(super) async fn reach(
         }
         _ => {}
     }
-    let (who, what) = (who(caller), what(&reach));
+    let (who, what) = (describe_caller(caller), describe_request(&reach));
     tracing::info!(who, node = name, what, "node accessed");
     reach.node = node.id().to_owned();
     let mut responses = parts.reach.reach(reach, requests, false).await?;
-    if let Some(volume) = removed.filter(|_| world.knows_volumes()) {
-        responses = removal::recorded(parts.clone(), volume, node.id().to_owned(), responses);
+    if let Some(volume) = removed.filter(|_| world.supports_volumes()) {
+        responses =
+            removal::record_on_success(parts.clone(), volume, node.id().to_owned(), responses);
     }
     let names = Reached {
         node_id: node.id().to_owned(),
@@ -255,7 +256,7 @@ mod tests {
         let hostname = swarm.node("n2").hostname().to_owned();
         let ids = |references: &[&str]| -> Result<Vec<String>> {
             let references: Vec<String> = references.iter().map(|&name| name.into()).collect();
-            let nodes = named(&swarm.world, &references)?;
+            let nodes = resolve_nodes(&swarm.world, &references)?;
             Ok(nodes.iter().map(|node| node.id().to_owned()).collect())
         };
         let twice = ["n2", &hostname, "n2", &hostname.to_uppercase()];

@@ -22,8 +22,8 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::copy::Copier;
-use super::line::Line;
-use super::{WRITE_TIMEOUT, of_node, write};
+use super::node_stream::VolumeStream;
+use super::{WRITE_TIMEOUT, list_on_node, write};
 use crate::control::parts::Parts;
 use crate::control::resolve;
 use crate::state::{Applied, Changed, World};
@@ -62,7 +62,7 @@ enum Job {
 }
 
 /// Returns the work that the state asks for.
-fn jobs(world: &World) -> BTreeSet<Job> {
+fn pending_jobs(world: &World) -> BTreeSet<Job> {
     let mut jobs = BTreeSet::new();
     for volume in world.busy_volumes() {
         let moving = volume.active_move().filter(|m| m.stage() < Stage::Starting);
@@ -94,22 +94,26 @@ pub(in crate::control) async fn run(parts: Arc<Parts>) {
     loop {
         let leads = leadership.borrow_and_update().is_self;
         let world = parts.follow.world();
-        let wanted = if leads { jobs(&world) } else { BTreeSet::new() };
+        let wanted = if leads {
+            pending_jobs(&world)
+        } else {
+            BTreeSet::new()
+        };
         running.retain(|job, task| wanted.contains(job) && !task.is_finished());
         for job in wanted {
             running.entry(job.clone()).or_insert_with(|| {
                 let (parts, copies, deletions) = (parts.clone(), copies.clone(), deletions.clone());
                 AbortOnDropHandle::new(tokio::spawn(async move {
                     match job {
-                        Job::Move { volume, id } => carry_out(&parts, &copies, &volume, &id).await,
+                        Job::Move { volume, id } => run_move(&parts, &copies, &volume, &id).await,
                         Job::Delete { volume, node_id } => {
-                            delete(&parts, &deletions, &volume, &node_id).await
+                            delete_copy(&parts, &deletions, &volume, &node_id).await
                         }
                     }
                 }))
             });
         }
-        let is_behind = leads && !world.knows_volumes();
+        let is_behind = leads && !world.supports_volumes();
         if is_behind {
             raise_level(&parts, &world).await;
         }
@@ -117,7 +121,7 @@ pub(in crate::control) async fn run(parts: Arc<Parts>) {
         tokio::select! {
             () = parts.shutdown.cancelled() => return,
             changed = leadership.changed() => if changed.is_err() { return },
-            open = work_changed(&mut applied), if leads => if !open { return },
+            open = wait_for_work(&mut applied), if leads => if !open { return },
             () = sleep(LEVEL_INTERVAL), if is_behind || !running.is_empty() => {}
         }
         if !leads {
@@ -127,7 +131,7 @@ pub(in crate::control) async fn run(parts: Arc<Parts>) {
 }
 
 /// Waits until a volume or a node may have changed. Returns false if the state is closed.
-pub(super) async fn work_changed(applied: &mut broadcast::Receiver<Arc<Applied>>) -> bool {
+pub(super) async fn wait_for_work(applied: &mut broadcast::Receiver<Arc<Applied>>) -> bool {
     let matters = |changed: &Changed| matches!(changed, Changed::Volume(..) | Changed::Node(..));
     loop {
         match applied.recv().await {
@@ -144,19 +148,16 @@ async fn raise_level(parts: &Parts, world: &World) {
     let Some(level) = world.level_for_volumes().or(world.level_for_owners()) else {
         return;
     };
-    if level::behind(world, &parts.follow.levels(), level).is_empty() {
+    if level::outdated_managers(world, &parts.follow.levels(), level).is_empty() {
         match write(parts, Verb::RaiseLevel(RaiseLevel { level })).await {
-            Ok(()) => tracing::info!(
-                level,
-                "raised the state level to track volumes and owners"
-            ),
+            Ok(()) => tracing::info!(level, "raised the state level to track volumes and owners"),
             Err(error) => tracing::warn!(%error, level, "cannot raise the state level"),
         }
     }
 }
 
 /// Deletes a discarded copy. Tries again for as long as a container holds it.
-async fn delete(parts: &Parts, permits: &Semaphore, name: &str, node_id: &str) {
+async fn delete_copy(parts: &Parts, permits: &Semaphore, name: &str, node_id: &str) {
     let attempt = || async {
         let _permit = permits.acquire().await;
         // A leader that was deposed must not delete a copy that has become current since.
@@ -174,9 +175,9 @@ async fn delete(parts: &Parts, permits: &Semaphore, name: &str, node_id: &str) {
             name: name.to_owned(),
             force: true,
         };
-        let mut line = Line::open(parts, node_id, What::RemoveVolume(remove)).await?;
+        let mut line = VolumeStream::open(parts, node_id, What::RemoveVolume(remove)).await?;
         while line.from.next(DELETE_TIMEOUT).await?.is_some() {}
-        super::note_deleted(parts, name, node_id).await
+        super::record_deleted(parts, name, node_id).await
     };
     let mut pause = RETRY_PAUSE;
     while let Err(error) = attempt().await {
@@ -189,7 +190,7 @@ async fn delete(parts: &Parts, permits: &Semaphore, name: &str, node_id: &str) {
 }
 
 /// Copies the volumes of a move until the target has everything, or the move has failed.
-async fn carry_out(parts: &Parts, permits: &Semaphore, volume: &str, id: &str) {
+async fn run_move(parts: &Parts, permits: &Semaphore, volume: &str, id: &str) {
     let world = parts.follow.world();
     let Some(state) = world.volume(volume).and_then(|v| v.active_move()).cloned() else {
         return;
@@ -257,7 +258,7 @@ impl Mover<'_> {
                 }
                 Some(Stage::Stopping) => sleep(STOP_POLL_INTERVAL).await,
                 Some(Stage::Finishing) => {
-                    self.copier.passes(&self.state.volumes, true).await?;
+                    self.copier.copy_all(&self.state.volumes, true).await?;
                     return self.report(Event::Finished, String::new()).await;
                 }
                 _ => return Ok(()),
@@ -299,7 +300,7 @@ impl Mover<'_> {
             name: name.to_owned(),
             sizes: false,
         };
-        if of_node(self.parts, target, ask).await?.is_empty() {
+        if list_on_node(self.parts, target, ask).await?.is_empty() {
             return Ok(());
         }
         Err(Error::precondition(format!(
@@ -317,7 +318,7 @@ impl Mover<'_> {
         };
         for _ in 0..passes {
             let began = Instant::now();
-            self.copier.passes(&self.state.volumes, false).await?;
+            self.copier.copy_all(&self.state.volumes, false).await?;
             if began.elapsed() < SHORT_PASS {
                 break;
             }

@@ -17,10 +17,10 @@ use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::mover::work_changed;
-use super::{WRITE_TIMEOUT, of_node, write};
+use super::mover::wait_for_work;
+use super::{WRITE_TIMEOUT, list_on_node, write};
 use crate::control::parts::Parts;
-use crate::control::reach::who;
+use crate::control::reach::describe_caller;
 use crate::control::resolve;
 use crate::state::World;
 
@@ -30,7 +30,7 @@ const TELL_INTERVAL: Duration = Duration::from_secs(5);
 const DELETE_WAIT: Duration = Duration::from_secs(90);
 
 /// Starts a move, or finds the one with this id. It goes on when the caller disconnects.
-pub async fn begin(
+pub async fn start_move(
     parts: &Arc<Parts>,
     world: Arc<World>,
     caller: &Caller,
@@ -42,17 +42,16 @@ pub async fn begin(
             name: name.clone(),
             sizes: false,
         };
-        let found = of_node(parts, resolve::node(&world, &asked.from)?, ask).await?;
+        let found = list_on_node(parts, resolve::node(&world, &asked.from)?, ask).await?;
         let volume = found.iter().find(|volume| volume.name == name);
         let volume = volume.ok_or_else(|| Error::not_found("volume", &name))?;
         if volume.driver != "local" || !volume.options.is_empty() {
-            let text =
-                format!("volume {name} cannot be moved: it has a custom driver or options");
+            let text = format!("volume {name} cannot be moved: it has a custom driver or options");
             return Err(Error::precondition(text));
         }
     }
     tracing::info!(
-        who = who(caller),
+        who = describe_caller(caller),
         volume = name,
         to = asked.to,
         "volume move requested"
@@ -70,16 +69,16 @@ pub async fn begin(
     let parts = parts.clone();
     tokio::spawn(async move {
         let moved = tokio::select! {
-            moved = follow(&parts, &name, &id, &tell) => moved,
+            moved = stream_progress(&parts, &name, &id, &tell) => moved,
             () = tell.closed() => return,
-            () = parts.shutdown.cancelled() => Err(crate::control::stream::stopping()),
+            () = parts.shutdown.cancelled() => Err(crate::control::stream::shutdown_error()),
         };
         let _ = tell.send(moved).await;
     });
     Ok(ReceiverStream::new(told))
 }
 
-fn message(moving: &VolumeMove, stage: volume_moved::Stage) -> VolumeMoved {
+fn progress_message(moving: &VolumeMove, stage: volume_moved::Stage) -> VolumeMoved {
     VolumeMoved {
         stage: stage.into(),
         bytes: moving.bytes,
@@ -89,7 +88,7 @@ fn message(moving: &VolumeMove, stage: volume_moved::Stage) -> VolumeMoved {
 }
 
 /// Sends the progress of a move, and returns its outcome.
-async fn follow(
+async fn stream_progress(
     parts: &Parts,
     name: &str,
     id: &str,
@@ -117,7 +116,7 @@ async fn follow(
             Stage::Copying => Told::Copying,
             Stage::Stopping => Told::Stopping,
             Stage::Finishing => Told::Finishing,
-            Stage::Starting if !moving.error.is_empty() => return Err(failure(&moving)),
+            Stage::Starting if !moving.error.is_empty() => return Err(move_error(&moving)),
             Stage::Starting | Stage::Returning | Stage::Done => Told::Starting,
             Stage::Failed | Stage::Blocked | Stage::Stranded => told,
         };
@@ -135,30 +134,30 @@ async fn follow(
             let is_of_task = matches!(stage, Told::Stopping | Told::Starting);
             let is_news = stage > told || stage == reached;
             if is_news && !(is_of_task && moving.task.is_empty()) {
-                let _ = tell.send(Ok(message(&moving, stage))).await;
+                let _ = tell.send(Ok(progress_message(&moving, stage))).await;
             }
         }
         told = reached;
         if !moving.is_active() {
             let (_, since) = ended.get_or_insert_with(|| (moving.clone(), Instant::now()));
-            if let Some(outcome) = outcome(&world, &moving, since.elapsed() > DELETE_WAIT) {
+            if let Some(outcome) = move_outcome(&world, &moving, since.elapsed() > DELETE_WAIT) {
                 return outcome;
             }
         }
         drop(world);
-        if let Ok(false) = tokio::time::timeout(TELL_INTERVAL, work_changed(&mut applied)).await {
-            return Err(crate::control::stream::stopping());
+        if let Ok(false) = tokio::time::timeout(TELL_INTERVAL, wait_for_work(&mut applied)).await {
+            return Err(crate::control::stream::shutdown_error());
         }
     }
 }
 
-fn failure(moving: &VolumeMove) -> Error {
+fn move_error(moving: &VolumeMove) -> Error {
     Error::precondition(&moving.error).hint(&moving.hint)
 }
 
 /// Returns the outcome of a move that has ended; `None` while a copy that it discarded can be expected
 /// to be deleted soon.
-fn outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Result<VolumeMoved>> {
+fn move_outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Result<VolumeMoved>> {
     let volumes = moving.volumes.iter().filter_map(|name| world.volume(name));
     let mut discarded = volumes.flat_map(|volume| &volume.copies).filter(|copy| {
         copy.state() == State::Discarded
@@ -176,7 +175,7 @@ fn outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Result<V
             ))
             .hint("it will be deleted as soon as no container uses it"))
         }
-        (Stage::Done, _) => Ok(message(moving, volume_moved::Stage::Done)),
-        _ => Err(failure(moving)),
+        (Stage::Done, _) => Ok(progress_message(moving, volume_moved::Stage::Done)),
+        _ => Err(move_error(moving)),
     })
 }

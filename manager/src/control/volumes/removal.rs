@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use skep_core::read::volumes::own;
+use skep_core::read::volumes::slot_volumes_on;
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach_response::Item;
@@ -21,10 +21,10 @@ use crate::control::{execute, resolve};
 use crate::state::{Seed, World};
 
 /// Fails if the copy is needed. One that is recorded is forgotten even if the engine has lost it.
-pub(super) fn check(world: &World, node: &Node, asked: &mut RemoveVolume) -> Result<()> {
+pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolume) -> Result<()> {
     let name = &asked.name;
     let record = world.volume(name);
-    if let Some(slot) = own(world, node).get(name) {
+    if let Some(slot) = slot_volumes_on(world, node).get(name) {
         let (service, slot) = (&slot.service_name, slot.slot);
         let give_up = match record {
             Some(_) => format!("skep volume abandon {name}"),
@@ -59,7 +59,7 @@ pub(super) fn check(world: &World, node: &Node, asked: &mut RemoveVolume) -> Res
 }
 
 /// Records that a node's engine no longer has the volume.
-pub(super) async fn note_deleted(parts: &Parts, name: &str, node_id: &str) -> Result<()> {
+pub(super) async fn record_deleted(parts: &Parts, name: &str, node_id: &str) -> Result<()> {
     let report = ReportVolume {
         name: name.to_owned(),
         event: Event::Deleted.into(),
@@ -70,7 +70,7 @@ pub(super) async fn note_deleted(parts: &Parts, name: &str, node_id: &str) -> Re
 }
 
 /// Passes the node's responses on, and records the removal before the one that confirms it.
-pub(super) fn recorded(
+pub(super) fn record_on_success(
     parts: Arc<Parts>,
     name: String,
     node_id: String,
@@ -81,7 +81,7 @@ pub(super) fn recorded(
         async move {
             let response = response?;
             if matches!(&response.item, Some(Item::End(end)) if end.error.is_empty()) {
-                note_deleted(&parts, &name, &node_id).await?;
+                record_deleted(&parts, &name, &node_id).await?;
             }
             Ok(response)
         }

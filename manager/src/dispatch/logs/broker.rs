@@ -8,9 +8,9 @@ use skep_proto::v1::{LogsRequest, LogsResponse};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 
-use super::Target;
+use super::LogTarget;
 use super::subscription::{self, Subscription};
-use crate::dispatch::reign::Reign;
+use crate::dispatch::leadership_term::LeadershipTerm;
 
 /// Maximum concurrent log subscriptions.
 const SUBSCRIPTIONS_MAX: usize = 256;
@@ -57,10 +57,10 @@ impl Broker {
 
 /// Starts a log subscription and relays its lines; it ends when the receiver is dropped.
 pub(super) fn subscribe(
-    reign: &Arc<Reign>,
+    reign: &Arc<LeadershipTerm>,
     request: LogsRequest,
 ) -> Result<mpsc::Receiver<Result<LogsResponse>>> {
-    let target = Target::resolve(&reign.shared.follow.world(), &request)?;
+    let target = LogTarget::resolve(&reign.shared.follow.world(), &request)?;
     let (out, responses) = mpsc::channel(WAITING_MAX);
     let serial = reign.shared.next_serial();
     let subscription = Arc::new(Subscription::new(reign.term, serial, request, target, out));

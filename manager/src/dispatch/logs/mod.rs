@@ -8,11 +8,11 @@
 //! Invariant: a line is relayed once, and only a bounded number of messages is buffered, because
 //! each queue on the way is bounded.
 
-mod book;
 mod broker;
 mod publish;
 mod stream;
 mod subscription;
+mod tracker;
 
 pub(super) use broker::Broker;
 pub(super) use publish::publish;
@@ -30,14 +30,14 @@ use crate::state::World;
 
 /// Source of the requested log lines, by id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::dispatch) enum Target {
+pub(in crate::dispatch) enum LogTarget {
     Service(String),
     Task(String),
     /// All services with these labels.
     Labels(BTreeMap<String, String>),
 }
 
-impl Target {
+impl LogTarget {
     /// Resolves the request's reference, which is a full id, maybe with the name of a companion.
     fn resolve(world: &World, request: &LogsRequest) -> Result<Self> {
         if !request.stdout && !request.stderr {
@@ -74,7 +74,7 @@ impl Target {
     }
 
     /// Whether further tasks or log lines may come.
-    fn goes_on(&self, world: &World) -> bool {
+    fn may_produce_more(&self, world: &World) -> bool {
         match self {
             Self::Labels(_) => self.services(world).next().is_some(),
             Self::Service(id) => world.service(id).is_some(),

@@ -7,10 +7,10 @@ use skep_proto::v1::LogsPublished;
 use skep_proto::{Error, Result};
 use tonic::{Status, Streaming};
 
-use super::book::Outcome;
 use super::subscription::Subscription;
-use crate::dispatch::ending::not_leader;
-use crate::dispatch::reign::Reign;
+use super::tracker::StreamOutcome;
+use crate::dispatch::close_reason::not_leader_status;
+use crate::dispatch::leadership_term::LeadershipTerm;
 use crate::dispatch::roster::Clock;
 
 /// Timeout for the first message, which names the log request.
@@ -20,7 +20,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Relays a node's lines at the reader's pace. Returns `Ok` when the reader is gone.
 pub async fn publish(
-    reign: &Arc<Reign>,
+    reign: &Arc<LeadershipTerm>,
     node_id: &str,
     mut inbound: Streaming<LogsPublished>,
 ) -> Result<(), Status> {
@@ -38,37 +38,37 @@ pub async fn publish(
     let Some(subscription) = reign.logs.find(&part) else {
         return Ok(());
     };
-    if !subscription.book().begin(&part, node_id) {
+    if !subscription.tracker().mark_streaming(&part, node_id) {
         return Ok(());
     }
-    let mut stream = Open {
+    let mut stream = RequestGuard {
         subscription: &subscription,
         part: &part,
-        outcome: Outcome::Broken,
+        outcome: StreamOutcome::Broken,
         clock: reign.shared.clock,
     };
     loop {
         let ended = tokio::select! {
             biased;
-            () = reign.token.cancelled() => return Err(not_leader(&reign.shared.leadership())),
+            () = reign.token.cancelled() => return Err(not_leader_status(&reign.shared.leadership())),
             () = subscription.done.cancelled() => return Ok(()),
-            ended = take(reign, &subscription, &part, message) => ended,
+            ended = relay_message(reign, &subscription, &part, message) => ended,
         };
         if ended {
-            stream.outcome = Outcome::Complete;
+            stream.outcome = StreamOutcome::Complete;
             return Ok(());
         }
         let next = tokio::select! {
             biased;
-            () = reign.token.cancelled() => return Err(not_leader(&reign.shared.leadership())),
+            () = reign.token.cancelled() => return Err(not_leader_status(&reign.shared.leadership())),
             () = subscription.done.cancelled() => return Ok(()),
-            next = next(&mut inbound, subscription.follow) => next,
+            next = next_message(&mut inbound, subscription.follow) => next,
         };
         match next {
             Ok(Some(more)) => message = more,
             Ok(None) => return Ok(()),
             Err(why) => {
-                stream.outcome = Outcome::Missing(why);
+                stream.outcome = StreamOutcome::Missing(why);
                 return Ok(());
             }
         }
@@ -76,24 +76,24 @@ pub async fn publish(
 }
 
 /// Relays one message with log lines. Returns whether it was the last one that is wanted.
-async fn take(
-    reign: &Reign,
+async fn relay_message(
+    reign: &LeadershipTerm,
     subscription: &Subscription,
     part: &str,
     message: LogsPublished,
 ) -> bool {
     if !message.error.is_empty() {
-        subscription.book().complain(part, &message.error);
+        subscription.tracker().record_problem(part, &message.error);
         subscription.changed.notify_one();
     }
     let world = reign.shared.follow.world();
     let read = subscription.relay(&world, part, message.lines).await;
-    !read || message.end || !subscription.book().is_active(part)
+    !read || message.end || !subscription.tracker().is_active(part)
 }
 
 /// Returns the next message; `None` when the stream broke before it announced its end, and an error
 /// when it stays open but silent.
-async fn next(
+async fn next_message(
     inbound: &mut Streaming<LogsPublished>,
     follow: bool,
 ) -> Result<Option<LogsPublished>, String> {
@@ -109,19 +109,19 @@ async fn next(
 }
 
 /// Guard that marks the log request as ended on drop, whatever ended the stream.
-struct Open<'a> {
+struct RequestGuard<'a> {
     subscription: &'a Subscription,
     part: &'a str,
-    outcome: Outcome,
+    outcome: StreamOutcome,
     clock: Clock,
 }
 
-impl Drop for Open<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
-        let outcome = std::mem::replace(&mut self.outcome, Outcome::Broken);
+        let outcome = std::mem::replace(&mut self.outcome, StreamOutcome::Broken);
         self.subscription
-            .book()
-            .end(self.part, outcome, self.clock.now_ns());
+            .tracker()
+            .mark_ended(self.part, outcome, self.clock.now_ns());
         self.subscription.changed.notify_one();
     }
 }

@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::broker::{WAITING_MAX, subscribe};
 use crate::control::Logs;
-use crate::dispatch::lead::{Leader, forward, until_led};
+use crate::dispatch::lead::{LeaderLocation, forwarded_request, retry_until_leader};
 use crate::dispatch::{Dispatcher, MESSAGE_BYTES_MAX};
 
 /// How far a request to a new leader reaches back before the newest relayed line. Older lines were
@@ -57,7 +57,7 @@ impl Dispatcher {
         let reader = Reader {
             dispatcher: self.clone(),
             forwarded,
-            resume: Resume::new(request),
+            resume: ResumeState::new(request),
         };
         let shutdown = self.shared.shutdown.clone();
         tokio::spawn(async move {
@@ -72,19 +72,19 @@ impl Dispatcher {
 
     /// Retries until some manager leads and answers.
     async fn find_source(&self, request: &LogsRequest, forwarded: bool) -> Result<Source> {
-        until_led(forwarded, || self.source(request, forwarded)).await
+        retry_until_leader(forwarded, || self.open_source(request, forwarded)).await
     }
 
-    async fn source(&self, request: &LogsRequest, forwarded: bool) -> Result<Source> {
+    async fn open_source(&self, request: &LogsRequest, forwarded: bool) -> Result<Source> {
         let channel = match self.leader(forwarded).await? {
-            Leader::Us(reign) => {
+            LeaderLocation::Us(reign) => {
                 return Ok(ReceiverStream::new(subscribe(&reign, request.clone())?).boxed());
             }
-            Leader::Other(channel) => channel,
+            LeaderLocation::Other(channel) => channel,
         };
         let responses = ControlClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .logs(forward(request.clone()))
+            .logs(forwarded_request(request.clone()))
             .await?
             .into_inner();
         Ok(responses
@@ -106,7 +106,7 @@ impl Logs for Dispatcher {
 struct Reader {
     dispatcher: Dispatcher,
     forwarded: bool,
-    resume: Resume,
+    resume: ResumeState,
 }
 
 impl Reader {
@@ -117,7 +117,7 @@ impl Reader {
             };
             let last = match response {
                 Ok(response) => {
-                    if let Some(response) = self.resume.take(response)
+                    if let Some(response) = self.resume.drop_duplicates(response)
                         && out.send(Ok(response)).await.is_err()
                     {
                         return;
@@ -125,7 +125,9 @@ impl Reader {
                     continue;
                 }
                 // A manager that forwarded the call here finds the next leader itself.
-                Err(error) if error.is_retryable() && self.resume.follows() && !self.forwarded => {
+                Err(error)
+                    if error.is_retryable() && self.resume.is_following() && !self.forwarded =>
+                {
                     let request = self.resume.request();
                     match self.dispatcher.find_source(&request, false).await {
                         Ok(next) => {
@@ -145,7 +147,7 @@ impl Reader {
 
 /// Positions in the tasks' logs, from which the next leader's stream resumes.
 #[derive(Debug)]
-struct Resume {
+struct ResumeState {
     request: LogsRequest,
     relayed: BTreeMap<String, i64>,
     introduced: BTreeSet<String>,
@@ -155,7 +157,7 @@ struct Resume {
     tasks_max: usize,
 }
 
-impl Resume {
+impl ResumeState {
     fn new(request: LogsRequest) -> Self {
         Self {
             request,
@@ -166,7 +168,7 @@ impl Resume {
         }
     }
 
-    fn follows(&self) -> bool {
+    fn is_following(&self) -> bool {
         self.request.follow
     }
 
@@ -182,7 +184,7 @@ impl Resume {
     }
 
     /// Removes log lines relayed before the change of leader; `None` if nothing is left.
-    fn take(&mut self, mut response: LogsResponse) -> Option<LogsResponse> {
+    fn drop_duplicates(&mut self, mut response: LogsResponse) -> Option<LogsResponse> {
         match response.item.as_mut()? {
             logs_response::Item::Batch(batch) => {
                 batch.lines.retain(|line| {
@@ -246,7 +248,7 @@ mod tests {
 
     #[test]
     fn the_next_leader_goes_on_where_the_last_one_stopped() {
-        let mut resume = Resume::new(LogsRequest {
+        let mut resume = ResumeState::new(LogsRequest {
             follow: true,
             tail: Some(3),
             ..LogsRequest::default()
@@ -255,23 +257,23 @@ mod tests {
         let now = 100 * OVERLAP_NS;
         assert!(
             resume
-                .take(batch(&[("t1", now), ("t1", now), ("t2", now - 5)]))
+                .drop_duplicates(batch(&[("t1", now), ("t1", now), ("t2", now - 5)]))
                 .is_some()
         );
         let request = resume.request();
         assert_eq!((request.tail, request.since_ns), (None, now - OVERLAP_NS));
         assert!(
             resume
-                .take(batch(&[("t1", now), ("t2", now - 5)]))
+                .drop_duplicates(batch(&[("t1", now), ("t2", now - 5)]))
                 .is_none()
         );
-        let again = resume.take(batch(&[("t2", now - 4), ("t3", now - 9)]));
+        let again = resume.drop_duplicates(batch(&[("t2", now - 4), ("t3", now - 9)]));
         assert_eq!(again, Some(batch(&[("t2", now - 4), ("t3", now - 9)])));
     }
 
     #[test]
     fn tasks_that_ended_long_ago_take_no_memory() {
-        let mut resume = Resume::new(LogsRequest {
+        let mut resume = ResumeState::new(LogsRequest {
             follow: true,
             ..LogsRequest::default()
         });
@@ -283,9 +285,9 @@ mod tests {
                 ..LogSource::default()
             };
             let item = Some(logs_response::Item::Source(source));
-            assert!(resume.take(LogsResponse { item }).is_some());
+            assert!(resume.drop_duplicates(LogsResponse { item }).is_some());
             let lines = batch(&[(&task_id, at_s * second_ns)]);
-            assert!(resume.take(lines).is_some());
+            assert!(resume.drop_duplicates(lines).is_some());
         }
         assert!(resume.relayed.len() <= TASKS_MAX);
         assert!(resume.introduced.len() <= TASKS_MAX);
@@ -293,7 +295,7 @@ mod tests {
         assert_eq!(since_ns, 19_999 * second_ns - OVERLAP_NS);
         for at_s in 19_989..20_000 {
             let again = batch(&[(&format!("t{at_s}"), at_s * second_ns)]);
-            assert_eq!(resume.take(again), None, "it was relayed before");
+            assert_eq!(resume.drop_duplicates(again), None, "it was relayed before");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use skep_proto::companions;
 use skep_proto::objects::Identified;
-use skep_proto::turns::Turns;
+use skep_proto::turns::MergeOrder;
 use skep_proto::v1::{
     LogBatch, LogGap, LogLine, LogSource, LogsRequest, LogsResponse, logs_response,
 };
@@ -14,9 +14,9 @@ use skep_proto::{Error, Result};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use super::Target;
-use super::book::{Book, Outcome, Wanted};
-use crate::dispatch::reign::Reign;
+use super::LogTarget;
+use super::tracker::{RequestTracker, RequestedTask, StreamOutcome};
+use crate::dispatch::leadership_term::LeadershipTerm;
 use crate::state::World;
 
 /// Longest interval between two checks of a log subscription when nothing happens.
@@ -28,7 +28,7 @@ const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct Subscription {
-    pub target: Target,
+    pub target: LogTarget,
     /// Name of the companion whose lines are wanted; empty: the main container.
     container: String,
     pub follow: bool,
@@ -37,9 +37,9 @@ pub struct Subscription {
     /// Cancelled when the reader of the logs is gone.
     pub done: CancellationToken,
     out: mpsc::Sender<Result<LogsResponse>>,
-    book: Mutex<Book>,
+    book: Mutex<RequestTracker>,
     /// Orders the lines of all nodes by time.
-    turns: Turns,
+    turns: MergeOrder,
 }
 
 impl Subscription {
@@ -47,35 +47,35 @@ impl Subscription {
         term: u64,
         serial: u64,
         request: LogsRequest,
-        target: Target,
+        target: LogTarget,
         out: mpsc::Sender<Result<LogsResponse>>,
     ) -> Self {
         Self {
             target,
             container: companions::split(&request.reference).1.to_owned(),
             follow: request.follow,
-            turns: Turns::new(request.follow.then_some(ORDER_WAIT)),
+            turns: MergeOrder::new(request.follow.then_some(ORDER_WAIT)),
             changed: Notify::new(),
             done: CancellationToken::new(),
             out,
-            book: Mutex::new(Book::new(format!("{term}.{serial}"), request)),
+            book: Mutex::new(RequestTracker::new(format!("{term}.{serial}"), request)),
         }
     }
 
-    pub fn book(&self) -> MutexGuard<'_, Book> {
+    pub fn tracker(&self) -> MutexGuard<'_, RequestTracker> {
         self.book.lock()
     }
 
     /// Relays a node's lines, once no other node has older ones and the reader has room. Returns
     /// false when the reader is gone.
     pub async fn relay(&self, world: &World, part: &str, lines: Vec<LogLine>) -> bool {
-        let lines = self.book().sift(part, lines);
+        let lines = self.tracker().filter_new_lines(part, lines);
         let mut lines = lines.into_iter().peekable();
         while let Some(at_ns) = lines.peek().map(|line| line.at_ns) {
             let until_ns = self.turns.wait(part, at_ns).await;
             let next = || lines.next_if(|line| line.at_ns <= until_ns);
             let due: Vec<LogLine> = std::iter::from_fn(next).collect();
-            if !self.hand_on(world, due).await {
+            if !self.forward_lines(world, due).await {
                 return false;
             }
         }
@@ -83,14 +83,14 @@ impl Subscription {
         true
     }
 
-    async fn hand_on(&self, world: &World, lines: Vec<LogLine>) -> bool {
+    async fn forward_lines(&self, world: &World, lines: Vec<LogLine>) -> bool {
         let mut newest = BTreeMap::new();
         for line in &lines {
             let at_ns: &mut i64 = newest.entry(line.task_id.clone()).or_insert(line.at_ns);
             *at_ns = line.at_ns.max(*at_ns);
         }
         for task_id in newest.keys() {
-            let is_new = self.book().introduce(task_id);
+            let is_new = self.tracker().mark_source_sent(task_id);
             if is_new && !self.send_source(world, task_id).await {
                 return false;
             }
@@ -103,12 +103,12 @@ impl Subscription {
         }
         // Lines count as relayed only now, because they are requested again if the stream breaks
         // earlier.
-        self.book().relayed(newest);
+        self.tracker().record_relayed(newest);
         true
     }
 
     async fn send_source(&self, world: &World, task_id: &str) -> bool {
-        let source = source(world, task_id);
+        let source = log_source(world, task_id);
         self.send(logs_response::Item::Source(source)).await
     }
 
@@ -119,7 +119,7 @@ impl Subscription {
 }
 
 /// Returns a task's names and node, as far as the replicated state still has them.
-fn source(world: &World, task_id: &str) -> LogSource {
+fn log_source(world: &World, task_id: &str) -> LogSource {
     let mut source = LogSource {
         task_id: task_id.to_owned(),
         ..LogSource::default()
@@ -139,15 +139,15 @@ fn hostname(world: &World, node_id: &str) -> String {
 }
 
 /// Runs a log subscription until it is complete or its reader is gone.
-pub(super) async fn drive(reign: &Reign, subscription: &Subscription) {
+pub(super) async fn drive(reign: &LeadershipTerm, subscription: &Subscription) {
     let lost = tokio::select! {
         biased;
         () = reign.token.cancelled() => true,
         () = subscription.out.closed() => false,
-        () = look_on(reign, subscription) => false,
+        () = reconcile_requests(reign, subscription) => false,
     };
     subscription.done.cancel();
-    for (part, node_id) in subscription.book().active() {
+    for (part, node_id) in subscription.tracker().active_requests() {
         if let Some(session) = reign.roster.session(&node_id) {
             session.mailbox.unsubscribe(&part);
         }
@@ -158,24 +158,26 @@ pub(super) async fn drive(reign: &Reign, subscription: &Subscription) {
     }
 }
 
-async fn look_on(reign: &Reign, subscription: &Subscription) {
+async fn reconcile_requests(reign: &LeadershipTerm, subscription: &Subscription) {
     loop {
         let now_ns = reign.shared.clock.now_ns();
         let world = reign.shared.follow.world();
         let tasks = subscription.target.tasks(&world);
-        let wanted: Vec<Wanted> = tasks
+        let wanted: Vec<RequestedTask> = tasks
             .iter()
-            .map(|task| Wanted {
+            .map(|task| RequestedTask {
                 task_id: companions::reference(task.id(), &subscription.container),
                 node_id: task.node_id.clone(),
             })
             .collect();
         let session_of = |node_id: &str| reign.roster.session(node_id).map(|s| s.serial);
-        let next = subscription.book().look(&wanted, session_of, now_ns);
+        let next = subscription
+            .tracker()
+            .reconcile(&wanted, session_of, now_ns);
         {
             // All requests join the order before nodes are asked: the first to answer waits for the
             // others.
-            let active = subscription.book().active().into_iter();
+            let active = subscription.tracker().active_requests().into_iter();
             let active: BTreeSet<String> = active.map(|(part, _)| part).collect();
             for part in &active {
                 subscription.turns.join(part);
@@ -195,8 +197,9 @@ async fn look_on(reign: &Reign, subscription: &Subscription) {
                 .filter(|session| session.serial == serial)
                 .is_some_and(|session| session.mailbox.subscribe(ask));
             if !told {
-                let outcome = Outcome::Missing("the log request could not be sent to it".to_owned());
-                subscription.book().end(&part, outcome, now_ns);
+                let outcome =
+                    StreamOutcome::Missing("the log request could not be sent to it".to_owned());
+                subscription.tracker().mark_ended(&part, outcome, now_ns);
                 subscription.changed.notify_one();
             }
         }
@@ -211,7 +214,7 @@ async fn look_on(reign: &Reign, subscription: &Subscription) {
                 return;
             }
         }
-        if next.idle && !(subscription.follow && subscription.target.goes_on(&world)) {
+        if next.idle && !(subscription.follow && subscription.target.may_produce_more(&world)) {
             return;
         }
         let pause = next.at_ns.map_or(PAUSE_MAX, |at| {
@@ -237,14 +240,14 @@ mod tests {
     #[tokio::test]
     async fn the_reader_gets_the_lines_of_two_nodes_by_time() {
         let (out, mut responses) = mpsc::channel(16);
-        let target = Target::Service("s1".to_owned());
+        let target = LogTarget::Service("s1".to_owned());
         let subscription = Subscription::new(1, 1, LogsRequest::default(), target, out);
-        let wanted = [("t1", "n1"), ("t2", "n2")].map(|(task_id, node_id)| Wanted {
+        let wanted = [("t1", "n1"), ("t2", "n2")].map(|(task_id, node_id)| RequestedTask {
             task_id: task_id.to_owned(),
             node_id: node_id.to_owned(),
         });
-        subscription.book().look(&wanted, |_| Some(1), 0);
-        let parts = subscription.book().active();
+        subscription.tracker().reconcile(&wanted, |_| Some(1), 0);
+        let parts = subscription.tracker().active_requests();
         for (part, _) in &parts {
             subscription.turns.join(part);
         }

@@ -8,7 +8,7 @@ use skep_proto::v1::{
     AttachedContainer, Network, NetworkAddress, Node, NodeState, Service, Task, TaskState,
 };
 
-use super::tables::{carries_ipv6, encryption, host_addr, own_addrs};
+use super::tables::{encryption, host_addr, own_addrs, supports_ipv6};
 use crate::state::World;
 use crate::state::network::attached;
 use crate::state::service::scaling::hold_ns;
@@ -19,7 +19,7 @@ pub type Key = (String, String);
 
 /// Tasks of a service whose entries in the network tables changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Which {
+pub enum ChangedTasks {
     All,
     /// Ids of the changed tasks; empty: only the service itself changed.
     Some(BTreeSet<String>),
@@ -28,7 +28,7 @@ pub enum Which {
 /// Changes of a batch of transactions, shared by all sessions that send them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    pub members: BTreeMap<Key, Which>,
+    pub members: BTreeMap<Key, ChangedTasks>,
     /// Networks that were created or removed.
     pub came_or_went: BTreeSet<String>,
     /// Nodes whose address or encryption keys changed, that went down or came back, or were removed.
@@ -55,21 +55,25 @@ impl Changes {
         on.chain(self.came_or_went.iter().map(String::as_str))
     }
 
-    pub fn task(&mut self, before: Option<&Task>, after: Option<&Task>) {
-        let held = |task: Option<&'_ Task>| task.is_some_and(|t| !t.held().is_empty());
+    pub fn record_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
+        let held = |task: Option<&'_ Task>| task.is_some_and(|t| !t.held_addresses().is_empty());
         if !held(before) && !held(after) {
             return;
         }
         let seen = |task: &Task| {
-            let answers = answers(task);
-            (task.held().to_vec(), answers, task.template_version)
+            let answers = accepts_connections(task);
+            (
+                task.held_addresses().to_vec(),
+                answers,
+                task.template_version,
+            )
         };
         if before.map(seen) == after.map(seen) {
             return;
         }
         if let (Some(before), Some(after)) = (before, after)
-            && answers(before)
-            && !answers(after)
+            && accepts_connections(before)
+            && !accepts_connections(after)
             && after.state() == TaskState::Running
             && !after.has_exited()
         {
@@ -77,15 +81,16 @@ impl Changes {
             self.leaving.push(place);
         }
         for task in [before, after].into_iter().flatten() {
-            self.mark(task);
+            self.mark_task(task);
         }
     }
 
-    fn mark(&mut self, task: &Task) {
-        for address in task.held() {
+    fn mark_task(&mut self, task: &Task) {
+        for address in task.held_addresses() {
             let key = (address.network_id.clone(), task.service_id.clone());
             let which = self.members.entry(key);
-            if let Which::Some(tasks) = which.or_insert_with(|| Which::Some(BTreeSet::new()))
+            if let ChangedTasks::Some(tasks) =
+                which.or_insert_with(|| ChangedTasks::Some(BTreeSet::new()))
                 && tasks.insert(task.id().to_owned())
             {
                 self.size += 1;
@@ -93,12 +98,17 @@ impl Changes {
         }
     }
 
-    pub fn service(&mut self, world: &World, before: Option<&Service>, after: Option<&Service>) {
+    pub fn record_service(
+        &mut self,
+        world: &World,
+        before: Option<&Service>,
+        after: Option<&Service>,
+    ) {
         if let (Some(before), Some(after)) = (before, after)
             && is_closing(before) != is_closing(after)
         {
             for task in world.tasks_of_service(after.id()) {
-                self.mark(task);
+                self.mark_task(task);
             }
         }
         let own = |s: Option<&'_ Service>| -> Vec<NetworkAddress> {
@@ -126,14 +136,14 @@ impl Changes {
             let which = self
                 .members
                 .entry((address.network_id.clone(), id))
-                .or_insert_with(|| Which::Some(BTreeSet::new()));
+                .or_insert_with(|| ChangedTasks::Some(BTreeSet::new()));
             if all {
-                *which = Which::All;
+                *which = ChangedTasks::All;
             }
         }
     }
 
-    pub fn node(&mut self, world: &World, before: Option<&Node>, after: Option<&Node>) {
+    pub fn record_node(&mut self, world: &World, before: Option<&Node>, after: Option<&Node>) {
         let Some(node) = after.or(before) else { return };
         let addr = |node: Option<&Node>| node.and_then(host_addr).map(str::to_owned);
         let moved = addr(before) != addr(after);
@@ -146,15 +156,15 @@ impl Changes {
         // Node properties that are part of each task's entry.
         let reached = |node: Option<&Node>| {
             let addrs = node.map(|n| own_addrs(n).to_vec());
-            (is_up(node), node.is_some_and(carries_ipv6), addrs)
+            (is_up(node), node.is_some_and(supports_ipv6), addrs)
         };
         if moved || reached(before) != reached(after) {
             for task in world.tasks_on_node(node.id()) {
-                self.mark(task);
+                self.mark_task(task);
             }
         }
         let has = |node: Option<&Node>| -> Vec<AttachedContainer> {
-            node.map(|n| attached::of(n).cloned().collect())
+            node.map(|n| attached::containers_on(n).cloned().collect())
                 .unwrap_or_default()
         };
         let (old, new) = (has(before), has(after));
@@ -164,12 +174,12 @@ impl Changes {
         if old != new || moved || reached(before) != reached(after) {
             for container in old.iter().chain(&new) {
                 let key = (container.network_id.clone(), node.id().to_owned());
-                self.members.insert(key, Which::All);
+                self.members.insert(key, ChangedTasks::All);
             }
         }
     }
 
-    pub fn network(&mut self, before: Option<&Network>, after: Option<&Network>) {
+    pub fn record_network(&mut self, before: Option<&Network>, after: Option<&Network>) {
         if before.is_some() != after.is_some()
             && let Some(network) = after.or(before)
         {
@@ -180,6 +190,8 @@ impl Changes {
 
 /// Whether a task takes new connections: it is running, healthy if it has a health check, and meant
 /// to keep running; and its main container has not exited before the others.
-pub(super) fn answers(task: &Task) -> bool {
-    task.state() == TaskState::Running && task.desired() == task.goal() && !task.has_exited()
+pub(super) fn accepts_connections(task: &Task) -> bool {
+    task.state() == TaskState::Running
+        && task.desired() == task.target_state()
+        && !task.has_exited()
 }

@@ -11,8 +11,8 @@ use skep_proto::{Error, Result};
 
 use super::tables::host_addr;
 use crate::control::Networks;
-use crate::dispatch::lead::{Leader, forward, until_led};
-use crate::dispatch::reign::Reign;
+use crate::dispatch::lead::{LeaderLocation, forwarded_request, retry_until_leader};
+use crate::dispatch::leadership_term::LeadershipTerm;
 use crate::dispatch::{Dispatcher, MESSAGE_BYTES_MAX};
 
 /// Timeout for the leader's answer.
@@ -20,19 +20,21 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Networks for Dispatcher {
     fn check(&self, forwarded: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
-        Box::pin(until_led(forwarded, move || self.ask(forwarded)))
+        Box::pin(retry_until_leader(forwarded, move || {
+            self.query_network_status(forwarded)
+        }))
     }
 }
 
 impl Dispatcher {
     /// Asks the leader, because the hosts report to it.
-    async fn ask(&self, forwarded: bool) -> Result<CheckNetworksResponse> {
+    async fn query_network_status(&self, forwarded: bool) -> Result<CheckNetworksResponse> {
         let channel = match self.leader(forwarded).await? {
-            Leader::Us(reign) => return Ok(seen(&reign)),
-            Leader::Other(channel) => channel,
+            LeaderLocation::Us(reign) => return Ok(network_status(&reign)),
+            LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let ask = client.check_networks(forward(CheckNetworksRequest {}));
+        let ask = client.check_networks(forwarded_request(CheckNetworksRequest {}));
         match tokio::time::timeout(ANSWER_TIMEOUT, ask).await {
             Ok(answer) => Ok(answer?.into_inner()),
             Err(_) => Err(Error::unavailable("the leader is not responding")),
@@ -43,7 +45,7 @@ impl Dispatcher {
 /// Session age after which a host should answer all other hosts' probes.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
-fn seen(reign: &Reign) -> CheckNetworksResponse {
+fn network_status(reign: &LeadershipTerm) -> CheckNetworksResponse {
     let world = reign.shared.follow.world();
     // Only hosts whose session is old enough should answer the others' probes.
     let settled = world.nodes().filter(|node| {
@@ -55,7 +57,7 @@ fn seen(reign: &Reign) -> CheckNetworksResponse {
         .collect();
     let hosts = world.nodes().map(|node| {
         let session = reign.roster.session(node.id());
-        let state = session.map(|session| session.networks());
+        let state = session.map(|session| session.network_state());
         let connected = state.is_some();
         let mut state = state.unwrap_or_default();
         if let Some(report) = &mut state.report

@@ -1,24 +1,24 @@
 //! Network tables for the hosts: where each task is, and which tasks take connections.
 //!
 //! The router collects the changes of a batch of transactions ([`Changes`]) and hands them to the
-//! sessions of the affected nodes ([`Interests`]); a session builds tables from them and the newest
+//! sessions of the affected nodes ([`NetworkSubscriptions`]); a session builds tables from them and the newest
 //! state ([`tables`]), of which it shares with other sessions what is the same for all hosts
-//! ([`Parts`]). A swarm whose services use no networks collects nothing.
+//! ([`PartCache`]). A swarm whose services use no networks collects nothing.
 
 mod changes;
 mod check;
+mod drain;
 mod parts;
 mod ports;
 mod send;
 mod tables;
 #[cfg(test)]
 mod tests;
-mod unlist;
 
 pub(super) use changes::Changes;
-pub use parts::Parts;
-pub use tables::Told;
-pub use unlist::Unlisting;
+pub use drain::DrainTracker;
+pub use parts::PartCache;
+pub use tables::SentEntries;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,20 +27,20 @@ use parking_lot::Mutex;
 /// Subscriptions of nodes to network changes. They are not removed when a session ends, because a
 /// node without a session is skipped on delivery.
 #[derive(Debug, Default)]
-pub struct Interests(Mutex<Wanted>);
+pub struct NetworkSubscriptions(Mutex<Subscribers>);
 
 #[derive(Debug, Default)]
-struct Wanted {
+struct Subscribers {
     /// Nodes with tasks on a network, by its id.
     networks: BTreeMap<String, BTreeSet<String>>,
     /// Nodes that need the addresses of all other nodes.
     peers: BTreeSet<String>,
 }
 
-impl Interests {
+impl NetworkSubscriptions {
     /// Subscribes the node to changes of these networks.
     pub fn add<'a>(&self, node_id: &str, networks: impl IntoIterator<Item = &'a String>) {
-        self.with(|wanted| {
+        self.with_lock(|wanted| {
             for id in networks {
                 let nodes = wanted.networks.entry(id.clone()).or_default();
                 nodes.insert(node_id.to_owned());
@@ -50,7 +50,7 @@ impl Interests {
 
     /// Unsubscribes the node from a network on which it has no tasks left.
     pub fn drop_network(&self, node_id: &str, network: &str) {
-        self.with(|wanted| {
+        self.with_lock(|wanted| {
             if let Some(nodes) = wanted.networks.get_mut(network) {
                 nodes.remove(node_id);
                 if nodes.is_empty() {
@@ -62,12 +62,12 @@ impl Interests {
 
     /// Subscribes the node to changes of all other hosts.
     pub fn add_peers(&self, node_id: &str) {
-        self.with(|wanted| wanted.peers.insert(node_id.to_owned()));
+        self.with_lock(|wanted| wanted.peers.insert(node_id.to_owned()));
     }
 
     /// Returns the nodes affected by the changes, except for changes that affect every node.
-    pub fn concerned(&self, changes: &Changes) -> BTreeSet<String> {
-        self.with(|wanted| {
+    pub fn affected_nodes(&self, changes: &Changes) -> BTreeSet<String> {
+        self.with_lock(|wanted| {
             let ids = changes.networks();
             let mut nodes: BTreeSet<String> = ids
                 .filter_map(|id| wanted.networks.get(id))
@@ -82,7 +82,7 @@ impl Interests {
         })
     }
 
-    fn with<T>(&self, with: impl FnOnce(&mut Wanted) -> T) -> T {
+    fn with_lock<T>(&self, with: impl FnOnce(&mut Subscribers) -> T) -> T {
         with(&mut self.0.lock())
     }
 }

@@ -7,16 +7,16 @@ use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message as _;
-use skep_proto::access::held;
+use skep_proto::access::bytes_with_guard;
 use skep_proto::v1::leader_message::Message;
 use skep_proto::v1::{LeaderMessage, NetworkTables};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
-use super::tables::{all_peers, members};
+use super::tables::{all_peers, network_backends};
 use crate::state::World;
 
 /// Size above which sessions take turns, in bytes.
@@ -31,18 +31,18 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Part of the network tables that is the same for every host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum TablePart {
     /// All members of the network with this id.
     Members(String),
     /// Peer entries of all hosts.
     Peers,
 }
 
-impl Part {
+impl TablePart {
     fn encode(&self, world: &World) -> Bytes {
         let mut tables = NetworkTables::default();
         match self {
-            Self::Members(network_id) => tables.backends = members(world, network_id),
+            Self::Members(network_id) => tables.backends = network_backends(world, network_id),
             Self::Peers => tables.peers = all_peers(world),
         }
         let message = LeaderMessage {
@@ -54,25 +54,25 @@ impl Part {
 }
 
 /// Newest encoding of a part, and the state version it is from.
-type Encoded = tokio::sync::Mutex<Option<(u64, Bytes)>>;
+type CachedEncoding = tokio::sync::Mutex<Option<(u64, Bytes)>>;
 
 /// Encoded parts, for as long as sessions wait for them.
 #[derive(Debug)]
-pub struct Parts {
-    known: Mutex<BTreeMap<Part, Weak<Encoded>>>,
+pub struct PartCache {
+    known: Mutex<BTreeMap<TablePart, Weak<CachedEncoding>>>,
     turns: Semaphore,
     large: usize,
     taken_timeout: Duration,
 }
 
-impl Default for Parts {
+impl Default for PartCache {
     fn default() -> Self {
-        Self::with(TURNS, LARGE, TAKEN_TIMEOUT)
+        Self::with_limits(TURNS, LARGE, TAKEN_TIMEOUT)
     }
 }
 
-impl Parts {
-    fn with(turns: usize, large: usize, taken_timeout: Duration) -> Self {
+impl PartCache {
+    fn with_limits(turns: usize, large: usize, taken_timeout: Duration) -> Self {
         Self {
             known: Mutex::default(),
             turns: Semaphore::new(turns),
@@ -83,24 +83,24 @@ impl Parts {
 
     /// Returns the encodings of these parts, from states that are at least as new as `version`, and
     /// the turn to send them. `newest` returns the newest state.
-    pub async fn take(
+    pub async fn acquire(
         &self,
-        parts: &[Part],
+        parts: &[TablePart],
         version: u64,
         newest: impl Fn() -> Arc<World>,
-    ) -> (Vec<Bytes>, Turn<'_>) {
-        let known: Vec<_> = parts.iter().map(|part| (part, self.of(part))).collect();
-        let mut encoded = latest(&known, version, &newest).await;
-        let mut turn = Turn::default();
+    ) -> (Vec<Bytes>, SendPermit<'_>) {
+        let known: Vec<_> = parts.iter().map(|part| (part, self.entry(part))).collect();
+        let mut encoded = fresh_encodings(&known, version, &newest).await;
+        let mut turn = SendPermit::default();
         if encoded.iter().map(Bytes::len).sum::<usize>() > self.large {
             // Keeps nothing while it waits, because the newest encoding is good for all who wait.
             encoded.clear();
             let place = timeout(TURN_TIMEOUT, self.turns.acquire()).await;
-            encoded = latest(&known, version, &newest).await;
+            encoded = fresh_encodings(&known, version, &newest).await;
             if let (Ok(Ok(place)), Some(last)) = (place, encoded.last_mut()) {
                 let (end, taken) = oneshot::channel();
-                *last = held(std::mem::take(last), end);
-                turn = Turn(Some((place, taken, self.taken_timeout)));
+                *last = bytes_with_guard(std::mem::take(last), end);
+                turn = SendPermit(Some((place, taken, self.taken_timeout)));
             }
         }
         drop(known);
@@ -108,7 +108,7 @@ impl Parts {
         (encoded, turn)
     }
 
-    fn of(&self, part: &Part) -> Arc<Encoded> {
+    fn entry(&self, part: &TablePart) -> Arc<CachedEncoding> {
         self.with_known(|known| {
             let encoded = known.get(part).and_then(Weak::upgrade);
             encoded.unwrap_or_else(|| {
@@ -120,7 +120,7 @@ impl Parts {
     }
 
     /// Forgets the parts that no session waits for.
-    fn forget(&self, parts: &[Part]) {
+    fn forget(&self, parts: &[TablePart]) {
         self.with_known(|known| {
             for part in parts {
                 if known.get(part).is_some_and(|e| e.strong_count() == 0) {
@@ -130,15 +130,18 @@ impl Parts {
         });
     }
 
-    fn with_known<T>(&self, with: impl FnOnce(&mut BTreeMap<Part, Weak<Encoded>>) -> T) -> T {
+    fn with_known<T>(
+        &self,
+        with: impl FnOnce(&mut BTreeMap<TablePart, Weak<CachedEncoding>>) -> T,
+    ) -> T {
         with(&mut self.known.lock())
     }
 }
 
 /// Returns the known encodings that are new enough. The others are made from the newest state while
 /// further sessions wait, so that they are new enough for all of these.
-async fn latest(
-    known: &[(&Part, Arc<Encoded>)],
+async fn fresh_encodings(
+    known: &[(&TablePart, Arc<CachedEncoding>)],
     version: u64,
     newest: &impl Fn() -> Arc<World>,
 ) -> Vec<Bytes> {
@@ -163,12 +166,12 @@ async fn latest(
 
 /// Place among the hosts that are being sent large parts; small parts need none.
 #[derive(Debug, Default)]
-pub struct Turn<'a>(Option<(SemaphorePermit<'a>, oneshot::Receiver<Infallible>, Duration)>);
+pub struct SendPermit<'a>(Option<(SemaphorePermit<'a>, oneshot::Receiver<Infallible>, Duration)>);
 
-impl Turn<'_> {
+impl SendPermit<'_> {
     /// Waits until the connection has taken the parts, and lets another host have its turn. A host
     /// that does not read holds up the others only until the timeout.
-    pub async fn end(self) {
+    pub async fn release(self) {
         if let Some((_place, taken, limit)) = self.0 {
             let _ = timeout(limit, taken).await;
         }
@@ -195,14 +198,14 @@ mod tests {
     #[tokio::test]
     async fn sessions_that_begin_together_share_one_encoding() {
         let mut world = swarm();
-        let parts = Parts::default();
+        let parts = PartCache::default();
         let encoded = AtomicUsize::new(0);
         let take = async |of: &World, version: u64| {
             let newest = || {
                 encoded.fetch_add(1, SeqCst);
                 Arc::new(of.clone())
             };
-            let (bytes, turn) = parts.take(&[Part::Peers], version, newest).await;
+            let (bytes, turn) = parts.acquire(&[TablePart::Peers], version, newest).await;
             assert!(turn.0.is_none(), "small parts need no turn");
             bytes[0].as_ptr()
         };
@@ -212,7 +215,7 @@ mod tests {
         assert_eq!(encoded.load(SeqCst), 1);
         assert!(parts.with_known(|known| known.is_empty()));
 
-        let _waits = parts.of(&Part::Peers);
+        let _waits = parts.entry(&TablePart::Peers);
         let old = take(&world, version).await;
         apply(&mut world, [put(node("n2"))]);
         // The old one lacks changes that a session which begins now is not told any more.
@@ -225,18 +228,20 @@ mod tests {
     #[tokio::test]
     async fn large_parts_are_sent_to_a_few_hosts_at_a_time_and_to_all() {
         let world = Arc::new(swarm());
-        let parts = Parts::with(2, 0, LONG);
+        let parts = PartCache::with_limits(2, 0, LONG);
         let now = AtomicUsize::new(0);
         let most = AtomicUsize::new(0);
         let send = async || {
-            let (bytes, turn) = parts.take(&[Part::Peers], 1, || world.clone()).await;
+            let (bytes, turn) = parts
+                .acquire(&[TablePart::Peers], 1, || world.clone())
+                .await;
             most.fetch_max(now.fetch_add(1, SeqCst) + 1, SeqCst);
             let connection = async {
                 tokio::task::yield_now().await;
                 now.fetch_sub(1, SeqCst);
                 drop(bytes);
             };
-            tokio::join!(turn.end(), connection);
+            tokio::join!(turn.release(), connection);
         };
         let all = join_all((0..20).map(|_| send()));
         timeout(LONG, all).await.unwrap();
@@ -246,11 +251,11 @@ mod tests {
     #[tokio::test]
     async fn a_host_that_does_not_read_holds_up_others_only_for_a_while() {
         let world = Arc::new(swarm());
-        let parts = Parts::with(1, 0, Duration::from_millis(10));
-        let peers = [Part::Peers];
-        let take = || parts.take(&peers, 1, || world.clone());
+        let parts = PartCache::with_limits(1, 0, Duration::from_millis(10));
+        let peers = [TablePart::Peers];
+        let take = || parts.acquire(&peers, 1, || world.clone());
         let (_unread, turn) = take().await;
-        let (_, (_, next)) = tokio::join!(turn.end(), take());
+        let (_, (_, next)) = tokio::join!(turn.release(), take());
         assert!(next.0.is_some(), "the next host has its turn");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::v1::{EndpointSpec, PortConfig, PortMode, Service};
 
 /// Returns the ports of a service that are published on every host.
-pub fn published(service: &Service) -> Vec<PortConfig> {
+pub fn ingress_ports(service: &Service) -> Vec<PortConfig> {
     let ports = service.ports.iter();
     ports
         .filter(|p| p.mode() == PortMode::Ingress && p.published_port != 0)
@@ -16,15 +16,15 @@ pub fn published(service: &Service) -> Vec<PortConfig> {
 /// Published ports as they lead to a service's tasks. Determined once for each version of the
 /// template, because all its tasks listen on the same ports.
 #[derive(Debug)]
-pub struct Leading<'a> {
+pub struct PortRouting<'a> {
     service: &'a Service,
     published: &'a [PortConfig],
     by_version: BTreeMap<u64, Option<Vec<PortConfig>>>,
 }
 
-impl<'a> Leading<'a> {
+impl<'a> PortRouting<'a> {
     /// `published`: the service's ports that are published on every host.
-    pub fn of(service: &'a Service, published: &'a [PortConfig]) -> Self {
+    pub fn new(service: &'a Service, published: &'a [PortConfig]) -> Self {
         Self {
             service,
             published,
@@ -34,13 +34,13 @@ impl<'a> Leading<'a> {
 
     /// Returns the published ports that lead to the tasks of a template, which listen on the ports
     /// of their own template. Empty: the same as the service's; `None`: no port leads to them.
-    pub fn to(&mut self, template_version: u64) -> Option<&[PortConfig]> {
+    pub fn ports_for_template(&mut self, template_version: u64) -> Option<&[PortConfig]> {
         if template_version == self.service.template_version {
             return Some(&[]);
         }
         let determine = || {
             let template = self.service.template(template_version)?;
-            differing(self.published, template.endpoint.as_ref()?)
+            remap_ports(self.published, template.endpoint.as_ref()?)
         };
         let ports = self.by_version.entry(template_version);
         ports.or_insert_with(determine).as_deref()
@@ -48,8 +48,8 @@ impl<'a> Leading<'a> {
 }
 
 /// Returns the published ports with the targets that they have in a template's endpoint; see
-/// [`Leading::to`].
-fn differing(published: &[PortConfig], endpoint: &EndpointSpec) -> Option<Vec<PortConfig>> {
+/// [`PortRouting::ports_for_template`].
+fn remap_ports(published: &[PortConfig], endpoint: &EndpointSpec) -> Option<Vec<PortConfig>> {
     let mut target_of = BTreeMap::new();
     let mut targets = BTreeSet::new();
     let own = endpoint.ports.iter();
@@ -115,9 +115,9 @@ mod tests {
 
     /// Returns the ports that lead to tasks of the first template, as (published, target).
     fn to_first(service: &Service) -> Option<Vec<(u32, u32)>> {
-        let published = published(service);
-        let mut leading = Leading::of(service, &published);
-        let ports = leading.to(1)?.iter();
+        let published = ingress_ports(service);
+        let mut leading = PortRouting::new(service, &published);
+        let ports = leading.ports_for_template(1)?.iter();
         Some(ports.map(|p| (p.published_port, p.target_port)).collect())
     }
 
@@ -157,9 +157,9 @@ mod tests {
     #[test]
     fn ports_are_determined_once_for_all_tasks_of_a_template() {
         let service = service(&[&[port(80, 8000)], &[port(80, 8001)], &[port(80, 9000)]]);
-        let published = published(&service);
-        let mut leading = Leading::of(&service, &published);
-        let mut at = |version| leading.to(version).unwrap().as_ptr();
+        let published = ingress_ports(&service);
+        let mut leading = PortRouting::new(&service, &published);
+        let mut at = |version| leading.ports_for_template(version).unwrap().as_ptr();
         let (first, second) = (at(1), at(2));
         assert_ne!(first, second);
         assert_eq!((at(1), at(2)), (first, second));

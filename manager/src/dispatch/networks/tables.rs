@@ -10,9 +10,9 @@ use skep_proto::v1::{
     NetworkAddress, NetworkTables, Node, NodeState, Peer, PortConfig, Service, Task,
 };
 
-use super::changes::{Changes, Key, Which, answers};
-use super::parts::Part;
-use super::ports::{Leading, published};
+use super::changes::{ChangedTasks, Changes, Key, accepts_connections};
+use super::parts::TablePart;
+use super::ports::{PortRouting, ingress_ports};
 use crate::state::World;
 use crate::state::network::{DATA_PATH_PORT_DEFAULT, MTU, attached, is_encrypted};
 use crate::state::service::scaling::hold_ns;
@@ -20,7 +20,7 @@ use crate::state::service::sleep::is_closing;
 
 /// Network entries that the worker of one session has been sent.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct SentEntries {
     /// Ids of the networks that were sent with all their members.
     pub networks: BTreeSet<String>,
     /// Ids of the attachable networks that were sent without members.
@@ -36,12 +36,12 @@ pub struct Tables {
     /// Entries for this host alone.
     pub own: NetworkTables,
     /// Further entries, the same for every host.
-    pub shared: Vec<Part>,
+    pub shared: Vec<TablePart>,
 }
 
 /// Returns the networks that a host needs: the ingress network, and those of these tasks and of the
 /// host's other containers. The flag says whether it needs the peer entries of all other hosts.
-pub fn needs<'a>(
+pub fn needed_networks<'a>(
     world: &World,
     node_id: &str,
     tasks: impl IntoIterator<Item = &'a Arc<Task>>,
@@ -49,13 +49,13 @@ pub fn needs<'a>(
     let ingress = world.ingress().map(|network| network.id());
     let mut ids: BTreeSet<&str> = BTreeSet::new();
     for task in tasks {
-        ids.extend(task.held().iter().map(|a| a.network_id.as_str()));
+        ids.extend(task.held_addresses().iter().map(|a| a.network_id.as_str()));
     }
     let through = ingress.is_some_and(|id| ids.contains(id));
     let containers = world
         .node(node_id)
         .into_iter()
-        .flat_map(|n| attached::of(n));
+        .flat_map(|n| attached::containers_on(n));
     let on = containers.map(|container| container.network_id.as_str());
     ids.extend(on.filter(|id| world.network(id).is_some()));
     ids.extend(ingress);
@@ -65,8 +65,8 @@ pub fn needs<'a>(
 }
 
 /// Builds the full network tables for a host.
-pub fn full(world: &World, node_id: &str, told: &mut Told) -> Tables {
-    let (networks, peers) = needs(world, node_id, world.tasks_on_node(node_id));
+pub fn full_tables(world: &World, node_id: &str, told: &mut SentEntries) -> Tables {
+    let (networks, peers) = needed_networks(world, node_id, world.tasks_on_node(node_id));
     let spec = world.cluster().and_then(|c| c.spec.as_ref());
     let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
     let mut tables = NetworkTables {
@@ -75,18 +75,18 @@ pub fn full(world: &World, node_id: &str, told: &mut Told) -> Tables {
         data_path_port: port.unwrap_or(DATA_PATH_PORT_DEFAULT),
         ..NetworkTables::default()
     };
-    *told = Told {
+    *told = SentEntries {
         peers,
-        ..Told::default()
+        ..SentEntries::default()
     };
     let mut shared = add_networks(world, node_id, &mut tables, told, &networks);
-    add_open(world, node_id, &mut tables, told);
+    add_attachable(world, node_id, &mut tables, told);
     if peers {
-        shared.push(Part::Peers);
+        shared.push(TablePart::Peers);
     } else {
         tables
             .peers
-            .extend(world.node(node_id).and_then(|n| peer(n)));
+            .extend(world.node(node_id).and_then(|n| peer_entry(n)));
     }
     Tables {
         own: tables,
@@ -96,10 +96,10 @@ pub fn full(world: &World, node_id: &str, told: &mut Told) -> Tables {
 
 /// Builds the delta that brings the host to `revision`; `None` when nothing changed for it.
 /// `tasks`: the host's own tasks that are new to it.
-pub fn delta(
+pub fn delta_tables(
     world: &World,
     node_id: &str,
-    told: &mut Told,
+    told: &mut SentEntries,
     revision: u64,
     changes: &[Arc<Changes>],
     tasks: &[Arc<Task>],
@@ -110,24 +110,26 @@ pub fn delta(
     };
     let came_or_went = changes.iter().any(|c| !c.came_or_went.is_empty());
     if came_or_went || (told.networks.len() > 1 && !changes.is_empty()) {
-        let (all, _) = needs(world, node_id, world.tasks_on_node(node_id));
+        let (all, _) = needed_networks(world, node_id, world.tasks_on_node(node_id));
         let gone = told.networks.iter().filter(|id| !all.contains(*id));
         tables.remove_networks = gone.cloned().collect();
         told.networks.retain(|id| all.contains(id));
     }
-    let mut members: BTreeMap<&Key, Which> = BTreeMap::new();
+    let mut members: BTreeMap<&Key, ChangedTasks> = BTreeMap::new();
     for (key, which) in changes.iter().flat_map(|c| &c.members) {
         if !told.networks.contains(&key.0) {
             continue;
         }
         match (members.get_mut(key), which) {
             (None, _) => drop(members.insert(key, which.clone())),
-            (Some(Which::Some(all)), Which::Some(more)) => all.extend(more.iter().cloned()),
-            (Some(all), _) => *all = Which::All,
+            (Some(ChangedTasks::Some(all)), ChangedTasks::Some(more)) => {
+                all.extend(more.iter().cloned())
+            }
+            (Some(all), _) => *all = ChangedTasks::All,
         }
     }
     for (key, which) in members {
-        match backends(world, key, &which) {
+        match service_backends(world, key, &which) {
             Some(backends) => tables.backends.push(backends),
             None => tables.remove_backends.push(BackendsKey {
                 network_id: key.0.clone(),
@@ -135,21 +137,21 @@ pub fn delta(
             }),
         }
     }
-    let (needed, peers) = needs(world, node_id, tasks);
+    let (needed, peers) = needed_networks(world, node_id, tasks);
     let new = needed.difference(&told.networks).cloned().collect();
     let mut shared = add_networks(world, node_id, &mut tables, told, &new);
     if came_or_went || !tables.remove_networks.is_empty() {
-        add_open(world, node_id, &mut tables, told);
+        add_attachable(world, node_id, &mut tables, told);
     }
     if peers && !told.peers {
-        shared.push(Part::Peers);
+        shared.push(TablePart::Peers);
         told.peers = true;
     } else {
         for id in changes.iter().flat_map(|c| &c.peers) {
             if !told.peers && id != node_id {
                 continue;
             }
-            match world.node(id).and_then(|node| peer(node)) {
+            match world.node(id).and_then(|node| peer_entry(node)) {
                 Some(peer) => tables.peers.push(peer),
                 None => tables.remove_peers.push(id.clone()),
             }
@@ -167,7 +169,12 @@ pub fn delta(
 
 /// Adds the attachable networks, which are on every host because a container may join at any
 /// moment. Their members are sent once a container of the host has joined.
-fn add_open(world: &World, node_id: &str, tables: &mut NetworkTables, told: &mut Told) {
+fn add_attachable(
+    world: &World,
+    node_id: &str,
+    tables: &mut NetworkTables,
+    told: &mut SentEntries,
+) {
     let open: BTreeSet<&str> = world.attached().attachable().collect();
     let gone = told.open.iter().filter(|id| !open.contains(id.as_str()));
     tables.remove_networks.extend(gone.cloned());
@@ -186,13 +193,13 @@ fn add_networks(
     world: &World,
     node_id: &str,
     tables: &mut NetworkTables,
-    told: &mut Told,
+    told: &mut SentEntries,
     networks: &BTreeSet<String>,
-) -> Vec<Part> {
+) -> Vec<TablePart> {
     let mut members = Vec::new();
     for network in networks.iter().filter_map(|id| world.network(id)) {
         tables.networks.push(host_network(world, node_id, network));
-        members.push(Part::Members(network.id().to_owned()));
+        members.push(TablePart::Members(network.id().to_owned()));
         told.open.remove(network.id());
         told.networks.insert(network.id().to_owned());
     }
@@ -200,23 +207,23 @@ fn add_networks(
 }
 
 /// Builds the entries of all services and other containers on a network.
-pub(super) fn members(world: &World, network_id: &str) -> Vec<Backends> {
+pub(super) fn network_backends(world: &World, network_id: &str) -> Vec<Backends> {
     let services = world.services_on(network_id);
     let ids = services.chain(world.attached().nodes_on(network_id));
     let key = |id: &str| (network_id.to_owned(), id.to_owned());
-    ids.filter_map(|id| backends(world, &key(id), &Which::All))
+    ids.filter_map(|id| service_backends(world, &key(id), &ChangedTasks::All))
         .collect()
 }
 
 /// Builds the peer entries of all hosts.
 pub(super) fn all_peers(world: &World) -> Vec<Peer> {
-    world.nodes().filter_map(|n| peer(n)).collect()
+    world.nodes().filter_map(|n| peer_entry(n)).collect()
 }
 
 fn host_network(world: &World, node_id: &str, network: &Network) -> HostNetwork {
     let spec = network.spec.clone().unwrap_or_default();
     let number = world.node(node_id).map_or(0, |node| node.number);
-    let parts = attached::parts(network, number);
+    let parts = attached::node_ranges(network, number);
     HostNetwork {
         encrypted: is_encrypted(&spec),
         id: network.id().to_owned(),
@@ -236,13 +243,21 @@ fn host_network(world: &World, node_id: &str, network: &Network) -> HostNetwork 
 
 /// Builds the entry of a service on a network, with the given tasks; `None` when neither the
 /// service nor a task of it is on the network.
-fn backends(world: &World, (network_id, service_id): &Key, which: &Which) -> Option<Backends> {
+fn service_backends(
+    world: &World,
+    (network_id, service_id): &Key,
+    which: &ChangedTasks,
+) -> Option<Backends> {
     if let Some(node) = world.node(service_id) {
-        return containers(node, network_id);
+        return standalone_backends(node, network_id);
     }
     let service = world.service(service_id);
     let through = world.ingress().is_some_and(|n| n.id() == network_id);
-    let on_it = |task: &&Arc<Task>| task.held().iter().any(|a| a.network_id == *network_id);
+    let on_it = |task: &&Arc<Task>| {
+        task.held_addresses()
+            .iter()
+            .any(|a| a.network_id == *network_id)
+    };
     let own = service.and_then(|s| {
         s.virtual_addresses
             .iter()
@@ -270,27 +285,27 @@ fn backends(world: &World, (network_id, service_id): &Key, which: &Which) -> Opt
         ..Backends::default()
     };
     if through {
-        backends.ports = service.map(|s| published(s)).unwrap_or_default();
+        backends.ports = service.map(|s| ingress_ports(s)).unwrap_or_default();
     } else {
         backends.virtual_addrs = own.map(|a| a.addrs.clone()).unwrap_or_default();
         backends.ports = spread.map_or_else(Vec::new, |e| e.virtual_ports.clone());
     }
     let mut leading = service
         .filter(|_| through)
-        .map(|s| Leading::of(s, &backends.ports));
+        .map(|s| PortRouting::new(s, &backends.ports));
     let mut tell = |task: &Arc<Task>| {
         let ports = match &mut leading {
-            Some(leading) => leading.to(task.template_version),
+            Some(leading) => leading.ports_for_template(task.template_version),
             None => Some(&[][..]),
         };
         endpoint(world, service, task, (network_id, through), ports)
     };
     match which {
-        Which::All => {
+        ChangedTasks::All => {
             let tasks = world.tasks_of_service(service_id).filter(on_it);
             backends.endpoints = tasks.filter_map(&mut tell).collect();
         }
-        Which::Some(ids) => {
+        ChangedTasks::Some(ids) => {
             backends.partial = true;
             for id in ids {
                 match world.task(id).filter(on_it).and_then(&mut tell) {
@@ -305,7 +320,7 @@ fn backends(world: &World, (network_id, service_id): &Key, which: &Which) -> Opt
 
 /// Builds the entry of a node's containers on a network that are not tasks; `None` when there are
 /// none or the node is down.
-fn containers(node: &Node, network_id: &str) -> Option<Backends> {
+fn standalone_backends(node: &Node, network_id: &str) -> Option<Backends> {
     let node_addr = host_addr(node).unwrap_or_default();
     let endpoint = |container: &AttachedContainer| Endpoint {
         task_id: container.id.clone(),
@@ -317,7 +332,7 @@ fn containers(node: &Node, network_id: &str) -> Option<Backends> {
         ready: true,
         ..Endpoint::default()
     };
-    let here = attached::of(node).filter(|container| container.network_id == network_id);
+    let here = attached::containers_on(node).filter(|container| container.network_id == network_id);
     let endpoints: Vec<Endpoint> = here.map(endpoint).collect();
     let is_there = node.state() != NodeState::Down && !endpoints.is_empty();
     is_there.then(|| Backends {
@@ -337,7 +352,10 @@ fn endpoint(
     (network_id, through): (&str, bool),
     ports: Option<&[PortConfig]>,
 ) -> Option<Endpoint> {
-    let address = task.held().iter().find(|a| a.network_id == network_id)?;
+    let address = task
+        .held_addresses()
+        .iter()
+        .find(|a| a.network_id == network_id)?;
     let node = world.node(&task.node_id);
     let template = service.and_then(|s| s.template(task.template_version));
     let attachments = template
@@ -352,14 +370,14 @@ fn endpoint(
     Some(Endpoint {
         task_id: task.id().to_owned(),
         name: task.short_name(),
-        addrs: reached_by(address, node.is_some_and(|n| carries_ipv6(n))),
+        addrs: reachable_addrs(address, node.is_some_and(|n| supports_ipv6(n))),
         node_id: task.node_id.clone(),
         node_addr: node
             .and_then(|n| host_addr(n))
             .unwrap_or_default()
             .to_owned(),
         aliases: aliases.cloned().collect(),
-        ready: answers(task) && !lost && !is_closed && ports.is_some(),
+        ready: accepts_connections(task) && !lost && !is_closed && ports.is_some(),
         ports: ports.unwrap_or_default().to_vec(),
         node_addrs: node
             .filter(|_| through)
@@ -369,13 +387,13 @@ fn endpoint(
 }
 
 /// Returns a task's addresses, without IPv6 ones if its host has no IPv6.
-fn reached_by(address: &NetworkAddress, with_ipv6: bool) -> Vec<String> {
+fn reachable_addrs(address: &NetworkAddress, with_ipv6: bool) -> Vec<String> {
     let addrs = address.addrs.iter();
     let reached = addrs.filter(|addr| with_ipv6 || !addr.contains(':'));
     reached.cloned().collect()
 }
 
-pub(super) fn carries_ipv6(node: &Node) -> bool {
+pub(super) fn supports_ipv6(node: &Node) -> bool {
     node.description.as_ref().is_some_and(|d| d.ipv6)
 }
 
@@ -385,7 +403,7 @@ pub(super) fn own_addrs(node: &Node) -> &[String] {
     description.map_or(&[], |d| d.addrs.as_slice())
 }
 
-fn peer(node: &Node) -> Option<Peer> {
+fn peer_entry(node: &Node) -> Option<Peer> {
     Some(Peer {
         node_id: node.id().to_owned(),
         addr: host_addr(node)?.to_owned(),

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use skep_proto::host::connect;
 
 use crate::https;
-use crate::prometheus::escaped;
+use crate::prometheus::percent_encode;
 
 /// Timeout for a tag's digest, including the token and redirects.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -33,7 +33,7 @@ const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
 
 /// Reason why there is no digest. The texts are clauses about the registry, for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fault {
+pub enum LookupError {
     /// It cannot be reached by HTTPS, or answers something else.
     Unreachable(String),
     /// It does not accept the credentials, or wants some.
@@ -61,13 +61,13 @@ struct Token {
 
 /// A client for registries.
 #[derive(Debug, Clone, Default)]
-pub struct Registries {
+pub struct RegistryClient {
     /// Certificate authorities, PEM; absent: the system's.
     pub authorities: Option<Vec<u8>>,
 }
 
 /// Returns the URL of a tag's manifest at its registry, and the repository's name there.
-fn manifest(image: &str) -> Option<(String, String)> {
+fn manifest_url(image: &str) -> Option<(String, String)> {
     let (name, tag) = image.rsplit_once(':')?;
     let (host, path) = match name.split_once('/') {
         Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
@@ -86,22 +86,28 @@ const HUB: &str = "registry-1.docker.io";
 
 /// Whether the image is on Docker Hub, which counts what engines read.
 pub fn is_on_hub(image: &str) -> bool {
-    manifest(image).is_some_and(|(url, _)| url.starts_with(&format!("https://{HUB}/")))
+    manifest_url(image).is_some_and(|(url, _)| url.starts_with(&format!("https://{HUB}/")))
 }
 
-impl Registries {
+impl RegistryClient {
     /// Returns the digest of an image's tag. `auth`: credentials, as in a container's spec.
-    pub async fn digest(&self, image: &str, auth: &str) -> Result<String, Fault> {
-        let asked = tokio::time::timeout(TIMEOUT, self.asked(image, credentials(auth))).await;
+    pub async fn digest(&self, image: &str, auth: &str) -> Result<String, LookupError> {
+        let asked =
+            tokio::time::timeout(TIMEOUT, self.fetch_digest(image, parse_credentials(auth))).await;
         asked.unwrap_or_else(|_| {
             let why = format!("did not respond within {} s", TIMEOUT.as_secs());
-            Err(Fault::Unreachable(why))
+            Err(LookupError::Unreachable(why))
         })
     }
 
-    async fn asked(&self, image: &str, credentials: Credentials) -> Result<String, Fault> {
-        let odd = |why: &str| Fault::Unreachable(why.to_owned());
-        let (url, repository) = manifest(image).ok_or_else(|| odd("cannot be queried: the image has no tag"))?;
+    async fn fetch_digest(
+        &self,
+        image: &str,
+        credentials: Credentials,
+    ) -> Result<String, LookupError> {
+        let odd = |why: &str| LookupError::Unreachable(why.to_owned());
+        let (url, repository) =
+            manifest_url(image).ok_or_else(|| odd("cannot be queried: the image has no tag"))?;
         let mut uri: Uri = url.parse().map_err(|_| odd("has an invalid address"))?;
         let mut credentials = Some(credentials);
         let mut authorization = None;
@@ -127,15 +133,19 @@ impl Registries {
                 StatusCode::UNAUTHORIZED if authorization.is_none() => {
                     let challenge = text(WWW_AUTHENTICATE.as_str()).unwrap_or_default();
                     let own = credentials.clone().unwrap_or_default();
-                    authorization = Some(self.authorized(challenge, &repository, &own).await?);
+                    authorization = Some(
+                        self.authorization_header(challenge, &repository, &own)
+                            .await?,
+                    );
                 }
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                    return Err(Fault::Denied(format!("denied access ({status})")));
+                    return Err(LookupError::Denied(format!("denied access ({status})")));
                 }
-                StatusCode::TOO_MANY_REQUESTS => return Err(limited(&headers)),
+                StatusCode::TOO_MANY_REQUESTS => return Err(rate_limit_error(&headers)),
                 status if status.is_redirection() => {
                     let to = text(LOCATION.as_str()).unwrap_or_default();
-                    let next = redirected(&uri, to).ok_or_else(|| odd("sent an invalid redirect"))?;
+                    let next =
+                        redirect_target(&uri, to).ok_or_else(|| odd("sent an invalid redirect"))?;
                     if next.authority() != uri.authority() {
                         // Credentials are for the registry that the image names.
                         (authorization, credentials) = (None, None);
@@ -150,34 +160,34 @@ impl Registries {
     }
 
     /// Returns the `Authorization` header that a challenge asks for.
-    async fn authorized(
+    async fn authorization_header(
         &self,
         challenge: &str,
         repository: &str,
         own: &Credentials,
-    ) -> Result<HeaderValue, Fault> {
-        let denied = |why: &str| Fault::Denied(why.to_owned());
+    ) -> Result<HeaderValue, LookupError> {
+        let denied = |why: &str| LookupError::Denied(why.to_owned());
         if !own.registrytoken.is_empty() {
-            return header(format!("Bearer {}", own.registrytoken));
+            return header_value(format!("Bearer {}", own.registrytoken));
         }
         let basic = match own.username.as_str() {
             "" => None,
             user => {
                 let pair = STANDARD.encode(format!("{user}:{}", own.password));
-                Some(header(format!("Basic {pair}"))?)
+                Some(header_value(format!("Basic {pair}"))?)
             }
         };
         let (scheme, parameters) = challenge.split_once(' ').unwrap_or((challenge, ""));
         if scheme.eq_ignore_ascii_case("basic") {
             return basic.ok_or_else(|| denied("requires credentials"));
         }
-        let realm = parameter(parameters, "realm").unwrap_or_default();
+        let realm = challenge_parameter(parameters, "realm").unwrap_or_default();
         let uri: Uri = realm.parse().unwrap_or_default();
         if !scheme.eq_ignore_ascii_case("bearer") || uri.scheme_str() != Some("https") {
             return Err(denied("requires an unsupported authentication scheme"));
         }
-        let encoded = |text: &str| text.bytes().map(escaped).collect::<String>();
-        let service = encoded(&parameter(parameters, "service").unwrap_or_default());
+        let encoded = |text: &str| text.bytes().map(percent_encode).collect::<String>();
+        let service = encoded(&challenge_parameter(parameters, "service").unwrap_or_default());
         let scope = encoded(&format!("repository:{repository}:pull"));
         let query = format!("service={service}&scope={scope}");
         let (uri, request, body) = if own.identitytoken.is_empty() {
@@ -198,17 +208,19 @@ impl Registries {
         };
         let (status, headers, body) = self.send(&uri, request, body.into()).await?;
         if status == StatusCode::TOO_MANY_REQUESTS {
-            return Err(limited(&headers));
+            return Err(rate_limit_error(&headers));
         }
         if !status.is_success() {
-            return Err(Fault::Denied(format!("refused to issue a token ({status})")));
+            return Err(LookupError::Denied(format!(
+                "refused to issue a token ({status})"
+            )));
         }
         let token: Token = serde_json::from_slice(&body).unwrap_or_default();
         match [token.token, token.access_token]
             .into_iter()
             .find(|t| !t.is_empty())
         {
-            Some(token) => header(format!("Bearer {token}")),
+            Some(token) => header_value(format!("Bearer {token}")),
             None => Err(denied("returned no token")),
         }
     }
@@ -218,9 +230,9 @@ impl Registries {
         uri: &Uri,
         request: hyper::http::request::Builder,
         body: Bytes,
-    ) -> Result<(StatusCode, HeaderMap, Bytes), Fault> {
+    ) -> Result<(StatusCode, HeaderMap, Bytes), LookupError> {
         let lost = |error: &dyn std::fmt::Display| {
-            Fault::Unreachable(format!("cannot be reached: {error}"))
+            LookupError::Unreachable(format!("cannot be reached: {error}"))
         };
         let host = uri.host().unwrap_or_default();
         let authority = uri.authority().map_or("", |authority| authority.as_str());
@@ -231,8 +243,8 @@ impl Registries {
         let stream = connect(&format!("{host}:{port}")).await;
         let host = host.trim_matches(['[', ']']);
         let stream = stream.map_err(|error| lost(&error))?;
-        let stream = https::begin(stream, host, self.authorities.as_deref()).await;
-        let stream = TokioIo::new(stream.map_err(Fault::Unreachable)?);
+        let stream = https::handshake(stream, host, self.authorities.as_deref()).await;
+        let stream = TokioIo::new(stream.map_err(LookupError::Unreachable)?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream)
             .await
             .map_err(|error| lost(&error))?;
@@ -249,34 +261,35 @@ impl Registries {
     }
 }
 
-fn limited(headers: &HeaderMap) -> Fault {
+fn rate_limit_error(headers: &HeaderMap) -> LookupError {
     let wait = headers.get(RETRY_AFTER).and_then(|v| v.to_str().ok());
     let seconds = wait.and_then(|text| text.trim().parse().ok());
-    Fault::Limited(seconds.map(Duration::from_secs))
+    LookupError::Limited(seconds.map(Duration::from_secs))
 }
 
-fn header(text: String) -> Result<HeaderValue, Fault> {
+fn header_value(text: String) -> Result<HeaderValue, LookupError> {
     let value = HeaderValue::from_str(&text);
-    let mut value =
-        value.map_err(|_| Fault::Denied("cannot be sent these credentials: invalid characters".to_owned()))?;
+    let mut value = value.map_err(|_| {
+        LookupError::Denied("cannot be sent these credentials: invalid characters".to_owned())
+    })?;
     value.set_sensitive(true);
     Ok(value)
 }
 
 /// Returns a parameter of a challenge: `realm="…",service="…"`.
-fn parameter(parameters: &str, name: &str) -> Option<String> {
+fn challenge_parameter(parameters: &str, name: &str) -> Option<String> {
     let start = parameters.find(&format!("{name}=\""))? + name.len() + 2;
     let value = parameters.get(start..)?;
     value.split('"').next().map(str::to_owned)
 }
 
 /// Returns where a redirect leads; `None` if that is not by HTTPS.
-fn redirected(from: &Uri, to: &str) -> Option<Uri> {
+fn redirect_target(from: &Uri, to: &str) -> Option<Uri> {
     let to = if to.starts_with('/') && !to.starts_with("//") {
-format!("https://{}{to}", from.authority()?)
-} else {
-to.to_owned()
-};
+        format!("https://{}{to}", from.authority()?)
+    } else {
+        to.to_owned()
+    };
     to.parse()
         .ok()
         .filter(|to: &Uri| to.scheme_str() == Some("https"))
@@ -284,7 +297,7 @@ to.to_owned()
 
 /// Parses the credentials of a container's spec. Broken ones count as none; the registry then says
 /// that it wants some.
-fn credentials(auth: &str) -> Credentials {
+fn parse_credentials(auth: &str) -> Credentials {
     let decoded = [STANDARD, URL_SAFE, STANDARD_NO_PAD, URL_SAFE_NO_PAD]
         .iter()
         .find_map(|alphabet| alphabet.decode(auth).ok());

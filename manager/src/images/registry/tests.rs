@@ -16,7 +16,7 @@ const DIGEST: &str = "sha256:0a0b";
 /// the address, a client that trusts it, and the requests.
 async fn registry(
     answers: &'static [&'static str],
-) -> (String, Registries, tokio::task::JoinHandle<Vec<String>>) {
+) -> (String, RegistryClient, tokio::task::JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let (tls, authority) = https::tests::acceptor("127.0.0.1", false);
@@ -35,7 +35,7 @@ async fn registry(
         }
         asked
     });
-    let registries = Registries {
+    let registries = RegistryClient {
         authorities: Some(authority),
     };
     (addr, registries, asked)
@@ -86,21 +86,21 @@ async fn basic_authentication_and_redirects_are_followed() {
 
 #[tokio::test]
 async fn a_refusal_is_told_apart_from_a_limit() {
-    let cases: [(&'static [&'static str], Fault); 3] = [
+    let cases: [(&'static [&'static str], LookupError); 3] = [
         (
             &["HTTP/1.1 429 Too Many Requests\r\nretry-after: 90\r\ncontent-length: 0\r\n\r\n"],
-            Fault::Limited(Some(Duration::from_secs(90))),
+            LookupError::Limited(Some(Duration::from_secs(90))),
         ),
         (
             &[
                 "HTTP/1.1 401 Unauthorized\r\nwww-authenticate: Basic realm=\"x\"\r\n\
                content-length: 0\r\n\r\n",
             ],
-            Fault::Denied("requires credentials".to_owned()),
+            LookupError::Denied("requires credentials".to_owned()),
         ),
         (
             &["HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n"],
-            Fault::Unreachable("has no such image".to_owned()),
+            LookupError::Unreachable("has no such image".to_owned()),
         ),
     ];
     for (answers, fault) in cases {
@@ -123,11 +123,11 @@ fn images_have_their_registrys_address() {
         ),
         ("r.io:5000/web:1", "https://r.io:5000/v2/web/manifests/1"),
     ] {
-        assert_eq!(manifest(image).unwrap().0, url);
+        assert_eq!(manifest_url(image).unwrap().0, url);
     }
     assert!(is_on_hub("web:1") && !is_on_hub("r.io/web:1"));
     let from = "https://r.io/v2/".parse().unwrap();
-    assert_eq!(redirected(&from, "http://r.io/v2/"), None);
+    assert_eq!(redirect_target(&from, "http://r.io/v2/"), None);
 }
 
 /// Debian's registry, as `deploy/prepare` installs it.
@@ -148,7 +148,7 @@ impl Drop for Server {
 }
 
 /// Starts a registry with TLS and a password. Returns its address, and a client that trusts it.
-async fn start(folder: &Path) -> (Server, String, Registries) {
+async fn start(folder: &Path) -> (Server, String, RegistryClient) {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     let certificate = params.self_signed(&key).unwrap().pem();
@@ -181,7 +181,7 @@ async fn start(folder: &Path) -> (Server, String, Registries) {
     for _ in 0..600 {
         if tokio::net::TcpStream::connect(&addr).await.is_ok() {
             let authorities = Some(certificate.into_bytes());
-            return (server, addr, Registries { authorities });
+            return (server, addr, RegistryClient { authorities });
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -243,10 +243,13 @@ async fn a_real_registry_names_the_digest_of_a_tag() {
     assert_eq!(found, Ok(digest_of(&manifest)));
     for auth in [auth("beeswax"), String::new()] {
         let refused = registries.digest(&image, &auth).await;
-        assert!(matches!(refused, Err(Fault::Denied(_))), "{refused:?}");
+        assert!(
+            matches!(refused, Err(LookupError::Denied(_))),
+            "{refused:?}"
+        );
     }
     let other = format!("{addr}/team/web:2");
     let none = registries.digest(&other, &auth(PASSWORD)).await;
     let why = "has no such image".to_owned();
-    assert_eq!(none, Err(Fault::Unreachable(why)));
+    assert_eq!(none, Err(LookupError::Unreachable(why)));
 }

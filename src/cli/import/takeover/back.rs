@@ -4,21 +4,21 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use serde_json::Value;
+use skep_docker::import::plan::{ExistingNames, text_at};
+use skep_docker::import::takeover::old::{
+    Activity, OldService, OldSwarm, has_ended, is_running, should_run,
+};
+use skep_docker::import::takeover::pause::replicas;
+use skep_docker::import::takeover::setup::{convert_services, kept_subnets};
+use skep_docker::import::takeover::{LABEL, NewSwarm, is_pending};
+use skep_docker::import::volumes::node_on_same_host;
 use skep_proto::names::STANDBY_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{RemoveNetwork, RemoveService, Service, SetStopped, VolumeKind};
 use skep_proto::{Code, Error, Result};
-use skep_docker::import::plan::{ExistingNames, text};
-use skep_docker::import::volumes::same_host;
-use skep_docker::import::takeover::old::{
-    Activity, OldService, OldSwarm, has_ended, is_running, is_wanted,
-};
-use skep_docker::import::takeover::pause::replicas;
-use skep_docker::import::takeover::setup::{convert, kept_subnets};
-use skep_docker::import::takeover::{LABEL, NewSwarm, is_pending};
 
-use super::{POLL_INTERVAL, PROXY_WAIT, Takeover, read};
+use super::{POLL_INTERVAL, PROXY_WAIT, Takeover, fetch_new_swarm};
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::Ui;
 
@@ -26,7 +26,7 @@ const UNFINISHED: &str = "the switch back is incomplete: run the command again w
 
 impl Takeover<'_> {
     /// Returns these services to the Docker Swarm. `has_started`: a task of this swarm may have run.
-    pub(super) async fn go_back(
+    pub(super) async fn switch_back(
         &self,
         ui: &mut Ui,
         services: &[&OldService],
@@ -35,7 +35,7 @@ impl Takeover<'_> {
         // Nothing is stopped here unless the Docker Swarm answers.
         let old = self
             .docker
-            .survey()
+            .snapshot()
             .await
             .map_err(|error| error.hint(UNFINISHED))?;
         let current = old
@@ -48,12 +48,15 @@ impl Takeover<'_> {
         if any_paused {
             ui.status("Switching back to the Docker Swarm");
         }
-        match self.withdraw(ui, &old, &mut current, has_started).await {
+        match self
+            .withdraw_services(ui, &old, &mut current, has_started)
+            .await
+        {
             Ok(()) => {}
             Err(error) if has_started => {
                 ui.error(&error);
                 ui.hint(UNFINISHED);
-                return Err(CommandError::said(Exit::Failed));
+                return Err(CommandError::already_reported(Exit::Failed));
             }
             Err(error) => ui.warning(&format!(
                 "the services in this swarm remain on standby: {error}"
@@ -67,13 +70,14 @@ impl Takeover<'_> {
         let (proxies, backends): (Vec<_>, Vec<_>) = current.iter().partition(|s| s.reads_swarm);
         let (done, awaited) = tokio::sync::oneshot::channel();
         let backends = async {
-            let results = join_all(backends.iter().map(|s| self.resume(&old, s))).await;
+            let results =
+                join_all(backends.iter().map(|s| self.resume_docker_service(&old, s))).await;
             let _ = done.send(());
             results
         };
         let proxies = async {
             let _ = tokio::time::timeout(PROXY_WAIT, awaited).await;
-            join_all(proxies.iter().map(|s| self.resume(&old, s))).await
+            join_all(proxies.iter().map(|s| self.resume_docker_service(&old, s))).await
         };
         let (backends, proxies) = tokio::join!(backends, proxies);
         let errors: Vec<Error> = backends
@@ -83,21 +87,21 @@ impl Takeover<'_> {
             .collect();
         errors.iter().for_each(|error| ui.error(error));
         if !errors.is_empty() {
-            return Err(CommandError::said(Exit::Failed));
+            return Err(CommandError::already_reported(Exit::Failed));
         }
         ui.status("The services are running in the Docker Swarm again.");
         Ok(())
     }
 
     /// Stops the services in this swarm, and updates their records with volumes that have moved.
-    async fn withdraw(
+    async fn withdraw_services(
         &self,
         ui: &mut Ui,
         old: &OldSwarm,
         services: &mut [OldService],
         has_started: bool,
     ) -> Result<()> {
-        let new = read(&self.client).await?;
+        let new = fetch_new_swarm(&self.client).await?;
         let mut own = Vec::new();
         for service in services.iter_mut() {
             let Some(found) = new.service(&service.name) else {
@@ -106,7 +110,7 @@ impl Takeover<'_> {
             let is_idle = found.is_stopped()
                 || (found.replicas() == 0 && !found.is_global() && !found.is_job());
             if service.activity == Activity::Paused {
-                self.follow_volumes(old, &new, found, service).await?;
+                self.record_volume_hosts(old, &new, found, service).await?;
             } else if !is_pending(found) && !is_idle {
                 ui.warning(&format!(
                     "service {} stays in this swarm because it was not paused by a takeover",
@@ -116,9 +120,9 @@ impl Takeover<'_> {
             }
             own.push(found.clone());
         }
-        self.retire(&own, has_started).await?;
+        self.put_on_standby(&own, has_started).await?;
         let all: Vec<&OldService> = services.iter().collect();
-        let kept = kept_subnets(&convert(old, &all, &ExistingNames::default()));
+        let kept = kept_subnets(&convert_services(old, &all, &ExistingNames::default()));
         if kept.is_empty() {
             return Ok(());
         }
@@ -146,7 +150,7 @@ impl Takeover<'_> {
     }
 
     /// Records the hosts on which the service's volumes are now.
-    async fn follow_volumes(
+    async fn record_volume_hosts(
         &self,
         old: &OldSwarm,
         new: &NewSwarm,
@@ -172,8 +176,8 @@ impl Takeover<'_> {
                     .hint("wait for the move to finish"));
             }
             let is_holder = |node: &&Value| {
-                old.is_up(text(node, "/ID"))
-                    && same_host(node, &new.nodes).is_some_and(|n| n.id() == copy.node_id)
+                old.is_up(text_at(node, "/ID"))
+                    && node_on_same_host(node, &new.nodes).is_some_and(|n| n.id() == copy.node_id)
             };
             let Some(node) = old.objects.nodes.iter().find(is_holder) else {
                 let message = format!(
@@ -186,7 +190,7 @@ impl Takeover<'_> {
             let is_alone = service.record.tasks.len() == 1;
             for task in &mut service.record.tasks {
                 if is_alone || slots.contains(&task.slot) {
-                    text(node, "/ID").clone_into(&mut task.node);
+                    text_at(node, "/ID").clone_into(&mut task.node);
                 }
             }
         }
@@ -195,12 +199,12 @@ impl Takeover<'_> {
 
     /// Stops services of this swarm and puts them on standby, so that only a takeover starts them again.
     /// With `wait`, returns when their containers have ended.
-    pub(super) async fn retire(&self, services: &[Service], wait: bool) -> Result<()> {
+    pub(super) async fn put_on_standby(&self, services: &[Service], wait: bool) -> Result<()> {
         for service in services {
             let mut service = service.clone();
             let began = Instant::now();
             loop {
-                let mark = self.update(&service, |spec| {
+                let mark = self.update_service(&service, |spec| {
                     spec.labels.insert(LABEL.into(), "pending".into());
                     spec.labels.insert(STANDBY_LABEL.into(), "true".into());
                 });
@@ -250,7 +254,7 @@ impl Takeover<'_> {
     }
 
     /// Starts a paused service of the Docker Swarm on the hosts that it needs, and restores its spec.
-    async fn resume(&self, old: &OldSwarm, service: &OldService) -> Result<()> {
+    async fn resume_docker_service(&self, old: &OldSwarm, service: &OldService) -> Result<()> {
         let (id, record) = (&service.id, &service.record);
         let began = Instant::now();
         let until = async |what: &str, is_done: &dyn Fn(&[Value]) -> bool| loop {
@@ -263,7 +267,7 @@ impl Takeover<'_> {
                 return Ok(tasks);
             }
             if began.elapsed() >= self.args.switch_timeout {
-                let errors = tasks.iter().map(|task| text(task, "/Status/Err"));
+                let errors = tasks.iter().map(|task| text_at(task, "/Status/Err"));
                 let error = errors.max().filter(|error| !error.is_empty());
                 let why = error.map(|error| format!(" ({error})")).unwrap_or_default();
                 let what = format!("service {} {what} in the Docker Swarm{why}", service.name);
@@ -272,15 +276,16 @@ impl Takeover<'_> {
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         let is_stopping =
-            |t: &Value| !is_wanted(t) && !has_ended(t) && old.is_up(text(t, "/NodeID"));
-        let are_running =
-            |tasks: &[Value]| tasks.iter().filter(|t| is_running(t)).count() >= record.running();
+            |t: &Value| !should_run(t) && !has_ended(t) && old.is_up(text_at(t, "/NodeID"));
+        let are_running = |tasks: &[Value]| {
+            tasks.iter().filter(|t| is_running(t)).count() >= record.running_count()
+        };
         if !service.claims.is_empty() {
             // Docker would not let a new task wait for one that the pause is still stopping.
             until("has not stopped", &|tasks| !tasks.iter().any(is_stopping)).await?;
         }
         let steps = match service.host_claim() {
-            Some(_) => record.steps(&service.spec, &old.objects.nodes),
+            Some(_) => record.resume_specs(&service.spec, &old.objects.nodes),
             None => Vec::new(),
         };
         for step in &steps {
@@ -293,10 +298,10 @@ impl Takeover<'_> {
                 }
             };
             self.docker
-                .update(id, advance)
+                .update_service(id, advance)
                 .await
                 .map_err(|e| e.hint(UNFINISHED))?;
-            let is_placed = |t: &&Value| is_wanted(t) && !text(t, "/NodeID").is_empty();
+            let is_placed = |t: &&Value| should_run(t) && !text_at(t, "/NodeID").is_empty();
             until("has not been scheduled", &|tasks| {
                 Some(tasks.iter().filter(is_placed).count() as u64) >= replicas(step)
             })
@@ -306,7 +311,7 @@ impl Takeover<'_> {
             until("is not running", &are_running).await?;
         }
         self.docker
-            .update(id, |spec| record.original(spec))
+            .update_service(id, |spec| record.original_spec(spec))
             .await
             .map_err(|e| e.hint(UNFINISHED))?;
         let tasks = until("is not running", &are_running).await?;
@@ -316,15 +321,15 @@ impl Takeover<'_> {
             .any(|claim| claim.to_string().contains(".Task.Slot"));
         for task in tasks
             .iter()
-            .filter(|task| has_slot_volumes && !steps.is_empty() && is_wanted(task))
+            .filter(|task| has_slot_volumes && !steps.is_empty() && should_run(task))
         {
             let slot = task.get("Slot").and_then(Value::as_u64).unwrap_or(0);
             let before = record.tasks.iter().find(|placed| placed.slot == slot);
-            if let Some(before) = before.filter(|placed| placed.node != text(task, "/NodeID")) {
+            if let Some(before) = before.filter(|placed| placed.node != text_at(task, "/NodeID")) {
                 let message = format!(
                     "Docker has placed {}.{slot} on {}, but its volume is on {}",
                     service.name,
-                    old.hostname(text(task, "/NodeID")),
+                    old.hostname(text_at(task, "/NodeID")),
                     old.hostname(&before.node)
                 );
                 let hint = "the data is intact; pause the other nodes with docker node update, and remove that container";

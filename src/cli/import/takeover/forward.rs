@@ -6,34 +6,34 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use serde_json::Value;
+use skep_docker::import::plan::text_at;
+use skep_docker::import::takeover::LABEL;
+use skep_docker::import::takeover::old::{Activity, OldService, OldSwarm, has_ended, tasks_of};
+use skep_docker::import::takeover::setup::Setup;
+use skep_docker::import::takeover::watch::{ServiceProgress, TaskMonitor};
 use skep_proto::names::STANDBY_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HostCheck, ReplaceTask, Service, Task, TaskState};
 use skep_proto::{Error, Result};
-use skep_docker::import::plan::text;
-use skep_docker::import::takeover::LABEL;
-use skep_docker::import::takeover::old::{Activity, OldService, OldSwarm, has_ended, tasks_of};
-use skep_docker::import::takeover::setup::Setup;
-use skep_docker::import::takeover::watch::{Status, Watch};
 
-use super::{PROXY_WAIT, Signals, Takeover, timeout};
+use super::{InterruptSignals, PROXY_WAIT, Takeover, timeout_error};
 use crate::cli::CommandResult;
-use crate::cli::node::change;
+use crate::cli::node::update_spec;
 use crate::ui::{Progress, Ui};
 
 /// Interval between attempts of the command that verifies.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Progress of each service, by name.
-type Statuses = BTreeMap<String, Status>;
+type ServiceStatuses = BTreeMap<String, ServiceProgress>;
 
 impl Takeover<'_> {
     /// Sets `has_started` before the first new task may start.
-    pub(super) async fn forward(
+    pub(super) async fn switch_forward(
         &self,
         ui: &mut Ui,
-        signals: &mut Signals,
+        signals: &mut InterruptSignals,
         old: &OldSwarm,
         setup: &Setup<'_>,
         has_started: &mut bool,
@@ -45,7 +45,7 @@ impl Takeover<'_> {
             services = self.prepare(ui, signals, setup).await?;
         }
         self.check_unchanged(setup).await?;
-        signals.or(async {}).await?;
+        signals.run_interruptible(async {}).await?;
         ui.status("Stopping tasks in the Docker Swarm");
         let paused_at = Instant::now();
         let active = setup
@@ -54,12 +54,12 @@ impl Takeover<'_> {
             .filter(|m| m.old.activity != Activity::Dormant);
         let pauses = active.map(|m| {
             self.docker
-                .update(&m.old.id, |spec| m.old.record.paused(spec))
+                .update_service(&m.old.id, |spec| m.old.record.paused_spec(spec))
         });
         join_all(pauses).await.into_iter().collect::<Result<()>>()?;
         if is_cold {
-            while let Some(service) = self.still_running(old, setup).await?.first() {
-                self.check_time(
+            while let Some(service) = self.running_docker_services(old, setup).await?.first() {
+                self.check_switch_timeout(
                     paused_at,
                     &format!("service {} has not stopped", service.name),
                 )?;
@@ -68,14 +68,16 @@ impl Takeover<'_> {
             services = self.prepare(ui, signals, setup).await?;
         }
         let mut progress = ui.progress(false);
-        let mut switch = Switch {
+        let mut switch = SwitchState {
             setup,
             services: &services,
-            watch: Watch::new(TaskState::Running, self.args.retry_for),
+            watch: TaskMonitor::new(TaskState::Running, self.args.retry_for),
             paused_at,
             has_started,
         };
-        let result = self.switch(&mut progress, signals, old, &mut switch).await;
+        let result = self
+            .switch_services(&mut progress, signals, old, &mut switch)
+            .await;
         progress.end();
         result
     }
@@ -85,24 +87,24 @@ impl Takeover<'_> {
     async fn prepare(
         &self,
         ui: &mut Ui,
-        signals: &mut Signals,
+        signals: &mut InterruptSignals,
         setup: &Setup<'_>,
     ) -> Result<Vec<Service>> {
         for (node, labels) in &setup.labels {
             ui.status(&format!("node {node}: add labels"));
-            let add = change(&self.client, node, |spec| {
+            let add = update_spec(&self.client, node, |spec| {
                 spec.labels.extend(labels.clone());
                 Ok(())
             });
             add.await?;
         }
         for step in &setup.steps {
-            signals.or(async {}).await?;
+            signals.run_interruptible(async {}).await?;
             ui.status(&step.text);
             if let Verb::RemoveService(remove) = &step.verb {
                 // Once it is removed, nobody can tell whether its containers still run.
                 let service = self.client.service(&remove.service).await?;
-                self.retire(&[service], true).await?;
+                self.put_on_standby(&[service], true).await?;
             }
             let response = self.client.write(step.verb.clone()).await?;
             response.warnings.iter().for_each(|w| ui.warning(w));
@@ -120,7 +122,7 @@ impl Takeover<'_> {
         let tasks = prepared?;
         for (member, service) in setup.members.iter().zip(&services) {
             let has_task = |id: &str| {
-                own(&tasks, service)
+                skep_tasks_of(&tasks, service)
                     .iter()
                     .any(|t| t.is_live() && t.node_id == id)
             };
@@ -142,39 +144,40 @@ impl Takeover<'_> {
     async fn await_prepared(
         &self,
         progress: &mut Progress<'_>,
-        signals: &mut Signals,
+        signals: &mut InterruptSignals,
         setup: &Setup<'_>,
         services: &[Service],
     ) -> Result<Vec<Task>> {
-        let mut watch = Watch::new(TaskState::Ready, self.args.retry_for);
+        let mut watch = TaskMonitor::new(TaskState::Ready, self.args.retry_for);
         let began = Instant::now();
         loop {
             let tasks = self.tasks(services).await?;
-            let mut statuses = Statuses::new();
+            let mut statuses = ServiceStatuses::new();
             for (member, service) in setup.members.iter().zip(services) {
-                let status = watch.observe(member.old, &own(&tasks, service), Instant::now())?;
+                let status =
+                    watch.observe(member.old, &skep_tasks_of(&tasks, service), Instant::now())?;
                 statuses.insert(member.old.name.clone(), status);
             }
-            show(progress, &statuses);
-            let Some(late) = first_missing(&statuses) else {
+            show_statuses(progress, &statuses);
+            let Some(late) = describe_first_unready(&statuses) else {
                 return Ok(tasks);
             };
             if began.elapsed() >= self.args.prepare_timeout {
-                return Err(timeout(
+                return Err(timeout_error(
                     &late,
                     self.args.prepare_timeout,
                     "--prepare-timeout",
                 ));
             }
             if !setup.kept_subnets.is_empty() {
-                self.retry(&statuses).await;
+                self.retry_delayed_tasks(&statuses).await;
             }
             signals.tick().await?;
         }
     }
 
     /// Waits until the hosts of the tasks have set up their networks without a fault.
-    async fn await_networks(&self, signals: &mut Signals, tasks: &[Task]) -> Result<()> {
+    async fn await_networks(&self, signals: &mut InterruptSignals, tasks: &[Task]) -> Result<()> {
         let began = Instant::now();
         loop {
             let hosts = self.client.check_networks().await?;
@@ -204,7 +207,7 @@ impl Takeover<'_> {
 
     /// Fails if a service was changed, or its data has got another host, since the takeover was planned.
     async fn check_unchanged(&self, setup: &Setup<'_>) -> Result<()> {
-        let now = self.docker.survey().await?;
+        let now = self.docker.snapshot().await?;
         for before in setup.members.iter().map(|member| member.old) {
             let is_same = |now: &OldService| {
                 let places = |s: &OldService| {
@@ -227,7 +230,7 @@ impl Takeover<'_> {
     }
 
     /// Returns the services that may still have a container in the Docker Swarm.
-    async fn still_running<'a>(
+    async fn running_docker_services<'a>(
         &self,
         old: &OldSwarm,
         setup: &Setup<'a>,
@@ -240,7 +243,7 @@ impl Takeover<'_> {
         let tasks = self.docker.tasks(&ids).await?;
         // Nodes that were down from the start never report. None of them has a task with a claim.
         let may_run = |task: &Value| {
-            let node = text(task, "/NodeID");
+            let node = text_at(task, "/NodeID");
             !has_ended(task) && (node.is_empty() || old.is_up(node))
         };
         Ok(services
@@ -248,16 +251,20 @@ impl Takeover<'_> {
             .collect())
     }
 
-    fn check_time(&self, paused_at: Instant, what: &str) -> Result<()> {
+    fn check_switch_timeout(&self, paused_at: Instant, what: &str) -> Result<()> {
         if paused_at.elapsed() < self.args.switch_timeout {
-Ok(())
-} else {
-Err(timeout(what, self.args.switch_timeout, "--switch-timeout"))
-}
+            Ok(())
+        } else {
+            Err(timeout_error(
+                what,
+                self.args.switch_timeout,
+                "--switch-timeout",
+            ))
+        }
     }
 
     /// Replaces tasks that wait for their restart delay. One that has started meanwhile may be refused.
-    async fn retry(&self, statuses: &Statuses) {
+    async fn retry_delayed_tasks(&self, statuses: &ServiceStatuses) {
         for task in statuses.values().flat_map(|status| &status.retry) {
             let replace = ReplaceTask { task: task.clone() };
             let _ = self.client.write(Verb::ReplaceTask(replace)).await;
@@ -265,25 +272,28 @@ Err(timeout(what, self.args.switch_timeout, "--switch-timeout"))
     }
 
     /// Starts each service as soon as it may, and waits until all have run for the monitor period.
-    async fn switch(
+    async fn switch_services(
         &self,
         progress: &mut Progress<'_>,
-        signals: &mut Signals,
+        signals: &mut InterruptSignals,
         old: &OldSwarm,
-        switch: &mut Switch<'_>,
+        switch: &mut SwitchState<'_>,
     ) -> Result<()> {
-        let started = switch.services.iter().filter(|service| !is_held(service));
+        let started = switch
+            .services
+            .iter()
+            .filter(|service| !has_standby_label(service));
         let mut started: BTreeSet<&str> = started.map(Service::id).collect();
         let mut backends_started_at = None;
-        let mut running = self.still_running(old, switch.setup).await?;
+        let mut running = self.running_docker_services(old, switch.setup).await?;
         // Since when all have been there, and the number of failures until then.
         let mut stable: Option<(Instant, usize)> = None;
         let mut is_verified = self.args.verify.is_none();
         loop {
             let tasks = self.tasks(switch.services).await?;
             let statuses = switch.observe(&tasks, &started)?;
-            show(progress, &statuses);
-            self.retry(&statuses).await;
+            show_statuses(progress, &statuses);
+            self.retry_delayed_tasks(&statuses).await;
 
             let pairs = || {
                 switch
@@ -309,7 +319,7 @@ Err(timeout(what, self.args.switch_timeout, "--switch-timeout"))
             let due: Vec<&Service> = due.map(|(_, service)| service).collect();
             *switch.has_started |= !due.is_empty();
             let starts = due.iter().map(|service| {
-                self.update(service, |spec| drop(spec.labels.remove(STANDBY_LABEL)))
+                self.update_service(service, |spec| drop(spec.labels.remove(STANDBY_LABEL)))
             });
             join_all(starts).await.into_iter().collect::<Result<()>>()?;
             started.extend(due.iter().map(|service| service.id()));
@@ -317,21 +327,21 @@ Err(timeout(what, self.args.switch_timeout, "--switch-timeout"))
             let stopping = running
                 .first()
                 .map(|old| format!("service {} has not stopped in the Docker Swarm", old.name));
-            if let Some(late) = stopping.or_else(|| first_missing(&statuses)) {
+            if let Some(late) = stopping.or_else(|| describe_first_unready(&statuses)) {
                 stable = None;
-                self.check_time(switch.paused_at, &late)?;
+                self.check_switch_timeout(switch.paused_at, &late)?;
             } else if let Some((since, failures)) = stable {
-                if failures != switch.watch.failures() {
+                if failures != switch.watch.failure_count() {
                     stable = None;
-                    self.check_time(switch.paused_at, "tasks are still failing")?;
+                    self.check_switch_timeout(switch.paused_at, "tasks are still failing")?;
                 } else if !is_verified {
-                    self.verify(signals).await?;
+                    self.run_verify_command(signals).await?;
                     is_verified = true;
                 } else if since.elapsed() >= self.args.monitor {
                     return Ok(());
                 }
             } else {
-                stable = Some((Instant::now(), switch.watch.failures()));
+                stable = Some((Instant::now(), switch.watch.failure_count()));
                 progress.footer(&format!(
                     "All tasks running after {:.1?}; verifying them for {:?}",
                     switch.paused_at.elapsed(),
@@ -340,13 +350,13 @@ Err(timeout(what, self.args.switch_timeout, "--switch-timeout"))
             }
             signals.tick().await?;
             if !running.is_empty() {
-                running = self.still_running(old, switch.setup).await?;
+                running = self.running_docker_services(old, switch.setup).await?;
             }
         }
     }
 
     /// Runs the user's command until it succeeds.
-    async fn verify(&self, signals: &mut Signals) -> Result<()> {
+    async fn run_verify_command(&self, signals: &mut InterruptSignals) -> Result<()> {
         let Some(script) = &self.args.verify else {
             return Ok(());
         };
@@ -367,7 +377,9 @@ Err(timeout(what, self.args.switch_timeout, "--switch-timeout"))
             }
         };
         let limit = self.args.retry_for.max(VERIFY_INTERVAL);
-        let result = signals.or(tokio::time::timeout(limit, attempts)).await?;
+        let result = signals
+            .run_interruptible(tokio::time::timeout(limit, attempts))
+            .await?;
         result.map_err(|_| Error::precondition(format!("the --verify command {outcome}")))
     }
 
@@ -376,7 +388,7 @@ Err(timeout(what, self.args.switch_timeout, "--switch-timeout"))
         for member in &setup.members {
             let commit = async {
                 let service = self.client.service(&member.old.name).await?;
-                self.update(&service, |spec| {
+                self.update_service(&service, |spec| {
                     spec.labels.remove(LABEL);
                     let placement = spec
                         .task
@@ -401,31 +413,30 @@ Err(timeout(what, self.args.switch_timeout, "--switch-timeout"))
 }
 
 /// State of the switch.
-struct Switch<'a> {
+struct SwitchState<'a> {
     setup: &'a Setup<'a>,
     /// This swarm's services, in the order of `setup.members`. Each has the version that was
     /// prepared, so starting it fails if somebody has updated it since.
     services: &'a [Service],
-    watch: Watch,
+    watch: TaskMonitor,
     paused_at: Instant,
     has_started: &'a mut bool,
 }
 
-impl Switch<'_> {
-    fn observe(&mut self, tasks: &[Task], started: &BTreeSet<&str>) -> Result<Statuses> {
-        let mut statuses = Statuses::new();
+impl SwitchState<'_> {
+    fn observe(&mut self, tasks: &[Task], started: &BTreeSet<&str>) -> Result<ServiceStatuses> {
+        let mut statuses = ServiceStatuses::new();
         for (member, service) in self.setup.members.iter().zip(self.services) {
             let status = if started.contains(service.id()) {
-self
-                    .watch
-                    .observe(member.old, &own(tasks, service), Instant::now())?
-} else {
-Status {
+                self.watch
+                    .observe(member.old, &skep_tasks_of(tasks, service), Instant::now())?
+            } else {
+                ServiceProgress {
                     is_there: false,
                     text: "waiting for its turn".into(),
                     retry: Vec::new(),
                 }
-};
+            };
             statuses.insert(member.old.name.clone(), status);
         }
         Ok(statuses)
@@ -433,20 +444,20 @@ Status {
 }
 
 /// Whether the service still has the label of a standby, which a job has too.
-fn is_held(service: &Service) -> bool {
+fn has_standby_label(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.is_some_and(|spec| spec.labels.contains_key(STANDBY_LABEL))
 }
 
-fn own<'a>(tasks: &'a [Task], service: &Service) -> Vec<&'a Task> {
+fn skep_tasks_of<'a>(tasks: &'a [Task], service: &Service) -> Vec<&'a Task> {
     tasks
         .iter()
         .filter(|t| t.service_id == service.id())
         .collect()
 }
 
-fn show(progress: &mut Progress<'_>, statuses: &Statuses) {
-    let row = |(name, status): (&String, &Status)| {
+fn show_statuses(progress: &mut Progress<'_>, statuses: &ServiceStatuses) {
+    let row = |(name, status): (&String, &ServiceProgress)| {
         (
             format!("service {name}"),
             format!("  {name}: {}", status.text),
@@ -456,7 +467,7 @@ fn show(progress: &mut Progress<'_>, statuses: &Statuses) {
 }
 
 /// Describes the first service that has not reached its goal.
-fn first_missing(statuses: &Statuses) -> Option<String> {
+fn describe_first_unready(statuses: &ServiceStatuses) -> Option<String> {
     let (name, status) = statuses.iter().find(|(_, status)| !status.is_there)?;
     Some(format!("service {name} is not ready ({})", status.text))
 }

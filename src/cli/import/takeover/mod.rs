@@ -10,19 +10,19 @@ mod secrets;
 
 use std::time::Duration;
 
+use skep_client::{Client, term};
+use skep_docker::import::plan::text_at;
+use skep_docker::import::takeover::NewSwarm;
+use skep_docker::import::takeover::old::{Activity, OldService, OldSwarm, is_running, tasks_of};
+use skep_docker::import::takeover::setup::{Findings, Setup, check_rollback, create_file};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, Kind, Service, ServiceSpec, Task, UpdateService, VolumesRequest};
 use skep_proto::{Code, Error, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use skep_client::{Client, term};
-use skep_docker::import::plan::text;
-use skep_docker::import::takeover::NewSwarm;
-use skep_docker::import::takeover::old::{Activity, OldService, OldSwarm, is_running, tasks_of};
-use skep_docker::import::takeover::setup::{Findings, Setup, check_return, create_file};
 
 use super::swarm::DockerSwarm;
-use crate::cli::service::registry::authorize;
+use crate::cli::service::registry::add_credentials;
 use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
 use crate::ui::Ui;
 
@@ -65,20 +65,20 @@ pub struct Args {
     #[arg(long)]
     with_registry_auth: bool,
     /// Time for fetching images and creating containers
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     prepare_timeout: Duration,
     /// Time for the old tasks to stop and the new ones to become healthy
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     switch_timeout: Duration,
     /// Time for which failing tasks and a failing --verify are tried again
-    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = parse_duration)]
     retry_for: Duration,
     /// Time for which the new tasks have to run without a failure
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     monitor: Duration,
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let ns = u64::try_from(parse::duration(text)?);
     ns.map(Duration::from_nanos)
         .map_err(|_| "must not be negative".to_owned())
@@ -92,10 +92,10 @@ struct Takeover<'a> {
 }
 
 /// Signals that ask the command to end.
-struct Signals([Signal; 3]);
+struct InterruptSignals([Signal; 3]);
 
-impl Signals {
-    fn catch() -> std::io::Result<Self> {
+impl InterruptSignals {
+    fn install() -> std::io::Result<Self> {
         let [a, b, c] = [
             SignalKind::interrupt(),
             SignalKind::terminate(),
@@ -106,7 +106,7 @@ impl Signals {
     }
 
     /// Awaits `work`, which must be safe to cancel, unless a signal has arrived or arrives meanwhile.
-    async fn or<T>(&mut self, work: impl Future<Output = T>) -> Result<T> {
+    async fn run_interruptible<T>(&mut self, work: impl Future<Output = T>) -> Result<T> {
         let [a, b, c] = &mut self.0;
         tokio::select! {
             biased;
@@ -120,17 +120,21 @@ impl Signals {
 
     /// Waits until the next poll is due.
     async fn tick(&mut self) -> Result<()> {
-        self.or(tokio::time::sleep(POLL_INTERVAL)).await
+        self.run_interruptible(tokio::time::sleep(POLL_INTERVAL))
+            .await
     }
 }
 
 pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let takeover = Takeover {
         args,
-        docker: DockerSwarm::at(&args.from_docker)?,
+        docker: DockerSwarm::from_socket(&args.from_docker)?,
         client: session.client().await?,
     };
-    let (old, new) = tokio::try_join!(takeover.docker.survey(), read(&takeover.client))?;
+    let (old, new) = tokio::try_join!(
+        takeover.docker.snapshot(),
+        fetch_new_swarm(&takeover.client)
+    )?;
     if new.nodes.iter().any(|node| !old.node(node.id()).is_null()) {
         let error = Error::invalid(
             "--from-docker",
@@ -142,21 +146,21 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let selected = old.select(&args.stacks)?;
     if args.back {
-takeover.give_back(ui, &old, &selected).await
-} else {
-takeover.take(ui, &old, &new, &selected).await
-}
+        takeover.return_services(ui, &old, &selected).await
+    } else {
+        takeover.take_over(ui, &old, &new, &selected).await
+    }
 }
 
 /// Reads the objects of this swarm.
-pub(super) async fn read(client: &Client) -> Result<NewSwarm> {
+pub(super) async fn fetch_new_swarm(client: &Client) -> Result<NewSwarm> {
     let (cluster, nodes, services, mut networks, volumes, names) = tokio::try_join!(
         client.cluster(),
         client.nodes(Vec::new()),
         client.services(Vec::new()),
         client.networks(Vec::new()),
         client.volume_records(),
-        super::docker::here(client),
+        super::docker::fetch_existing_names(client),
     )?;
     networks.retain(|network| !network.removed);
     Ok(NewSwarm {
@@ -171,7 +175,7 @@ pub(super) async fn read(client: &Client) -> Result<NewSwarm> {
 }
 
 impl Takeover<'_> {
-    async fn take(
+    async fn take_over(
         &self,
         ui: &mut Ui,
         old: &OldSwarm,
@@ -190,41 +194,41 @@ impl Takeover<'_> {
         if is_resumed {
             ui.status("Resuming an interrupted takeover.");
         }
-        self.check(ui, old, &mut setup).await?;
-        if !self.report(ui, &setup.findings) {
+        self.run_preflight_checks(ui, old, &mut setup).await?;
+        if !self.report_findings(ui, &setup.findings) {
             ui.status(if is_resumed {
-"The takeover is incomplete; --back returns the services to the Docker Swarm."
-} else {
-"Nothing was changed."
-});
-            return Err(CommandError::said(Exit::Failed));
+                "The takeover is incomplete; --back returns the services to the Docker Swarm."
+            } else {
+                "Nothing was changed."
+            });
+            return Err(CommandError::already_reported(Exit::Failed));
         }
         if self.args.dry_run {
-            return show(ui, &setup);
+            return print_plan(ui, &setup);
         }
-        let mut signals = Signals::catch()?;
+        let mut signals = InterruptSignals::install()?;
         // The services of an earlier run may have containers, whatever their state.
         let mut has_started = members.iter().any(|s| new.service(&s.name).is_some());
         let Err(error) = self
-            .forward(ui, &mut signals, old, &setup, &mut has_started)
+            .switch_forward(ui, &mut signals, old, &setup, &mut has_started)
             .await
         else {
             return self.commit(ui, &setup).await;
         };
         ui.error(&error);
-        self.go_back(ui, &members, has_started).await?;
-        Err(CommandError::said(Exit::Failed))
+        self.switch_back(ui, &members, has_started).await?;
+        Err(CommandError::already_reported(Exit::Failed))
     }
 
-    async fn give_back(
+    async fn return_services(
         &self,
         ui: &mut Ui,
         old: &OldSwarm,
         selected: &[&OldService],
     ) -> CommandResult {
-        if !self.report(ui, &check_return(old, selected)) {
+        if !self.report_findings(ui, &check_rollback(old, selected)) {
             ui.status("Nothing was changed.");
-            return Err(CommandError::said(Exit::Failed));
+            return Err(CommandError::already_reported(Exit::Failed));
         }
         if self.args.dry_run {
             for service in selected.iter().filter(|s| s.activity == Activity::Paused) {
@@ -236,12 +240,17 @@ impl Takeover<'_> {
             return Ok(());
         }
         // Ending halfway would leave the services running nowhere.
-        let _ignored = Signals::catch()?;
-        self.go_back(ui, selected, true).await
+        let _ignored = InterruptSignals::install()?;
+        self.switch_back(ui, selected, true).await
     }
 
     /// Adds the findings that need further requests: writes that would be refused, and lost volumes.
-    async fn check(&self, ui: &mut Ui, old: &OldSwarm, setup: &mut Setup<'_>) -> Result<()> {
+    async fn run_preflight_checks(
+        &self,
+        ui: &mut Ui,
+        old: &OldSwarm,
+        setup: &mut Setup<'_>,
+    ) -> Result<()> {
         if !setup.findings.refusals.is_empty() {
             return Ok(());
         }
@@ -260,7 +269,7 @@ impl Takeover<'_> {
                 && let Some(task) = create.spec.as_mut().and_then(|spec| spec.task.as_mut())
                 && self.args.with_registry_auth
             {
-                authorize(ui, task).await?;
+                add_credentials(ui, task).await?;
             }
             verbs.push(match &step.verb {
                 // All configs together may exceed the size of a request.
@@ -288,7 +297,7 @@ impl Takeover<'_> {
         for member in &setup.members {
             let tasks = tasks_of(&member.old.id, &old.tasks).filter(|task| is_running(task));
             let ids: Vec<&str> = tasks
-                .map(|t| text(t, "/Status/ContainerStatus/ContainerID"))
+                .map(|t| text_at(t, "/Status/ContainerStatus/ContainerID"))
                 .collect();
             let mut uses = volumes.iter().flat_map(|held| &held.volume.uses);
             if let Some(used) = uses.find(|used| ids.contains(&used.container_id.as_str())) {
@@ -303,17 +312,17 @@ impl Takeover<'_> {
     }
 
     /// Prints the findings; returns whether the command may go on.
-    fn report(&self, ui: &mut Ui, findings: &Findings) -> bool {
+    fn report_findings(&self, ui: &mut Ui, findings: &Findings) -> bool {
         findings
             .warnings
             .iter()
             .for_each(|warning| ui.warning(warning));
         for risk in &findings.risks {
             if self.args.force {
-ui.warning(&risk.message)
-} else {
-ui.error(risk)
-}
+                ui.warning(&risk.message)
+            } else {
+                ui.error(risk)
+            }
         }
         findings.refusals.iter().for_each(|error| ui.error(error));
         let is_risky = !findings.risks.is_empty() && !self.args.force;
@@ -334,7 +343,11 @@ ui.error(risk)
     }
 
     /// Changes the spec of a service of this swarm, unless somebody has changed it since it was read.
-    async fn update(&self, service: &Service, edit: impl FnOnce(&mut ServiceSpec)) -> Result<()> {
+    async fn update_service(
+        &self,
+        service: &Service,
+        edit: impl FnOnce(&mut ServiceSpec),
+    ) -> Result<()> {
         let mut spec = service.spec.clone().unwrap_or_default();
         edit(&mut spec);
         let update = UpdateService {
@@ -350,12 +363,12 @@ ui.error(risk)
     }
 }
 
-fn timeout(what: &str, limit: Duration, flag: &str) -> Error {
+fn timeout_error(what: &str, limit: Duration, flag: &str) -> Error {
     Error::new(Code::Timeout, format!("{what} after {limit:?}"))
         .hint(format!("increase {flag} to allow more time"))
 }
 
-fn show(ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
+fn print_plan(ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
     for (node, labels) in &setup.labels {
         let labels: Vec<String> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
         ui.line(&format!("node {node}: add labels {}", labels.join(", ")))?;
@@ -373,10 +386,10 @@ fn show(ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
     {
         let hosts: Vec<&str> = member.hosts.iter().map(|node| node.hostname()).collect();
         let place = if hosts.is_empty() {
-"here".to_owned()
-} else {
-format!("on {}", hosts.join(", "))
-};
+            "here".to_owned()
+        } else {
+            format!("on {}", hosts.join(", "))
+        };
         ui.line(&format!(
             "service {}: stop in the Docker Swarm, start {place}",
             member.old.name

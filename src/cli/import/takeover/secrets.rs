@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 use serde_json::{Value, json};
-use skep_proto::v1::{FileSpec, Kind};
-use skep_proto::{Code, Error, Result};
-use skep_docker::import::plan::text;
+use skep_docker::import::plan::text_at;
 use skep_docker::import::takeover::READER;
 use skep_docker::import::takeover::old::{OldSwarm, has_ended, is_running};
 use skep_docker::import::takeover::setup::{Setup, create_file};
+use skep_proto::v1::{FileSpec, Kind};
+use skep_proto::{Code, Error, Result};
 
-use super::{POLL_INTERVAL, Signals, Takeover};
+use super::{InterruptSignals, POLL_INTERVAL, Takeover};
 use crate::ui::Ui;
 
 /// Longest wait for the exit status of `cat`, once its output has ended.
@@ -23,7 +23,7 @@ impl Takeover<'_> {
     pub(super) async fn copy_secrets(
         &self,
         ui: &mut Ui,
-        signals: &mut Signals,
+        signals: &mut InterruptSignals,
         setup: &Setup<'_>,
         old: &OldSwarm,
     ) -> Result<()> {
@@ -33,13 +33,13 @@ impl Takeover<'_> {
             setup
                 .secrets
                 .iter()
-                .any(|s| s.name == text(secret, "/Spec/Name"))
+                .any(|s| s.name == text_at(secret, "/Spec/Name"))
         };
         // A container sees only the result of a template or a driver, which differs between services.
         let is_plain = |secret: &&Value| {
             ["/Spec/Templating/Name", "/Spec/Driver/Name"]
                 .iter()
-                .all(|key| text(secret, key).is_empty())
+                .all(|key| text_at(secret, key).is_empty())
         };
         let secrets: Vec<&Value> = old
             .objects
@@ -50,7 +50,7 @@ impl Takeover<'_> {
             .collect();
         let mut why = String::new();
         let mut copied = BTreeSet::new();
-        for image in self.images(setup).await? {
+        for image in self.trusted_images(setup).await? {
             if copied.len() == secrets.len() {
                 break;
             }
@@ -59,9 +59,9 @@ impl Takeover<'_> {
                 match container? {
                     Ok(container) => {
                         for secret in &secrets {
-                            let name = text(secret, "/Spec/Name");
+                            let name = text_at(secret, "/Spec/Name");
                             ui.status(&format!("secret {name}: copy"));
-                            self.copy(&container, secret).await?;
+                            self.copy_secret(&container, secret).await?;
                             copied.insert(name);
                         }
                     }
@@ -93,13 +93,13 @@ impl Takeover<'_> {
 
     /// Returns the images of the services, which are trusted with the secrets. Those that the engine has
     /// come first, by id, so that it asks no registry.
-    async fn images(&self, setup: &Setup<'_>) -> Result<Vec<String>> {
+    async fn trusted_images(&self, setup: &Setup<'_>) -> Result<Vec<String>> {
         let members = setup.members.iter().filter(|_| !setup.secrets.is_empty());
-        let names = members.map(|m| text(&m.old.spec, "/TaskTemplate/ContainerSpec/Image"));
+        let names = members.map(|m| text_at(&m.old.spec, "/TaskTemplate/ContainerSpec/Image"));
         let (mut local, mut remote) = (Vec::new(), Vec::new());
         for name in names.collect::<BTreeSet<_>>() {
             match self.docker.get(&format!("/images/{name}/json")).await {
-                Ok(image) => local.push(text(&image, "/Id").to_owned()),
+                Ok(image) => local.push(text_at(&image, "/Id").to_owned()),
                 Err(error) if error.code() == Code::Unavailable => return Err(error),
                 Err(_) => remote.push(name.to_owned()),
             }
@@ -110,15 +110,15 @@ impl Takeover<'_> {
     /// Returns the id of a container that has the secrets, or why this image gives none.
     async fn start_reader(
         &self,
-        signals: &mut Signals,
+        signals: &mut InterruptSignals,
         image: &str,
         secrets: &[&Value],
     ) -> Result<Result<String, String>> {
         let info = self.docker.get("/info").await?;
         let files = secrets.iter().map(|secret| {
-            let id = text(secret, "/ID");
+            let id = text_at(secret, "/ID");
             json!({
-                "SecretID": id, "SecretName": text(secret, "/Spec/Name"),
+                "SecretID": id, "SecretName": text_at(secret, "/Spec/Name"),
                 "File": {"Name": id, "UID": "0", "GID": "0", "Mode": 0o400},
             })
         });
@@ -132,23 +132,23 @@ impl Takeover<'_> {
                     "Secrets": files.collect::<Vec<_>>(),
                 },
                 "RestartPolicy": {"Condition": "none"},
-                "Placement": {"Constraints": [format!("node.id=={}", text(&info, "/Swarm/NodeID"))]},
+                "Placement": {"Constraints": [format!("node.id=={}", text_at(&info, "/Swarm/NodeID"))]},
             },
         });
         let created = self.docker.post("/services/create", &spec).await?;
         let began = Instant::now();
         loop {
-            let tasks = self.docker.tasks(&[text(&created, "/ID")]).await?;
+            let tasks = self.docker.tasks(&[text_at(&created, "/ID")]).await?;
             if let Some(task) = tasks.first() {
-                let error = text(task, "/Status/Err");
+                let error = text_at(task, "/Status/Err");
                 if is_running(task) {
                     return Ok(Ok(
-                        text(task, "/Status/ContainerStatus/ContainerID").to_owned()
+                        text_at(task, "/Status/ContainerStatus/ContainerID").to_owned()
                     ));
                 } else if has_ended(task) || !error.is_empty() {
                     return Ok(Err(format!(
                         "cannot start a container with `cat` on {}: {error}",
-                        text(&info, "/Name")
+                        text_at(&info, "/Name")
                     )));
                 }
             }
@@ -172,15 +172,15 @@ impl Takeover<'_> {
         }
     }
 
-    async fn copy(&self, container: &str, secret: &Value) -> Result<()> {
-        let name = text(secret, "/Spec/Name");
-        let path = format!("/run/secrets/{}", text(secret, "/ID"));
+    async fn copy_secret(&self, container: &str, secret: &Value) -> Result<()> {
+        let name = text_at(secret, "/Spec/Name");
+        let path = format!("/run/secrets/{}", text_at(secret, "/ID"));
         let command = json!({"Cmd": ["cat", path], "AttachStdout": true});
         let exec = self
             .docker
             .post(&format!("/containers/{container}/exec"), &command)
             .await?;
-        let exec = format!("/exec/{}", text(&exec, "/Id"));
+        let exec = format!("/exec/{}", text_at(&exec, "/Id"));
         let stream = self
             .docker
             .send(Method::POST, &format!("{exec}/start"), &json!({}))
@@ -194,7 +194,7 @@ impl Takeover<'_> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        let data = stdout(&stream).filter(|_| ended.get("ExitCode") == Some(&json!(0)));
+        let data = demux_stdout(&stream).filter(|_| ended.get("ExitCode") == Some(&json!(0)));
         let Some(data) = data else {
             return Err(Error::precondition(format!(
                 "failed to read secret {name} from a container"
@@ -216,7 +216,7 @@ impl Takeover<'_> {
 }
 
 /// Returns the standard output in a multiplexed stream of Docker's API; `None` if that is cut off.
-fn stdout(mut stream: &[u8]) -> Option<Vec<u8>> {
+fn demux_stdout(mut stream: &[u8]) -> Option<Vec<u8>> {
     let mut data = Vec::new();
     while !stream.is_empty() {
         let (&[kind, _, _, _, a, b, c, d], rest) = stream.split_first_chunk()?;
@@ -236,8 +236,8 @@ mod tests {
     #[test]
     fn only_complete_output_is_taken_for_a_secret() {
         let stream = b"\x01\0\0\0\0\0\0\x02a\xff\x02\0\0\0\0\0\0\x01!\x01\0\0\0\0\0\0\x01\n";
-        assert_eq!(stdout(stream), Some(b"a\xff\n".to_vec()));
-        assert_eq!(stdout(&stream[..9]), None);
-        assert_eq!(stdout(&stream[..13]), None);
+        assert_eq!(demux_stdout(stream), Some(b"a\xff\n".to_vec()));
+        assert_eq!(demux_stdout(&stream[..9]), None);
+        assert_eq!(demux_stdout(&stream[..13]), None);
     }
 }

@@ -5,13 +5,13 @@ mod walk;
 
 use clap_complete::ArgValueCandidates;
 use prost::Message;
+use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{Task, TryWays, WaysTried};
 use skep_proto::{Error, Result};
-use skep_client::Client;
 
-use self::walk::{Break, Destination, Scene};
+use self::walk::{Destination, PathFault, Topology};
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
 
@@ -44,21 +44,21 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         client.networks(Vec::new()),
         client.check_networks(),
     )?;
-    let scene = Scene {
+    let scene = Topology {
         services,
         tasks,
         nodes,
         networks,
         hosts,
     };
-    let sources = source::find(&client, &scene.nodes, &args.from).await?;
-    let mut broken: Vec<Break> = Vec::new();
+    let sources = source::find_sources(&client, &scene.nodes, &args.from).await?;
+    let mut broken: Vec<PathFault> = Vec::new();
     for source in &sources {
-        let found = match scene.steps(source, &asked) {
+        let found = match scene.plan_steps(source, &asked) {
             Ok(steps) => {
                 let ways = steps.iter().map(|step| step.way.clone()).collect();
-                let tried = tried(&client, source, TryWays { ways }).await?;
-                let (text, found) = scene.judge(source, &steps, &tried.ways);
+                let tried = run_probes(&client, source, TryWays { ways }).await?;
+                let (text, found) = scene.evaluate_probes(source, &steps, &tried.ways);
                 ui.data(&text)?;
                 found
             }
@@ -80,14 +80,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Err(CommandError::new(Exit::Failed, error))
 }
 
-async fn tried(client: &Client, source: &Task, ways: TryWays) -> Result<WaysTried> {
+async fn run_probes(client: &Client, source: &Task, ways: TryWays) -> Result<WaysTried> {
     let (id, what) = (source.id(), What::Ways(ways));
     let line = if source::is_standalone(source) {
-client.reach_standalone(&source.node_id, id, what).await?
-} else {
-client.reach(id, what).await?
-};
-    let answer = line.from.whole().await?;
+        client.reach_standalone(&source.node_id, id, what).await?
+    } else {
+        client.reach(id, what).await?
+    };
+    let answer = line.from.read_to_end().await?;
     WaysTried::decode(answer.as_slice())
         .map_err(|error| Error::internal(format!("invalid response from the node: {error}")))
 }

@@ -2,29 +2,31 @@
 
 use std::collections::BTreeSet;
 
+use skep_client::{Client, term};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Meta, NetworkAddress, Node, Task, TaskState};
 use skep_proto::{Code, Error, Result};
-use skep_client::{Client, term};
 
 /// Maximum source tasks of a service, each on a different node.
 const SOURCES_MAX: usize = 8;
 
 /// Returns the running tasks of a service, at most one per node, or the given task or standalone
 /// container.
-pub async fn find(client: &Client, nodes: &[Node], reference: &str) -> Result<Vec<Task>> {
+pub async fn find_sources(client: &Client, nodes: &[Node], reference: &str) -> Result<Vec<Task>> {
     let mut tasks = match client.service(reference).await {
         Ok(service) => client.tasks(vec![term("service", service.id())]).await?,
         Err(error) if error.code() == Code::NotFound => match client.task(reference).await {
             Ok(task) => vec![task],
             Err(error) => {
-                let containers = nodes.iter().filter_map(|node| standalone(node, reference));
+                let containers = nodes
+                    .iter()
+                    .filter_map(|node| standalone_as_task(node, reference));
                 let containers: Vec<Task> = containers.take(SOURCES_MAX).collect();
                 return if error.code() == Code::NotFound && !containers.is_empty() {
-Ok(containers)
-} else {
-Err(error)
-};
+                    Ok(containers)
+                } else {
+                    Err(error)
+                };
             }
         },
         Err(error) => return Err(error),
@@ -45,7 +47,7 @@ Err(error)
 }
 
 /// Describes a node's standalone container as a task of no service, with the container's id.
-fn standalone(node: &Node, name: &str) -> Option<Task> {
+fn standalone_as_task(node: &Node, name: &str) -> Option<Task> {
     let attached = node.description.as_ref()?.attached.as_ref()?;
     let places = attached
         .containers
@@ -74,10 +76,10 @@ pub fn is_standalone(source: &Task) -> bool {
 }
 
 /// Returns a source's name for messages.
-pub fn name(source: &Task) -> String {
+pub fn display_name(source: &Task) -> String {
     if is_standalone(source) {
-source.service_name.clone()
-} else {
-source.short_name()
-}
+        source.service_name.clone()
+    } else {
+        source.short_name()
+    }
 }

@@ -7,7 +7,7 @@ use skep_proto::v1::{
     HostCheck, Network, Node, PortMode, PortProtocol, Service, Task, TaskState, Way, WayTried,
 };
 
-use super::source::{is_standalone, name as source_name};
+use super::source::{display_name as source_name, is_standalone};
 use crate::ui::table::columns_with;
 
 /// Maximum tasks of the destination service that are checked one by one.
@@ -50,7 +50,7 @@ impl Destination {
 
 /// Cluster state that the checks are based on.
 #[derive(Debug, Default)]
-pub struct Scene {
+pub struct Topology {
     pub services: Vec<Service>,
     pub tasks: Vec<Task>,
     pub nodes: Vec<Node>,
@@ -60,13 +60,13 @@ pub struct Scene {
 
 /// One check of the network path between two tasks.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Step {
-    what: Check,
+pub struct PathStep {
+    what: CheckKind,
     pub way: Way,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-enum Check {
+enum CheckKind {
     /// A name, and the addresses that it should resolve to.
     Name(Vec<String>),
     /// The service's virtual IP.
@@ -87,19 +87,19 @@ enum Check {
 
 /// Point at which the network path breaks, and the remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Break {
+pub struct PathFault {
     pub what: String,
     pub remedy: String,
 }
 
-fn broken(what: impl Into<String>, remedy: impl Into<String>) -> Break {
-    Break {
+fn path_fault(what: impl Into<String>, remedy: impl Into<String>) -> PathFault {
+    PathFault {
         what: what.into(),
         remedy: remedy.into(),
     }
 }
 
-impl Scene {
+impl Topology {
     fn node_name(&self, id: &str) -> String {
         let node = self.nodes.iter().find(|node| node.id() == id);
         let hostname = node.map(|node| node.hostname());
@@ -124,7 +124,7 @@ impl Scene {
     }
 
     /// Returns the service that publishes the destination, if that is a TCP port of a node.
-    fn publisher(&self, asked: &Destination) -> Option<&Service> {
+    fn publishing_service(&self, asked: &Destination) -> Option<&Service> {
         let port = u32::from(asked.port?);
         self.nodes.iter().find(|node| {
             let mut own = node.description.iter().flat_map(|d| &d.addrs);
@@ -139,12 +139,12 @@ impl Scene {
     }
 
     /// Returns the faults that the first of these nodes with any has reported.
-    fn faults(&self, nodes: &[&str]) -> Option<Break> {
+    fn reported_fault(&self, nodes: &[&str]) -> Option<PathFault> {
         let mut hosts = self.hosts.iter();
         hosts.find_map(|host| {
             let faults = &host.report.as_ref()?.faults;
             (nodes.contains(&host.node_id.as_str()) && !faults.is_empty()).then(|| {
-                broken(
+                path_fault(
                     format!("network fault on {}: {}", host.hostname, faults.join("; ")),
                     "skep network check shows when the fault has cleared",
                 )
@@ -154,7 +154,7 @@ impl Scene {
 
     /// Finds the service that `name` resolves to in the container of `source`: on its own networks,
     /// by service name or by network alias, such as `db` within a stack.
-    fn called(&self, source: &Task, name: &str) -> Option<&Service> {
+    fn resolve_service(&self, source: &Task, name: &str) -> Option<&Service> {
         let is_near = |reference: &str| {
             let network = self.networks.iter();
             let network = network.filter(|n| n.id() == reference || n.name() == reference);
@@ -166,10 +166,10 @@ impl Scene {
             let mut near = task.into_iter().flat_map(|t| &t.networks);
             near.any(|on| {
                 let is_it = if by_alias {
-on.aliases.iter().any(|a| a.eq_ignore_ascii_case(name))
-} else {
-service.name().eq_ignore_ascii_case(name)
-};
+                    on.aliases.iter().any(|a| a.eq_ignore_ascii_case(name))
+                } else {
+                    service.name().eq_ignore_ascii_case(name)
+                };
                 is_it && is_near(&on.network)
             })
         };
@@ -178,7 +178,11 @@ service.name().eq_ignore_ascii_case(name)
     }
 
     /// Returns the checks to run from `source`; an error if there can be no path.
-    pub fn steps(&self, source: &Task, asked: &Destination) -> Result<Vec<Step>, Break> {
+    pub fn plan_steps(
+        &self,
+        source: &Task,
+        asked: &Destination,
+    ) -> Result<Vec<PathStep>, PathFault> {
         let from = source_name(source);
         let name = asked.name.as_str();
         let has = |addrs: &[skep_proto::v1::NetworkAddress]| {
@@ -187,7 +191,7 @@ service.name().eq_ignore_ascii_case(name)
                 .any(|on| on.addrs.iter().any(|addr| addr == name))
         };
         let live = || self.tasks.iter().filter(|task| task.is_live());
-        let called = self.called(source, name);
+        let called = self.resolve_service(source, name);
         let service = called.or_else(|| {
             self.services.iter().find(|service| {
                 service.name() == name || service.id() == name || has(&service.virtual_addresses)
@@ -197,16 +201,16 @@ service.name().eq_ignore_ascii_case(name)
             .find(|task| task.short_name() == name || task.id() == name || has(&task.addresses));
         if service.is_none() && one.is_none() {
             if name.parse::<IpAddr>().is_err() {
-                return Err(broken(
+                return Err(path_fault(
                     format!("no such service, task or address: {name}"),
                     "list them with skep service ls and skep service ps SERVICE",
                 ));
             }
-            let mut steps = vec![step(Check::Outside, to(name))];
-            steps.extend(port(asked, name));
-            if let (Some(service), Some(last)) = (self.publisher(asked), steps.last()) {
-                let what = Check::Published(service.name().to_owned());
-                return Ok(vec![step(what, last.way.clone())]);
+            let mut steps = vec![new_step(CheckKind::Outside, probe_to(name))];
+            steps.extend(port_step(asked, name));
+            if let (Some(service), Some(last)) = (self.publishing_service(asked), steps.last()) {
+                let what = CheckKind::Published(service.name().to_owned());
+                return Ok(vec![new_step(what, last.way.clone())]);
             }
             return Ok(steps);
         }
@@ -220,7 +224,7 @@ service.name().eq_ignore_ascii_case(name)
         targets.sort_by_key(|task| (task.slot, task.short_name()));
         let known = service.map_or(name, |service| service.name());
         if targets.is_empty() {
-            return Err(broken(
+            return Err(path_fault(
                 format!("{known} has no running tasks"),
                 format!("skep explain {known} shows why"),
             ));
@@ -234,13 +238,16 @@ service.name().eq_ignore_ascii_case(name)
         let shared: Vec<&Network> = self.networks.iter().filter(is_shared).collect();
         let Some(network) = shared.first() else {
             let command = if is_standalone(source) {
-"docker network connect"
-} else {
-"skep service update --network-add NETWORK"
-};
-            return Err(broken(
+                "docker network connect"
+            } else {
+                "skep service update --network-add NETWORK"
+            };
+            return Err(path_fault(
                 format!("{from} and {name} do not share a network"),
-                format!("use {command} to attach {} to one of {name}'s networks", source.service_name),
+                format!(
+                    "use {command} to attach {} to one of {name}'s networks",
+                    source.service_name
+                ),
             ));
         };
         let spec = network.spec.as_ref();
@@ -273,10 +280,10 @@ service.name().eq_ignore_ascii_case(name)
                 name: asked.to_owned(),
                 ..Way::default()
             };
-            steps.push(step(Check::Name(addrs), way));
+            steps.push(new_step(CheckKind::Name(addrs), way));
         }
         if let Some(own) = &own {
-            steps.push(step(Check::Service, to(own)));
+            steps.push(new_step(CheckKind::Service, probe_to(own)));
         }
         let mut first = None;
         for task in targets.iter().take(TASKS_MAX) {
@@ -285,39 +292,39 @@ service.name().eq_ignore_ascii_case(name)
             };
             let who = || (task.short_name(), task.node_id.clone());
             let (name, node) = who();
-            steps.push(step(Check::Task(name, node), to(&addr)));
+            steps.push(new_step(CheckKind::Task(name, node), probe_to(&addr)));
             if task.node_id != source.node_id {
                 let (name, node) = who();
                 let whole = Way {
                     bytes: mtu.unwrap_or(WHOLE_BYTES),
-                    ..to(&addr)
+                    ..probe_to(&addr)
                 };
-                steps.push(step(Check::Whole(name, node), whole));
+                steps.push(new_step(CheckKind::Whole(name, node), whole));
                 let there = Way {
                     host: true,
-                    ..to(&self.node_addr(&task.node_id))
+                    ..probe_to(&self.node_addr(&task.node_id))
                 };
-                steps.push(step(Check::Node(task.node_id.clone()), there));
+                steps.push(new_step(CheckKind::Node(task.node_id.clone()), there));
             }
             first.get_or_insert(addr);
         }
         let asked_at = own.or(first).unwrap_or_default();
-        steps.extend(port(asked, &asked_at));
+        steps.extend(port_step(asked, &asked_at));
         Ok(steps)
     }
 
     /// Returns the results line by line, and where the path breaks, if it does.
-    pub fn judge(
+    pub fn evaluate_probes(
         &self,
         source: &Task,
-        steps: &[Step],
+        steps: &[PathStep],
         tried: &[WayTried],
-    ) -> (String, Option<Break>) {
+    ) -> (String, Option<PathFault>) {
         let here = self.node_name(&source.node_id);
         let mut rows = Vec::new();
         let mut breaks = Vec::new();
-        let tried: Vec<(&Step, &WayTried)> = steps.iter().zip(tried).collect();
-        let answers = |what: &Check| {
+        let tried: Vec<(&PathStep, &WayTried)> = steps.iter().zip(tried).collect();
+        let answers = |what: &CheckKind| {
             let mut all = tried.iter().filter(|(step, _)| step.what == *what);
             all.all(|(_, tried)| tried.error.is_empty())
         };
@@ -325,40 +332,40 @@ service.name().eq_ignore_ascii_case(name)
             let addr = &step.way.addr;
             let is_open = tried.error.is_empty();
             let (text, rank, found) = match &step.what {
-                Check::Name(expected) => {
+                CheckKind::Name(expected) => {
                     let name = &step.way.name;
                     let is_meant = !tried.addrs.is_empty()
                         && tried.addrs.iter().all(|addr| expected.contains(addr));
-                    let found = self.name(source, name, expected, tried);
+                    let found = self.diagnose_dns(source, name, expected, tried);
                     let text = if tried.addrs.is_empty() {
-format!("name {name}")
-} else {
-format!("name {name}: {}", tried.addrs.join(", "))
-};
+                        format!("name {name}")
+                    } else {
+                        format!("name {name}: {}", tried.addrs.join(", "))
+                    };
                     (text, 3, (!is_meant).then_some(found))
                 }
-                Check::Service => {
+                CheckKind::Service => {
                     let what = format!("service address {addr} reaches no task from {here}");
                     let remedy = "skep network check shows the state of the node's networks";
-                    let found = (!is_open).then(|| broken(what, remedy));
+                    let found = (!is_open).then(|| path_fault(what, remedy));
                     (format!("service address {addr}"), 2, found)
                 }
-                Check::Task(name, node) => {
+                CheckKind::Task(name, node) => {
                     let found = (!is_open).then(|| {
-                        let there = answers(&Check::Node(node.clone()));
-                        self.link(source, name, node, there)
+                        let there = answers(&CheckKind::Node(node.clone()));
+                        self.diagnose_link(source, name, node, there)
                     });
                     let at = self.node_name(node);
                     (format!("{name} on {at}, {addr}"), 0, found)
                 }
-                Check::Whole(name, node) => {
+                CheckKind::Whole(name, node) => {
                     // Skips the MTU check of a task that does not answer at all.
-                    if !answers(&Check::Task(name.clone(), node.clone())) {
+                    if !answers(&CheckKind::Task(name.clone(), node.clone())) {
                         continue;
                     }
                     let (there, bytes) = (self.node_name(node), step.way.bytes);
                     let found = (!is_open).then(|| {
-                        broken(
+                        path_fault(
                             format!("packets of {bytes} bytes do not get from {here} to {there}"),
                             format!(
                                 "the overlay adds 50 bytes per packet: allow an MTU of {} between \
@@ -369,20 +376,20 @@ format!("name {name}: {}", tried.addrs.join(", "))
                     });
                     (format!("{name}, packets of {bytes} bytes"), 1, found)
                 }
-                Check::Node(_) => continue,
-                Check::Outside => {
+                CheckKind::Node(_) => continue,
+                CheckKind::Outside => {
                     let what = format!("{addr} does not respond to {}", source_name(source));
                     let remedy = "the address is outside this swarm: try it from the node itself; tasks \
                          attached only to internal networks cannot reach external addresses";
                     (
                         format!("{addr}, outside"),
                         0,
-                        (!is_open).then(|| broken(what, remedy)),
+                        (!is_open).then(|| path_fault(what, remedy)),
                     )
                 }
-                Check::Published(service) => {
+                CheckKind::Published(service) => {
                     let (port, from) = (step.way.port, source_name(source));
-                    let remedy = self.faults(&[&source.node_id]).map_or_else(
+                    let remedy = self.reported_fault(&[&source.node_id]).map_or_else(
                         || {
                             format!(
                                 "skep service ps {service} shows whether it has a ready task; the \
@@ -396,27 +403,27 @@ format!("name {name}: {}", tried.addrs.join(", "))
                         "{from} cannot reach port {port} of {addr}, which {service} publishes"
                     );
                     let text = format!("port {port} of {addr}, published by {service}");
-                    (text, 0, (!is_open).then(|| broken(what, remedy)))
+                    (text, 0, (!is_open).then(|| path_fault(what, remedy)))
                 }
-                Check::Port => {
+                CheckKind::Port => {
                     let port = step.way.port;
                     let remedy = if tried.refused {
-"nothing is listening on that port, or only on the container's \
+                        "nothing is listening on that port, or only on the container's \
                              localhost"
-} else {
-"something in the container is dropping connections to that port"
-};
+                    } else {
+                        "something in the container is dropping connections to that port"
+                    };
                     let what = format!("port {port} of {addr} does not accept connections");
                     (
                         format!("port {port} of {addr}"),
                         4,
-                        (!is_open).then(|| broken(what, remedy)),
+                        (!is_open).then(|| path_fault(what, remedy)),
                     )
                 }
             };
             let answer = match tried.error.as_str() {
                 "" if found.is_some() => "wrong".to_owned(),
-                "" => milliseconds(tried.took_ns),
+                "" => format_millis(tried.took_ns),
                 error => error.to_owned(),
             };
             rows.push(vec![format!("  {text}"), answer]);
@@ -428,26 +435,32 @@ format!("name {name}: {}", tried.addrs.join(", "))
         (head + &columns_with(&rows, 0, 3), found)
     }
 
-    fn name(&self, source: &Task, name: &str, expected: &[String], tried: &WayTried) -> Break {
+    fn diagnose_dns(
+        &self,
+        source: &Task,
+        name: &str,
+        expected: &[String],
+        tried: &WayTried,
+    ) -> PathFault {
         let here = self.node_name(&source.node_id);
         let about = format!("container {}", source_name(source));
-        let reported = self.faults(&[&source.node_id]);
+        let reported = self.reported_fault(&[&source.node_id]);
         if let Some(found) = reported.filter(|found| found.what.contains(&about)) {
             return found;
         }
         if !tried.error.is_empty() {
-            return broken(
+            return path_fault(
                 format!("DNS lookups fail on {here}: {}", tried.error),
                 "allow containers to reach port 53, UDP and TCP, on the skep-* interfaces",
             );
         }
         if tried.addrs.is_empty() {
-            return broken(
+            return path_fault(
                 format!("{name} does not resolve in the container"),
                 "only healthy tasks are resolved: check skep service ps",
             );
         }
-        broken(
+        path_fault(
             format!(
                 "{name} resolves to {}, expected {}",
                 tried.addrs.join(", "),
@@ -458,20 +471,20 @@ format!("name {name}: {}", tried.addrs.join(", "))
     }
 
     /// Explains why a task does not answer; `there`: whether its node does.
-    fn link(&self, source: &Task, name: &str, node: &str, there: bool) -> Break {
+    fn diagnose_link(&self, source: &Task, name: &str, node: &str, there: bool) -> PathFault {
         let (here, at) = (self.node_name(&source.node_id), self.node_name(node));
-        if let Some(found) = self.faults(&[node, &source.node_id]) {
+        if let Some(found) = self.reported_fault(&[node, &source.node_id]) {
             return found;
         }
         if node == source.node_id {
-            return broken(
+            return path_fault(
                 format!("{name} does not respond on its own node {at}"),
                 "a firewall on the node or in the container is blocking the traffic",
             );
         }
         let addrs = [self.node_addr(&source.node_id), self.node_addr(node)].join(" and ");
         if there {
-            return broken(
+            return path_fault(
                 format!("no overlay traffic gets from {here} to {at}"),
                 format!(
                     "open UDP port 4789 (or the --data-path-port) between {addrs}, in both \
@@ -479,7 +492,7 @@ format!("name {name}: {}", tried.addrs.join(", "))
                 ),
             );
         }
-        broken(
+        path_fault(
             format!("{here} cannot reach {at}"),
             format!(
                 "check that {addrs} can reach each other, and that UDP port 4789 is open between \
@@ -490,28 +503,28 @@ format!("name {name}: {}", tried.addrs.join(", "))
 }
 
 /// Formats nanoseconds as `0.4 ms`.
-fn milliseconds(ns: i64) -> String {
+fn format_millis(ns: i64) -> String {
     let tenths = ns / 100_000;
     format!("{}.{} ms", tenths / 10, tenths % 10)
 }
 
-fn step(what: Check, way: Way) -> Step {
-    Step { what, way }
+fn new_step(what: CheckKind, way: Way) -> PathStep {
+    PathStep { what, way }
 }
 
-fn to(addr: &str) -> Way {
+fn probe_to(addr: &str) -> Way {
     Way {
         addr: addr.to_owned(),
         ..Way::default()
     }
 }
 
-fn port(asked: &Destination, addr: &str) -> Option<Step> {
+fn port_step(asked: &Destination, addr: &str) -> Option<PathStep> {
     let way = Way {
         port: asked.port?.into(),
-        ..to(addr)
+        ..probe_to(addr)
     };
-    Some(step(Check::Port, way))
+    Some(new_step(CheckKind::Port, way))
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ fn task(service: &str, node: &str, network: &str, addr: &str) -> Task {
 }
 
 /// Creates `web` on node alpha and `db` on beta, both on network `back`, and `far` on another one.
-fn scene() -> Scene {
+fn scene() -> Topology {
     let service = |name: &str, network: &str, addr: &str| Service {
         meta: meta(name),
         spec: Some(ServiceSpec {
@@ -62,7 +62,7 @@ fn scene() -> Scene {
         }),
         ..Network::default()
     };
-    Scene {
+    Topology {
         services: vec![
             service("web", "back", "10.0.1.2"),
             service("db", "back", "10.0.1.3"),
@@ -80,10 +80,12 @@ fn scene() -> Scene {
 }
 
 /// Returns the break that is found if the steps whose text contains one of `failing` fail.
-fn found(asked: &str, failing: &[&str]) -> Option<Break> {
+fn found(asked: &str, failing: &[&str]) -> Option<PathFault> {
     let scene = scene();
     let source = &scene.tasks[0];
-    let steps = scene.steps(source, &Destination::parse(asked)).unwrap();
+    let steps = scene
+        .plan_steps(source, &Destination::parse(asked))
+        .unwrap();
     let tried: Vec<WayTried> = steps
         .iter()
         .map(|step| {
@@ -91,7 +93,7 @@ fn found(asked: &str, failing: &[&str]) -> Option<Break> {
             let fails = failing.iter().any(|part| text.contains(part));
             WayTried {
                 addrs: match &step.what {
-                    Check::Name(expected) if !fails => expected.clone(),
+                    CheckKind::Name(expected) if !fails => expected.clone(),
                     _ => Vec::new(),
                 },
                 error: if fails { "no answer" } else { "" }.to_owned(),
@@ -99,7 +101,7 @@ fn found(asked: &str, failing: &[&str]) -> Option<Break> {
             }
         })
         .collect();
-    scene.judge(source, &steps, &tried).1
+    scene.evaluate_probes(source, &steps, &tried).1
 }
 
 #[test]
@@ -163,13 +165,13 @@ fn a_name_means_what_the_task_finds_by_it() {
     named(&mut scene.services[2], "db", "other", "db");
     let from = |task: usize| {
         let steps = scene
-            .steps(&scene.tasks[task], &Destination::parse("db"))
+            .plan_steps(&scene.tasks[task], &Destination::parse("db"))
             .unwrap();
-        let name = steps.iter().find(|s| matches!(s.what, Check::Name(_)));
+        let name = steps.iter().find(|s| matches!(s.what, CheckKind::Name(_)));
         let name = name.unwrap();
         (name.way.name.clone(), name.what.clone())
     };
-    let found = |addr: &str| ("db".to_owned(), Check::Name(vec![addr.to_owned()]));
+    let found = |addr: &str| ("db".to_owned(), CheckKind::Name(vec![addr.to_owned()]));
     assert_eq!(from(0), found("10.0.1.3"));
     assert_eq!(from(2), found("10.0.2.2"));
 }
@@ -179,7 +181,7 @@ fn where_there_can_be_no_way_it_is_said() {
     let scene = scene();
     let ask = |name| {
         scene
-            .steps(&scene.tasks[0], &Destination::parse(name))
+            .plan_steps(&scene.tasks[0], &Destination::parse(name))
             .unwrap_err()
     };
     assert_eq!(ask("far").what, "web.1 and far do not share a network");

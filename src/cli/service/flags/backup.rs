@@ -1,7 +1,7 @@
 //! Flag for scheduled backups of the service's volumes.
 
-use skep_proto::v1::{ServiceSpec, VolumeBackup};
 use skep_compose::parse;
+use skep_proto::v1::{ServiceSpec, VolumeBackup};
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]

@@ -1,17 +1,17 @@
 //! Flags for the container itself.
 
-use skep_proto::v1::TaskSpec;
 use skep_compose::parse::{self, Pair};
+use skep_proto::v1::TaskSpec;
 
-use super::set;
+use super::set_if_some;
 
 /// Command, split into words.
 #[derive(Debug, Clone)]
-pub struct Command(pub Vec<String>);
+pub struct CommandWords(pub Vec<String>);
 
 /// Splits a command into words as a shell does.
-pub fn command(text: &str) -> Result<Command, String> {
-    parse::words(text).map(Command)
+pub fn parse_command(text: &str) -> Result<CommandWords, String> {
+    parse::shell_words(text).map(CommandWords)
 }
 
 #[derive(Debug, Default, clap::Args)]
@@ -19,8 +19,8 @@ pub fn command(text: &str) -> Result<Command, String> {
 #[command(next_help_heading = "Container")]
 pub struct Flags {
     /// Overwrite the image's ENTRYPOINT; split into words as a shell does
-    #[arg(long, value_name = "COMMAND", value_parser = command)]
-    entrypoint: Option<Command>,
+    #[arg(long, value_name = "COMMAND", value_parser = parse_command)]
+    entrypoint: Option<CommandWords>,
     /// Container hostname
     #[arg(long, value_name = "NAME")]
     hostname: Option<String>,
@@ -64,21 +64,21 @@ impl Flags {
     pub(super) fn apply(&self, task: &mut TaskSpec) {
         if self.log_driver.is_some() || !self.log_opt.is_empty() {
             let driver = task.log_driver.get_or_insert_default();
-            parse::log_driver(driver, self.log_driver.as_ref(), &self.log_opt);
+            parse::update_log_driver(driver, self.log_driver.as_ref(), &self.log_opt);
         }
         let container = task.container.get_or_insert_default();
-        set(
+        set_if_some(
             &mut container.command,
             self.entrypoint.as_ref().map(|c| &c.0),
         );
-        set(&mut container.hostname, self.hostname.as_ref());
-        set(&mut container.user, self.user.as_ref());
-        set(&mut container.dir, self.workdir.as_ref());
-        set(&mut container.tty, self.tty.as_ref());
-        set(&mut container.open_stdin, self.interactive.as_ref());
-        set(&mut container.read_only, self.read_only.as_ref());
+        set_if_some(&mut container.hostname, self.hostname.as_ref());
+        set_if_some(&mut container.user, self.user.as_ref());
+        set_if_some(&mut container.dir, self.workdir.as_ref());
+        set_if_some(&mut container.tty, self.tty.as_ref());
+        set_if_some(&mut container.open_stdin, self.interactive.as_ref());
+        set_if_some(&mut container.read_only, self.read_only.as_ref());
         container.init = self.init.or(container.init);
-        set(&mut container.stop_signal, self.stop_signal.as_ref());
+        set_if_some(&mut container.stop_signal, self.stop_signal.as_ref());
         container.stop_grace_period_ns = self.stop_grace_period.or(container.stop_grace_period_ns);
     }
 }

@@ -1,9 +1,9 @@
 //! Flag for connection draining.
 
-use skep_proto::v1::TaskSpec;
 use skep_compose::parse;
+use skep_proto::v1::TaskSpec;
 
-use super::set;
+use super::set_if_some;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -17,6 +17,6 @@ pub struct Flags {
 impl Flags {
     pub(super) fn apply(&self, task: &mut TaskSpec) {
         let container = task.container.get_or_insert_default();
-        set(&mut container.drain_period_ns, self.drain_period.as_ref());
+        set_if_some(&mut container.drain_period_ns, self.drain_period.as_ref());
     }
 }

@@ -1,14 +1,14 @@
 //! Flags for the secrets and configs of a service.
 
-use skep_proto::v1::{ContainerSpec, FileReference};
 use skep_compose::parse;
+use skep_proto::v1::{ContainerSpec, FileReference};
 
 use super::alone;
 
 /// Secret and config flags of `create`.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
-pub struct Files {
+pub struct FileFlags {
     /// Secret to mount below /run/secrets, by name or as
     /// source=key,target=tls.key,uid=0,gid=0,mode=0400 (can be repeated)
     #[arg(long, value_name = "SECRET", value_parser = parse::file)]
@@ -18,7 +18,7 @@ pub struct Files {
     config: Vec<FileReference>,
 }
 
-impl Files {
+impl FileFlags {
     /// Sets the container's secrets and configs.
     pub fn apply(self, container: &mut ContainerSpec) {
         container.secrets = self.secret;
@@ -52,12 +52,12 @@ impl FileChanges {
 
     /// Applies the additions and removals to the container's secrets and configs.
     pub fn apply(&self, container: &mut ContainerSpec) {
-        change(&mut container.secrets, &self.secret_add, &self.secret_rm);
-        change(&mut container.configs, &self.config_add, &self.config_rm);
+        update_references(&mut container.secrets, &self.secret_add, &self.secret_rm);
+        update_references(&mut container.configs, &self.config_add, &self.config_rm);
     }
 }
 
-fn change(files: &mut Vec<FileReference>, add: &[FileReference], rm: &[String]) {
+fn update_references(files: &mut Vec<FileReference>, add: &[FileReference], rm: &[String]) {
     files.retain(|file| {
         !rm.iter()
             .any(|name| name.eq_ignore_ascii_case(&file.name) || *name == file.id)
@@ -82,7 +82,7 @@ mod tests {
             ..FileReference::default()
         };
         let mut files = vec![file("a", "a"), file("b", "x"), file("b", "y")];
-        change(&mut files, &[file("c", "a"), file("d", "d")], &["B".into()]);
+        update_references(&mut files, &[file("c", "a"), file("d", "d")], &["B".into()]);
         assert_eq!(files, [file("c", "a"), file("d", "d")]);
     }
 }

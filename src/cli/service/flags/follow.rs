@@ -1,7 +1,7 @@
 //! Flag for services that stay at the newest image of a tag.
 
-use skep_proto::v1::ServiceSpec;
 use skep_compose::parse;
+use skep_proto::v1::ServiceSpec;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]

@@ -1,10 +1,10 @@
 //! Flags of the health check.
 
+use skep_compose::parse;
 use skep_proto::v1::HealthCheck;
 use skep_proto::{Error, Result};
-use skep_compose::parse;
 
-use super::set;
+use super::set_if_some;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -70,10 +70,10 @@ impl Flags {
         if let Some(command) = &self.health_cmd {
             // An empty command restores the image's own check.
             health.test = if command.is_empty() {
-Vec::new()
-} else {
-vec!["CMD-SHELL".into(), command.clone()]
-};
+                Vec::new()
+            } else {
+                vec!["CMD-SHELL".into(), command.clone()]
+            };
         } else if let Some(target) = &self.health_http {
             let (port, path) = target.split_once('/').unwrap_or((target, ""));
             health.test = vec!["HTTP".into(), port.to_owned(), format!("/{path}")];
@@ -82,14 +82,14 @@ vec!["CMD-SHELL".into(), command.clone()]
         } else if health.test.first().is_some_and(|t| t == "NONE") {
             health.test.clear();
         }
-        set(&mut health.interval_ns, self.health_interval.as_ref());
-        set(&mut health.timeout_ns, self.health_timeout.as_ref());
-        set(&mut health.retries, self.health_retries.as_ref());
-        set(
+        set_if_some(&mut health.interval_ns, self.health_interval.as_ref());
+        set_if_some(&mut health.timeout_ns, self.health_timeout.as_ref());
+        set_if_some(&mut health.retries, self.health_retries.as_ref());
+        set_if_some(
             &mut health.start_period_ns,
             self.health_start_period.as_ref(),
         );
-        set(
+        set_if_some(
             &mut health.start_interval_ns,
             self.health_start_interval.as_ref(),
         );

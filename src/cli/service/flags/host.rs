@@ -1,9 +1,9 @@
 //! Flags for a container's privileges and isolation on its host.
 
-use skep_proto::v1::ContainerSpec;
 use skep_compose::parse::{self, SecurityOption};
+use skep_proto::v1::ContainerSpec;
 
-use super::set;
+use super::set_if_some;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -31,9 +31,9 @@ pub struct Flags {
 
 impl Flags {
     pub(super) fn apply(&self, container: &mut ContainerSpec) {
-        set(&mut container.privileged, self.privileged.as_ref());
-        set(&mut container.oom_score_adj, self.oom_score_adj.as_ref());
-        set(&mut container.isolation, self.isolation.as_ref());
+        set_if_some(&mut container.privileged, self.privileged.as_ref());
+        set_if_some(&mut container.oom_score_adj, self.oom_score_adj.as_ref());
+        set_if_some(&mut container.isolation, self.isolation.as_ref());
         container.shm_size_bytes = self.shm_size.or(container.shm_size_bytes);
         if !self.security_opt.is_empty() {
             let privileges = container.privileges.get_or_insert_default();

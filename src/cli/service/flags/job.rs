@@ -20,13 +20,13 @@ pub struct Flags {
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
     /// Policy if a run is due during another: forbid, replace or allow [default: forbid]
-    #[arg(long, value_name = "WORD", value_parser = concurrency)]
+    #[arg(long, value_name = "WORD", value_parser = parse_concurrency)]
     concurrency: Option<Concurrency>,
     /// Number of finished runs to keep, with their tasks and logs [default: 5]
     #[arg(long, value_name = "N")]
     history_limit: Option<u64>,
     /// Policy for missed runs: once (one run for all) or skip [default: once]
-    #[arg(long, value_name = "WORD", value_parser = missed)]
+    #[arg(long, value_name = "WORD", value_parser = parse_missed_runs)]
     missed: Option<MissedRuns>,
     /// Suspend the schedule: keep it, but start no runs
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
@@ -34,12 +34,12 @@ pub struct Flags {
     suspend: Option<bool>,
 }
 
-fn concurrency(word: &str) -> Result<Concurrency, String> {
+fn parse_concurrency(word: &str) -> Result<Concurrency, String> {
     Concurrency::from_word(word)
         .ok_or_else(|| format!("expected one of {}", Concurrency::all_words()))
 }
 
-fn missed(word: &str) -> Result<MissedRuns, String> {
+fn parse_missed_runs(word: &str) -> Result<MissedRuns, String> {
     MissedRuns::from_word(word)
         .ok_or_else(|| format!("expected one of {}", MissedRuns::all_words()))
 }
@@ -82,7 +82,7 @@ impl Flags {
     }
 
     fn apply_schedule(&self, schedule: &mut Schedule) {
-        super::set(&mut schedule.timezone, self.timezone.as_ref());
+        super::set_if_some(&mut schedule.timezone, self.timezone.as_ref());
         if let Some(policy) = self.concurrency {
             schedule.set_concurrency(policy);
         }
@@ -90,12 +90,12 @@ impl Flags {
         if let Some(policy) = self.missed {
             schedule.set_missed(policy);
         }
-        super::set(&mut schedule.suspended, self.suspend.as_ref());
+        super::set_if_some(&mut schedule.suspended, self.suspend.as_ref());
     }
 }
 
 /// Sets the number of replicas, or of completions for a replicated job.
-pub fn with_replicas(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
+pub fn set_replicas(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
     match &mut spec.mode {
         Some(Mode::ReplicatedJob(job)) => job.total_completions = Some(replicas),
         Some(Mode::Global(_) | Mode::GlobalJob(_)) => {
@@ -115,7 +115,7 @@ mod tests {
 
     fn job() -> ServiceSpec {
         ServiceSpec {
-            mode: Some(skep_compose::parse::mode("replicated-job", Some(6)).unwrap()),
+            mode: Some(skep_compose::parse::parse_mode("replicated-job", Some(6)).unwrap()),
             ..ServiceSpec::default()
         }
     }
@@ -129,7 +129,7 @@ mod tests {
             ..Flags::default()
         };
         flags.apply(&mut spec).unwrap();
-        with_replicas(&mut spec, 9).unwrap();
+        set_replicas(&mut spec, 9).unwrap();
         assert_eq!((spec.max_concurrent(), spec.total_completions()), (2, 9));
         let mut web = ServiceSpec::default();
         assert!(flags.apply(&mut web).is_err());

@@ -13,16 +13,17 @@ mod moves;
 pub mod networks;
 pub mod order;
 mod placement;
-mod refused;
 mod resources;
 mod restart;
 mod rollout;
 mod scaling;
+mod unsupported;
 
-pub use container::{Command, command};
-pub use files::{FileChanges, Files};
+pub use container::{CommandWords, parse_command};
+pub use files::{FileChanges, FileFlags};
 pub use placement::{
-    Create as PlacementLists, Update as PlacementChanges, text as affinity_text,
+    CreateFlags as PlacementLists, UpdateFlags as PlacementChanges,
+    format_affinity as affinity_text,
 };
 use skep_proto::Result;
 use skep_proto::v1::{ContainerSpec, ServiceSpec, TaskSpec};
@@ -30,15 +31,15 @@ use skep_proto::v1::{ContainerSpec, ServiceSpec, TaskSpec};
 /// All shared flags.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
-pub struct Common {
+pub struct CommonFlags {
     #[command(flatten)]
     container: container::Flags,
     #[command(flatten)]
     host: host::Flags,
     #[command(flatten)]
-    _refused: refused::Flags,
+    _refused: unsupported::Flags,
     #[command(flatten)]
-    endpoint: networks::Endpoint,
+    endpoint: networks::EndpointFlags,
     #[command(flatten)]
     health: health::Flags,
     #[command(flatten)]
@@ -52,11 +53,11 @@ pub struct Common {
     #[command(flatten)]
     drain: drain::Flags,
     #[command(flatten)]
-    update: rollout::Update,
+    update: rollout::UpdateFlags,
     #[command(flatten)]
     follow: follow::Flags,
     #[command(flatten)]
-    rollback: rollout::Rollback,
+    rollback: rollout::RollbackFlags,
     #[command(flatten)]
     moves: moves::Flags,
     #[command(flatten)]
@@ -65,7 +66,7 @@ pub struct Common {
     backup: backup::Flags,
 }
 
-impl Common {
+impl CommonFlags {
     /// Applies the given flags to the spec; all other fields stay.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         self.job.apply(spec)?;
@@ -89,17 +90,17 @@ impl Common {
 }
 
 /// Returns the container of a spec, creating it if it is missing.
-pub fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
-    task(spec).container.get_or_insert_default()
+pub fn container_mut(spec: &mut ServiceSpec) -> &mut ContainerSpec {
+    task_mut(spec).container.get_or_insert_default()
 }
 
 /// Returns the task of a spec, creating it if it is missing.
-pub fn task(spec: &mut ServiceSpec) -> &mut TaskSpec {
+pub fn task_mut(spec: &mut ServiceSpec) -> &mut TaskSpec {
     spec.task.get_or_insert_default()
 }
 
 /// Overwrites `place` with `value`, if there is one.
-fn set<T: Clone>(place: &mut T, value: Option<&T>) {
+fn set_if_some<T: Clone>(place: &mut T, value: Option<&T>) {
     if let Some(value) = value {
         *place = value.clone();
     }

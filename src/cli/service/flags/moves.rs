@@ -1,16 +1,16 @@
 //! Flags for drains and for the loss of a node.
 
+use skep_compose::parse;
 use skep_proto::names::Words;
 use skep_proto::v1::{ServiceSpec, WhenBack};
-use skep_compose::parse;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Drain and node loss")]
 pub struct Flags {
     /// Maximum replicas missing at once due to drains or rebalancing; none for no limit
-    #[arg(long, value_name = "N", value_parser = limit)]
-    max_unavailable: Option<Limit>,
+    #[arg(long, value_name = "N", value_parser = parse_limit)]
+    max_unavailable: Option<UnavailableLimit>,
     /// Action for the tasks of an unreachable node: replace or keep [default: replace]
     #[arg(long, value_name = "WORD", value_parser = ["replace", "keep"])]
     on_disconnect: Option<String>,
@@ -18,25 +18,25 @@ pub struct Flags {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     replace_after: Option<i64>,
     /// Task to keep when the node is back: keep-old or keep-new [default: whichever runs]
-    #[arg(long, value_name = "WORD", value_parser = when_back)]
+    #[arg(long, value_name = "WORD", value_parser = parse_when_back)]
     when_back: Option<WhenBack>,
 }
 
 /// Value of `--max-unavailable`; `None` for no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Limit(Option<u64>);
+struct UnavailableLimit(Option<u64>);
 
-fn limit(text: &str) -> Result<Limit, String> {
+fn parse_limit(text: &str) -> Result<UnavailableLimit, String> {
     match text {
-        "none" => Ok(Limit(None)),
+        "none" => Ok(UnavailableLimit(None)),
         number => number
             .parse()
-            .map(|n| Limit(Some(n)))
+            .map(|n| UnavailableLimit(Some(n)))
             .map_err(|_| "expected a number, or none".to_owned()),
     }
 }
 
-fn when_back(word: &str) -> Result<WhenBack, String> {
+fn parse_when_back(word: &str) -> Result<WhenBack, String> {
     WhenBack::from_word(word).ok_or_else(|| format!("expected one of {}", WhenBack::all_words()))
 }
 

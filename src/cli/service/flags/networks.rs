@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use skep_client::Client;
+use skep_compose::parse::{self, PortSpec};
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndpointMode, NetworkAttachment, ServiceSpec, TaskSpec};
 use skep_proto::{Code, Result};
-use skep_client::Client;
-use skep_compose::parse::{self, PortSpec};
 
 use super::alone;
 
@@ -15,14 +15,14 @@ use super::alone;
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Networks")]
-pub struct Create {
+pub struct CreateFlags {
     /// Network, by name or as name=backend,alias=db; vip= and ip= set the addresses of the service
     /// and of its tasks (can be repeated)
     #[arg(long, value_name = "NETWORK", value_parser = parse::attachment)]
     network: Vec<NetworkAttachment>,
 }
 
-impl Create {
+impl CreateFlags {
     /// Attaches the service's tasks to the networks.
     pub fn apply(self, task: &mut TaskSpec) {
         task.networks = self.network;
@@ -33,7 +33,7 @@ impl Create {
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Networks")]
-pub struct Update {
+pub struct UpdateFlags {
     /// Add a network, or update aliases and addresses on it (can be repeated)
     #[arg(long, value_name = "NETWORK", value_parser = parse::attachment)]
     network_add: Vec<NetworkAttachment>,
@@ -45,9 +45,9 @@ pub struct Update {
     names: BTreeMap<String, String>,
 }
 
-impl Update {
+impl UpdateFlags {
     /// Replaces network names with ids, since specs of services refer to networks by id.
-    pub async fn resolve(&mut self, client: &Client) -> Result<()> {
+    pub async fn resolve_names(&mut self, client: &Client) -> Result<()> {
         let added = self.network_add.iter_mut().map(|a| &mut a.network);
         for reference in added.chain(&mut self.network_rm) {
             match client.network(reference).await {
@@ -93,10 +93,10 @@ impl Update {
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Networks")]
-pub struct Endpoint {
+pub struct EndpointFlags {
     /// Endpoint mode: vip, one virtual IP for all tasks, or dnsrr, DNS round-robin over the tasks'
     /// own addresses [default: vip]
-    #[arg(long, value_name = "MODE", value_parser = mode)]
+    #[arg(long, value_name = "MODE", value_parser = parse_endpoint_mode)]
     endpoint_mode: Option<EndpointMode>,
     /// Session affinity: send a client's connections to the same task
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
@@ -108,23 +108,23 @@ pub struct Endpoint {
     local_first: Option<bool>,
     /// Port of the virtual IP that leads to another port of the tasks, such as 80:8080 (can be
     /// repeated; replaces all; "" removes them)
-    #[arg(long, value_name = "PORT:TARGET[/PROTOCOL]", value_parser = virtual_port)]
+    #[arg(long, value_name = "PORT:TARGET[/PROTOCOL]", value_parser = parse_virtual_port)]
     virtual_port: Option<Vec<PortSpec>>,
 }
 
-fn virtual_port(text: &str) -> std::result::Result<PortSpec, String> {
+fn parse_virtual_port(text: &str) -> std::result::Result<PortSpec, String> {
     match text {
         "" => Ok(PortSpec::new()),
         text => parse::port(text),
     }
 }
 
-fn mode(word: &str) -> std::result::Result<EndpointMode, String> {
+fn parse_endpoint_mode(word: &str) -> std::result::Result<EndpointMode, String> {
     EndpointMode::from_word(word)
         .ok_or_else(|| format!("expected one of {}", EndpointMode::all_words()))
 }
 
-impl Endpoint {
+impl EndpointFlags {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) {
         let has_balance = self.sticky.is_some() || self.local_first.is_some();
         if self.endpoint_mode.is_none() && !has_balance && self.virtual_port.is_none() {
@@ -150,14 +150,14 @@ mod tests {
     fn networks_are_added_changed_and_left() {
         let on = |text: &str| parse::attachment(text).unwrap();
         let mut task = TaskSpec::default();
-        let create = Create {
+        let create = CreateFlags {
             network: vec![on("front"), on("back")],
         };
         create.apply(&mut task);
-        let update = Update {
+        let update = UpdateFlags {
             network_add: vec![on("name=back,alias=db"), on("logs")],
             network_rm: vec!["front".into()],
-            ..Update::default()
+            ..UpdateFlags::default()
         };
         update.apply(&mut task);
         assert_eq!(task.networks, [on("name=back,alias=db"), on("logs")]);
@@ -166,27 +166,27 @@ mod tests {
     #[test]
     fn what_is_not_said_stays_as_it_is() {
         let mut spec = ServiceSpec::default();
-        Endpoint::default().apply(&mut spec);
+        EndpointFlags::default().apply(&mut spec);
         assert_eq!(spec.endpoint, None);
-        let both = Endpoint {
-            endpoint_mode: Some(mode("dnsrr").unwrap()),
+        let both = EndpointFlags {
+            endpoint_mode: Some(parse_endpoint_mode("dnsrr").unwrap()),
             sticky: Some(true),
             local_first: Some(true),
-            virtual_port: Some(vec![virtual_port("80:8080").unwrap()]),
+            virtual_port: Some(vec![parse_virtual_port("80:8080").unwrap()]),
         };
         both.apply(&mut spec);
         let port = &spec.endpoint.as_ref().unwrap().virtual_ports[0];
         assert_eq!((port.published_port, port.target_port), (80, 8080));
-        let vip = Endpoint {
+        let vip = EndpointFlags {
             endpoint_mode: Some(EndpointMode::Vip),
-            virtual_port: Some(vec![virtual_port("").unwrap()]),
-            ..Endpoint::default()
+            virtual_port: Some(vec![parse_virtual_port("").unwrap()]),
+            ..EndpointFlags::default()
         };
         vip.apply(&mut spec);
         let endpoint = spec.endpoint.unwrap();
         assert_eq!(endpoint.mode(), EndpointMode::Vip);
         assert!(endpoint.sticky && endpoint.local_first);
         assert_eq!(endpoint.virtual_ports, []);
-        assert!(mode("lb").unwrap_err().contains("dnsrr"));
+        assert!(parse_endpoint_mode("lb").unwrap_err().contains("dnsrr"));
     }
 }

@@ -1,9 +1,9 @@
 //! Flags for a service's dependencies, which define the start order.
 
+use skep_compose::parse;
 use skep_proto::names::Words;
 use skep_proto::v1::{Condition, Dependency, ServiceSpec};
 use skep_proto::{Error, Result};
-use skep_compose::parse;
 
 use super::alone;
 
@@ -11,10 +11,10 @@ use super::alone;
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Start order")]
-pub struct Create {
+pub struct CreateFlags {
     /// Wait for a service, such as db:healthy, to be started, healthy or completed [default:
     /// started] (can be repeated)
-    #[arg(long, value_name = "SERVICE[:CONDITION]", value_parser = dependency)]
+    #[arg(long, value_name = "SERVICE[:CONDITION]", value_parser = parse_dependency)]
     depends_on: Vec<Dependency>,
     /// Fail a task that has waited this long for a service; 0 waits forever
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
@@ -25,9 +25,9 @@ pub struct Create {
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Start order")]
-pub struct Update {
+pub struct UpdateFlags {
     /// Add or update a service to wait for at the next start (can be repeated)
-    #[arg(long, value_name = "SERVICE[:CONDITION]", value_parser = dependency)]
+    #[arg(long, value_name = "SERVICE[:CONDITION]", value_parser = parse_dependency)]
     depends_on_add: Vec<Dependency>,
     /// Remove a service to wait for (can be repeated)
     #[arg(long, value_name = "SERVICE")]
@@ -37,7 +37,7 @@ pub struct Update {
     depends_on_timeout: Option<i64>,
 }
 
-fn dependency(text: &str) -> Result<Dependency, String> {
+fn parse_dependency(text: &str) -> Result<Dependency, String> {
     let (service, word) = text.split_once(':').unwrap_or((text, "started"));
     let condition = Condition::from_word(word).ok_or_else(|| {
         format!(
@@ -55,14 +55,14 @@ fn dependency(text: &str) -> Result<Dependency, String> {
     })
 }
 
-impl Create {
+impl CreateFlags {
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         spec.depends_on.clone_from(&self.depends_on);
-        limit(spec, self.depends_on_timeout)
+        set_dependency_timeout(spec, self.depends_on_timeout)
     }
 }
 
-impl Update {
+impl UpdateFlags {
     /// Returns each removal flag on its own, with its text on the command line.
     pub fn removals(&self) -> Vec<(String, Self)> {
         alone!(self: depends_on_rm)
@@ -78,19 +78,20 @@ impl Update {
                 None => spec.depends_on.push(new.clone()),
             }
         }
-        limit(spec, self.depends_on_timeout)
+        set_dependency_timeout(spec, self.depends_on_timeout)
     }
 }
 
-fn limit(spec: &mut ServiceSpec, timeout_ns: Option<i64>) -> Result<()> {
+fn set_dependency_timeout(spec: &mut ServiceSpec, timeout_ns: Option<i64>) -> Result<()> {
     let Some(timeout_ns) = timeout_ns else {
         return Ok(());
     };
     if spec.depends_on.is_empty() {
-        return Err(
-            Error::invalid("--depends-on-timeout", "the service has no dependencies to wait for")
-                .hint("add one: --depends-on db:healthy"),
-        );
+        return Err(Error::invalid(
+            "--depends-on-timeout",
+            "the service has no dependencies to wait for",
+        )
+        .hint("add one: --depends-on db:healthy"));
     }
     for dependency in &mut spec.depends_on {
         dependency.timeout_ns = timeout_ns;
@@ -105,10 +106,10 @@ mod tests {
     #[test]
     fn conditions_are_read_and_changed() {
         let mut spec = ServiceSpec::default();
-        let create = Create {
+        let create = CreateFlags {
             depends_on: vec![
-                dependency("db:healthy").unwrap(),
-                dependency("cache").unwrap(),
+                parse_dependency("db:healthy").unwrap(),
+                parse_dependency("cache").unwrap(),
             ],
             depends_on_timeout: Some(5),
         };
@@ -116,16 +117,16 @@ mod tests {
         assert_eq!(spec.depends_on[0].condition(), Condition::Healthy);
         assert_eq!(spec.depends_on[1].condition(), Condition::Started);
         assert!(spec.depends_on.iter().all(|d| d.timeout_ns == 5));
-        let update = Update {
-            depends_on_add: vec![dependency("DB:completed").unwrap()],
+        let update = UpdateFlags {
+            depends_on_add: vec![parse_dependency("DB:completed").unwrap()],
             depends_on_rm: vec!["cache".into()],
             depends_on_timeout: None,
         };
         update.apply(&mut spec).unwrap();
         assert_eq!(spec.depends_on.len(), 1);
         assert_eq!(spec.depends_on[0].condition(), Condition::Completed);
-        assert!(dependency("db:well").unwrap_err().contains("healthy"));
-        assert!(dependency(":healthy").is_err());
-        assert!(limit(&mut ServiceSpec::default(), Some(1)).is_err());
+        assert!(parse_dependency("db:well").unwrap_err().contains("healthy"));
+        assert!(parse_dependency(":healthy").is_err());
+        assert!(set_dependency_timeout(&mut ServiceSpec::default(), Some(1)).is_err());
     }
 }

@@ -1,9 +1,9 @@
 //! Flags for placement, generic resources and GPUs.
 
+use skep_compose::parse::{self, Parsed};
 use skep_proto::v1::{
     Affinity, GenericResource, GpuRequest, Placement, PlacementStrategy, TaskSpec,
 };
-use skep_compose::parse::{self, Parsed};
 
 use super::alone;
 
@@ -12,7 +12,7 @@ use super::alone;
 #[command(next_help_heading = "Resources and placement")]
 pub struct Flags {
     /// GPUs to reserve for each task: a number, all, or device=0,1; 0 for none
-    #[arg(long, value_name = "GPUS", value_parser = gpus)]
+    #[arg(long, value_name = "GPUS", value_parser = parse_gpus)]
     gpus: Option<GpuRequest>,
     /// Scheduling priority, -1000 to 1000; higher priorities are placed first
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
@@ -40,22 +40,22 @@ impl Flags {
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Resources and placement")]
-pub struct Create {
+pub struct CreateFlags {
     /// Placement preference such as spread=node.labels.zone, to spread evenly (can be repeated)
-    #[arg(long, value_name = "PREFERENCE", value_parser = preference)]
+    #[arg(long, value_name = "PREFERENCE", value_parser = parse_preference)]
     placement_pref: Vec<String>,
     /// User-defined resources to reserve, such as SSD=1 (can be repeated)
-    #[arg(long, value_name = "KIND=N", value_parser = generic)]
+    #[arg(long, value_name = "KIND=N", value_parser = parse_generic_resource)]
     generic_resource: Vec<GenericResource>,
     /// Run near tasks of this service (can be repeated)
-    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::affinity)]
+    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::parse_affinity)]
     affinity: Vec<Affinity>,
     /// Run away from tasks of this service (can be repeated)
-    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::affinity)]
+    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::parse_affinity)]
     anti_affinity: Vec<Affinity>,
 }
 
-impl Create {
+impl CreateFlags {
     pub fn apply(self, task: &mut TaskSpec) {
         if !self.placement_pref.is_empty() {
             task.placement.get_or_insert_default().spread_over = self.placement_pref;
@@ -64,7 +64,7 @@ impl Create {
         let rules = self
             .affinity
             .into_iter()
-            .chain(self.anti_affinity.into_iter().map(away));
+            .chain(self.anti_affinity.into_iter().map(to_anti_affinity));
         let rules: Vec<Affinity> = rules.collect();
         if !rules.is_empty() {
             task.placement.get_or_insert_default().affinities = rules;
@@ -76,34 +76,34 @@ impl Create {
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Resources and placement")]
-pub struct Update {
+pub struct UpdateFlags {
     /// Add a placement preference (can be repeated)
-    #[arg(long, value_name = "PREFERENCE", value_parser = preference)]
+    #[arg(long, value_name = "PREFERENCE", value_parser = parse_preference)]
     placement_pref_add: Vec<String>,
     /// Remove a placement preference (can be repeated)
-    #[arg(long, value_name = "PREFERENCE", value_parser = preference)]
+    #[arg(long, value_name = "PREFERENCE", value_parser = parse_preference)]
     placement_pref_rm: Vec<String>,
     /// Add or update a generic resource (can be repeated)
-    #[arg(long, value_name = "KIND=N", value_parser = generic)]
+    #[arg(long, value_name = "KIND=N", value_parser = parse_generic_resource)]
     generic_resource_add: Vec<GenericResource>,
     /// Remove a generic resource (can be repeated)
     #[arg(long, value_name = "KIND")]
     generic_resource_rm: Vec<String>,
     /// Run near tasks of this service (can be repeated)
-    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::affinity)]
+    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::parse_affinity)]
     affinity_add: Vec<Affinity>,
     /// Remove the affinity to this service (can be repeated)
     #[arg(long, value_name = "SERVICE")]
     affinity_rm: Vec<String>,
     /// Run away from tasks of this service (can be repeated)
-    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::affinity)]
+    #[arg(long, value_name = "SERVICE[@LABEL][:preferred]", value_parser = parse::parse_affinity)]
     anti_affinity_add: Vec<Affinity>,
     /// Remove the anti-affinity to this service (can be repeated)
     #[arg(long, value_name = "SERVICE")]
     anti_affinity_rm: Vec<String>,
 }
 
-impl Update {
+impl UpdateFlags {
     /// Returns each removal flag on its own, with its text on the command line.
     pub fn removals(&self) -> Vec<(String, Self)> {
         let mut all = alone!(self: placement_pref_rm, generic_resource_rm, affinity_rm,
@@ -148,7 +148,7 @@ impl Update {
                 .retain(|r| r.away != is_away || !named(r));
             for new in add {
                 let new = if is_away {
-                    away(new.clone())
+                    to_anti_affinity(new.clone())
                 } else {
                     new.clone()
                 };
@@ -164,12 +164,12 @@ impl Update {
     }
 }
 
-fn away(rule: Affinity) -> Affinity {
+fn to_anti_affinity(rule: Affinity) -> Affinity {
     Affinity { away: true, ..rule }
 }
 
 /// Parses a placement preference: `spread=node.labels.zone`.
-fn preference(text: &str) -> Parsed<String> {
+fn parse_preference(text: &str) -> Parsed<String> {
     match text.split_once('=') {
         Some((how, label)) if how.trim().eq_ignore_ascii_case("spread") && !label.is_empty() => {
             Ok(label.trim().to_owned())
@@ -179,7 +179,7 @@ fn preference(text: &str) -> Parsed<String> {
 }
 
 /// Parses a generic resource: `KIND=N`.
-fn generic(text: &str) -> Parsed<GenericResource> {
+fn parse_generic_resource(text: &str) -> Parsed<GenericResource> {
     let wrong = || "expected KIND=N, such as SSD=1".to_owned();
     let (kind, count) = text.split_once('=').ok_or_else(wrong)?;
     Ok(GenericResource {
@@ -190,7 +190,7 @@ fn generic(text: &str) -> Parsed<GenericResource> {
 }
 
 /// Parses GPUs as `docker run` does: `2`, `all`, `device=0,1`.
-fn gpus(text: &str) -> Parsed<GpuRequest> {
+fn parse_gpus(text: &str) -> Parsed<GpuRequest> {
     let text = text.trim().trim_matches('"');
     if text.eq_ignore_ascii_case("all") {
         return Ok(GpuRequest {
@@ -213,7 +213,7 @@ fn gpus(text: &str) -> Parsed<GpuRequest> {
 }
 
 /// Formats an affinity as its flag takes it.
-pub fn text(rule: &Affinity) -> String {
+pub fn format_affinity(rule: &Affinity) -> String {
     let at = match rule.topology.as_str() {
         "" => String::new(),
         topology => format!("@{topology}"),
@@ -232,7 +232,7 @@ mod tests {
     #[derive(Debug, Parser)]
     struct CreateLine {
         #[command(flatten)]
-        lists: Create,
+        lists: CreateFlags,
         #[command(flatten)]
         flags: Flags,
     }
@@ -240,7 +240,7 @@ mod tests {
     #[derive(Debug, Parser)]
     struct UpdateLine {
         #[command(flatten)]
-        lists: Update,
+        lists: UpdateFlags,
         #[command(flatten)]
         flags: Flags,
     }
@@ -293,7 +293,7 @@ mod tests {
         let rules: Vec<(String, bool)> = placement
             .affinities
             .iter()
-            .map(|r| (text(r), r.away))
+            .map(|r| (format_affinity(r), r.away))
             .collect();
         assert_eq!(
             rules,

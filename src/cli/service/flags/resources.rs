@@ -1,9 +1,9 @@
 //! Flags for resource limits and reservations.
 
-use skep_proto::v1::TaskSpec;
 use skep_compose::parse;
+use skep_proto::v1::TaskSpec;
 
-use super::set;
+use super::set_if_some;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -20,10 +20,10 @@ pub struct Flags {
     limit_pids: Option<i64>,
     /// Limit swap beside memory; needs a memory limit; -1 for no limit, default for the engine's
     #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = parse::swap)]
-    memory_swap: Option<parse::OrDefault>,
+    memory_swap: Option<parse::OptionalLimit>,
     /// Memory swappiness, 0 to 100; -1 for the engine's default
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = parse::swappiness)]
-    memory_swappiness: Option<parse::OrDefault>,
+    memory_swappiness: Option<parse::OptionalLimit>,
     /// Reserve CPUs
     #[arg(long, value_name = "CPUS", value_parser = parse::cpus)]
     reserve_cpu: Option<i64>,
@@ -48,11 +48,11 @@ impl Flags {
                 .get_or_insert_default()
                 .limits
                 .get_or_insert_default();
-            set(&mut limits.nano_cpus, self.limit_cpu.as_ref());
-            set(&mut limits.memory_bytes, self.limit_memory.as_ref());
-            set(&mut limits.pids, self.limit_pids.as_ref());
-            set(&mut limits.swap_bytes, self.memory_swap.as_ref());
-            set(&mut limits.swappiness, self.memory_swappiness.as_ref());
+            set_if_some(&mut limits.nano_cpus, self.limit_cpu.as_ref());
+            set_if_some(&mut limits.memory_bytes, self.limit_memory.as_ref());
+            set_if_some(&mut limits.pids, self.limit_pids.as_ref());
+            set_if_some(&mut limits.swap_bytes, self.memory_swap.as_ref());
+            set_if_some(&mut limits.swappiness, self.memory_swappiness.as_ref());
         }
         if self.reserve_cpu.is_some() || self.reserve_memory.is_some() {
             let reservations = task
@@ -60,8 +60,8 @@ impl Flags {
                 .get_or_insert_default()
                 .reservations
                 .get_or_insert_default();
-            set(&mut reservations.nano_cpus, self.reserve_cpu.as_ref());
-            set(&mut reservations.memory_bytes, self.reserve_memory.as_ref());
+            set_if_some(&mut reservations.nano_cpus, self.reserve_cpu.as_ref());
+            set_if_some(&mut reservations.memory_bytes, self.reserve_memory.as_ref());
         }
         if let Some(max) = self.replicas_max_per_node {
             task.placement.get_or_insert_default().max_replicas = max;

@@ -1,17 +1,17 @@
 //! Flags of the restart policy.
 
+use skep_compose::parse;
 use skep_proto::names::Words;
 use skep_proto::v1::{RestartCondition, TaskSpec};
-use skep_compose::parse;
 
-use super::set;
+use super::set_if_some;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Restart")]
 pub struct Flags {
     /// When to restart a task: none, on-failure or any [default: any]
-    #[arg(long, value_name = "WORD", value_parser = condition)]
+    #[arg(long, value_name = "WORD", value_parser = parse_condition)]
     restart_condition: Option<RestartCondition>,
     /// Delay before a restart [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
@@ -28,7 +28,7 @@ pub struct Flags {
     restart_window: Option<i64>,
 }
 
-fn condition(word: &str) -> Result<RestartCondition, String> {
+fn parse_condition(word: &str) -> Result<RestartCondition, String> {
     RestartCondition::from_word(word)
         .ok_or_else(|| format!("expected one of {}", RestartCondition::all_words()))
 }
@@ -49,7 +49,7 @@ impl Flags {
         }
         policy.delay_ns = self.restart_delay.or(policy.delay_ns);
         policy.max_delay_ns = self.restart_max_delay.or(policy.max_delay_ns);
-        set(&mut policy.max_attempts, self.restart_max_attempts.as_ref());
-        set(&mut policy.window_ns, self.restart_window.as_ref());
+        set_if_some(&mut policy.max_attempts, self.restart_max_attempts.as_ref());
+        set_if_some(&mut policy.window_ns, self.restart_window.as_ref());
     }
 }

@@ -1,15 +1,15 @@
 //! Flags for rolling updates and rollbacks.
 
+use skep_compose::parse;
 use skep_proto::names::Words;
 use skep_proto::v1::{FailureAction, UpdateConfig, UpdateOrder};
-use skep_compose::parse;
 
-use super::set;
+use super::set_if_some;
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Update")]
-pub struct Update {
+pub struct UpdateFlags {
     /// Maximum number of tasks updated simultaneously; 0 for all [default: 1]
     #[arg(long, value_name = "N")]
     update_parallelism: Option<u64>,
@@ -17,7 +17,7 @@ pub struct Update {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     update_delay: Option<i64>,
     /// Action on failure: pause, continue or rollback [default: pause]
-    #[arg(long, value_name = "WORD", value_parser = update_action)]
+    #[arg(long, value_name = "WORD", value_parser = parse_update_action)]
     update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate
     #[arg(long, value_name = "RATIO", value_parser = parse::ratio)]
@@ -26,7 +26,7 @@ pub struct Update {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     update_monitor: Option<i64>,
     /// Order of replacement: stop-first or start-first [default: stop-first]
-    #[arg(long, value_name = "WORD", value_parser = order)]
+    #[arg(long, value_name = "WORD", value_parser = parse_order)]
     update_order: Option<UpdateOrder>,
     /// Time a new task may take to run before it counts as failed; 0 for no limit [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
@@ -40,9 +40,9 @@ pub struct Update {
     update_auto_promote: Option<bool>,
 }
 
-impl Update {
+impl UpdateFlags {
     pub(super) fn apply(&self, config: &mut Option<UpdateConfig>) {
-        Values {
+        RolloutValues {
             parallelism: self.update_parallelism,
             delay_ns: self.update_delay,
             failure_action: self.update_failure_action,
@@ -60,7 +60,7 @@ impl Update {
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Rollback")]
-pub struct Rollback {
+pub struct RollbackFlags {
     /// Maximum number of tasks rolled back simultaneously; 0 for all [default: 1]
     #[arg(long, value_name = "N")]
     rollback_parallelism: Option<u64>,
@@ -68,7 +68,7 @@ pub struct Rollback {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     rollback_delay: Option<i64>,
     /// Action on failure: pause or continue [default: pause]
-    #[arg(long, value_name = "WORD", value_parser = rollback_action)]
+    #[arg(long, value_name = "WORD", value_parser = parse_rollback_action)]
     rollback_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate
     #[arg(long, value_name = "RATIO", value_parser = parse::ratio)]
@@ -77,16 +77,16 @@ pub struct Rollback {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     rollback_monitor: Option<i64>,
     /// Order of replacement: stop-first or start-first [default: stop-first]
-    #[arg(long, value_name = "WORD", value_parser = order)]
+    #[arg(long, value_name = "WORD", value_parser = parse_order)]
     rollback_order: Option<UpdateOrder>,
     /// Time a task may take to run before it counts as failed; 0 for no limit [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
     rollback_progress_deadline: Option<i64>,
 }
 
-impl Rollback {
+impl RollbackFlags {
     pub(super) fn apply(&self, config: &mut Option<UpdateConfig>) {
-        Values {
+        RolloutValues {
             parallelism: self.rollback_parallelism,
             delay_ns: self.rollback_delay,
             failure_action: self.rollback_failure_action,
@@ -94,18 +94,18 @@ impl Rollback {
             monitor_ns: self.rollback_monitor,
             order: self.rollback_order,
             progress_deadline_ns: self.rollback_progress_deadline,
-            ..Values::default()
+            ..RolloutValues::default()
         }
         .apply(config);
     }
 }
 
-fn update_action(word: &str) -> Result<FailureAction, String> {
+fn parse_update_action(word: &str) -> Result<FailureAction, String> {
     FailureAction::from_word(word)
         .ok_or_else(|| format!("expected one of {}", FailureAction::all_words()))
 }
 
-fn rollback_action(word: &str) -> Result<FailureAction, String> {
+fn parse_rollback_action(word: &str) -> Result<FailureAction, String> {
     match FailureAction::from_word(word) {
         Some(FailureAction::Rollback) => Err("a rollback cannot itself be rolled back".into()),
         Some(action) => Ok(action),
@@ -113,14 +113,14 @@ fn rollback_action(word: &str) -> Result<FailureAction, String> {
     }
 }
 
-fn order(word: &str) -> Result<UpdateOrder, String> {
+fn parse_order(word: &str) -> Result<UpdateOrder, String> {
     UpdateOrder::from_word(word)
         .ok_or_else(|| format!("expected one of {}", UpdateOrder::all_words()))
 }
 
 /// Given values of the update or rollback flags.
 #[derive(Debug, Default, PartialEq)]
-struct Values {
+struct RolloutValues {
     parallelism: Option<u64>,
     delay_ns: Option<i64>,
     failure_action: Option<FailureAction>,
@@ -132,7 +132,7 @@ struct Values {
     auto_promote: Option<bool>,
 }
 
-impl Values {
+impl RolloutValues {
     fn apply(&self, config: &mut Option<UpdateConfig>) {
         if *self == Self::default() {
             return;
@@ -142,12 +142,12 @@ impl Values {
             parallelism: 1,
             ..UpdateConfig::default()
         });
-        set(&mut config.parallelism, self.parallelism.as_ref());
-        set(&mut config.delay_ns, self.delay_ns.as_ref());
+        set_if_some(&mut config.parallelism, self.parallelism.as_ref());
+        set_if_some(&mut config.delay_ns, self.delay_ns.as_ref());
         if let Some(action) = self.failure_action {
             config.set_failure_action(action);
         }
-        set(
+        set_if_some(
             &mut config.max_failure_ratio,
             self.max_failure_ratio.as_ref(),
         );
@@ -156,8 +156,8 @@ impl Values {
             config.set_order(order);
         }
         config.progress_deadline_ns = self.progress_deadline_ns.or(config.progress_deadline_ns);
-        set(&mut config.canary, self.canary.as_ref());
-        set(&mut config.auto_promote, self.auto_promote.as_ref());
+        set_if_some(&mut config.canary, self.canary.as_ref());
+        set_if_some(&mut config.auto_promote, self.auto_promote.as_ref());
     }
 }
 
@@ -168,18 +168,18 @@ mod tests {
     #[test]
     fn one_flag_does_not_turn_one_at_a_time_into_all_at_once() {
         let mut config = None;
-        Values::default().apply(&mut config);
+        RolloutValues::default().apply(&mut config);
         assert_eq!(config, None, "nothing given, nothing made");
-        Values {
+        RolloutValues {
             delay_ns: Some(3),
-            ..Values::default()
+            ..RolloutValues::default()
         }
         .apply(&mut config);
         let made = config.unwrap();
         assert_eq!((made.parallelism, made.delay_ns), (1, 3));
-        Values {
+        RolloutValues {
             parallelism: Some(0),
-            ..Values::default()
+            ..RolloutValues::default()
         }
         .apply(&mut config);
         assert_eq!(config.unwrap().parallelism, 0);
@@ -187,8 +187,8 @@ mod tests {
 
     #[test]
     fn a_rollback_cannot_roll_back() {
-        assert!(rollback_action("rollback").is_err());
-        assert_eq!(update_action("rollback"), Ok(FailureAction::Rollback));
-        assert!(order("first").is_err());
+        assert!(parse_rollback_action("rollback").is_err());
+        assert_eq!(parse_update_action("rollback"), Ok(FailureAction::Rollback));
+        assert!(parse_order("first").is_err());
     }
 }

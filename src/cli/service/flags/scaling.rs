@@ -1,7 +1,7 @@
 //! Flags for scaling by load.
 
-use skep_proto::v1::{PrometheusMeasure, ScalePeak, Scaling, ServiceSpec};
 use skep_compose::parse;
+use skep_proto::v1::{PrometheusMeasure, ScalePeak, Scaling, ServiceSpec};
 
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
@@ -55,11 +55,11 @@ impl Flags {
             min: 1,
             ..Scaling::default()
         });
-        super::set(&mut rule.min, self.scale_min.as_ref());
-        super::set(&mut rule.max, self.scale_max.as_ref());
-        super::set(&mut rule.cpu_percent, self.scale_cpu.as_ref());
-        super::set(&mut rule.memory_percent, self.scale_memory.as_ref());
-        super::set(&mut rule.connections, self.scale_connections.as_ref());
+        super::set_if_some(&mut rule.min, self.scale_min.as_ref());
+        super::set_if_some(&mut rule.max, self.scale_max.as_ref());
+        super::set_if_some(&mut rule.cpu_percent, self.scale_cpu.as_ref());
+        super::set_if_some(&mut rule.memory_percent, self.scale_memory.as_ref());
+        super::set_if_some(&mut rule.connections, self.scale_connections.as_ref());
         if self.scale_prometheus.is_some() {
             rule.prometheus.clone_from(&self.scale_prometheus);
         }

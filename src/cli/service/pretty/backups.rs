@@ -13,7 +13,12 @@ pub(super) fn write(text: &mut String, service: &Service, spec: &ServiceSpec) ->
     }
     writeln!(text, "Backups:")?;
     for settings in &spec.volume_backups {
-        writeln!(text, " Volume {}: {}", settings.volume, summary(settings))?;
+        writeln!(
+            text,
+            " Volume {}: {}",
+            settings.volume,
+            format_settings(settings)
+        )?;
         let its = service.volume_backups.iter().filter(|of| {
             let planned = of.settings.as_ref();
             planned.is_some_and(|planned| planned.volume == settings.volume)
@@ -24,13 +29,13 @@ pub(super) fn write(text: &mut String, service: &Service, spec: &ServiceSpec) ->
                 number => writeln!(text, "  Slot {number}:")?,
             }
             let status = slot.status.clone().unwrap_or_default();
-            schedule::outcomes(text, "   ", &status)?;
+            schedule::write_outcomes(text, "   ", &status)?;
         }
     }
     Ok(())
 }
 
-fn summary(settings: &VolumeBackup) -> String {
+fn format_settings(settings: &VolumeBackup) -> String {
     let zone = match settings.timezone.as_str() {
         "" => "UTC",
         zone => zone,

@@ -2,11 +2,11 @@
 
 use std::fmt::{Result, Write};
 
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::{
     ContainerSpec, FileReference, Mount, MountType, VolumeKind, app_armor, seccomp,
 };
-use skep_proto::human;
 
 /// Writes the container spec, and the blocks for its capabilities, security and mounts.
 pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
@@ -77,13 +77,13 @@ pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
             }
         }
     }
-    reach(text, c)?;
-    security(text, c)?;
-    mounts(text, c)
+    write_host_access(text, c)?;
+    write_security(text, c)?;
+    write_mounts(text, c)
 }
 
 /// Writes capabilities, sysctls, ulimits and devices.
-fn reach(text: &mut String, c: &ContainerSpec) -> Result {
+fn write_host_access(text: &mut String, c: &ContainerSpec) -> Result {
     if !c.cap_add.is_empty() || !c.cap_drop.is_empty() {
         writeln!(text, "Capabilities:")?;
         if !c.cap_add.is_empty() {
@@ -118,7 +118,7 @@ fn reach(text: &mut String, c: &ContainerSpec) -> Result {
 }
 
 /// Writes the security options: no-new-privileges, seccomp, AppArmor and SELinux.
-fn security(text: &mut String, c: &ContainerSpec) -> Result {
+fn write_security(text: &mut String, c: &ContainerSpec) -> Result {
     let Some(privileges) = &c.privileges else {
         return Ok(());
     };
@@ -161,7 +161,7 @@ fn security(text: &mut String, c: &ContainerSpec) -> Result {
     writeln!(text, " SELinux:\t{}", parts.join(" "))
 }
 
-fn mounts(text: &mut String, c: &ContainerSpec) -> Result {
+fn write_mounts(text: &mut String, c: &ContainerSpec) -> Result {
     if !c.mounts.is_empty() {
         writeln!(text, "Mounts:")?;
         for mount in &c.mounts {
@@ -174,17 +174,17 @@ fn mounts(text: &mut String, c: &ContainerSpec) -> Result {
             writeln!(text, "  Source:\t{}", mount.source)?;
             writeln!(text, "  ReadOnly:\t{}", mount.read_only)?;
             writeln!(text, "  Type:\t\t{kind}")?;
-            let options = options(mount);
+            let options = mount_options(mount);
             if !options.is_empty() {
                 writeln!(text, "  Options:\t{}", options.join(" "))?;
             }
         }
     }
-    files(text, "Secrets", &c.secrets)?;
-    files(text, "Configs", &c.configs)
+    write_files(text, "Secrets", &c.secrets)?;
+    write_files(text, "Configs", &c.configs)
 }
 
-fn files(text: &mut String, title: &str, files: &[FileReference]) -> Result {
+fn write_files(text: &mut String, title: &str, files: &[FileReference]) -> Result {
     if !files.is_empty() {
         writeln!(text, "{title}:")?;
     }
@@ -196,7 +196,7 @@ fn files(text: &mut String, title: &str, files: &[FileReference]) -> Result {
 }
 
 /// Returns the mount's options in the syntax of `--mount`.
-fn options(mount: &Mount) -> Vec<String> {
+fn mount_options(mount: &Mount) -> Vec<String> {
     let mut options = Vec::new();
     for (name, value) in [
         ("bind-propagation", &mount.propagation),

@@ -2,12 +2,17 @@
 
 use std::fmt::{Result, Write};
 
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::{JobRun, Service, ServiceSpec};
-use skep_proto::human;
 
 /// Writes a job's mode, schedule and runs.
-pub(super) fn mode(text: &mut String, service: &Service, spec: &ServiceSpec, now: i64) -> Result {
+pub(super) fn write_mode(
+    text: &mut String,
+    service: &Service,
+    spec: &ServiceSpec,
+    now: i64,
+) -> Result {
     if spec.is_global() {
         writeln!(text, "Service Mode:\tGlobalJob")?;
     } else {
@@ -47,13 +52,13 @@ pub(super) fn mode(text: &mut String, service: &Service, spec: &ServiceSpec, now
     }
     writeln!(text, "Runs:")?;
     for run in &status.runs {
-        writeln!(text, " {}:\t\t{}", run.iteration, outcome(run, now))?;
+        writeln!(text, " {}:\t\t{}", run.iteration, format_outcome(run, now))?;
     }
     Ok(())
 }
 
 /// Formats a job run's outcome: `succeeded 2 minutes ago, 3 tasks completed, 0 failed`.
-fn outcome(run: &JobRun, now: i64) -> String {
+fn format_outcome(run: &JobRun, now: i64) -> String {
     let ago = |at: i64| human::ago(now, at).to_lowercase();
     if run.ended_at_ns == 0 {
         return format!("running, started {}", ago(run.started_at_ns));
@@ -68,7 +73,7 @@ fn outcome(run: &JobRun, now: i64) -> String {
 }
 
 /// Writes the services that have to be up or complete first.
-pub(super) fn start_order(text: &mut String, spec: &ServiceSpec) -> Result {
+pub(super) fn write_dependencies(text: &mut String, spec: &ServiceSpec) -> Result {
     if spec.depends_on.is_empty() {
         return Ok(());
     }
@@ -135,8 +140,8 @@ mod tests {
             ..ScheduleStatus::default()
         });
         let mut text = String::new();
-        mode(&mut text, &backup, &spec, NOW).unwrap();
-        start_order(&mut text, &spec).unwrap();
+        write_mode(&mut text, &backup, &spec, NOW).unwrap();
+        write_dependencies(&mut text, &spec).unwrap();
         insta::assert_snapshot!(text, @r"
         Service Mode:	ReplicatedJob
          Max Concurrent:	1

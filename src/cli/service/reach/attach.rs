@@ -28,12 +28,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let stdin = !args.no_stdin;
     let attach = What::Attach(AttachStreams { stdin });
-    let reference = super::of_container(&args.reference, args.container.as_deref());
+    let reference = super::container_reference(&args.reference, args.container.as_deref());
     let line = client.reach(&reference, attach).await?;
     if line.names.tty
-        && let Some(size) = super::size()
+        && let Some(size) = super::terminal_size()
     {
         line.to.size(size).await?;
     }
-    super::talk(ui, line, stdin).await
+    super::attach_stdio(ui, line, stdin).await
 }

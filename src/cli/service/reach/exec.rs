@@ -63,9 +63,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         privileged: args.privileged,
         stdin: args.interactive,
         tty: args.tty,
-        size: super::size().filter(|_| args.tty),
+        size: super::terminal_size().filter(|_| args.tty),
     };
-    let reference = super::of_container(&args.reference, args.container.as_deref());
+    let reference = super::container_reference(&args.reference, args.container.as_deref());
     let line = client.reach(&reference, What::Exec(exec)).await?;
-    super::talk(ui, line, args.interactive).await
+    super::attach_stdio(ui, line, args.interactive).await
 }

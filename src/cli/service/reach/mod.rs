@@ -7,13 +7,13 @@ pub mod port_forward;
 pub mod stats;
 pub mod top;
 
+use skep_client::{Client, ContainerMessage, ContainerSender, ContainerStream, term};
 use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState, TerminalSize};
 use skep_proto::{Code, Error, Result};
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
-use skep_client::{Client, ContainerMessage, ContainerStream, Speaker, term};
 
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::{Ui, terminal};
@@ -22,34 +22,34 @@ use crate::ui::{Ui, terminal};
 const PIECE_BYTES: usize = 32 << 10;
 
 /// Returns the size of this terminal.
-fn size() -> Option<TerminalSize> {
+fn terminal_size() -> Option<TerminalSize> {
     let (rows, columns) = terminal::size()?;
     Some(TerminalSize { rows, columns })
 }
 
 /// Returns the reference to a container of `reference`; `None` is the main one.
-pub(super) fn of_container(reference: &str, container: Option<&str>) -> String {
+pub(super) fn container_reference(reference: &str, container: Option<&str>) -> String {
     companions::reference(reference, container.unwrap_or_default())
 }
 
 /// Forwards stdin to the container, if `stdin` is set, and its output to the terminal. Returns the
 /// container's exit status.
-async fn talk(ui: &mut Ui, line: ContainerStream, stdin: bool) -> CommandResult {
+async fn attach_stdio(ui: &mut Ui, line: ContainerStream, stdin: bool) -> CommandResult {
     let ContainerStream {
         names,
         to,
         mut from,
     } = line;
     let raw = if stdin && names.tty {
-terminal::Raw::stdin()?
-} else {
-None
-};
+        terminal::Raw::stdin()?
+    } else {
+        None
+    };
     if stdin {
-        tokio::spawn(speak(to.clone()));
+        tokio::spawn(forward_stdin(to.clone()));
     }
     if names.tty {
-        tokio::spawn(follow_size(to.clone()));
+        tokio::spawn(forward_resizes(to.clone()));
     }
     let ended = loop {
         match from.next().await {
@@ -58,7 +58,7 @@ None
             Ok(ContainerMessage::End(0)) => break Ok(()),
             Ok(ContainerMessage::End(code)) => {
                 let status = u8::try_from(code).unwrap_or(u8::MAX);
-                break Err(CommandError::said(Exit::As(status)));
+                break Err(CommandError::already_reported(Exit::As(status)));
             }
             Err(error) => break Err(error.into()),
         }
@@ -69,12 +69,12 @@ None
     ended
 }
 
-async fn speak(to: Speaker) {
+async fn forward_stdin(to: ContainerSender) {
     let mut stdin = tokio::io::stdin();
     let mut piece = vec![0; PIECE_BYTES];
     while let Ok(read @ 1..) = stdin.read(&mut piece).await {
         let data = piece.get(..read).unwrap_or_default().to_vec();
-        if to.data(data).await.is_err() {
+        if to.send_data(data).await.is_err() {
             return;
         }
     }
@@ -82,12 +82,12 @@ async fn speak(to: Speaker) {
     let _ = to.end().await;
 }
 
-async fn follow_size(to: Speaker) {
+async fn forward_resizes(to: ContainerSender) {
     let Ok(mut changes) = signal(SignalKind::window_change()) else {
         return;
     };
     while changes.recv().await.is_some() {
-        if let Some(size) = size()
+        if let Some(size) = terminal_size()
             && to.size(size).await.is_err()
         {
             return;
@@ -96,7 +96,7 @@ async fn follow_size(to: Speaker) {
 }
 
 /// Returns the running tasks of `reference`: all of a service, or a single one.
-async fn running(client: &Client, reference: &str) -> Result<Vec<Task>> {
+async fn running_tasks(client: &Client, reference: &str) -> Result<Vec<Task>> {
     let mut tasks = match client.service(reference).await {
         Ok(service) => client.tasks(vec![term("service", service.id())]).await?,
         Err(error) if error.code() == Code::NotFound => vec![client.task(reference).await?],
@@ -105,8 +105,10 @@ async fn running(client: &Client, reference: &str) -> Result<Vec<Task>> {
     tasks.retain(|task| task.state() == TaskState::Running);
     tasks.sort_by_key(|task| (!task.is_live(), task.slot, task.short_name()));
     if tasks.is_empty() {
-        return Err(Error::precondition(format!("{reference} has no running tasks"))
-            .hint(format!("skep explain {reference} shows why")));
+        return Err(
+            Error::precondition(format!("{reference} has no running tasks"))
+                .hint(format!("skep explain {reference} shows why")),
+        );
     }
     Ok(tasks)
 }

@@ -4,13 +4,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use clap_complete::ArgValueCandidates;
+use skep_client::{Client, ContainerMessage, ContainerStream};
 use skep_proto::v1::ReachPort;
 use skep_proto::v1::reach::What;
 use skep_proto::{Error, Result};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
-use skep_client::{Client, ContainerMessage, ContainerStream};
 
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
@@ -35,21 +35,21 @@ pub struct Args {
     #[arg(value_name = "SERVICE|TASK", add = ArgValueCandidates::new(completion::services))]
     reference: String,
     /// Local port and container port, or one for both; local port 0 picks a free one
-    #[arg(value_name = "[LOCAL:]PORT", required = true, value_parser = ports)]
-    ports: Vec<Ports>,
+    #[arg(value_name = "[LOCAL:]PORT", required = true, value_parser = parse_port_mapping)]
+    ports: Vec<PortMapping>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Ports {
+struct PortMapping {
     here: u16,
     there: u16,
 }
 
-fn ports(text: &str) -> Result<Ports, String> {
+fn parse_port_mapping(text: &str) -> Result<PortMapping, String> {
     let (here, there) = text.split_once(':').unwrap_or((text, text));
     let port = |text: &str| text.parse::<u16>().ok();
     match (port(here), port(there)) {
-        (Some(here), Some(there @ 1..)) => Ok(Ports { here, there }),
+        (Some(here), Some(there @ 1..)) => Ok(PortMapping { here, there }),
         _ => Err("expected PORT or LOCAL:PORT, such as 8080:80".into()),
     }
 }
@@ -66,7 +66,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         })?;
         let bound = listener.local_addr()?;
         ui.line(&format!("{bound} -> {}:{}", args.reference, ports.there))?;
-        let forward = Forward {
+        let forward = PortForwarder {
             client: client.clone(),
             reference: args.reference.clone(),
             port: ports.there,
@@ -88,7 +88,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 #[derive(Clone)]
-struct Forward {
+struct PortForwarder {
     client: Arc<Client>,
     reference: String,
     port: u16,
@@ -96,7 +96,7 @@ struct Forward {
     failures: mpsc::Sender<Error>,
 }
 
-impl Forward {
+impl PortForwarder {
     async fn serve(self, listener: TcpListener) {
         while let Ok(slot) = self.slots.clone().acquire_owned().await {
             let Ok((stream, _)) = listener.accept().await else {
@@ -117,12 +117,12 @@ impl Forward {
         let number = self.port.into();
         let what = What::Port(ReachPort { number });
         let line = self.client.reach(&self.reference, what).await?;
-        join(stream, line).await
+        relay_stream(stream, line).await
     }
 }
 
 /// Forwards bytes in both directions until the container's side has ended.
-pub(in crate::cli) async fn join(
+pub(in crate::cli) async fn relay_stream(
     stream: impl AsyncRead + AsyncWrite,
     line: ContainerStream,
 ) -> Result<()> {
@@ -132,7 +132,7 @@ pub(in crate::cli) async fn join(
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(length @ 1..) = read.read(&mut piece).await {
             let data = piece.get(..length).unwrap_or_default().to_vec();
-            if to.data(data).await.is_err() {
+            if to.send_data(data).await.is_err() {
                 return;
             }
         }
@@ -167,12 +167,12 @@ mod tests {
 
     #[test]
     fn a_port_here_may_be_another_one() {
-        let both = |here, there| Ok(Ports { here, there });
-        assert_eq!(ports("80"), both(80, 80));
-        assert_eq!(ports("8080:80"), both(8080, 80));
-        assert_eq!(ports("0:80"), both(0, 80));
+        let both = |here, there| Ok(PortMapping { here, there });
+        assert_eq!(parse_port_mapping("80"), both(80, 80));
+        assert_eq!(parse_port_mapping("8080:80"), both(8080, 80));
+        assert_eq!(parse_port_mapping("0:80"), both(0, 80));
         for bad in ["", "0", "80:", ":80", "80:0", "1:2:3", "99999", "http"] {
-            assert!(ports(bad).is_err(), "{bad}");
+            assert!(parse_port_mapping(bad).is_err(), "{bad}");
         }
     }
 }

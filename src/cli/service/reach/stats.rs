@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use clap_complete::ArgValueCandidates;
 use serde::Deserialize;
+use skep_client::{Client, ContainerMessage};
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ShowUsage, Task};
 use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
-use skep_client::{Client, ContainerMessage};
-use skep_proto::human;
 
-use super::running;
+use super::running_tasks;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::format::{Column, Listing};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Maximum length of one line of usage data, in bytes.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -54,7 +54,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut tasks = Vec::new();
     for reference in &args.references {
-        tasks.extend(running(&client, reference).await?);
+        tasks.extend(running_tasks(&client, reference).await?);
     }
     let order: Vec<String> = tasks.iter().map(|task| task.id().to_owned()).collect();
     let (out, mut measured) = mpsc::channel(WAITING_MAX);
@@ -62,7 +62,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     for task in tasks {
         let (client, out, once) = (client.clone(), out.clone(), args.no_stream);
         tokio::spawn(async move {
-            if let Err(error) = follow(&client, &task, once, &out).await {
+            if let Err(error) = stream_stats(&client, &task, once, &out).await {
                 let error = error.on(format!("task {}", task.short_name()));
                 let _ = out.send((task.id().to_owned(), Err(error))).await;
             }
@@ -86,20 +86,20 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             None => break,
         };
         if !args.no_stream && measured.is_empty() {
-            show(ui, &args, &order, &rows)?;
+            print_table(ui, &args, &order, &rows)?;
         }
     }
     if args.no_stream {
-        show(ui, &args, &order, &rows)?;
+        print_table(ui, &args, &order, &rows)?;
     }
     if failed {
-Err(CommandError::said(Exit::Failed))
-} else {
-Ok(())
-}
+        Err(CommandError::already_reported(Exit::Failed))
+    } else {
+        Ok(())
+    }
 }
 
-fn show(
+fn print_table(
     ui: &mut Ui,
     args: &Args,
     order: &[String],
@@ -118,14 +118,14 @@ fn show(
     Ok(())
 }
 
-type Measured = (String, Result<Vec<String>>);
+type Measurement = (String, Result<Vec<String>>);
 
 /// Sends a row for each measurement of one task's container.
-async fn follow(
+async fn stream_stats(
     client: &Client,
     task: &Task,
     once: bool,
-    out: &mpsc::Sender<Measured>,
+    out: &mpsc::Sender<Measurement>,
 ) -> Result<()> {
     let what = What::Usage(ShowUsage { once });
     let line = client.reach(task.id(), what).await?;
@@ -141,7 +141,7 @@ async fn follow(
             let usage: Usage = serde_json::from_slice(&read)
                 .map_err(|e| Error::internal(format!("invalid response from the engine: {e}")))?;
             read = rest;
-            let row = usage.row(&task.short_name(), &names.hostname);
+            let row = usage.to_row(&task.short_name(), &names.hostname);
             if out.send((task.id().to_owned(), Ok(row))).await.is_err() {
                 return Ok(());
             }
@@ -156,17 +156,17 @@ async fn follow(
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Usage {
-    cpu_stats: Cpu,
-    precpu_stats: Cpu,
-    memory_stats: Memory,
-    pids_stats: Pids,
-    blkio_stats: Disks,
-    networks: Option<BTreeMap<String, Network>>,
+    cpu_stats: CpuStats,
+    precpu_stats: CpuStats,
+    memory_stats: MemoryStats,
+    pids_stats: PidStats,
+    blkio_stats: BlockIoStats,
+    networks: Option<BTreeMap<String, NetworkStats>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Cpu {
+struct CpuStats {
     cpu_usage: CpuUsage,
     system_cpu_usage: f64,
     online_cpus: f64,
@@ -180,7 +180,7 @@ struct CpuUsage {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Memory {
+struct MemoryStats {
     usage: i64,
     limit: i64,
     stats: Option<BTreeMap<String, i64>>,
@@ -188,26 +188,26 @@ struct Memory {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Pids {
+struct PidStats {
     current: u64,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Disks {
-    io_service_bytes_recursive: Option<Vec<Disk>>,
+struct BlockIoStats {
+    io_service_bytes_recursive: Option<Vec<BlockIoEntry>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Disk {
+struct BlockIoEntry {
     op: String,
     value: i64,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Network {
+struct NetworkStats {
     rx_bytes: i64,
     tx_bytes: i64,
 }
@@ -215,14 +215,14 @@ struct Network {
 impl Usage {
     /// Formats a row by the rules of `docker stats`: memory excludes the inactive page cache, and
     /// one fully used CPU is 100 %.
-    fn row(&self, name: &str, node: &str) -> Vec<String> {
+    fn to_row(&self, name: &str, node: &str) -> Vec<String> {
         let used = self.cpu_stats.cpu_usage.total_usage - self.precpu_stats.cpu_usage.total_usage;
         let passed = self.cpu_stats.system_cpu_usage - self.precpu_stats.system_cpu_usage;
         let cpu = if used > 0.0 && passed > 0.0 {
-used / passed * self.cpu_stats.online_cpus.max(1.0) * 100.0
-} else {
-0.0
-};
+            used / passed * self.cpu_stats.online_cpus.max(1.0) * 100.0
+        } else {
+            0.0
+        };
         let memory = &self.memory_stats;
         let cached = memory.stats.as_ref().and_then(|stats| {
             let found = stats
@@ -277,7 +277,7 @@ mod tests {
             "networks":{"eth0":{"rx_bytes":2048,"tx_bytes":1}}
         }"#;
         let usage: Usage = serde_json::from_str(json).unwrap();
-        let shown = usage.row("web.1", "alpha");
+        let shown = usage.to_row("web.1", "alpha");
         let wanted = [
             "web.1",
             "alpha",
@@ -295,7 +295,7 @@ mod tests {
     fn a_container_of_the_hosts_network_has_none_of_its_own() {
         let json = r#"{"networks":null,"blkio_stats":{"io_service_bytes_recursive":null}}"#;
         let usage: Usage = serde_json::from_str(json).unwrap();
-        let shown = usage.row("web.1", "alpha");
+        let shown = usage.to_row("web.1", "alpha");
         assert_eq!((shown[2].as_str(), shown[5].as_str()), ("0.00%", "0B / 0B"));
     }
 }

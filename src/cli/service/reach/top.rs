@@ -3,13 +3,13 @@
 use clap_complete::ArgValueCandidates;
 use futures_util::stream::{self, StreamExt};
 use serde::Deserialize;
+use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ListProcesses, Task};
 use skep_proto::{Error, Result};
-use skep_client::Client;
 
-use super::running;
+use super::running_tasks;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::{Ui, table};
 
@@ -34,21 +34,23 @@ pub struct Args {
 /// Docker Engine's response with a container's processes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Processes {
+struct ProcessList {
     titles: Vec<String>,
     processes: Vec<Vec<String>>,
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let tasks = running(&client, &args.reference).await?;
+    let tasks = running_tasks(&client, &args.reference).await?;
     let options = args.options.join(" ");
-    let asked = tasks.iter().map(|task| processes(&client, task, &options));
+    let asked = tasks
+        .iter()
+        .map(|task| fetch_processes(&client, task, &options));
     let answers: Vec<_> = stream::iter(asked).buffered(AT_ONCE).collect().await;
     let (mut rows, mut failed) = (Vec::new(), false);
     for (task, answer) in tasks.iter().zip(answers) {
         match answer {
-            Ok((node, found)) => add(&mut rows, &task.short_name(), &node, found),
+            Ok((node, found)) => add_process_rows(&mut rows, &task.short_name(), &node, found),
             Err(error) => {
                 failed = true;
                 ui.error(&error.on(format!("task {}", task.short_name())));
@@ -57,25 +59,29 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     ui.data(&table::columns(&rows))?;
     if failed {
-Err(CommandError::said(Exit::Failed))
-} else {
-Ok(())
-}
+        Err(CommandError::already_reported(Exit::Failed))
+    } else {
+        Ok(())
+    }
 }
 
-async fn processes(client: &Client, task: &Task, options: &str) -> Result<(String, Processes)> {
+async fn fetch_processes(
+    client: &Client,
+    task: &Task,
+    options: &str,
+) -> Result<(String, ProcessList)> {
     let what = What::Processes(ListProcesses {
         arguments: options.to_owned(),
     });
     let line = client.reach(task.id(), what).await?;
-    let said = line.from.whole().await?;
+    let said = line.from.read_to_end().await?;
     let found = serde_json::from_slice(&said)
         .map_err(|e| Error::internal(format!("invalid response from the engine: {e}")))?;
     Ok((line.names.hostname, found))
 }
 
 /// Adds a task's processes. All engines give the same titles, so the first ones are the header.
-fn add(rows: &mut Vec<Vec<String>>, task: &str, node: &str, found: Processes) {
+fn add_process_rows(rows: &mut Vec<Vec<String>>, task: &str, node: &str, found: ProcessList) {
     let head = |first: &str, second: &str, rest: Vec<String>| {
         let mut row = vec![first.to_owned(), second.to_owned()];
         row.extend(rest);
@@ -97,7 +103,7 @@ mod tests {
         let mut rows = Vec::new();
         for (task, node) in [("web.1", "alpha"), ("web.2", "beta")] {
             let found = serde_json::from_str(json).unwrap();
-            add(&mut rows, task, node, found);
+            add_process_rows(&mut rows, task, node, found);
         }
         assert_eq!(
             table::columns(&rows),

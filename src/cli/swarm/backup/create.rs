@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use skep_client::Client;
 use skep_proto::backup::{Decoder, Item};
+use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::Kind;
 use skep_proto::{Error, Result};
-use skep_client::Client;
-use skep_proto::human;
 
-use super::secret::Close;
+use super::secret::EncryptionFlags;
 use crate::backup::{Lock, Output};
 use crate::cli::{CommandResult, Session};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -23,14 +23,14 @@ pub struct Args {
     #[arg(value_name = "FILE", default_value = "-", hide_default_value = true)]
     file: PathBuf,
     #[command(flatten)]
-    close: Close,
+    close: EncryptionFlags,
     #[command(flatten)]
     scheduled: super::now::Flags,
 }
 
 /// State version, size and object counts of a finished backup.
 #[derive(Default)]
-struct Written {
+struct BackupSummary {
     version: u64,
     bytes: i64,
     kinds: BTreeMap<i32, u64>,
@@ -52,9 +52,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     // Opens the file first, so that nobody enters a passphrase in vain.
     let output = Output::create(&args.file)?;
-    let lock = args.close.lock().await?;
+    let lock = args.close.into_lock().await?;
     let written = tokio::select! {
-        written = write(&client, output, &args.file, &lock) => written?,
+        written = write_backup(&client, output, &args.file, &lock) => written?,
         _ = tokio::signal::ctrl_c() => {
             return Err(Error::precondition("interrupted: no backup was written").into());
         }
@@ -67,23 +67,28 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         } else {
             format!(" to {}", args.file.display())
         },
-        counted(&written.kinds),
+        format_counts(&written.kinds),
         human::bytes(written.bytes)
     ));
     Ok(())
 }
 
-async fn write(client: &Client, output: Output, path: &Path, lock: &Lock) -> Result<Written> {
+async fn write_backup(
+    client: &Client,
+    output: Output,
+    path: &Path,
+    lock: &Lock,
+) -> Result<BackupSummary> {
     let mut parts = client.backup().await?;
     let mut sealing = lock.seal(output)?;
-    let (mut decoder, mut written) = (Decoder::default(), Written::default());
-    while let Some(part) = parts.part().await? {
+    let (mut decoder, mut written) = (Decoder::default(), BackupSummary::default());
+    while let Some(part) = parts.next_part().await? {
         sealing
             .write_all(&part.data)
             .map_err(|error| Output::failed(path, &error))?;
         written.bytes += i64::try_from(part.data.len()).unwrap_or(0);
         decoder.push(&part.data);
-        while let Some(item) = decoder.item()? {
+        while let Some(item) = decoder.next_item()? {
             match item {
                 Item::Head(head) => written.version = head.version,
                 Item::Object(object) => {
@@ -105,7 +110,7 @@ async fn write(client: &Client, output: Output, path: &Path, lock: &Lock) -> Res
 }
 
 /// Formats object counts, such as `2 nodes, 1 service`.
-pub(super) fn counted(kinds: &BTreeMap<i32, u64>) -> String {
+pub(super) fn format_counts(kinds: &BTreeMap<i32, u64>) -> String {
     let of = |(kind, count): (&i32, &u64)| {
         let kind = Kind::try_from(*kind).unwrap_or_default();
         let end = if *count == 1 { "" } else { "s" };

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use skep_proto::backup::Item;
+use skep_proto::human;
 use skep_proto::names::Words;
-use skep_proto::objects::Filed;
+use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::{BackupHead, Kind, Object, object};
 use skep_proto::{Error, Result};
-use skep_proto::human;
 
-use super::create::counted;
-use super::secret::Open;
+use super::create::format_counts;
+use super::secret::DecryptionFlags;
 use crate::backup::Input;
 use crate::cli::CommandResult;
 use crate::format::{Column, Listing};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// List the content of a backup, without the values of secrets
 ///
@@ -29,7 +29,7 @@ pub struct Args {
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
     #[command(flatten)]
-    open: Open,
+    open: DecryptionFlags,
 }
 
 const COLUMNS: &[Column] = &[
@@ -44,27 +44,29 @@ pub async fn run(args: Args, ui: &mut Ui) -> CommandResult {
     let input = Input::open(&args.file)?;
     let opener = args
         .open
-        .opener(&input, args.file == Path::new("-"))
+        .opener_for(&input, args.file == Path::new("-"))
         .await?;
     let (mut rows, mut head) = (Vec::new(), BackupHead::default());
     let mut kinds: BTreeMap<i32, u64> = BTreeMap::new();
-    input.content(opener.as_ref())?.items(|item| match item {
-        Item::Head(found) => head = found,
-        Item::Object(object) => {
-            let kind = object.kind().unwrap_or_default();
-            *kinds.entry(kind.into()).or_default() += 1;
-            if kind != Kind::Task {
-                rows.push(Row::of(&object, kind));
+    input
+        .content(opener.as_ref())?
+        .for_each_item(|item| match item {
+            Item::Head(found) => head = found,
+            Item::Object(object) => {
+                let kind = object.kind().unwrap_or_default();
+                *kinds.entry(kind.into()).or_default() += 1;
+                if kind != Kind::Task {
+                    rows.push(Row::from_object(&object, kind));
+                }
             }
-        }
-    })?;
+        })?;
     rows.sort_by(|a, b| (a.kind, &a.name).cmp(&(b.kind, &b.name)));
     ui.status(&format!(
         "Version {} of the swarm {}, {}: {}",
         head.version,
         head.cluster_id,
         human::rfc3339(head.at_ns),
-        counted(&kinds)
+        format_counts(&kinds)
     ));
     ui.data(&render(&rows, ui.now_ns(), args.format.as_deref())?)?;
     Ok(())
@@ -79,12 +81,12 @@ struct Row {
 }
 
 impl Row {
-    fn of(object: &Object, kind: Kind) -> Self {
+    fn from_object(object: &Object, kind: Kind) -> Self {
         let meta = object.identified().map(|o| o.meta().clone());
         let meta = meta.unwrap_or_default();
         Self {
             kind: kind.into(),
-            name: name(object),
+            name: display_name(object),
             id: meta.id,
             updated_at_ns: meta.updated_at_ns,
             version: meta.version,
@@ -93,7 +95,7 @@ impl Row {
 }
 
 /// Returns the name by which people refer to an object.
-pub fn name(object: &Object) -> String {
+pub fn display_name(object: &Object) -> String {
     use object::Object as O;
     let name = match &object.object {
         Some(O::Cluster(cluster)) => cluster.spec.as_ref().map_or("", |s| s.name.as_str()),

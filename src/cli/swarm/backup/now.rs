@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{BackupOutcome, BackupStatus, Kind, Object, RunBackup, object};
-use skep_proto::{Code, Error, Result};
 use skep_client::Client;
 use skep_compose::parse;
 use skep_proto::human;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{BackupOutcome, BackupStatus, Kind, Object, RunBackup, object};
+use skep_proto::{Code, Error, Result};
 
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -27,7 +27,7 @@ pub struct Flags {
 }
 
 /// Source of the volume, slot and node of a backup's status; all empty for the swarm's.
-type Key = (String, u64, String);
+type StatusKey = (String, u64, String);
 
 impl Flags {
     /// Runs the backup of a volume, or without a name that of the swarm, and reports its files.
@@ -45,7 +45,7 @@ impl Flags {
                 .hint("skep swarm upgrade --check shows which hosts to upgrade"),
             _ => error,
         })?;
-        let mut awaited = statuses(response.object.unwrap_or_default());
+        let mut awaited = backup_statuses(response.object.unwrap_or_default());
         awaited.retain(|(_, status)| status.is_requested());
         let times = awaited.iter().map(|(_, status)| status.due_at_ns);
         let asked_at = times.max().ok_or_else(|| {
@@ -59,7 +59,7 @@ impl Flags {
             let done = loop {
                 match client.get(kind, &response.id).await {
                     Ok(object) => {
-                        if let Some(done) = outcome(object, &key, asked_at)? {
+                        if let Some(done) = completed_backup(object, &key, asked_at)? {
                             break done;
                         }
                     }
@@ -70,8 +70,9 @@ impl Flags {
                 if started.elapsed() > limit {
                     let waited = human::exact(self.wait_timeout);
                     let text = format!("the backup of {what} did not complete within {waited}");
-                    return Err(Error::new(Code::Timeout, text)
-                        .hint("it continues in the background; skep explain reports it if it fails"));
+                    return Err(Error::new(Code::Timeout, text).hint(
+                        "it continues in the background; skep explain reports it if it fails",
+                    ));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             };
@@ -92,10 +93,10 @@ impl Flags {
 }
 
 /// Returns the statuses of the backups of the swarm, or of a service's volumes.
-fn statuses(object: Object) -> Vec<(Key, BackupStatus)> {
+fn backup_statuses(object: Object) -> Vec<(StatusKey, BackupStatus)> {
     match object.object {
         Some(object::Object::Cluster(cluster)) => {
-            Vec::from_iter(cluster.backup.map(|status| (Key::default(), status)))
+            Vec::from_iter(cluster.backup.map(|status| (StatusKey::default(), status)))
         }
         Some(object::Object::Service(service)) => {
             let slots = service.volume_backups.into_iter().flat_map(|of| {
@@ -111,8 +112,14 @@ fn statuses(object: Object) -> Vec<(Key, BackupStatus)> {
 }
 
 /// Returns the complete backup that began after `asked_at`; `None` while it is still to come.
-fn outcome(object: Object, key: &Key, asked_at: i64) -> Result<Option<BackupOutcome>> {
-    let found = statuses(object).into_iter().find(|(of, _)| of == key);
+fn completed_backup(
+    object: Object,
+    key: &StatusKey,
+    asked_at: i64,
+) -> Result<Option<BackupOutcome>> {
+    let found = backup_statuses(object)
+        .into_iter()
+        .find(|(of, _)| of == key);
     let status = found.map(|(_, status)| status).unwrap_or_default();
     let is_new = |outcome: &BackupOutcome| outcome.at_ns >= asked_at;
     match (status.last.filter(is_new), status.failed.filter(is_new)) {
@@ -154,7 +161,8 @@ mod tests {
                 backup: Some(status),
                 ..Cluster::default()
             };
-            outcome(cluster.into(), &Key::default(), 10).map_err(|error| error.message)
+            completed_backup(cluster.into(), &StatusKey::default(), 10)
+                .map_err(|error| error.message)
         };
         assert_eq!(told(10, 9, 9), Ok(None));
         assert_eq!(told(99, 10, 9), Ok(at(10)));

@@ -3,8 +3,8 @@
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
-use skep_proto::{Error, Result};
 use skep_compose::text;
+use skep_proto::{Error, Result};
 
 use crate::backup::{Identity, Input, Lock, Opener, Recipient};
 use crate::cli::file::data;
@@ -18,7 +18,7 @@ const LINE_BYTES_MAX: u64 = 4096;
 /// Encrypts a backup.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
-pub struct Close {
+pub struct EncryptionFlags {
     /// File with the passphrase on its first line [env: SKEP_BACKUP_PASSPHRASE] [default: ask]
     #[arg(long, value_name = "FILE", conflicts_with = "recipient")]
     passphrase_file: Option<PathBuf>,
@@ -27,17 +27,19 @@ pub struct Close {
     recipient: Vec<Recipient>,
 }
 
-impl Close {
+impl EncryptionFlags {
     /// Returns the passphrase or the public keys to encrypt with.
-    pub async fn lock(self) -> Result<Lock> {
+    pub async fn into_lock(self) -> Result<Lock> {
         if !self.recipient.is_empty() {
             return Ok(Lock::Recipients(self.recipient));
         }
-        let passphrase = match known(self.passphrase_file.as_deref())? {
+        let passphrase = match configured_passphrase(self.passphrase_file.as_deref())? {
             Some(passphrase) => passphrase,
             None => {
-                let first = ask("Passphrase for the backup: ").await?;
-                if std::io::stdin().is_terminal() && ask("Confirm passphrase: ").await? != first {
+                let first = prompt_passphrase("Passphrase for the backup: ").await?;
+                if std::io::stdin().is_terminal()
+                    && prompt_passphrase("Confirm passphrase: ").await? != first
+                {
                     return Err(Error::invalid("passphrase", "the passphrases do not match")
                         .hint("try again; nothing was written"));
                 }
@@ -45,10 +47,11 @@ impl Close {
             }
         };
         if passphrase.is_empty() {
-            return Err(
-                Error::invalid("passphrase", "must not be empty: a backup contains every secret")
-                    .hint("provide one with --passphrase-file, or a public key with --recipient"),
-            );
+            return Err(Error::invalid(
+                "passphrase",
+                "must not be empty: a backup contains every secret",
+            )
+            .hint("provide one with --passphrase-file, or a public key with --recipient"));
         }
         Ok(Lock::Passphrase(passphrase))
     }
@@ -57,7 +60,7 @@ impl Close {
 /// Decrypts a backup.
 #[derive(Debug, Default, clap::Args)]
 #[group(skip)]
-pub struct Open {
+pub struct DecryptionFlags {
     /// File with the passphrase on its first line [env: SKEP_BACKUP_PASSPHRASE] [default: ask]
     #[arg(long, value_name = "FILE", conflicts_with = "identity")]
     passphrase_file: Option<PathBuf>,
@@ -66,17 +69,16 @@ pub struct Open {
     identity: Option<PathBuf>,
 }
 
-impl Open {
+impl DecryptionFlags {
     /// Returns the passphrase or the private keys for `input`; `None` if it is not encrypted.
-    pub async fn opener(&self, input: &Input, is_stdin: bool) -> Result<Option<Opener>> {
+    pub async fn opener_for(&self, input: &Input, is_stdin: bool) -> Result<Option<Opener>> {
         let Some(wants_passphrase) = input.wants_passphrase() else {
             return Ok(None);
         };
         if let Some(path) = &self.identity {
-            return Ok(Some(Opener::Identities(Identity::all_in(&read(
-                "--identity",
-                path,
-            )?)?)));
+            return Ok(Some(Opener::Identities(Identity::all_in(
+                &read_secret_file("--identity", path)?,
+            )?)));
         }
         if !wants_passphrase {
             return Err(
@@ -84,7 +86,7 @@ impl Open {
                     .hint("specify the private key file: --identity FILE"),
             );
         }
-        let passphrase = match known(self.passphrase_file.as_deref())? {
+        let passphrase = match configured_passphrase(self.passphrase_file.as_deref())? {
             Some(passphrase) => passphrase,
             None if is_stdin => {
                 return Err(Error::invalid(
@@ -93,31 +95,31 @@ impl Open {
                 )
                 .hint("provide it with --passphrase-file"));
             }
-            None => ask("Passphrase for the backup: ").await?,
+            None => prompt_passphrase("Passphrase for the backup: ").await?,
         };
         Ok(Some(Opener::Passphrase(passphrase)))
     }
 }
 
 /// Returns the passphrase from the file or the environment; `None` if neither is given.
-fn known(file: Option<&Path>) -> Result<Option<String>> {
+fn configured_passphrase(file: Option<&Path>) -> Result<Option<String>> {
     match file {
         Some(path) => {
-            let text = read("--passphrase-file", path)?;
+            let text = read_secret_file("--passphrase-file", path)?;
             Ok(Some(text.lines().next().unwrap_or_default().to_owned()))
         }
         None => Ok(std::env::var(VARIABLE).ok().filter(|text| !text.is_empty())),
     }
 }
 
-fn read(flag: &str, path: &Path) -> Result<String> {
+fn read_secret_file(flag: &str, path: &Path) -> Result<String> {
     data::read(path)
         .map_err(|error| error.message)
         .and_then(|bytes| text::decode(bytes).map_err(|e| format!("{}: {e}", path.display())))
         .map_err(|message| Error::invalid(flag, message))
 }
 
-async fn ask(prompt: &'static str) -> Result<String> {
+async fn prompt_passphrase(prompt: &'static str) -> Result<String> {
     tokio::task::spawn_blocking(move || secret::read(prompt, LINE_BYTES_MAX))
         .await
         .map_err(|e| Error::internal(format!("failed to read the passphrase: {e}")))?

@@ -1,11 +1,11 @@
 //! `skep swarm join-token ls`
 
-use skep_proto::names::Words;
 use skep_proto::human;
+use skep_proto::names::Words;
 
 use crate::cli::{CommandResult, Session};
 use crate::format::{Column, Listing};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// List the join tokens with labels
 #[derive(Debug, clap::Args)]

@@ -3,7 +3,7 @@
 use skep_proto::v1::RemoveJoinToken;
 use skep_proto::v1::write_request::Verb;
 
-use crate::cli::each::Each;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -21,7 +21,7 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let known = client.cluster().await?.labelled_tokens;
-    let mut each = Each::default();
+    let mut each = BatchOutcome::default();
     for given in args.tokens {
         // A token is a secret, so only its id is sent on.
         let its = known.iter().find(|token| token.token == given);
@@ -29,9 +29,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let verb = Verb::RemoveJoinToken(RemoveJoinToken {
             token: token.clone(),
         });
-        if each.went(ui, client.write(verb).await).is_some() {
+        if each.record(ui, client.write(verb).await).is_some() {
             ui.line(&token)?;
         }
     }
-    each.end()
+    each.finish()
 }

@@ -7,19 +7,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use skep_proto::backup::Decoder;
+use skep_proto::human;
 use skep_proto::v1::{Availability, RestoreOptions, RestoreRequest, SwarmState};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use skep_proto::human;
 
-use self::only::{Source, Wanted};
-use super::backup::secret::Open;
-use super::init::availability;
+use self::only::{BackupSource, ObjectSelector};
+use super::backup::secret::DecryptionFlags;
+use super::init::parse_availability;
 use crate::backup::{Content, Input};
-use crate::cli::converge::Waiting;
+use crate::cli::converge::WaitFlags;
 use crate::cli::{CommandResult, Session};
-use crate::ui::{Ui};
+use crate::ui::Ui;
 
 /// Timeout for reading the backup to its end, after the daemon has answered.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,12 +38,12 @@ pub struct Args {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
-    open: Open,
+    open: DecryptionFlags,
     /// Show what would change if these objects were as in the backup: service/web, secret/db,
     /// config/NAME, network/NAME (can be repeated)
-    #[arg(long, value_name = "KIND/NAME", value_delimiter = ',', value_parser = only::wanted,
+    #[arg(long, value_name = "KIND/NAME", value_delimiter = ',', value_parser = only::parse_selector,
           conflicts_with_all = ["advertise_addr", "listen_addr", "data_path_addr", "availability"])]
-    only: Vec<Wanted>,
+    only: Vec<ObjectSelector>,
     /// Apply what --only shows
     #[arg(long, requires = "only")]
     apply: bool,
@@ -51,7 +51,7 @@ pub struct Args {
     #[arg(long, requires = "only")]
     from_other_swarm: bool,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitFlags,
     /// Advertised address, interface or name of this node, port optional
     #[arg(
         long,
@@ -77,16 +77,16 @@ pub struct Args {
     )]
     data_path_addr: String,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = availability)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_availability)]
     availability: Availability,
 }
 
 impl Args {
     /// Opens the backup, and checks its key and kind. `may_ask`: for the passphrase.
-    async fn content(&self, may_ask: bool) -> Result<Content> {
+    async fn open_backup(&self, may_ask: bool) -> Result<Content> {
         let input = Input::open(&self.file)?;
         let is_silent = !may_ask || self.file == Path::new("-");
-        let opener = self.open.opener(&input, is_silent).await?;
+        let opener = self.open.opener_for(&input, is_silent).await?;
         input.content(opener.as_ref())
     }
 }
@@ -94,8 +94,8 @@ impl Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if !args.only.is_empty() {
-        let source = Source {
-            content: args.content(true).await?,
+        let source = BackupSource {
+            content: args.open_backup(true).await?,
             may_be_other: args.from_other_swarm,
         };
         let apply = args.apply.then_some(&args.waiting);
@@ -104,9 +104,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     client.local("swarm restore")?;
     if client.info().await?.state() != SwarmState::Inactive {
         // Nobody enters a passphrase in vain, or is told to leave the swarm for the wrong file.
-        let hint = match args.content(false).await {
-            Ok(_) => "a backup can only be restored on a host that is not in a swarm: skep swarm leave \
-                 --force",
+        let hint = match args.open_backup(false).await {
+            Ok(_) => {
+                "a backup can only be restored on a host that is not in a swarm: skep swarm leave \
+                 --force"
+            }
             Err(error) if error.code() == Code::Invalid => {
                 "a backup can only be restored on a host that is not in a swarm; before leaving, \
                  check the file: skep swarm backup inspect FILE"
@@ -116,7 +118,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         let error = Error::precondition("This node is already part of a swarm.");
         return Err(error.hint(hint).into());
     }
-    let content = args.content(true).await?;
+    let content = args.open_backup(true).await?;
     let options = RestoreOptions {
         listen_addr: args.listen_addr,
         advertise_addr: args.advertise_addr,
@@ -124,7 +126,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         availability: args.availability.into(),
     };
     let (requests, receiver) = mpsc::channel(2);
-    let read = tokio::task::spawn_blocking(move || send(content, options, &requests));
+    let read = tokio::task::spawn_blocking(move || send_backup(content, options, &requests));
     let restored = client.restore(ReceiverStream::new(receiver)).await;
     // A read error comes first, because it explains why the daemon got an incomplete backup. The
     // timeout is for a read that hangs after the daemon has stopped receiving.
@@ -159,7 +161,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 
 /// Sends the backup to the daemon, which refuses an incomplete one. Decodes it here as well, so
 /// that errors name the file.
-fn send(
+fn send_backup(
     mut content: Content,
     options: RestoreOptions,
     requests: &mpsc::Sender<RestoreRequest>,
@@ -167,7 +169,7 @@ fn send(
     let (mut options, mut decoder) = (Some(options), Decoder::default());
     while let Some(data) = content.piece()? {
         decoder.push(&data);
-        while decoder.item().map_err(|e| content.named(e))?.is_some() {}
+        while decoder.next_item().map_err(|e| content.named(e))?.is_some() {}
         let request = RestoreRequest {
             options: options.take(),
             data: data.into(),

@@ -2,39 +2,39 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_client::Client;
 use skep_proto::backup::Item;
+use skep_proto::human;
 use skep_proto::names::Words;
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     BackupHead, CreateFile, CreateNetwork, CreateService, FileSpec, Kind, Object, Service,
     ServiceSpec, UpdateFile, UpdateService, object,
 };
 use skep_proto::{Code, Error, Result};
-use skep_client::Client;
-use skep_proto::human;
 
-use super::volumes::Recorded;
+use super::volumes::RecordedVolumes;
 use crate::backup::Content;
 use crate::cli::CommandResult;
-use crate::cli::converge::{Waiting, converge};
+use crate::cli::converge::{WaitFlags, converge};
 use crate::cli::file::StoredFile;
 use crate::cli::service::plan::{self, DryRun, Outcome};
-use crate::cli::swarm::backup::inspect::name;
-use crate::ui::{Ui};
+use crate::cli::swarm::backup::inspect::display_name;
+use crate::ui::Ui;
 
 /// Kinds of objects that `--only` can restore, in the order of their dependencies.
 const KINDS: [Kind; 4] = [Kind::Network, Kind::Secret, Kind::Config, Kind::Service];
 
 /// Object to restore, as `--only` names it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Wanted {
+pub struct ObjectSelector {
     kind: Kind,
     name: String,
 }
 
 /// Parses a value of `--only`, such as `service/web`.
-pub fn wanted(text: &str) -> std::result::Result<Wanted, String> {
+pub fn parse_selector(text: &str) -> std::result::Result<ObjectSelector, String> {
     let kind = text.split_once('/').and_then(|(kind, name)| {
         let kind = KINDS.into_iter().find(|k| k.word() == kind)?;
         (!name.is_empty()).then(|| (kind, name.to_owned()))
@@ -42,11 +42,11 @@ pub fn wanted(text: &str) -> std::result::Result<Wanted, String> {
     let (kind, name) = kind.ok_or_else(|| {
         "expected service/NAME, secret/NAME, config/NAME or network/NAME".to_owned()
     })?;
-    Ok(Wanted { kind, name })
+    Ok(ObjectSelector { kind, name })
 }
 
 /// Backup that objects are restored from.
-pub struct Source {
+pub struct BackupSource {
     pub content: Content,
     /// Whether it may be one of another swarm.
     pub may_be_other: bool,
@@ -54,16 +54,16 @@ pub struct Source {
 
 /// Objects to restore, as read from the backup.
 #[derive(Default)]
-struct Taken {
+struct SelectedObjects {
     head: BackupHead,
     objects: Vec<Object>,
     /// Names of the backup's networks, by id.
     networks: BTreeMap<String, String>,
-    volumes: Recorded,
+    volumes: RecordedVolumes,
 }
 
 /// Write that restores one object, and its description.
-pub(super) struct Step {
+pub(super) struct RestoreStep {
     pub what: String,
     pub verb: Option<Verb>,
 }
@@ -72,23 +72,23 @@ pub(super) struct Step {
 pub async fn run(
     ui: &mut Ui,
     client: &Client,
-    source: Source,
-    wanted: &[Wanted],
-    apply: Option<&Waiting>,
+    source: BackupSource,
+    wanted: &[ObjectSelector],
+    apply: Option<&WaitFlags>,
 ) -> CommandResult {
     let file = source.content.name().to_owned();
-    let mut taken = taken(source.content, wanted)?;
+    let mut taken = read_selected_objects(source.content, wanted)?;
     if !source.may_be_other {
         require_same_swarm(&file, &taken.head, client.cluster().await?.id())?;
     }
-    taken.complete(wanted)?;
+    taken.check_and_sort(wanted)?;
     let mut outcome = Outcome::Nothing;
     let mut verbs = Vec::new();
     // Objects still to be created; even a dry run that refers to them would be refused.
     let mut new: BTreeSet<(Kind, String)> = BTreeSet::new();
     for object in &taken.objects {
         if let Some(object::Object::Service(service)) = &object.object {
-            for step in taken.volumes.steps(client, service.id()).await? {
+            for step in taken.volumes.plan_steps(client, service.id()).await? {
                 ui.line(&step.what)?;
                 if let Some(verb) = step.verb {
                     outcome = outcome.max(Outcome::Something);
@@ -96,21 +96,21 @@ pub async fn run(
                 }
             }
             let (spec, now) = (
-                by_name(service, &taken),
-                service_now(client, service).await?,
+                spec_with_names(service, &taken),
+                current_service(client, service).await?,
             );
-            let foreseen = verb(without(&spec, &new), now.as_ref());
-            let plan = plan::ask(client, foreseen).await?;
-            outcome = outcome.max(plan::say(ui, &DryRun::default(), &plan)?);
-            verbs.push(verb(spec, now.as_ref()));
+            let foreseen = service_verb(without_references(&spec, &new), now.as_ref());
+            let plan = plan::request_plan(client, foreseen).await?;
+            outcome = outcome.max(plan::print_plan(ui, &DryRun::default(), &plan)?);
+            verbs.push(service_verb(spec, now.as_ref()));
             continue;
         }
-        let step = step(client, object).await?;
+        let step = plan_restore_step(client, object).await?;
         ui.line(&step.what)?;
         if let Some(verb) = step.verb {
             outcome = outcome.max(Outcome::Something);
             if matches!(verb, Verb::CreateFile(_) | Verb::CreateNetwork(_)) {
-                new.insert((object.kind().unwrap_or_default(), name(object)));
+                new.insert((object.kind().unwrap_or_default(), display_name(object)));
             }
             verbs.push(verb);
         }
@@ -119,7 +119,7 @@ pub async fn run(
         if outcome > Outcome::Nothing {
             ui.hint("nothing was changed; add --apply to make these changes");
         }
-        return outcome.result();
+        return outcome.into_result();
     };
     for verb in verbs {
         let is_service = matches!(verb, Verb::CreateService(_) | Verb::UpdateService(_));
@@ -133,9 +133,9 @@ pub async fn run(
 }
 
 /// Reads the objects to restore from the whole backup, so that an incomplete one is refused.
-fn taken(content: Content, wanted: &[Wanted]) -> Result<Taken> {
-    let mut taken = Taken::default();
-    content.items(|item| {
+fn read_selected_objects(content: Content, wanted: &[ObjectSelector]) -> Result<SelectedObjects> {
+    let mut taken = SelectedObjects::default();
+    content.for_each_item(|item| {
         let object = match item {
             Item::Head(head) => {
                 taken.head = head;
@@ -143,8 +143,8 @@ fn taken(content: Content, wanted: &[Wanted]) -> Result<Taken> {
             }
             Item::Object(object) => object,
         };
-        let (kind, name) = (object.kind().unwrap_or_default(), name(&object));
-        taken.volumes.note(&object);
+        let (kind, name) = (object.kind().unwrap_or_default(), display_name(&object));
+        taken.volumes.add_object(&object);
         if kind == Kind::Network {
             taken.networks.insert(object.id().to_owned(), name.clone());
         }
@@ -154,7 +154,7 @@ fn taken(content: Content, wanted: &[Wanted]) -> Result<Taken> {
             Some(object::Object::Network(network)) => !network.removed,
             _ => true,
         };
-        if is_current && wanted.contains(&Wanted { kind, name }) {
+        if is_current && wanted.contains(&ObjectSelector { kind, name }) {
             taken.objects.push(*object);
         }
     })?;
@@ -178,11 +178,11 @@ fn require_same_swarm(file: &str, head: &BackupHead, own: &str) -> Result<()> {
     ))
 }
 
-impl Taken {
+impl SelectedObjects {
     /// Sorts the objects by their dependencies. Fails if one of them is missing.
-    fn complete(&mut self, wanted: &[Wanted]) -> Result<()> {
-        for Wanted { kind, name: wanted } in wanted {
-            let is_it = |o: &Object| o.kind() == Some(*kind) && name(o) == *wanted;
+    fn check_and_sort(&mut self, wanted: &[ObjectSelector]) -> Result<()> {
+        for ObjectSelector { kind, name: wanted } in wanted {
+            let is_it = |o: &Object| o.kind() == Some(*kind) && display_name(o) == *wanted;
             if !self.objects.iter().any(is_it) {
                 return Err(Error::new(
                     Code::NotFound,
@@ -198,10 +198,10 @@ impl Taken {
 }
 
 /// Returns the write that restores a network, secret or config.
-async fn step(client: &Client, object: &Object) -> Result<Step> {
+async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreStep> {
     let kind = object.kind().unwrap_or_default();
-    let name = name(object);
-    let said = |what: &str, verb| Step {
+    let name = display_name(object);
+    let said = |what: &str, verb| RestoreStep {
         what: format!("{} {name}: {what}", kind.word()),
         verb,
     };
@@ -211,7 +211,7 @@ async fn step(client: &Client, object: &Object) -> Result<Step> {
         Err(error) => return Err(error),
     };
     // `get` also finds objects by id prefix, so the name has to be compared.
-    let now = now.filter(|now| self::name(now).eq_ignore_ascii_case(&name));
+    let now = now.filter(|now| self::display_name(now).eq_ignore_ascii_case(&name));
     if let Some(object::Object::Network(network)) = &object.object {
         return Ok(match now {
             Some(_) => said("already exists, left unchanged", None),
@@ -224,7 +224,7 @@ async fn step(client: &Client, object: &Object) -> Result<Step> {
         });
     }
     let spec = spec_of(object).ok_or_else(|| Error::internal("the object has no spec"))?;
-    let Some(now) = now.as_ref().and_then(StoredFile::of) else {
+    let Some(now) = now.as_ref().and_then(StoredFile::from_object) else {
         let create = CreateFile {
             kind: kind.into(),
             spec: Some(spec),
@@ -253,7 +253,7 @@ fn spec_of(object: &Object) -> Option<FileSpec> {
     }
 }
 
-async fn service_now(client: &Client, service: &Service) -> Result<Option<Service>> {
+async fn current_service(client: &Client, service: &Service) -> Result<Option<Service>> {
     match client.service(service.name()).await {
         Ok(now) => Ok(Some(now).filter(|now| now.name().eq_ignore_ascii_case(service.name()))),
         Err(error) if error.code() == Code::NotFound => Ok(None),
@@ -261,7 +261,7 @@ async fn service_now(client: &Client, service: &Service) -> Result<Option<Servic
     }
 }
 
-fn verb(spec: ServiceSpec, now: Option<&Service>) -> Verb {
+fn service_verb(spec: ServiceSpec, now: Option<&Service>) -> Verb {
     match now {
         None => Verb::CreateService(CreateService { spec: Some(spec) }),
         Some(now) => Verb::UpdateService(UpdateService {
@@ -274,7 +274,7 @@ fn verb(spec: ServiceSpec, now: Option<&Service>) -> Verb {
 }
 
 /// Returns the service's spec with names in place of ids, which may have changed since the backup.
-fn by_name(service: &Service, taken: &Taken) -> ServiceSpec {
+fn spec_with_names(service: &Service, taken: &SelectedObjects) -> ServiceSpec {
     let mut spec = service.spec.clone().unwrap_or_default();
     let Some(task) = &mut spec.task else {
         return spec;
@@ -292,7 +292,7 @@ fn by_name(service: &Service, taken: &Taken) -> ServiceSpec {
 }
 
 /// Returns the spec without references to the objects in `new`, which do not exist yet.
-fn without(spec: &ServiceSpec, new: &BTreeSet<(Kind, String)>) -> ServiceSpec {
+fn without_references(spec: &ServiceSpec, new: &BTreeSet<(Kind, String)>) -> ServiceSpec {
     let mut spec = spec.clone();
     let exists = |kind, name: &String| !new.contains(&(kind, name.clone()));
     if let Some(task) = &mut spec.task {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_client::Client;
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
@@ -9,21 +10,20 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     AdoptVolume, ChangeVolume, Node, Object, SwarmVolume, VolumeCopy, VolumeKind, object,
 };
-use skep_client::Client;
 
-use super::only::Step;
+use super::only::RestoreStep;
 
 /// Volumes with a single copy, as a backup records them.
 #[derive(Default)]
-pub(super) struct Recorded {
+pub(super) struct RecordedVolumes {
     volumes: Vec<SwarmVolume>,
     /// Names of the volumes that each service's tasks mount, by the service's id.
     mounted: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Recorded {
+impl RecordedVolumes {
     /// Notes what an object of the backup says about volumes.
-    pub fn note(&mut self, object: &Object) {
+    pub fn add_object(&mut self, object: &Object) {
         match &object.object {
             Some(object::Object::Volume(volume)) if volume.kind() == VolumeKind::Single => {
                 self.volumes.push(volume.clone());
@@ -37,7 +37,7 @@ impl Recorded {
     }
 
     /// Returns a step for each volume of a service that had data.
-    pub async fn steps(&self, client: &Client, service_id: &str) -> Result<Vec<Step>> {
+    pub async fn plan_steps(&self, client: &Client, service_id: &str) -> Result<Vec<RestoreStep>> {
         let mounted = self.mounted.get(service_id);
         let is_its = |volume: &&SwarmVolume| {
             volume.service_id == service_id || mounted.is_some_and(|m| m.contains(&volume.name))
@@ -49,7 +49,7 @@ impl Recorded {
             let nodes = client.nodes(Vec::new()).await?;
             for (volume, copy) in own {
                 let now = client.volume_record(&volume.name).await?;
-                steps.push(step(volume, copy, now.as_ref(), &nodes));
+                steps.push(plan_volume_step(volume, copy, now.as_ref(), &nodes));
             }
         }
         Ok(steps)
@@ -57,14 +57,14 @@ impl Recorded {
 }
 
 /// Returns the step for a volume whose current copy was `copy`, and whose record is `now` today.
-fn step(
+fn plan_volume_step(
     volume: &SwarmVolume,
     copy: &VolumeCopy,
     now: Option<&SwarmVolume>,
     nodes: &[Node],
-) -> Step {
+) -> RestoreStep {
     let name = &volume.name;
-    let said = |what: String, verb| Step {
+    let said = |what: String, verb| RestoreStep {
         what: format!("volume {name}: {what}"),
         verb,
     };
@@ -137,7 +137,7 @@ mod tests {
             ..SwarmVolume::default()
         };
         let told = |now, first: Node| {
-            let step = step(&volume, &copy, now, &[node("n2", "beta", "data"), first]);
+            let step = plan_volume_step(&volume, &copy, now, &[node("n2", "beta", "data"), first]);
             (step.what, step.verb.is_some())
         };
         for (id, hostname) in [("n1", "renamed"), ("rejoined", "alpha")] {

@@ -4,13 +4,13 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
+use skep_client::Client;
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{AuditFilter, AuditRequest, RaiseLevel};
 use skep_proto::{Code, Error, Result};
-use skep_client::Client;
 
-use self::plan::{Plan, Seen};
+use self::plan::{SwarmSnapshot, UpgradePlan};
 use crate::cli::{CommandError, CommandResult, Exit, Session};
 use crate::ui::Ui;
 
@@ -31,7 +31,7 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     if args.finish {
-        return finish(&client, ui).await;
+        return finish_upgrade(&client, ui).await;
     }
     let (cluster, nodes, services, tasks) = tokio::try_join!(
         client.cluster(),
@@ -41,14 +41,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     )?;
     let scheduled = cluster.backup.as_ref().and_then(|b| b.last.as_ref());
     let scheduled = scheduled.map_or(0, |last| last.at_ns);
-    let by_hand = match last_backup(&client).await {
+    let by_hand = match last_backup_time(&client).await {
         Ok(at) => at,
         Err(error) => {
             ui.warning(&format!("the time of the last backup is unknown: {error}"));
             0
         }
     };
-    let plan = Plan::new(&Seen {
+    let plan = UpgradePlan::new(&SwarmSnapshot {
         cluster,
         nodes,
         services,
@@ -56,15 +56,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         backup_ns: by_hand.max(scheduled),
         now_ns: ui.now_ns(),
     });
-    ui.data(&plan.text())?;
+    ui.data(&plan.to_text())?;
     if args.check && !plan.is_ready() {
-Err(CommandError::said(Exit::Failed))
-} else {
-Ok(())
-}
+        Err(CommandError::already_reported(Exit::Failed))
+    } else {
+        Ok(())
+    }
 }
 
-async fn finish(client: &Client, ui: &mut Ui) -> CommandResult {
+async fn finish_upgrade(client: &Client, ui: &mut Ui) -> CommandResult {
     let nodes = client.nodes(Vec::new()).await?;
     let known = nodes.iter().filter_map(|node| node.manager.as_ref());
     let level = known.map(|manager| manager.level).max().unwrap_or(0).max(1);
@@ -74,7 +74,7 @@ async fn finish(client: &Client, ui: &mut Ui) -> CommandResult {
 }
 
 /// Returns when a backup was last written, by the audit log of the managers; 0: never.
-async fn last_backup(client: &Client) -> Result<i64> {
+async fn last_backup_time(client: &Client) -> Result<i64> {
     let filter = |key: &str, value: &str| AuditFilter {
         key: key.to_owned(),
         value: value.to_owned(),

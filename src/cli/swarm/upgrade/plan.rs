@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::human;
 use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State;
 use skep_proto::v1::{Cluster, Node, NodeState, Reachability, Service, Task, TaskState};
-use skep_proto::human;
 
 use crate::ui::table::{columns, natural};
 
@@ -14,7 +14,7 @@ const BACKUP_NS_MAX: i64 = 24 * 3_600 * 1_000_000_000;
 
 /// The swarm as it is now.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct SwarmSnapshot {
     pub cluster: Cluster,
     pub nodes: Vec<Node>,
     pub services: Vec<Service>,
@@ -39,15 +39,19 @@ struct Host {
 
 /// Answer to the question whether an upgrade may begin or go on.
 #[derive(Debug)]
-pub struct Plan {
+pub struct UpgradePlan {
     hosts: Vec<Host>,
     problems: Vec<String>,
     notes: Vec<String>,
 }
 
-impl Plan {
-    pub fn new(seen: &Seen) -> Self {
-        let mut hosts: Vec<Host> = seen.nodes.iter().map(|node| host(node, seen)).collect();
+impl UpgradePlan {
+    pub fn new(seen: &SwarmSnapshot) -> Self {
+        let mut hosts: Vec<Host> = seen
+            .nodes
+            .iter()
+            .map(|node| assess_host(node, seen))
+            .collect();
         let place = |role| {
             ["worker", "manager", "leader"]
                 .iter()
@@ -62,10 +66,10 @@ impl Plan {
             problems: Vec::new(),
             notes: Vec::new(),
         };
-        plan.quorum(&seen.nodes);
-        plan.backup(seen);
-        plan.updates(&seen.services);
-        plan.level(&seen.cluster);
+        plan.check_quorum(&seen.nodes);
+        plan.check_backup(seen);
+        plan.check_updates(&seen.services);
+        plan.check_level(&seen.cluster);
         plan
     }
 
@@ -82,7 +86,7 @@ impl Plan {
         of_hosts.chain(self.problems.iter().cloned())
     }
 
-    fn quorum(&mut self, nodes: &[Node]) {
+    fn check_quorum(&mut self, nodes: &[Node]) {
         let managers = nodes.iter().filter_map(|node| node.manager.as_ref());
         let all = managers.clone().count();
         let reached = managers
@@ -103,7 +107,7 @@ impl Plan {
         }
     }
 
-    fn backup(&mut self, seen: &Seen) {
+    fn check_backup(&mut self, seen: &SwarmSnapshot) {
         let ago = human::ago(seen.now_ns, seen.backup_ns);
         match seen.backup_ns {
             0 => self
@@ -119,7 +123,7 @@ impl Plan {
         }
     }
 
-    fn updates(&mut self, services: &[Service]) {
+    fn check_updates(&mut self, services: &[Service]) {
         for service in services {
             let state = service.update_status.as_ref().map(|status| status.state());
             if let Some(State::Updating | State::RollbackStarted | State::Canary) = state {
@@ -131,9 +135,9 @@ impl Plan {
         }
     }
 
-    fn level(&mut self, cluster: &Cluster) {
+    fn check_level(&mut self, cluster: &Cluster) {
         let newest = self.hosts.iter().map(|host| host.level).max().unwrap_or(0);
-        if cluster.level.max(1) < newest && self.next().is_none() {
+        if cluster.level.max(1) < newest && self.next_host().is_none() {
             self.notes.push(
                 "you can downgrade until a new feature is used, or until skep swarm upgrade \
                  --finish"
@@ -143,22 +147,26 @@ impl Plan {
     }
 
     /// Returns the newest version that a host runs, and the newest level that a manager knows.
-    fn newest(&self) -> (Vec<u64>, u32) {
-        let versions = self.hosts.iter().map(|host| number(&host.version)).max();
+    fn newest_version_and_level(&self) -> (Vec<u64>, u32) {
+        let versions = self
+            .hosts
+            .iter()
+            .map(|host| parse_version(&host.version))
+            .max();
         let levels = self.hosts.iter().map(|host| host.level).max();
         (versions.unwrap_or_default(), levels.unwrap_or_default())
     }
 
     /// Returns the first host with an older version than another; `None` if all have the same.
-    fn next(&self) -> Option<&Host> {
-        let (version, level) = self.newest();
+    fn next_host(&self) -> Option<&Host> {
+        let (version, level) = self.newest_version_and_level();
         self.hosts.iter().find(|host| {
-            number(&host.version) < version || (host.role != "worker" && host.level < level)
+            parse_version(&host.version) < version || (host.role != "worker" && host.level < level)
         })
     }
 
     /// Lists the hosts in their order, what speaks against an upgrade, and the next step.
-    pub fn text(&self) -> String {
+    pub fn to_text(&self) -> String {
         let mut rows = vec![
             ["HOST", "ROLE", "SKEP", "NOTES"]
                 .map(str::to_owned)
@@ -185,16 +193,16 @@ impl Plan {
             text.push_str(&format!("not ready: {problem}\n"));
         }
         if problems.is_empty() {
-            text.push_str(&self.step());
+            text.push_str(&self.describe_next_step());
         }
         text
     }
 
-    fn step(&self) -> String {
+    fn describe_next_step(&self) -> String {
         let Some(first) = self.hosts.first() else {
             return String::new();
         };
-        match self.next() {
+        match self.next_host() {
             Some(next) => format!("next: upgrade Skep on {}\n", next.name),
             None => format!(
                 "ready: all hosts have the same version; start an upgrade with {}\n",
@@ -204,7 +212,7 @@ impl Plan {
     }
 }
 
-fn host(node: &Node, seen: &Seen) -> Host {
+fn assess_host(node: &Node, seen: &SwarmSnapshot) -> Host {
     let manager = node.manager.as_ref();
     let role = match manager {
         Some(manager) if manager.leader => "leader",
@@ -224,7 +232,7 @@ fn host(node: &Node, seen: &Seen) -> Host {
     if role == "leader" && seen.nodes.iter().filter(|n| n.manager.is_some()).count() > 1 {
         notes.push("hands over leadership when it stops".to_owned());
     }
-    let alone = only_here(seen, node.id());
+    let alone = services_only_on_node(seen, node.id());
     if !alone.is_empty() {
         notes.push(format!(
             "has the only task of {}: it survives a Skep restart, but not a reboot",
@@ -243,7 +251,7 @@ fn host(node: &Node, seen: &Seen) -> Host {
 }
 
 /// Returns the names of the services whose only running task is on this node.
-fn only_here(seen: &Seen, node_id: &str) -> Vec<String> {
+fn services_only_on_node(seen: &SwarmSnapshot, node_id: &str) -> Vec<String> {
     let mut places = BTreeMap::<&str, Vec<&str>>::new();
     for task in &seen.tasks {
         let runs = task.status.as_ref().map(|status| status.state()) == Some(TaskState::Running);
@@ -264,7 +272,7 @@ fn only_here(seen: &Seen, node_id: &str) -> Vec<String> {
 }
 
 /// Returns the numbers of a version, by which versions are ordered.
-fn number(version: &str) -> Vec<u64> {
+fn parse_version(version: &str) -> Vec<u64> {
     let (release, is_release) = match version.split_once('-') {
         Some((release, _)) => (release, false),
         None => (version, true),

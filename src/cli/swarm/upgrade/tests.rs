@@ -3,7 +3,7 @@ use skep_proto::v1::{
     update_status,
 };
 
-use super::plan::{Plan, Seen};
+use super::plan::{SwarmSnapshot, UpgradePlan};
 use crate::cli::rows::tests::{NOW, node, service};
 
 const HOUR: i64 = 3_600 * 1_000_000_000;
@@ -34,8 +34,8 @@ fn running(id: &str, service: &str, node: &str) -> Task {
     }
 }
 
-fn swarm() -> Seen {
-    Seen {
+fn swarm() -> SwarmSnapshot {
+    SwarmSnapshot {
         cluster: Cluster::default(),
         nodes: vec![
             host("alpha", Some(true), "0.1.0", 1),
@@ -57,9 +57,9 @@ fn swarm() -> Seen {
 
 #[test]
 fn a_swarm_that_is_well_begins_with_a_worker() {
-    let plan = Plan::new(&swarm());
+    let plan = UpgradePlan::new(&swarm());
     assert!(plan.is_ready());
-    insta::assert_snapshot!(plan.text(), @"
+    insta::assert_snapshot!(plan.to_text(), @"
     HOST      ROLE      SKEP      NOTES
     work-9    worker    0.1.0     has the only task of db: it survives a Skep restart, but not a reboot
     work-10   worker    0.1.0
@@ -78,7 +78,7 @@ fn the_hosts_follow_each_other_and_the_leader_is_last() {
     let mut order = Vec::new();
     for _ in 0..seen.nodes.len() {
         // The first host has the new version already, once there is one.
-        let text = Plan::new(&seen).text();
+        let text = UpgradePlan::new(&seen).to_text();
         let last = text.lines().last().unwrap();
         let name = last.rsplit(' ').next().unwrap().to_owned();
         let next = seen.nodes.iter_mut().find(|node| node.hostname() == name);
@@ -90,13 +90,13 @@ fn the_hosts_follow_each_other_and_the_leader_is_last() {
         order.push(name);
     }
     assert_eq!(order, ["work-9", "work-10", "beta", "gamma", "alpha"]);
-    let done = Plan::new(&seen).text();
+    let done = UpgradePlan::new(&seen).to_text();
     assert!(
         done.contains("can downgrade until a new feature is used"),
         "{done}"
     );
     seen.cluster.level = 2;
-    assert!(!Plan::new(&seen).text().contains("can downgrade"));
+    assert!(!UpgradePlan::new(&seen).to_text().contains("can downgrade"));
 }
 
 #[test]
@@ -110,9 +110,9 @@ fn whatever_speaks_against_it_is_named() {
         ..UpdateStatus::default()
     });
     seen.backup_ns = NOW - 50 * HOUR;
-    let plan = Plan::new(&seen);
+    let plan = UpgradePlan::new(&seen);
     assert!(!plan.is_ready());
-    insta::assert_snapshot!(plan.text(), @"
+    insta::assert_snapshot!(plan.to_text(), @"
     HOST      ROLE      SKEP      NOTES
     work-9    worker    0.1.0     has the only task of db: it survives a Skep restart, but not a reboot
     work-10   worker    0.1.0     its daemon is not connected
@@ -127,13 +127,13 @@ fn whatever_speaks_against_it_is_named() {
     not ready: service web: an update is in progress; wait for it to finish
     ");
 
-    let alone = Seen {
+    let alone = SwarmSnapshot {
         nodes: vec![host("alpha", Some(true), "0.1.0", 1)],
         backup_ns: 0,
         now_ns: NOW,
-        ..Seen::default()
+        ..SwarmSnapshot::default()
     };
-    let text = Plan::new(&alone).text();
+    let text = UpgradePlan::new(&alone).to_text();
     assert!(
         text.contains("with 1 manager the swarm accepts no changes"),
         "{text}"

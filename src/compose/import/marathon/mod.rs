@@ -10,7 +10,7 @@ use super::field_use::Field;
 use super::file::{
     self, Check, Dependency, File, Gpus, Mount, Preference, Restart, Rollout, Service, Text,
 };
-use super::read::{self, Word};
+use super::read::{self, ScalarString};
 use super::remarks::Remarks;
 use super::{Imported, probe, units};
 pub use types::UNSUPPORTED_KEYS;
@@ -25,7 +25,7 @@ const FREE_PORT: u16 = 20_000;
 struct Import {
     file: File,
     remarks: Remarks,
-    objects: read::Objects,
+    objects: read::ObjectReader,
     /// Service names by app path.
     names: BTreeMap<String, String>,
     waits: Vec<(String, Vec<String>)>,
@@ -34,7 +34,7 @@ struct Import {
 /// Converts an app, a list or a group of apps to a stack.
 pub fn import(text: &str) -> Result<Imported> {
     let mut import = Import::default();
-    for document in read::documents(text)? {
+    for document in read::parse_documents(text)? {
         let apps = match document {
             serde_json::Value::Array(apps) => apps,
             app => vec![app],
@@ -43,11 +43,13 @@ pub fn import(text: &str) -> Result<Imported> {
             let id = app.get("id").and_then(|id| id.as_str()).unwrap_or("/");
             let who = format!("app {id}");
             let app: Field<App> = import.objects.read(&app, &who)?;
-            import.app("/", &app, 0)?;
+            import.convert_app("/", &app, 0)?;
         }
     }
-    import.dependencies();
-    import.objects.tell(UNSUPPORTED_KEYS, &mut import.remarks);
+    import.resolve_dependencies();
+    import
+        .objects
+        .report_unused_keys(UNSUPPORTED_KEYS, &mut import.remarks);
     Ok(Imported {
         file: import.file,
         remarks: import.remarks,
@@ -55,12 +57,12 @@ pub fn import(text: &str) -> Result<Imported> {
 }
 
 /// Resolves an app's path relative to its group.
-fn absolute(group: &str, id: &str) -> String {
+fn absolute_app_id(group: &str, id: &str) -> String {
     let mut parts: Vec<&str> = if id.starts_with('/') {
-Vec::new()
-} else {
-group.split('/').collect()
-};
+        Vec::new()
+    } else {
+        group.split('/').collect()
+    };
     for part in id.split('/') {
         match part {
             "." => {}
@@ -75,44 +77,47 @@ group.split('/').collect()
 }
 
 impl Import {
-    fn app(&mut self, group: &str, app: &Field<App>, depth: usize) -> Result<()> {
-        let id = absolute(group, &app.id);
-        units::check_given("app", &id)?;
+    fn convert_app(&mut self, group: &str, app: &Field<App>, depth: usize) -> Result<()> {
+        let id = absolute_app_id(group, &app.id);
+        units::check_name_length("app", &id)?;
         if depth > DEPTH_MAX {
             return Err(Error::invalid(id, "groups are nested too deeply"));
         }
         if !(app.apps.is_empty() && app.groups.is_empty()) {
             for inner in app.apps.iter().chain(&app.groups) {
-                self.app(&id, inner, depth + 1)?;
+                self.convert_app(&id, inner, depth + 1)?;
             }
             if !app.dependencies.is_empty() {
                 let text = "group dependencies are left out: depends_on only applies to services";
-                self.remarks.say(&format!("group {id}"), text);
+                self.remarks.add(&format!("group {id}"), text);
             }
             return Ok(());
         }
         let who = format!("app {id}");
         if app.container.docker.image.is_empty() {
-            app.settle();
+            app.mark_handled();
             let text = "is left out: it runs no image; make one of it";
-            self.remarks.say(&who, text);
+            self.remarks.add(&who, text);
             return Ok(());
         }
-        let service = self.service(&who, app);
-        let name = units::free_name(&self.file.services, &id);
+        let service = self.build_service(&who, app);
+        let name = units::unused_name(&self.file.services, &id);
         self.file.services.insert(name.clone(), service);
-        let waits = app.dependencies.iter().map(|other| absolute(group, other));
+        let waits = app
+            .dependencies
+            .iter()
+            .map(|other| absolute_app_id(group, other));
         self.waits.push((name.clone(), waits.collect()));
         self.names.insert(id, name);
         Ok(())
     }
 
-    fn dependencies(&mut self) {
+    fn resolve_dependencies(&mut self) {
         for (name, others) in std::mem::take(&mut self.waits) {
             for other in others {
                 let Some(target) = self.names.get(&other) else {
                     let text = format!("does not wait for {other}: it is no app of the file");
-                    self.remarks.say(&name, text);
+                    self.remarks.add(&name, text);
                     continue;
                 };
                 let condition = "service_started".to_owned();
@@ -124,7 +129,7 @@ impl Import {
         }
     }
 
-    fn service(&mut self, who: &str, app: &App) -> Service {
+    fn build_service(&mut self, who: &str, app: &App) -> Service {
         let docker = &app.container.docker;
         let mut service = Service {
             image: (&docker.image).into(),
@@ -138,39 +143,39 @@ impl Import {
             service.command = vec!["-c".into(), (&app.cmd).into()];
         }
         if let Some(seconds) = *app.task_kill_grace_period_seconds {
-            service.stop_grace_period = units::seconds(seconds).into();
+            service.stop_grace_period = units::format_seconds(seconds).into();
         }
         for (name, value) in &app.env {
             let value = match value {
-                Value::Word(word) => Text::of_environment(word),
+                Value::Word(word) => Text::from_env_value(word),
                 Value::Secret { secret } => {
                     let text = Text::variable(name);
                     let remark = format!(
                         "the secret {secret} is not in the file: give it as {} when you deploy",
                         text.as_str()
                     );
-                    self.remarks.say(who, remark);
+                    self.remarks.add(who, remark);
                     text
                 }
             };
             if value.as_str().contains(".marathon.") {
                 let text = "variables name apps as NAME.marathon.mesos: here they are called as \
                             their services";
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
             service.environment.insert(name.clone(), value);
         }
-        self.deploy(who, app, &mut service);
-        let ports = self.ports(who, app, &mut service);
-        self.health(who, app, &ports, &mut service);
-        self.volumes(who, app, &mut service);
+        self.convert_deploy(who, app, &mut service);
+        let ports = self.convert_ports(who, app, &mut service);
+        self.convert_health_check(who, app, &ports, &mut service);
+        self.convert_volumes(who, app, &mut service);
         for parameter in &docker.parameters {
-            self.parameter(who, &parameter.key, &parameter.value, &mut service);
+            self.convert_parameter(who, &parameter.key, &parameter.value, &mut service);
         }
         service
     }
 
-    fn deploy(&mut self, who: &str, app: &App, service: &mut Service) {
+    fn convert_deploy(&mut self, who: &str, app: &App, service: &mut Service) {
         let deploy = &mut service.deploy;
         let instances = app.instances.unwrap_or(1);
         deploy.replicas = Some(instances);
@@ -180,17 +185,17 @@ impl Import {
             .map(|(k, v)| (k.clone(), v.into()))
             .collect();
         deploy.restart_policy = app.backoff_seconds.map(|seconds| Restart {
-            delay: units::seconds(seconds),
+            delay: units::format_seconds(seconds),
             ..Restart::default()
         });
         let strategy = app.upgrade_strategy.clone().unwrap_or_default();
-        deploy.update_config = rollout(&strategy, instances);
+        deploy.update_config = convert_upgrade_strategy(&strategy, instances);
         let kept = &mut deploy.resources;
         if *app.cpus > 0.0 {
-            kept.reservations.cpus = units::cpus(*app.cpus);
+            kept.reservations.cpus = units::format_cpus(*app.cpus);
         }
         if *app.mem > 0.0 {
-            kept.reservations.memory = units::bytes(*app.mem * 1_048_576.0);
+            kept.reservations.memory = units::format_bytes(*app.mem * 1_048_576.0);
             kept.limits.memory = kept.reservations.memory.clone();
         }
         if *app.gpus > 0 {
@@ -200,11 +205,16 @@ impl Import {
             }];
         }
         for constraint in &app.constraints {
-            self.constraint(who, constraint, service);
+            self.convert_constraint(who, constraint, service);
         }
     }
 
-    fn constraint(&mut self, who: &str, constraint: &[Word], service: &mut Service) {
+    fn convert_constraint(
+        &mut self,
+        who: &str,
+        constraint: &[ScalarString],
+        service: &mut Service,
+    ) {
         let words: Vec<&str> = constraint.iter().map(|word| &**word).collect();
         let placement = &mut service.deploy.placement;
         let key = |field: &str| match field {
@@ -243,7 +253,7 @@ impl Import {
                     "the constraint {} is left out: one compares a node's label with a value",
                     words.join(" ")
                 );
-                return self.remarks.say(who, text);
+                return self.remarks.add(who, text);
             }
         }
         let label = words.first().map(|field| key(field)).unwrap_or_default();
@@ -251,16 +261,16 @@ impl Import {
             let text = format!(
                 "asks nodes for the label {label}: skep node update --label-add {label}=VALUE NODE"
             );
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
     }
 
     /// Publishes host ports and returns the container port of each mapping.
-    fn ports(&mut self, who: &str, app: &App, service: &mut Service) -> Vec<u16> {
+    fn convert_ports(&mut self, who: &str, app: &App, service: &mut Service) -> Vec<u16> {
         let mut numbers = Vec::new();
         let balanced = app.labels.contains_key("HAPROXY_GROUP");
         // An app on its host's network reads its ports from `$PORT…` variables.
-        let by_host = hosts_ports(app);
+        let by_host = host_network_ports(app);
         let mappings: Vec<&Port> = app
             .container
             .port_mappings
@@ -279,7 +289,7 @@ impl Import {
             if *port.container_port == 0 {
                 let text =
                     format!("a port without a number of its own is {number}: see $PORT{index}");
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
             let names = [format!("PORT{index}"), format!("PORT_{}", port.name)];
             let asked = |name: &&String| {
@@ -303,20 +313,23 @@ impl Import {
             if published.is_none() {
                 let text = "ports without a number on their node are not published: services of \
                             the stack reach them by name";
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
         }
         numbers
     }
 
-    fn health(&mut self, who: &str, app: &App, ports: &[u16], service: &mut Service) {
+    fn convert_health_check(&mut self, who: &str, app: &App, ports: &[u16], service: &mut Service) {
         let Some(check) = app.health_checks.first() else {
             return;
         };
         if app.health_checks.len() > 1 {
-            app.health_checks.iter().skip(1).for_each(Field::settle);
+            app.health_checks
+                .iter()
+                .skip(1)
+                .for_each(Field::mark_handled);
             let text = "only one healthcheck is supported: its other checks are left out";
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
         let port = check.port.or(ports.get(*check.port_index).copied());
         let kind = match &*check.protocol {
@@ -324,41 +337,41 @@ impl Import {
             kind => kind.trim_start_matches("MESOS_"),
         };
         let test = match (kind, port) {
-            ("COMMAND", _) => Some(probe::shell(&check.command.value)),
-            ("HTTP" | "HTTPS", Some(port)) => Some(probe::http(kind, port, &check.path)),
-            ("TCP", Some(port)) => Some(probe::tcp(port)),
+            ("COMMAND", _) => Some(probe::shell_check(&check.command.value)),
+            ("HTTP" | "HTTPS", Some(port)) => Some(probe::http_check(kind, port, &check.path)),
+            ("TCP", Some(port)) => Some(probe::tcp_check(port)),
             _ => None,
         };
         let Some(test) = test else {
             let text = "its health check is left out: its port is not in the file";
-            return self.remarks.say(who, text);
+            return self.remarks.add(who, text);
         };
         if probe::is_https(kind) {
-            self.remarks.say(who, probe::OF_HTTPS);
+            self.remarks.add(who, probe::OF_HTTPS);
         }
         service.healthcheck = Some(Check {
             test,
-            interval: units::seconds(check.interval_seconds.unwrap_or(60).max(1)),
-            timeout: units::seconds(check.timeout_seconds.unwrap_or(20).max(1)),
+            interval: units::format_seconds(check.interval_seconds.unwrap_or(60).max(1)),
+            timeout: units::format_seconds(check.timeout_seconds.unwrap_or(20).max(1)),
             retries: check.max_consecutive_failures.unwrap_or(3).clamp(1, 1000),
-            start_period: units::seconds(check.grace_period_seconds.unwrap_or(300)),
+            start_period: units::format_seconds(check.grace_period_seconds.unwrap_or(300)),
         });
     }
 
-    fn volumes(&mut self, who: &str, app: &App, service: &mut Service) {
+    fn convert_volumes(&mut self, who: &str, app: &App, service: &mut Service) {
         for volume in &app.container.volumes {
             let mut mount = Mount {
                 r#type: "volume".into(),
                 target: if volume.container_path.starts_with('/') {
-(&volume.container_path).into()
-} else {
-format!("/mnt/mesos/sandbox/{}", volume.container_path).into()
-},
+                    (&volume.container_path).into()
+                } else {
+                    format!("/mnt/mesos/sandbox/{}", volume.container_path).into()
+                },
                 read_only: *volume.mode == *"RO",
                 ..Mount::default()
             };
             if let Some(external) = &volume.external {
-                let key = units::name(&external.name);
+                let key = units::sanitize_name(&external.name);
                 let driver = external.options.get("dvdi/driver");
                 let made = file::Volume {
                     name: (&external.name).into(),
@@ -369,7 +382,7 @@ format!("/mnt/mesos/sandbox/{}", volume.container_path).into()
                 mount.source = key.into();
             } else if volume.persistent.is_some() {
                 let key = format!("{} {}", app.id, volume.container_path);
-                let key = units::name(&key);
+                let key = units::sanitize_name(&key);
                 // Each task has a volume of its own.
                 let made = file::Volume {
                     name: format!("{key}-{{{{.Task.Slot}}}}").into(),
@@ -385,7 +398,7 @@ format!("/mnt/mesos/sandbox/{}", volume.container_path).into()
                     "the volume at {} is left out: {:?} is not a host path",
                     volume.container_path, &*volume.host_path
                 );
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
                 continue;
             }
             service.volumes.push(mount);
@@ -393,7 +406,7 @@ format!("/mnt/mesos/sandbox/{}", volume.container_path).into()
     }
 
     /// Converts a flag of `docker run`.
-    fn parameter(&mut self, who: &str, key: &str, value: &str, service: &mut Service) {
+    fn convert_parameter(&mut self, who: &str, key: &str, value: &str, service: &mut Service) {
         let text = Text::from(value);
         match key {
             "hostname" => service.hostname = text,
@@ -418,7 +431,7 @@ format!("/mnt/mesos/sandbox/{}", volume.container_path).into()
             }
             _ => {
                 let text = format!("the parameter {key}={value} is left out: look for its key");
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
         }
     }
@@ -426,7 +439,7 @@ format!("/mnt/mesos/sandbox/{}", volume.container_path).into()
 
 /// Returns the ports of an app on its host's network. With `requirePorts` they keep their numbers;
 /// otherwise free ones are assigned.
-fn hosts_ports(app: &App) -> Vec<Port> {
+fn host_network_ports(app: &App) -> Vec<Port> {
     let is_hosts = |mode: &str| mode.is_empty() || mode.eq_ignore_ascii_case("host");
     let is_mapped =
         !app.container.port_mappings.is_empty() || !app.container.docker.port_mappings.is_empty();
@@ -434,7 +447,7 @@ fn hosts_ports(app: &App) -> Vec<Port> {
     let mut modes = modes.chain([&app.container.docker.network]);
     if is_mapped || !modes.all(|mode| is_hosts(mode)) {
         // Omits `ports` from the report, because it only repeats the port mappings.
-        app.ports.settle();
+        app.ports.mark_handled();
         return Vec::new();
     }
     let numbers = app.ports.iter().map(|number| Port {
@@ -459,15 +472,15 @@ fn hosts_ports(app: &App) -> Vec<Port> {
 
 /// Converts the upgrade strategy: the shares of tasks that may be missing or surplus during a
 /// rollout.
-fn rollout(strategy: &Strategy, instances: u64) -> Option<Rollout> {
+fn convert_upgrade_strategy(strategy: &Strategy, instances: u64) -> Option<Rollout> {
     let least = strategy.minimum_health_capacity.unwrap_or(1.0);
     let more = strategy.maximum_over_capacity.unwrap_or(1.0);
     let count = |share: f64| (share.clamp(0.0, 1.0) * instances as f64).ceil() as u64;
     let (most, order) = if more > 0.0 || least >= 1.0 {
-(count(more), "start-first")
-} else {
-(count(1.0 - least), "")
-};
+        (count(more), "start-first")
+    } else {
+        (count(1.0 - least), "")
+    };
     let rollout = Rollout {
         parallelism: Some(most).filter(|n| *n > 1),
         order: order.to_owned(),

@@ -1,7 +1,7 @@
 //! Import of a Nomad task's volumes, and of files from its templates.
 
 use super::Import;
-use super::fill::Facts;
+use super::interpolate::GroupVariables;
 use super::types::{Group, Task, Template};
 use crate::import::file::{File, Mount, Reference, Service, Text};
 use crate::import::units;
@@ -9,49 +9,50 @@ use crate::variables::{Rules, Source};
 
 impl Import {
     /// Converts all mounts of a Nomad task.
-    pub(super) fn files(
+    pub(super) fn convert_mounts(
         &mut self,
         who: &str,
-        facts: &Facts,
+        facts: &GroupVariables,
         group: &Group,
         task: &Task,
         service: &mut Service,
     ) {
         for template in &task.templates {
             if *template.envvars {
-                self.variables(who, template, service);
+                self.convert_env_template(who, template, service);
             } else {
-                self.template(who, task, template, service);
+                self.convert_template(who, task, template, service);
             }
         }
         for line in &task.config.volumes {
-            let (text, unknown) = facts.fill(line, false);
+            let (text, unknown) = facts.interpolate(line, false);
             if !unknown.is_empty() {
-                let text = format!("the volume {line} is left out: its variables cannot be expanded");
-                self.remarks.say(who, text);
+                let text =
+                    format!("the volume {line} is left out: its variables cannot be expanded");
+                self.remarks.add(who, text);
                 continue;
             }
-            self.volume(who, text.as_str(), task, service);
+            self.convert_volume(who, text.as_str(), task, service);
         }
         for mount in &task.config.mount.0 {
             let kind = match &*mount.kind {
                 "" | "volume" => "volume",
                 kind @ ("bind" | "tmpfs") => kind,
                 kind => {
-                    mount.settle();
+                    mount.mark_handled();
                     let text =
                         format!("the mount of type {kind} is left out: unsupported mount type");
-                    self.remarks.say(who, text);
+                    self.remarks.add(who, text);
                     continue;
                 }
             };
             let line = format!("{}:{}", mount.source, mount.target);
             if kind == "bind" && !mount.source.starts_with('/') {
-                self.volume(who, &line, task, service);
+                self.convert_volume(who, &line, task, service);
                 continue;
             }
             let source = match kind {
-                "volume" if !mount.source.is_empty() => self.named(&mount.source),
+                "volume" if !mount.source.is_empty() => self.declare_volume(&mount.source),
                 _ => (&mount.source).into(),
             };
             service.volumes.push(Mount {
@@ -68,15 +69,15 @@ impl Import {
                     "the mount of {} is left out: the group has no such volume",
                     mount.volume
                 );
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
                 continue;
             };
             let text = format!(
                 "the {} volume {} is a volume of the stack here: bring its data along",
                 volume.kind, volume.source
             );
-            self.remarks.say(who, text);
-            let source = self.named(&volume.source);
+            self.remarks.add(who, text);
+            let source = self.declare_volume(&volume.source);
             service.volumes.push(Mount {
                 r#type: "volume".into(),
                 source,
@@ -87,8 +88,8 @@ impl Import {
         }
     }
 
-    fn named(&mut self, name: &str) -> Text {
-        let key = units::name(name);
+    fn declare_volume(&mut self, name: &str) -> Text {
+        let key = units::sanitize_name(name);
         let volumes = &mut self.file.volumes;
         volumes.entry(key.clone()).or_default();
         key.into()
@@ -96,22 +97,22 @@ impl Import {
 
     /// Converts a volume such as `/srv/data:/data:ro` or `data:/data`, or a template's file that is
     /// mounted at another path.
-    fn volume(&mut self, who: &str, line: &str, task: &Task, service: &mut Service) {
+    fn convert_volume(&mut self, who: &str, line: &str, task: &Task, service: &mut Service) {
         let mut parts = line.split(':');
         let (Some(source), Some(target)) = (parts.next(), parts.next()) else {
             let text = format!("the volume {line} is left out: expected SOURCE:TARGET");
-            return self.remarks.say(who, text);
+            return self.remarks.add(who, text);
         };
         let read_only = parts
             .next()
             .is_some_and(|o| o.split(',').any(|o| o == "ro"));
         let from = source.trim_start_matches("./").trim_end_matches('/');
-        let made = |t: &&Template| !*t.envvars && below(&t.dest_path, from).is_some();
+        let made = |t: &&Template| !*t.envvars && relative_to(&t.dest_path, from).is_some();
         let templates: Vec<&Template> = task.templates.iter().map(|t| &**t).filter(made).collect();
         if !templates.is_empty() {
             for template in templates {
-                let rest = below(&template.dest_path, from).unwrap_or_default();
-                let old = path(&template.dest_path);
+                let rest = relative_to(&template.dest_path, from).unwrap_or_default();
+                let old = container_path(&template.dest_path);
                 let new = format!("{}{rest}", target.trim_end_matches('/'));
                 let files = service.configs.iter_mut();
                 for file in files.filter(|f| f.target == Text::from(&old)) {
@@ -122,14 +123,16 @@ impl Import {
         }
         let is_path = source.starts_with('/');
         if !is_path && source.contains('/') {
-            let text = format!("the volume {line} is left out: there is no task directory for relative paths");
-            return self.remarks.say(who, text);
+            let text = format!(
+                "the volume {line} is left out: there is no task directory for relative paths"
+            );
+            return self.remarks.add(who, text);
         }
         let source = if is_path {
-source.into()
-} else {
-self.named(source)
-};
+            source.into()
+        } else {
+            self.declare_volume(source)
+        };
         service.volumes.push(Mount {
             r#type: if is_path { "bind" } else { "volume" }.into(),
             source,
@@ -139,8 +142,14 @@ self.named(source)
         });
     }
 
-    fn template(&mut self, who: &str, task: &Task, template: &Template, service: &mut Service) {
-        let Some(text) = self.content(who, template) else {
+    fn convert_template(
+        &mut self,
+        who: &str,
+        task: &Task,
+        template: &Template,
+        service: &mut Service,
+    ) {
+        let Some(text) = self.template_content(who, template) else {
             return;
         };
         let base = template.dest_path.rsplit('/').next().unwrap_or_default();
@@ -148,7 +157,7 @@ self.named(source)
         let source = File::keep(&mut self.file.configs, &name, Some(&text));
         service.configs.push(Reference {
             source,
-            target: path(&template.dest_path).into(),
+            target: container_path(&template.dest_path).into(),
             mode: match u32::from_str_radix(&template.perms, 8) {
                 Ok(bits) if bits != 0o644 => format!("{:04o}", bits & 0o7777),
                 _ => String::new(),
@@ -157,25 +166,25 @@ self.named(source)
         });
     }
 
-    fn content(&mut self, who: &str, template: &Template) -> Option<String> {
+    fn template_content(&mut self, who: &str, template: &Template) -> Option<String> {
         let path = &template.dest_path;
         if template.embedded_tmpl.is_empty() {
             let text = format!("the template {path} is left out: its text is not in the job");
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
             return None;
         }
         if template.embedded_tmpl.contains("{{") {
             let text = format!(
                 "the template {path} is as it was written: fill in what stands in {{{{ }}}}"
             );
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
         Some((*template.embedded_tmpl).clone())
     }
 
     /// Converts a template of `NAME=value` lines to environment variables.
-    fn variables(&mut self, who: &str, template: &Template, service: &mut Service) {
-        let Some(text) = self.content(who, template) else {
+    fn convert_env_template(&mut self, who: &str, template: &Template, service: &mut Service) {
+        let Some(text) = self.template_content(who, template) else {
             return;
         };
         // Skips lines that hold only a template's control expressions.
@@ -190,7 +199,7 @@ self.named(source)
             match source.read(line) {
                 Ok(found) => {
                     let found = found.into_iter();
-                    let texts = found.map(|(name, value)| (name, Text::of_environment(&value)));
+                    let texts = found.map(|(name, value)| (name, Text::from_env_value(&value)));
                     service.environment.extend(texts);
                 }
                 Err(error) => {
@@ -200,7 +209,7 @@ self.named(source)
                         template.dest_path,
                         error.message
                     );
-                    self.remarks.say(who, text);
+                    self.remarks.add(who, text);
                 }
             }
         }
@@ -208,7 +217,7 @@ self.named(source)
 }
 
 /// Returns the path of a template's file in the container.
-fn path(dest: &str) -> String {
+fn container_path(dest: &str) -> String {
     let dest = dest
         .replace("${NOMAD_TASK_DIR}", "local")
         .replace("${NOMAD_SECRETS_DIR}", "secrets");
@@ -216,9 +225,9 @@ fn path(dest: &str) -> String {
 }
 
 /// Returns the part of a path below `folder`; empty for the folder itself.
-fn below(dest: &str, folder: &str) -> Option<String> {
-    let dest = path(dest);
-    let folder = path(folder);
+fn relative_to(dest: &str, folder: &str) -> Option<String> {
+    let dest = container_path(dest);
+    let folder = container_path(folder);
     let rest = dest.strip_prefix(&folder)?;
     (rest.is_empty() || rest.starts_with('/')).then(|| rest.to_owned())
 }

@@ -1,7 +1,7 @@
 //! Import of Nomad jobs: each task of a group becomes a service.
 
 mod files;
-mod fill;
+mod interpolate;
 mod periodic;
 mod scaling;
 mod task;
@@ -17,7 +17,7 @@ use super::file::{
 };
 use super::remarks::Remarks;
 use super::{Imported, read, units};
-use fill::Facts;
+use interpolate::GroupVariables;
 use types::{Constraint, Group, Job, Spread, Update};
 pub use unsupported_keys::UNSUPPORTED_KEYS;
 
@@ -30,34 +30,37 @@ const PRIORITY: i64 = 50;
 struct Import {
     file: File,
     remarks: Remarks,
-    objects: read::Objects,
+    objects: read::ObjectReader,
 }
 
 /// Converts a Nomad job to a stack.
 pub fn import(text: &str) -> Result<Imported> {
     let as_json = |error: Error| {
-        error
-            .hint("the job must be JSON: use nomad job run -output FILE.hcl, or nomad job inspect \
-                 JOB")
+        error.hint(
+            "the job must be JSON: use nomad job run -output FILE.hcl, or nomad job inspect \
+                 JOB",
+        )
     };
-    let documents = read::documents(text).map_err(as_json)?;
+    let documents = read::parse_documents(text).map_err(as_json)?;
     let mut import = Import::default();
     for document in documents {
         // Nomad's API accepts a job wrapped in an object, and returns it without one.
         let document = if document.get("Job").is_some() {
-document
-} else {
-serde_json::json!({ "Job": document })
-};
+            document
+        } else {
+            serde_json::json!({ "Job": document })
+        };
         let id = document.pointer("/Job/ID").and_then(|id| id.as_str());
         let who = format!("job {}", id.unwrap_or_default());
         let file: types::File = import.objects.read(&document, &who).map_err(as_json)?;
         if file.job.task_groups.is_empty() {
             return Err(as_json(Error::invalid(&who, "has no TaskGroups")));
         }
-        import.job(&file.job)?;
+        import.convert_job(&file.job)?;
     }
-    import.objects.tell(UNSUPPORTED_KEYS, &mut import.remarks);
+    import
+        .objects
+        .report_unused_keys(UNSUPPORTED_KEYS, &mut import.remarks);
     Ok(Imported {
         file: import.file,
         remarks: import.remarks,
@@ -65,19 +68,19 @@ serde_json::json!({ "Job": document })
 }
 
 impl Import {
-    fn job(&mut self, job: &Job) -> Result<()> {
-        units::check_given("job", &job.id)?;
+    fn convert_job(&mut self, job: &Job) -> Result<()> {
+        units::check_name_length("job", &job.id)?;
         if self.file.name.is_empty() {
-            self.file.name = units::name(&job.id).to_ascii_lowercase();
+            self.file.name = units::sanitize_name(&job.id).to_ascii_lowercase();
         }
         for group in &job.task_groups {
-            self.group(job, group)?;
+            self.convert_group(job, group)?;
         }
         Ok(())
     }
 
-    fn group(&mut self, job: &Job, group: &Group) -> Result<()> {
-        units::check_given("group", &group.name)?;
+    fn convert_group(&mut self, job: &Job, group: &Group) -> Result<()> {
+        units::check_name_length("group", &group.name)?;
         let who = format!("group {}", group.name);
         let mut base = Service::default();
         let count = group.count.unwrap_or(1);
@@ -91,39 +94,42 @@ impl Import {
             _ => base.deploy.replicas = Some(count),
         }
         let is_job = base.deploy.mode.ends_with("-job");
-        base.skep.schedule = periodic::schedule(job, &mut self.remarks);
+        base.skep.schedule = periodic::convert_schedule(job, &mut self.remarks);
         base.skep.priority = job
             .priority
             .filter(|priority| *priority != PRIORITY)
             .map(|priority| priority.saturating_sub(PRIORITY));
-        base.deploy.restart_policy = group.restart_policy.as_ref().map(|r| again(r, is_job));
+        base.deploy.restart_policy = group
+            .restart_policy
+            .as_ref()
+            .map(|r| convert_restart(r, is_job));
         // Updates are not reported as ignored: jobs have none, and a group's repeats the job's.
-        job.update.settle();
-        group.update.settle();
+        job.update.mark_handled();
+        group.update.mark_handled();
         if !is_job && let Some(update) = group.update.as_ref().or(job.update.as_ref()) {
-            rollout(update, &mut base);
+            convert_update(update, &mut base);
         }
         let constraints = job.constraints.iter().chain(&group.constraints);
         for constraint in constraints {
-            self.constraint(&who, constraint, &mut base.deploy.placement);
+            self.convert_constraint(&who, constraint, &mut base.deploy.placement);
         }
         for spread in job.spreads.iter().chain(&group.spreads) {
-            self.spread(&who, spread, &mut base.deploy.placement);
+            self.convert_spread(&who, spread, &mut base.deploy.placement);
         }
-        self.scaling(&who, group, &mut base);
+        self.convert_scaling(&who, group, &mut base);
         if group.tasks.len() > 1 {
             let text = "its tasks are services of their own: they reach each other by name and \
                         not at localhost, and share no folder";
-            self.remarks.say(&who, text);
+            self.remarks.add(&who, text);
         }
-        let facts = Facts::new(job, group);
-        for label in facts.invented() {
+        let facts = GroupVariables::new(job, group);
+        for label in facts.auto_assigned_ports() {
             let text = format!(
                 "the port {label} has no number of its own: it is {}, which the variable \
                  NOMAD_PORT_{label} says",
                 facts.port(label).unwrap_or_default()
             );
-            self.remarks.say(&who, text);
+            self.remarks.add(&who, text);
         }
         let mut before = BTreeMap::new();
         let (first, others): (Vec<_>, Vec<_>) = group.tasks.iter().partition(|t| {
@@ -133,21 +139,24 @@ impl Import {
         for task in first {
             let mut service = base.clone();
             service.deploy.mode = if base.deploy.mode.starts_with("global") {
-"global-job".into()
-} else {
-"replicated-job".into()
-};
+                "global-job".into()
+            } else {
+                "replicated-job".into()
+            };
             service.deploy.replicas = None;
             service.deploy.update_config = None;
-            service.deploy.restart_policy = group.restart_policy.as_ref().map(|r| again(r, true));
+            service.deploy.restart_policy = group
+                .restart_policy
+                .as_ref()
+                .map(|r| convert_restart(r, true));
             service.skep = super::file::Skep::default();
-            let Some(name) = self.task(&who, &facts, group, task, service)? else {
+            let Some(name) = self.convert_task(&who, &facts, group, task, service)? else {
                 continue;
             };
             let is_before = task.lifecycle.iter().all(|l| *l.hook == *"prestart");
             let when = if is_before { "before" } else { "after" };
             let text = format!("{name} runs once when the stack is deployed, not {when} each task");
-            self.remarks.say(&who, text);
+            self.remarks.add(&who, text);
             if !is_before {
                 continue;
             }
@@ -162,19 +171,19 @@ impl Import {
                     "the task {} is left out: poststop tasks are not supported",
                     task.name
                 );
-                self.remarks.say(&who, text);
-                task.settle();
+                self.remarks.add(&who, text);
+                task.mark_handled();
                 continue;
             }
             let mut service = base.clone();
             service.depends_on = before.clone();
-            self.task(&who, &facts, group, task, service)?;
+            self.convert_task(&who, &facts, group, task, service)?;
         }
         Ok(())
     }
 
     /// Adds a network alias to a service.
-    fn alias(&mut self, target: &str, name: &str) {
+    fn add_alias(&mut self, target: &str, name: &str) {
         if name.is_empty() || name == target || self.file.services.contains_key(name) {
             return;
         }
@@ -187,7 +196,12 @@ impl Import {
         }
     }
 
-    fn constraint(&mut self, who: &str, constraint: &Constraint, placement: &mut Placement) {
+    fn convert_constraint(
+        &mut self,
+        who: &str,
+        constraint: &Constraint,
+        placement: &mut Placement,
+    ) {
         let (left, right) = (&*constraint.left, &*constraint.right);
         let operator = match &*constraint.operand {
             "distinct_hosts" if right != "false" => {
@@ -201,30 +215,30 @@ impl Import {
                     "the constraint {left} {operand} {right} is left out: one compares for being \
                      equal or not"
                 );
-                return self.remarks.say(who, text);
+                return self.remarks.add(who, text);
             }
         };
-        match attribute(left) {
+        match convert_attribute(left) {
             Some(key) => {
                 let constraint = format!("{key}{operator}{right}");
                 placement.constraints.push(constraint.into());
-                self.labels(who, &key);
+                self.require_node_label(who, &key);
             }
             None => {
                 let text = format!(
                     "the constraint on {left} is left out: label the nodes and use a node.labels \
                      constraint"
                 );
-                self.remarks.say(who, text);
+                self.remarks.add(who, text);
             }
         }
     }
 
-    fn spread(&mut self, who: &str, spread: &Spread, placement: &mut Placement) {
-        let key = attribute(&spread.attribute);
+    fn convert_spread(&mut self, who: &str, spread: &Spread, placement: &mut Placement) {
+        let key = convert_attribute(&spread.attribute);
         match key.filter(|key| key.starts_with("node.labels.")) {
             Some(key) => {
-                self.labels(who, &key);
+                self.require_node_label(who, &key);
                 placement
                     .preferences
                     .push(Preference { spread: key.into() });
@@ -232,24 +246,27 @@ impl Import {
             // Spreading over nodes needs no setting, because Skep's scheduler does it by default.
             None if spread.attribute.contains("unique") => {}
             None => {
-                let text = format!("is not spread over {}: spread over a node label instead", spread.attribute);
-                self.remarks.say(who, text);
+                let text = format!(
+                    "is not spread over {}: spread over a node label instead",
+                    spread.attribute
+                );
+                self.remarks.add(who, text);
             }
         }
     }
 
-    fn labels(&mut self, who: &str, key: &str) {
+    fn require_node_label(&mut self, who: &str, key: &str) {
         if let Some(label) = key.strip_prefix("node.labels.") {
             let text = format!(
                 "asks nodes for the label {label}: skep node update --label-add {label}=VALUE NODE"
             );
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
     }
 }
 
 /// Returns Skep's name of a node attribute.
-fn attribute(text: &str) -> Option<String> {
+fn convert_attribute(text: &str) -> Option<String> {
     let inside = text.strip_prefix("${")?.strip_suffix('}')?;
     let meta = inside
         .strip_prefix("meta.")
@@ -270,24 +287,24 @@ fn attribute(text: &str) -> Option<String> {
 }
 
 /// Converts a restart policy of Nomad.
-fn again(restart: &types::Restart, is_job: bool) -> Restart {
+fn convert_restart(restart: &types::Restart, is_job: bool) -> Restart {
     let most = *restart.attempts;
     Restart {
-        delay: units::nanoseconds(*restart.delay),
+        delay: units::format_nanoseconds(*restart.delay),
         // In Nomad, a service task that fails for good on one node is rescheduled on another, so
         // its restarts are not limited.
         ..if is_job {
-Restart::after_failures(most)
-} else {
-Restart::default()
-}
+            Restart::after_failures(most)
+        } else {
+            Restart::default()
+        }
     }
 }
 
-fn rollout(update: &Update, service: &mut Service) {
+fn convert_update(update: &Update, service: &mut Service) {
     let time = |ns: i64| match ns {
         ..=0 => String::new(),
-        ns => units::nanoseconds(ns),
+        ns => units::format_nanoseconds(ns),
     };
     service.deploy.update_config = Some(Rollout {
         parallelism: update.max_parallel.filter(|n| *n != 1),

@@ -5,13 +5,13 @@ use crate::import::file::Schedule;
 use crate::import::remarks::Remarks;
 
 /// Converts a job's `periodic` block, with all of its cron expressions.
-pub(super) fn schedule(job: &Job, remarks: &mut Remarks) -> Option<Schedule> {
+pub(super) fn convert_schedule(job: &Job, remarks: &mut Remarks) -> Option<Schedule> {
     let periodic = job.periodic.as_ref()?;
     let who = format!("job {}", job.id);
     let expressions: Vec<String> = std::iter::once(&periodic.spec)
         .chain(&periodic.specs)
         .filter(|spec| !spec.trim().is_empty())
-        .map(|spec| expression(spec, &who, remarks))
+        .map(|spec| convert_cron(spec, &who, remarks))
         .collect();
     Some(Schedule {
         cron: expressions.join("; ").into(),
@@ -29,19 +29,20 @@ pub(super) fn schedule(job: &Job, remarks: &mut Remarks) -> Option<Schedule> {
 
 /// Converts a cron expression. In Nomad, the last of six or seven fields is the year; in Skep, the
 /// first of six is the second.
-fn expression(spec: &str, who: &str, remarks: &mut Remarks) -> String {
+fn convert_cron(spec: &str, who: &str, remarks: &mut Remarks) -> String {
     let mut fields: Vec<&str> = spec.split_whitespace().collect();
     if fields.len() > 5
         && let Some(year) = fields.pop()
         && !["*", "?"].contains(&year)
     {
-        remarks.say(who, format!("{spec:?} runs every year, not only in {year}"));
+        remarks.add(who, format!("{spec:?} runs every year, not only in {year}"));
     }
     if let [.., day, _, weekday] = fields.as_slice()
         && (day.contains(['L', 'l', 'W', 'w']) || weekday.contains(['L', 'l', '#']))
     {
-        let text = format!("{spec:?} uses L, W or #, which a deploy rejects: list the days instead");
-        remarks.say(who, text);
+        let text =
+            format!("{spec:?} uses L, W or #, which a deploy rejects: list the days instead");
+        remarks.add(who, text);
     }
     fields.join(" ")
 }

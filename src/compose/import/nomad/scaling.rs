@@ -7,59 +7,60 @@ use super::types::Group;
 use crate::import::file::{Scale, Service};
 
 /// Target of one of the autoscaler's checks, in percent.
-enum Target {
+enum ScalingTarget {
     Cpu(String),
     Memory(String),
 }
 
 impl Import {
     /// Converts a group's scaling policy, with targets for average CPU and memory use only.
-    pub(super) fn scaling(&mut self, who: &str, group: &Group, service: &mut Service) {
-        group.scaling.settle();
+    pub(super) fn convert_scaling(&mut self, who: &str, group: &Group, service: &mut Service) {
+        group.scaling.mark_handled();
         let Some(scaling) = &*group.scaling else {
             return;
         };
         if scaling.enabled == Some(false) {
             return self
                 .remarks
-                .say(who, "its scaling is left out: it is disabled");
+                .add(who, "its scaling is left out: it is disabled");
         }
         if service.deploy.mode.ends_with("-job") {
             return self
                 .remarks
-                .say(who, "its scaling is left out: jobs cannot be autoscaled");
+                .add(who, "its scaling is left out: jobs cannot be autoscaled");
         }
         let policy = &scaling.policy;
         let mut scale = Scale {
             // The minimum is at least 1, although the Nomad Autoscaler's may be 0.
             min: Some(scaling.min.or(*group.count).unwrap_or(1).max(1)),
             max: Some(scaling.max),
-            window: text(policy, "cooldown").to_owned(),
+            window: text_at(policy, "cooldown").to_owned(),
             ..Scale::default()
         };
-        for (name, check) in blocks(&policy["check"]) {
-            match target(check) {
-                Ok(Target::Cpu(percent)) => scale.cpu = percent,
-                Ok(Target::Memory(percent)) => scale.memory = percent,
+        for (name, check) in labelled_blocks(&policy["check"]) {
+            match parse_target(check) {
+                Ok(ScalingTarget::Cpu(percent)) => scale.cpu = percent,
+                Ok(ScalingTarget::Memory(percent)) => scale.memory = percent,
                 Err(why) => {
                     let text = format!("the scaling check {name} is left out: {why}");
-                    self.remarks.say(who, text);
+                    self.remarks.add(who, text);
                 }
             }
         }
         if scale.cpu.is_empty() && scale.memory.is_empty() {
-            let text = "is not autoscaled, because no supported metric remains: set one in x-skep.scale";
-            return self.remarks.say(who, text);
+            let text =
+                "is not autoscaled, because no supported metric remains: set one in x-skep.scale";
+            return self.remarks.add(who, text);
         }
         if scaling.min == Some(0) {
             let text = "scales down to one task, not zero: x-skep.scale.min sets the minimum";
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
         let has_cores = group.tasks.iter().any(|task| *task.resources.cores > 0);
         if !scale.cpu.is_empty() && !has_cores {
             let text = "scales on CPU usage as a percentage of one CPU: MHz are not imported; set \
                  reservations.cpus to change the baseline";
-            self.remarks.say(who, text);
+            self.remarks.add(who, text);
         }
         // The number of replicas stays unset, because scaling by load sets it.
         service.deploy.replicas = None;
@@ -68,24 +69,26 @@ impl Import {
 }
 
 /// Returns the labelled blocks of a list: `[{"label": [{…}]}, …]`.
-fn blocks(list: &Value) -> impl Iterator<Item = (&str, &Value)> {
+fn labelled_blocks(list: &Value) -> impl Iterator<Item = (&str, &Value)> {
     let all = list.as_array().into_iter().flatten();
     let all = all.filter_map(Value::as_object).flatten();
     all.filter_map(|(label, inner)| Some((label.as_str(), inner.get(0)?)))
 }
 
-fn text<'a>(block: &'a Value, key: &str) -> &'a str {
+fn text_at<'a>(block: &'a Value, key: &str) -> &'a str {
     block[key].as_str().unwrap_or_default()
 }
 
 /// Returns the target of an autoscaler check, or the reason why it has no equivalent.
-fn target(check: &Value) -> Result<Target, String> {
-    let (source, query) = (text(check, "source"), text(check, "query"));
-    let (strategy, settings) = blocks(&check["strategy"])
+fn parse_target(check: &Value) -> Result<ScalingTarget, String> {
+    let (source, query) = (text_at(check, "source"), text_at(check, "query"));
+    let (strategy, settings) = labelled_blocks(&check["strategy"])
         .next()
         .unwrap_or(("", &Value::Null));
     if strategy != "target-value" {
-        return Err(format!("unsupported strategy {strategy}; only target-value is supported"));
+        return Err(format!(
+            "unsupported strategy {strategy}; only target-value is supported"
+        ));
     }
     let target = &settings["target"];
     let number = target.as_f64().or_else(|| target.as_str()?.parse().ok());
@@ -101,8 +104,8 @@ fn target(check: &Value) -> Result<Target, String> {
     let metric = query.split('/').next().unwrap_or_default();
     let percent = format!("{number:.0}%");
     match metric.trim_start_matches("taskgroup_") {
-        "avg_cpu" | "avg_cpu-allocated" => Ok(Target::Cpu(percent)),
-        "avg_memory-allocated" => Ok(Target::Memory(percent)),
+        "avg_cpu" | "avg_cpu-allocated" => Ok(ScalingTarget::Cpu(percent)),
+        "avg_memory-allocated" => Ok(ScalingTarget::Memory(percent)),
         _ => Err(format!(
             "unsupported metric {query}; only average CPU and memory usage are supported"
         )),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::import::field_use::Field;
-use crate::import::read::{Many, Word};
+use crate::import::read::{LenientList, ScalarString};
 
 /// Defines structs of a job; absent fields have their defaults.
 macro_rules! blocks {
@@ -22,16 +22,16 @@ macro_rules! blocks {
 }
 
 /// String map.
-pub type Words = BTreeMap<String, Word>;
+pub type StringMap = BTreeMap<String, ScalarString>;
 
 blocks! { "PascalCase":
     File { job: Job, }
 
     Job {
         #[serde(rename = "ID")]
-        id: Word,
+        id: ScalarString,
         #[serde(rename = "Type")]
-        kind: Word,
+        kind: ScalarString,
         priority: Field<Option<i64>>,
         constraints: Vec<Constraint>,
         spreads: Vec<Spread>,
@@ -42,19 +42,19 @@ blocks! { "PascalCase":
 
     Constraint {
         #[serde(rename = "LTarget")]
-        left: Word,
+        left: ScalarString,
         #[serde(rename = "RTarget")]
-        right: Word,
-        operand: Word,
+        right: ScalarString,
+        operand: ScalarString,
     }
 
-    Spread { attribute: Word, }
+    Spread { attribute: ScalarString, }
 
     Periodic {
         enabled: Field<Option<bool>>,
-        spec: Word,
-        specs: Vec<Word>,
-        time_zone: Word,
+        spec: ScalarString,
+        specs: Vec<ScalarString>,
+        time_zone: ScalarString,
         prohibit_overlap: Field<bool>,
     }
 
@@ -69,7 +69,7 @@ blocks! { "PascalCase":
     }
 
     Group {
-        name: Word,
+        name: ScalarString,
         count: Field<Option<u64>>,
         constraints: Vec<Constraint>,
         spreads: Vec<Spread>,
@@ -92,49 +92,49 @@ blocks! { "PascalCase":
     }
 
     Network { reserved_ports: Vec<Port>, dynamic_ports: Vec<Port>, }
-    Port { label: Word, value: Field<u16>, to: Field<i32>, }
+    Port { label: ScalarString, value: Field<u16>, to: Field<i32>, }
 
     Volume {
         #[serde(rename = "Type")]
-        kind: Word,
-        source: Word,
+        kind: ScalarString,
+        source: ScalarString,
         read_only: Field<bool>,
     }
 
     Restart { attempts: Field<u64>, delay: Field<i64>, }
 
     Service {
-        name: Word,
-        port_label: Word,
-        tags: Vec<Word>,
+        name: ScalarString,
+        port_label: ScalarString,
+        tags: Vec<ScalarString>,
         checks: Vec<Field<Check>>,
-        task_name: Word,
+        task_name: ScalarString,
     }
 
     Check {
         #[serde(rename = "Type")]
-        kind: Word,
-        path: Word,
-        protocol: Word,
-        port_label: Word,
+        kind: ScalarString,
+        path: ScalarString,
+        protocol: ScalarString,
+        port_label: ScalarString,
         interval: Field<i64>,
         timeout: Field<i64>,
-        command: Word,
-        args: Vec<Word>,
+        command: ScalarString,
+        args: Vec<ScalarString>,
     }
 
     Task {
-        name: Word,
-        driver: Word,
-        user: Word,
+        name: ScalarString,
+        driver: ScalarString,
+        user: ScalarString,
         config: Config,
-        env: Words,
+        env: StringMap,
         constraints: Vec<Constraint>,
         resources: Resources,
         services: Vec<Service>,
         templates: Vec<Field<Template>>,
         kill_timeout: Field<Option<i64>>,
-        kill_signal: Word,
+        kill_signal: ScalarString,
         shutdown_delay: Field<i64>,
         lifecycle: Option<Lifecycle>,
         volume_mounts: Vec<VolumeMount>,
@@ -151,44 +151,44 @@ blocks! { "PascalCase":
         networks: Vec<Network>,
     }
 
-    Device { name: Word, count: Field<Option<u64>>, }
+    Device { name: ScalarString, count: Field<Option<u64>>, }
 
     Template {
         embedded_tmpl: Field<String>,
-        dest_path: Word,
+        dest_path: ScalarString,
         envvars: Field<bool>,
-        perms: Word,
+        perms: ScalarString,
     }
 
-    Lifecycle { hook: Word, sidecar: Field<bool>, }
-    VolumeMount { volume: Word, destination: Word, read_only: Field<bool>, }
+    Lifecycle { hook: ScalarString, sidecar: Field<bool>, }
+    VolumeMount { volume: ScalarString, destination: ScalarString, read_only: Field<bool>, }
 }
 
 blocks! { "snake_case":
     // Configuration of the drivers that run containers.
     Config {
-        image: Word,
-        command: Word,
-        args: Vec<Word>,
-        entrypoint: Vec<Word>,
-        ports: Vec<Word>,
-        port_map: Many<BTreeMap<String, f64>>,
-        volumes: Vec<Word>,
+        image: ScalarString,
+        command: ScalarString,
+        args: Vec<ScalarString>,
+        entrypoint: Vec<ScalarString>,
+        ports: Vec<ScalarString>,
+        port_map: LenientList<BTreeMap<String, f64>>,
+        volumes: Vec<ScalarString>,
         #[serde(alias = "mounts")]
-        mount: Many<Field<Mount>>,
-        work_dir: Word,
-        hostname: Word,
+        mount: LenientList<Field<Mount>>,
+        work_dir: ScalarString,
+        hostname: ScalarString,
         privileged: Field<bool>,
-        cap_add: Vec<Word>,
-        cap_drop: Vec<Word>,
-        extra_hosts: Vec<Word>,
-        dns_servers: Vec<Word>,
-        dns_search_domains: Vec<Word>,
-        dns_options: Vec<Word>,
-        group_add: Vec<Word>,
-        labels: Many<Words>,
-        sysctl: Many<Words>,
-        security_opt: Vec<Word>,
+        cap_add: Vec<ScalarString>,
+        cap_drop: Vec<ScalarString>,
+        extra_hosts: Vec<ScalarString>,
+        dns_servers: Vec<ScalarString>,
+        dns_search_domains: Vec<ScalarString>,
+        dns_options: Vec<ScalarString>,
+        group_add: Vec<ScalarString>,
+        labels: LenientList<StringMap>,
+        sysctl: LenientList<StringMap>,
+        security_opt: Vec<ScalarString>,
         tty: Field<bool>,
         interactive: Field<bool>,
         readonly_rootfs: Field<bool>,
@@ -199,9 +199,9 @@ blocks! { "snake_case":
 
     Mount {
         #[serde(rename = "type")]
-        kind: Word,
-        source: Word,
-        target: Word,
+        kind: ScalarString,
+        source: ScalarString,
+        target: ScalarString,
         readonly: Field<bool>,
     }
 }

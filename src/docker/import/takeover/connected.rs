@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use skep_proto::Error;
 
-use super::old::{Activity, Claim, OldService, OldSwarm, has_ended};
+use super::old::{Activity, ExclusiveResource, OldService, OldSwarm, has_ended};
 use super::setup::Findings;
-use super::{NewSwarm, is_pending, items};
-use crate::import::plan::text;
+use super::{NewSwarm, is_pending, items_at};
+use crate::import::plan::text_at;
 
 /// Whether the service is still the Docker Swarm's to run, or its takeover is unfinished.
 pub fn is_unfinished(service: &OldService, new: &NewSwarm) -> bool {
@@ -15,41 +15,58 @@ pub fn is_unfinished(service: &OldService, new: &NewSwarm) -> bool {
 }
 
 /// Returns a claim on data that both services have.
-fn common_data<'a>(a: &'a OldService, b: &OldService) -> Option<&'a Claim> {
+fn shared_data_claim<'a>(a: &'a OldService, b: &OldService) -> Option<&'a ExclusiveResource> {
     a.claims.iter().find(|claim| match claim {
         // Such a name stands for another volume in each service.
-        Claim::Volume { name, .. } if name.contains(".Service") || name.contains(".Task.Name") => {
+        ExclusiveResource::Volume { name, .. }
+            if name.contains(".Service") || name.contains(".Task.Name") =>
+        {
             false
         }
-        Claim::Volume { .. } => b.claims.iter().any(|other| claim.collides_with(other)),
-        Claim::Path(_) => b.claims.contains(claim),
-        Claim::Port(_) | Claim::HostNetwork => false,
+        ExclusiveResource::Volume { .. } => b.claims.iter().any(|other| claim.collides_with(other)),
+        ExclusiveResource::Path(_) => b.claims.contains(claim),
+        ExclusiveResource::Port(_) | ExclusiveResource::HostNetwork => false,
     })
 }
 
 /// Returns an overlay network or the data that connects two services.
-fn link(old: &OldSwarm, a: &OldService, b: &OldService) -> Option<String> {
+fn shared_resource(old: &OldSwarm, a: &OldService, b: &OldService) -> Option<String> {
     let mut networks = old.objects.networks.iter();
     let network = networks.find(|network| {
-        let id = text(network, "/Id");
-        text(network, "/Driver") == "overlay" && a.networks.contains(id) && b.networks.contains(id)
+        let id = text_at(network, "/Id");
+        text_at(network, "/Driver") == "overlay"
+            && a.networks.contains(id)
+            && b.networks.contains(id)
     });
-    let network = network.map(|network| format!("network {}", text(network, "/Name")));
-    common_data(a, b).map(Claim::to_string).or(network)
+    let network = network.map(|network| format!("network {}", text_at(network, "/Name")));
+    shared_data_claim(a, b)
+        .map(ExclusiveResource::to_string)
+        .or(network)
 }
 
 /// Reports each of `others` that is connected to one of `moving`, which would end up in another swarm.
-pub fn check(old: &OldSwarm, moving: &[&OldService], others: &[&OldService], found: &mut Findings) {
+pub fn check_left_behind(
+    old: &OldSwarm,
+    moving: &[&OldService],
+    others: &[&OldService],
+    found: &mut Findings,
+) {
     let hint = format!(
         "move them together: {}",
-        closure(old, moving, others).join(" ")
+        connected_stacks(old, moving, others).join(" ")
     );
     for other in others {
-        let is_volume =
-            |own: &&&OldService| matches!(common_data(own, other), Some(Claim::Volume { .. }));
+        let is_volume = |own: &&&OldService| {
+            matches!(
+                shared_data_claim(own, other),
+                Some(ExclusiveResource::Volume { .. })
+            )
+        };
         let writer = moving.iter().find(is_volume);
         let mut links = writer.into_iter().chain(moving);
-        let Some((own, link)) = links.find_map(|own| Some((own, link(old, own, other)?))) else {
+        let Some((own, link)) =
+            links.find_map(|own| Some((own, shared_resource(old, own, other)?)))
+        else {
             continue;
         };
         let message = format!(
@@ -57,9 +74,7 @@ pub fn check(old: &OldSwarm, moving: &[&OldService], others: &[&OldService], fou
             other.name, own.name
         );
         match (other.activity, writer) {
-            (Activity::Dormant, _) => found
-                .warnings
-                .push(format!("{message}; it is not running")),
+            (Activity::Dormant, _) => found.warnings.push(format!("{message}; it is not running")),
             (_, Some(_)) => found
                 .refusals
                 .push(Error::precondition(message).hint(&hint)),
@@ -69,7 +84,7 @@ pub fn check(old: &OldSwarm, moving: &[&OldService], others: &[&OldService], fou
 }
 
 /// Returns the names of all stacks that are connected to `moving`, directly or through others.
-fn closure<'a>(
+fn connected_stacks<'a>(
     old: &OldSwarm,
     moving: &[&'a OldService],
     others: &[&'a OldService],
@@ -79,7 +94,8 @@ fn closure<'a>(
     let mut queue = moving.to_vec();
     while let Some(next) = queue.pop() {
         rest.retain(|other| {
-            let is_linked = other.activity != Activity::Dormant && link(old, next, other).is_some();
+            let is_linked =
+                other.activity != Activity::Dormant && shared_resource(old, next, other).is_some();
             let joins = is_linked || other.group == next.group;
             if joins {
                 groups.insert(&other.group);
@@ -94,15 +110,16 @@ fn closure<'a>(
 /// Reports standalone containers on the networks of `moving`.
 pub fn check_containers(old: &OldSwarm, moving: &[&OldService], found: &mut Findings) {
     for task in old.attachments.iter().filter(|task| !has_ended(task)) {
-        for network in items(task, "/NetworksAttachments") {
-            let id = text(network, "/Network/ID");
+        for network in items_at(task, "/NetworksAttachments") {
+            let id = text_at(network, "/Network/ID");
             if moving.iter().any(|service| service.networks.contains(id)) {
                 let message = format!(
                     "a standalone container on {} would be left behind on network {}",
-                    old.hostname(text(task, "/NodeID")),
-                    text(network, "/Network/Spec/Name")
+                    old.hostname(text_at(task, "/NodeID")),
+                    text_at(network, "/Network/Spec/Name")
                 );
-                let hint = "convert it to a service first, or connect it to the new network afterwards";
+                let hint =
+                    "convert it to a service first, or connect it to the new network afterwards";
                 found.risks.push(Error::precondition(message).hint(hint));
             }
         }

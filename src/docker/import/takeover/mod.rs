@@ -53,7 +53,7 @@ pub fn is_pending(service: &Service) -> bool {
 }
 
 /// Iterates over the JSON array at `pointer`, which may be absent.
-pub fn items<'a>(value: &'a Value, pointer: &str) -> std::slice::Iter<'a, Value> {
+pub fn items_at<'a>(value: &'a Value, pointer: &str) -> std::slice::Iter<'a, Value> {
     let found = value.pointer(pointer).and_then(Value::as_array);
     found.map_or(&[][..], Vec::as_slice).iter()
 }

@@ -9,9 +9,9 @@ use skep_proto::names::STACK_LABEL;
 use skep_proto::volumes::is_shared;
 use skep_proto::{Code, Error, Result};
 
-use super::pause::Record;
-use super::{READER, items};
-use crate::import::plan::{DockerObjects, text};
+use super::pause::PauseRecord;
+use super::{READER, items_at};
+use crate::import::plan::{DockerObjects, text_at};
 
 /// The Docker Swarm.
 #[derive(Debug, Clone, Default)]
@@ -39,7 +39,7 @@ pub enum Activity {
 
 /// A resource that an old and a new container must not use at the same time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Claim {
+pub enum ExclusiveResource {
     Volume {
         name: String,
         is_local: bool,
@@ -51,7 +51,7 @@ pub enum Claim {
     HostNetwork,
 }
 
-impl Claim {
+impl ExclusiveResource {
     pub fn collides_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Volume { name: a, .. }, Self::Volume { name: b, .. }) => a == b,
@@ -63,7 +63,7 @@ impl Claim {
     }
 }
 
-impl std::fmt::Display for Claim {
+impl std::fmt::Display for ExclusiveResource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Volume { name, .. } => write!(f, "volume {name}"),
@@ -82,44 +82,50 @@ pub struct OldService {
     pub group: String,
     /// Spec in Docker's API, without the changes of a pause.
     pub spec: Value,
-    pub record: Record,
+    pub record: PauseRecord,
     pub activity: Activity,
     /// Ids of its networks.
     pub networks: BTreeSet<String>,
-    pub claims: Vec<Claim>,
+    pub claims: Vec<ExclusiveResource>,
     /// Whether it mounts Docker's socket, as proxies do that look up services there.
     pub reads_swarm: bool,
 }
 
 impl OldService {
     fn new(service: &Value, objects: &DockerObjects, tasks: &[Value]) -> Result<Self> {
-        let id = text(service, "/ID");
+        let id = text_at(service, "/ID");
         let spec = service.get("Spec").unwrap_or(&Value::Null);
         let tasks: Vec<&Value> = tasks_of(id, tasks).collect();
-        let stored = Record::stored(spec)?;
+        let stored = PauseRecord::from_label(spec)?;
         let activity = match stored {
             Some(_) => Activity::Paused,
-            None if !is_job(spec) && tasks.iter().any(|task| is_wanted(task)) => Activity::Active,
+            None if !is_job(spec) && tasks.iter().any(|task| should_run(task)) => Activity::Active,
             None => Activity::Dormant,
         };
-        let mut record = stored.unwrap_or_else(|| Record::new(spec));
-        record.add(&tasks);
-        let attached = items(spec, "/TaskTemplate/Networks").chain(items(spec, "/Networks"));
-        let networks: BTreeSet<String> = attached.map(|n| text(n, "/Target").to_owned()).collect();
-        let mounts = items(spec, "/TaskTemplate/ContainerSpec/Mounts");
-        let mut claims: Vec<Claim> = mounts.clone().filter_map(mount_claim).collect();
+        let mut record = stored.unwrap_or_else(|| PauseRecord::new(spec));
+        record.add_tasks(&tasks);
+        let attached = items_at(spec, "/TaskTemplate/Networks").chain(items_at(spec, "/Networks"));
+        let networks: BTreeSet<String> =
+            attached.map(|n| text_at(n, "/Target").to_owned()).collect();
+        let mounts = items_at(spec, "/TaskTemplate/ContainerSpec/Mounts");
+        let mut claims: Vec<ExclusiveResource> = mounts.clone().filter_map(mount_claim).collect();
         let ports =
-            items(spec, "/EndpointSpec/Ports").filter(|p| text(p, "/PublishMode") == "host");
-        claims.extend(ports.filter_map(|p| p.get("PublishedPort")?.as_u64().map(Claim::Port)));
-        let is_host = |n: &Value| text(n, "/Name") == "host" && networks.contains(text(n, "/Id"));
+            items_at(spec, "/EndpointSpec/Ports").filter(|p| text_at(p, "/PublishMode") == "host");
+        claims.extend(ports.filter_map(|p| {
+            p.get("PublishedPort")?
+                .as_u64()
+                .map(ExclusiveResource::Port)
+        }));
+        let is_host =
+            |n: &Value| text_at(n, "/Name") == "host" && networks.contains(text_at(n, "/Id"));
         claims.extend(
             objects
                 .networks
                 .iter()
                 .any(is_host)
-                .then_some(Claim::HostNetwork),
+                .then_some(ExclusiveResource::HostNetwork),
         );
-        let name = text(spec, "/Name");
+        let name = text_at(spec, "/Name");
         let stack = spec
             .get("Labels")
             .and_then(|l| l.get(STACK_LABEL)?.as_str());
@@ -127,7 +133,7 @@ impl OldService {
             id: id.to_owned(),
             name: name.to_owned(),
             group: stack.unwrap_or(name).to_owned(),
-            spec: record.original(spec),
+            spec: record.original_spec(spec),
             record,
             activity,
             networks,
@@ -137,17 +143,24 @@ impl OldService {
     }
 
     /// Returns the claim that ties the tasks to their hosts, where their data or their clients are.
-    pub fn host_claim(&self) -> Option<&Claim> {
+    pub fn host_claim(&self) -> Option<&ExclusiveResource> {
         let mut claims = self.claims.iter();
-        claims.find(|claim| !matches!(claim, Claim::Volume { is_local, .. } if !is_local))
+        claims
+            .find(|claim| !matches!(claim, ExclusiveResource::Volume { is_local, .. } if !is_local))
     }
 
     /// Whether the new tasks have to wait until the old ones of `other`, which may be the same
     /// service, have ended. Services that hold data all count as dependencies, because an application
     /// that starts long before its database may give up. Proxies start last, and hold up nobody.
     pub fn waits_for(&self, other: &Self) -> bool {
-        let collides = |own: &Claim| other.claims.iter().any(|claim| own.collides_with(claim));
-        let is_data = |claim: &Claim| matches!(claim, Claim::Volume { .. } | Claim::Path(_));
+        let collides =
+            |own: &ExclusiveResource| other.claims.iter().any(|claim| own.collides_with(claim));
+        let is_data = |claim: &ExclusiveResource| {
+            matches!(
+                claim,
+                ExclusiveResource::Volume { .. } | ExclusiveResource::Path(_)
+            )
+        };
         self.claims.iter().any(collides) || (!other.reads_swarm && other.claims.iter().any(is_data))
     }
 }
@@ -157,7 +170,7 @@ impl OldSwarm {
         let services = objects
             .services
             .iter()
-            .filter(|s| text(s, "/Spec/Name") != READER);
+            .filter(|s| text_at(s, "/Spec/Name") != READER);
         let services = services.map(|service| OldService::new(service, &objects, &tasks));
         let mut services = services.collect::<Result<Vec<_>>>()?;
         services.sort_by(|a, b| a.name.cmp(&b.name));
@@ -179,10 +192,10 @@ impl OldSwarm {
             let message = format!("the Docker Swarm has no stack or service {name}");
             return Err(
                 Error::new(Code::NotFound, message).hint(if groups.is_empty() {
-"it has no services".to_owned()
-} else {
-format!("available: {}", groups.join(", "))
-}),
+                    "it has no services".to_owned()
+                } else {
+                    format!("available: {}", groups.join(", "))
+                }),
             );
         }
         let is_selected =
@@ -191,28 +204,28 @@ format!("available: {}", groups.join(", "))
     }
 
     /// Returns the service as it was listed.
-    pub fn listed(&self, service: &OldService) -> &Value {
+    pub fn raw_service(&self, service: &OldService) -> &Value {
         let mut services = self.objects.services.iter();
-        let found = services.find(|listed| text(listed, "/ID") == service.id);
+        let found = services.find(|listed| text_at(listed, "/ID") == service.id);
         found.unwrap_or(&Value::Null)
     }
 
     pub fn node(&self, id: &str) -> &Value {
         let mut nodes = self.objects.nodes.iter();
-        let found = nodes.find(|node| text(node, "/ID") == id);
+        let found = nodes.find(|node| text_at(node, "/ID") == id);
         found.unwrap_or(&Value::Null)
     }
 
     /// Returns the name of a node, or its id if it has left.
     pub fn hostname<'a>(&'a self, id: &'a str) -> &'a str {
-        match text(self.node(id), "/Description/Hostname") {
+        match text_at(self.node(id), "/Description/Hostname") {
             "" => id,
             name => name,
         }
     }
 
     pub fn is_up(&self, node_id: &str) -> bool {
-        text(self.node(node_id), "/Status/State") == "ready"
+        text_at(self.node(node_id), "/Status/State") == "ready"
     }
 
     /// Returns the objects that these services use, and all nodes. The
@@ -220,14 +233,14 @@ format!("available: {}", groups.join(", "))
     pub fn objects_for(&self, services: &[&OldService]) -> DockerObjects {
         let mut ids = BTreeSet::new();
         for service in services {
-            let secrets = items(&service.spec, "/TaskTemplate/ContainerSpec/Secrets");
-            ids.extend(secrets.map(|file| text(file, "/SecretID")));
-            let configs = items(&service.spec, "/TaskTemplate/ContainerSpec/Configs");
-            ids.extend(configs.map(|file| text(file, "/ConfigID")));
+            let secrets = items_at(&service.spec, "/TaskTemplate/ContainerSpec/Secrets");
+            ids.extend(secrets.map(|file| text_at(file, "/SecretID")));
+            let configs = items_at(&service.spec, "/TaskTemplate/ContainerSpec/Configs");
+            ids.extend(configs.map(|file| text_at(file, "/ConfigID")));
             ids.extend(service.networks.iter().map(String::as_str));
         }
         let used = |objects: &[Value], id: &str| -> Vec<Value> {
-            let used = objects.iter().filter(|o| ids.contains(text(o, id)));
+            let used = objects.iter().filter(|o| ids.contains(text_at(o, id)));
             used.cloned().collect()
         };
         let original = |s: &&OldService| json!({"ID": s.id, "Spec": s.spec});
@@ -253,31 +266,33 @@ pub fn recorded_tasks(service: &OldService) -> impl Iterator<Item = Value> {
     })
 }
 
-fn mount_claim(mount: &Value) -> Option<Claim> {
-    let source = text(mount, "/Source").to_owned();
+fn mount_claim(mount: &Value) -> Option<ExclusiveResource> {
+    let source = text_at(mount, "/Source").to_owned();
     let is_read_only = mount.get("ReadOnly") == Some(&Value::Bool(true));
-    match text(mount, "/Type") {
+    match text_at(mount, "/Type") {
         "volume" if !source.is_empty() => {
             let options = mount
                 .pointer("/VolumeOptions/DriverConfig/Options")
                 .cloned();
             let options = options.and_then(|options| serde_json::from_value(options).ok());
             let options: std::collections::BTreeMap<String, String> = options.unwrap_or_default();
-            let driver = text(mount, "/VolumeOptions/DriverConfig/Name");
+            let driver = text_at(mount, "/VolumeOptions/DriverConfig/Name");
             // A volume that binds a directory is as local as that directory.
             let is_bind = options.get("o").is_some_and(|o| o.contains("bind"));
-            Some(Claim::Volume {
+            Some(ExclusiveResource::Volume {
                 name: source,
                 is_local: is_bind || !is_shared(driver, &options),
             })
         }
-        "bind" | "" if !is_read_only && !is_docker_socket(mount) => Some(Claim::Path(source)),
+        "bind" | "" if !is_read_only && !is_docker_socket(mount) => {
+            Some(ExclusiveResource::Path(source))
+        }
         _ => None,
     }
 }
 
 fn is_docker_socket(mount: &Value) -> bool {
-    text(mount, "/Source").ends_with("/docker.sock")
+    text_at(mount, "/Source").ends_with("/docker.sock")
 }
 
 pub fn is_job(spec: &Value) -> bool {
@@ -287,24 +302,24 @@ pub fn is_job(spec: &Value) -> bool {
 
 /// Iterates over the tasks of the service with this id.
 pub fn tasks_of<'a>(id: &'a str, tasks: &'a [Value]) -> impl Iterator<Item = &'a Value> {
-    tasks.iter().filter(move |t| text(t, "/ServiceID") == id)
+    tasks.iter().filter(move |t| text_at(t, "/ServiceID") == id)
 }
 
 /// Whether the task should run, now or after its restart delay.
-pub fn is_wanted(task: &Value) -> bool {
-    matches!(text(task, "/DesiredState"), "running" | "ready")
+pub fn should_run(task: &Value) -> bool {
+    matches!(text_at(task, "/DesiredState"), "running" | "ready")
 }
 
 pub fn is_running(task: &Value) -> bool {
-    is_wanted(task) && text(task, "/Status/State") == "running"
+    should_run(task) && text_at(task, "/Status/State") == "running"
 }
 
 /// Whether the task has no running container, and will not get one.
 pub fn has_ended(task: &Value) -> bool {
-    match text(task, "/Status/State") {
+    match text_at(task, "/Status/State") {
         "complete" | "shutdown" | "failed" | "rejected" | "orphaned" | "remove" => true,
         "new" | "allocated" | "pending" => {
-            matches!(text(task, "/DesiredState"), "shutdown" | "remove")
+            matches!(text_at(task, "/DesiredState"), "shutdown" | "remove")
         }
         _ => false,
     }

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use skep_proto::{Error, Result};
 
 use super::old::is_running;
-use super::{LABEL, items};
-use crate::import::plan::text;
+use super::{LABEL, items_at};
+use crate::import::plan::text_at;
 
 const REPLICAS: &[&str] = &["Mode", "Replicated", "Replicas"];
 const CONSTRAINTS: &[&str] = &["TaskTemplate", "Placement", "Constraints"];
@@ -20,7 +20,7 @@ const NOWHERE: &str = "node.id==taken-over-by-skep";
 
 /// The node on which a slot last had a container.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Placed {
+pub struct SlotPlacement {
     /// 0 in a global service.
     pub slot: u64,
     /// Id in the Docker Swarm.
@@ -30,22 +30,22 @@ pub struct Placed {
 
 /// State of a service before it was paused.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct PauseRecord {
     /// `None` unless the service is replicated.
     pub replicas: Option<u64>,
     pub constraints: Vec<String>,
     /// In the order of their slots.
-    pub tasks: Vec<Placed>,
+    pub tasks: Vec<SlotPlacement>,
 }
 
-impl Record {
+impl PauseRecord {
     /// Returns the record in the label of a paused service.
-    pub fn stored(spec: &Value) -> Result<Option<Self>> {
+    pub fn from_label(spec: &Value) -> Result<Option<Self>> {
         let Some(label) = spec.get("Labels").and_then(|all| all.get(LABEL)?.as_str()) else {
             return Ok(None);
         };
         serde_json::from_str(label).map(Some).map_err(|error| {
-            let name = text(spec, "/Name");
+            let name = text_at(spec, "/Name");
             Error::precondition(format!(
                 "the label {LABEL} on service {name} in the Docker Swarm is corrupt: {error}"
             ))
@@ -55,7 +55,7 @@ impl Record {
 
     /// Records the settings of a service that is not paused, without its tasks.
     pub fn new(spec: &Value) -> Self {
-        let constraints = items(spec, "/TaskTemplate/Placement/Constraints");
+        let constraints = items_at(spec, "/TaskTemplate/Placement/Constraints");
         Self {
             replicas: replicas(spec),
             constraints: constraints
@@ -67,16 +67,17 @@ impl Record {
     }
 
     /// Records where these tasks of the service ran. Only a running one replaces an earlier entry.
-    pub fn add(&mut self, tasks: &[&Value]) {
-        let key = |task: &Placed| (task.slot, (task.slot == 0).then(|| task.node.clone()));
+    pub fn add_tasks(&mut self, tasks: &[&Value]) {
+        let key = |task: &SlotPlacement| (task.slot, (task.slot == 0).then(|| task.node.clone()));
         let mut slots: BTreeMap<_, _> = self.tasks.drain(..).map(|t| (key(&t), t)).collect();
         let mut newest_first = tasks.to_vec();
-        newest_first.retain(|task| !text(task, "/Status/ContainerStatus/ContainerID").is_empty());
-        newest_first.sort_by_key(|task| std::cmp::Reverse(text(task, "/CreatedAt")));
+        newest_first
+            .retain(|task| !text_at(task, "/Status/ContainerStatus/ContainerID").is_empty());
+        newest_first.sort_by_key(|task| std::cmp::Reverse(text_at(task, "/CreatedAt")));
         for task in newest_first {
-            let placed = Placed {
+            let placed = SlotPlacement {
                 slot: task.get("Slot").and_then(Value::as_u64).unwrap_or(0),
-                node: text(task, "/NodeID").to_owned(),
+                node: text_at(task, "/NodeID").to_owned(),
                 running: is_running(task),
             };
             if placed.running || (placed.slot != 0 && !slots.contains_key(&key(&placed))) {
@@ -87,33 +88,33 @@ impl Record {
     }
 
     /// Returns the number of tasks that were running.
-    pub fn running(&self) -> usize {
+    pub fn running_count(&self) -> usize {
         self.tasks.iter().filter(|task| task.running).count()
     }
 
     /// Returns the ids of the nodes that had the tasks.
-    pub fn nodes(&self) -> BTreeSet<&str> {
+    pub fn node_ids(&self) -> BTreeSet<&str> {
         self.tasks.iter().map(|task| task.node.as_str()).collect()
     }
 
     /// Returns `spec` as it was before the pause.
-    pub fn original(&self, spec: &Value) -> Value {
-        let mut spec = self.with(spec, self.replicas, &[]);
-        set(&mut spec, &["Labels", LABEL], None);
+    pub fn original_spec(&self, spec: &Value) -> Value {
+        let mut spec = self.labelled_spec(spec, self.replicas, &[]);
+        set_nested(&mut spec, &["Labels", LABEL], None);
         spec
     }
 
     /// Returns `spec` without tasks.
-    pub fn paused(&self, spec: &Value) -> Value {
+    pub fn paused_spec(&self, spec: &Value) -> Value {
         match self.replicas {
-            Some(_) => self.with(spec, Some(0), &[]),
-            None => self.with(spec, None, &[NOWHERE.to_owned()]),
+            Some(_) => self.labelled_spec(spec, Some(0), &[]),
+            None => self.labelled_spec(spec, None, &[NOWHERE.to_owned()]),
         }
     }
 
     /// Returns specs that scale the service up again, slot by slot on the recorded nodes. Each allows
     /// the nodes of the one before, because Docker keeps a task whose node meets new constraints.
-    pub fn steps(&self, spec: &Value, nodes: &[Value]) -> Vec<Value> {
+    pub fn resume_specs(&self, spec: &Value, nodes: &[Value]) -> Vec<Value> {
         let Some(replicas) = self.replicas else {
             return Vec::new();
         };
@@ -123,23 +124,27 @@ impl Record {
         for together in self.tasks.chunk_by(|a, b| a.node == b.node) {
             allowed.extend(together.iter().map(|task| task.node.as_str()));
             count = replicas.min(count + together.len() as u64);
-            let ids = nodes.iter().map(|node| text(node, "/ID"));
-            steps.push(self.with(spec, Some(count), &only_on(&allowed, ids)));
+            let ids = nodes.iter().map(|node| text_at(node, "/ID"));
+            steps.push(self.labelled_spec(
+                spec,
+                Some(count),
+                &constraints_for_nodes(&allowed, ids),
+            ));
         }
         steps
     }
 
     /// Returns `spec` with this record in its label, and with further constraints.
-    fn with(&self, spec: &Value, replicas: Option<u64>, further: &[String]) -> Value {
+    fn labelled_spec(&self, spec: &Value, replicas: Option<u64>, further: &[String]) -> Value {
         let mut spec = spec.clone();
         let label = json!(self).to_string();
-        set(&mut spec, &["Labels", LABEL], Some(label.into()));
+        set_nested(&mut spec, &["Labels", LABEL], Some(label.into()));
         if let Some(replicas) = replicas {
-            set(&mut spec, REPLICAS, Some(replicas.into()));
+            set_nested(&mut spec, REPLICAS, Some(replicas.into()));
         }
         let constraints = [&self.constraints[..], further].concat();
         let constraints = (!constraints.is_empty()).then(|| constraints.into());
-        set(&mut spec, CONSTRAINTS, constraints);
+        set_nested(&mut spec, CONSTRAINTS, constraints);
         spec
     }
 }
@@ -150,7 +155,10 @@ pub fn replicas(spec: &Value) -> Option<u64> {
 }
 
 /// Returns constraints that allow only these of `all` nodes.
-pub fn only_on<'a>(allowed: &BTreeSet<&str>, all: impl Iterator<Item = &'a str>) -> Vec<String> {
+pub fn constraints_for_nodes<'a>(
+    allowed: &BTreeSet<&str>,
+    all: impl Iterator<Item = &'a str>,
+) -> Vec<String> {
     match allowed.first() {
         Some(id) if allowed.len() == 1 => vec![format!("node.id=={id}")],
         _ => all
@@ -161,7 +169,7 @@ pub fn only_on<'a>(allowed: &BTreeSet<&str>, all: impl Iterator<Item = &'a str>)
 }
 
 /// Sets or removes a nested key, and creates the objects that lead to it.
-fn set(value: &mut Value, path: &[&str], new: Option<Value>) {
+fn set_nested(value: &mut Value, path: &[&str], new: Option<Value>) {
     if value.is_null() {
         *value = json!({});
     }
@@ -169,7 +177,7 @@ fn set(value: &mut Value, path: &[&str], new: Option<Value>) {
         (Some(object), [key], Some(new)) => drop(object.insert((*key).to_owned(), new)),
         (Some(object), [key], None) => drop(object.remove(*key)),
         (Some(object), [key, rest @ ..], new) => {
-            set(object.entry(*key).or_insert(Value::Null), rest, new);
+            set_nested(object.entry(*key).or_insert(Value::Null), rest, new);
         }
         _ => {}
     }

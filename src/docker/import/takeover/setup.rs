@@ -14,12 +14,12 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::old::{self, Activity, OldService, OldSwarm, has_ended, is_wanted, tasks_of};
-use super::pause::only_on;
-use super::subnets::{Subnets, is_from_pool};
-use super::{LABEL, NewSwarm, connected, is_pending, items};
-use crate::import::plan::{ExistingNames, Plan, Secret, plan, text};
-use crate::import::volumes::{Step as VolumeStep, locate, same_host};
+use super::old::{self, Activity, OldService, OldSwarm, has_ended, should_run, tasks_of};
+use super::pause::constraints_for_nodes;
+use super::subnets::{SubnetAllocator, is_from_pool};
+use super::{LABEL, NewSwarm, connected, is_pending, items_at};
+use crate::import::plan::{ExistingNames, Plan, Secret, plan, text_at};
+use crate::import::volumes::{AdoptionStep as VolumeStep, locate_volumes, node_on_same_host};
 
 /// Level of the first managers that honour a standby.
 const STANDBY_LEVEL: u32 = 3;
@@ -36,7 +36,7 @@ pub struct Findings {
 
 /// A write to this swarm.
 #[derive(Debug, Clone)]
-pub struct Step {
+pub struct SetupStep {
     /// Such as `network back: create`.
     pub text: String,
     pub verb: Verb,
@@ -44,7 +44,7 @@ pub struct Step {
 
 /// A service that moves.
 #[derive(Debug)]
-pub struct Member<'a> {
+pub struct MovingService<'a> {
     pub old: &'a OldService,
     /// Constraints that it has once the takeover is verified.
     pub constraints: Vec<String>,
@@ -55,19 +55,19 @@ pub struct Member<'a> {
 /// Plan of a takeover.
 #[derive(Debug, Default)]
 pub struct Setup<'a> {
-    pub members: Vec<Member<'a>>,
+    pub members: Vec<MovingService<'a>>,
     /// Node labels to add, by hostname.
     pub labels: BTreeMap<String, BTreeMap<String, String>>,
     /// Secrets to copy.
     pub secrets: Vec<Secret>,
-    pub steps: Vec<Step>,
+    pub steps: Vec<SetupStep>,
     /// Networks that keep their subnets, so that the old ones have to be gone before the steps.
     pub kept_subnets: Vec<String>,
     pub findings: Findings,
 }
 
 /// Converts the services and the objects that they use. Only subnets that the user chose remain.
-pub fn convert(old: &OldSwarm, services: &[&OldService], names: &ExistingNames) -> Plan {
+pub fn convert_services(old: &OldSwarm, services: &[&OldService], names: &ExistingNames) -> Plan {
     let names = ExistingNames {
         services: BTreeSet::new(),
         networks: BTreeSet::new(),
@@ -94,17 +94,17 @@ fn is_started(service: &Service) -> bool {
 }
 
 /// Checks what going back would leave in this swarm.
-pub fn check_return(old: &OldSwarm, selected: &[&OldService]) -> Findings {
+pub fn check_rollback(old: &OldSwarm, selected: &[&OldService]) -> Findings {
     let mut found = Findings::default();
     let is_paused = |service: &&OldService| service.activity == Activity::Paused;
     let moving: Vec<&OldService> = selected.iter().copied().filter(is_paused).collect();
     let others = old.services.iter().filter(is_paused);
-    let others: Vec<&OldService> = others.filter(|s| !contains(selected, s)).collect();
-    connected::check(old, &moving, &others, &mut found);
+    let others: Vec<&OldService> = others.filter(|s| !contains_service(selected, s)).collect();
+    connected::check_left_behind(old, &moving, &others, &mut found);
     found
 }
 
-fn contains(services: &[&OldService], service: &OldService) -> bool {
+fn contains_service(services: &[&OldService], service: &OldService) -> bool {
     services.iter().any(|other| other.id == service.id)
 }
 
@@ -113,19 +113,19 @@ impl<'a> Setup<'a> {
     pub fn new(old: &'a OldSwarm, new: &'a NewSwarm, selected: &[&'a OldService]) -> Result<Self> {
         let mut setup = Self::default();
         let is_unfinished = |s: &&OldService| {
-            connected::is_unfinished(s, new) || tasks_of(&s.id, &old.tasks).any(is_wanted)
+            connected::is_unfinished(s, new) || tasks_of(&s.id, &old.tasks).any(should_run)
         };
         let moving: Vec<&OldService> = selected.iter().copied().filter(is_unfinished).collect();
         if moving.is_empty() {
             return Ok(setup);
         }
         let others = old.services.iter().filter(is_unfinished);
-        let others: Vec<&OldService> = others.filter(|s| !contains(&moving, s)).collect();
-        connected::check(old, &moving, &others, &mut setup.findings);
+        let others: Vec<&OldService> = others.filter(|s| !contains_service(&moving, s)).collect();
+        connected::check_left_behind(old, &moving, &others, &mut setup.findings);
         connected::check_containers(old, &moving, &mut setup.findings);
         setup.check_managers(new);
 
-        let mut plan = convert(old, &moving, &new.names);
+        let mut plan = convert_services(old, &moving, &new.names);
         setup.kept_subnets = kept_subnets(&plan);
         setup.findings.refusals.append(&mut plan.refused);
         setup
@@ -138,7 +138,7 @@ impl<'a> Setup<'a> {
             let Some(spec) = plan.services.iter().find(|spec| spec.name == service.name) else {
                 continue;
             };
-            setup.check_old(old, service);
+            setup.check_old_service(old, service);
             let spec = setup.add_member(old, new, service, spec.clone());
             match new.service(&service.name) {
                 Some(existing) if is_started(existing) => continue,
@@ -147,8 +147,11 @@ impl<'a> Setup<'a> {
                     let remove = RemoveService {
                         service: existing.id().to_owned(),
                     };
-                    let text = format!("service {}: remove the leftover from an earlier takeover", spec.name);
-                    setup.step(text, Verb::RemoveService(remove));
+                    let text = format!(
+                        "service {}: remove the leftover from an earlier takeover",
+                        spec.name
+                    );
+                    setup.add_step(text, Verb::RemoveService(remove));
                 }
                 Some(_) => setup.refuse(
                     format!("service {} exists in both swarms", spec.name),
@@ -163,7 +166,7 @@ impl<'a> Setup<'a> {
         }
         setup.add_networks(old, new, plan.networks, &specs, &replaced)?;
         for config in plan.configs {
-            setup.step(
+            setup.add_step(
                 format!("config {}: create", config.name),
                 create_file(Kind::Config, config),
             );
@@ -171,7 +174,7 @@ impl<'a> Setup<'a> {
         setup.add_volumes(old, new, &moving, &specs);
         for spec in specs {
             let text = format!("service {}: create", spec.name);
-            setup.step(
+            setup.add_step(
                 text,
                 Verb::CreateService(CreateService { spec: Some(spec) }),
             );
@@ -181,8 +184,8 @@ impl<'a> Setup<'a> {
         Ok(setup)
     }
 
-    fn step(&mut self, text: String, verb: Verb) {
-        self.steps.push(Step { text, verb });
+    fn add_step(&mut self, text: String, verb: Verb) {
+        self.steps.push(SetupStep { text, verb });
     }
 
     fn refuse(&mut self, message: String, hint: impl Into<String>) {
@@ -210,9 +213,9 @@ impl<'a> Setup<'a> {
     }
 
     /// Checks that the service is at rest, and that Docker can tell when its containers have ended.
-    fn check_old(&mut self, old: &OldSwarm, service: &OldService) {
+    fn check_old_service(&mut self, old: &OldSwarm, service: &OldService) {
         let name = &service.name;
-        let update = text(old.listed(service), "/UpdateStatus/State");
+        let update = text_at(old.raw_service(service), "/UpdateStatus/State");
         if service.activity == Activity::Active && matches!(update, "updating" | "rollback_started")
         {
             self.refuse(
@@ -230,7 +233,7 @@ impl<'a> Setup<'a> {
             }
             return;
         }
-        let nodes: BTreeSet<&str> = unended.map(|task| text(task, "/NodeID")).collect();
+        let nodes: BTreeSet<&str> = unended.map(|task| text_at(task, "/NodeID")).collect();
         let lost = nodes
             .into_iter()
             .find(|id| !old.node(id).is_null() && !old.is_up(id));
@@ -242,7 +245,7 @@ impl<'a> Setup<'a> {
                      {host}"),
             );
         }
-        if service.activity == Activity::Active && service.record.running() == 0 {
+        if service.activity == Activity::Active && service.record.running_count() == 0 {
             self.findings.warnings.push(format!(
                 "service {name} has no running task in the Docker Swarm, so it is started but not verified"
             ));
@@ -272,21 +275,22 @@ impl<'a> Setup<'a> {
         for constraint in &mut placement.constraints {
             let mut nodes = old.objects.nodes.iter();
             if constraint.trim_start().starts_with("node.id")
-                && let Some(node) = nodes.find(|node| constraint.contains(text(node, "/ID")))
-                && let Some(same) = same_host(node, &new.nodes)
+                && let Some(node) = nodes.find(|node| constraint.contains(text_at(node, "/ID")))
+                && let Some(same) = node_on_same_host(node, &new.nodes)
             {
-                *constraint = constraint.replace(text(node, "/ID"), same.id());
+                *constraint = constraint.replace(text_at(node, "/ID"), same.id());
             }
         }
         let constraints = placement.constraints.clone();
-        let hosts = self.hosts(old, new, service, &constraints);
+        let hosts = self.required_nodes(old, new, service, &constraints);
         if !hosts.is_empty() && !is_global {
             let allowed = hosts.iter().map(|node| node.id()).collect();
-            placement
-                .constraints
-                .extend(only_on(&allowed, new.nodes.iter().map(|node| node.id())));
+            placement.constraints.extend(constraints_for_nodes(
+                &allowed,
+                new.nodes.iter().map(|node| node.id()),
+            ));
         }
-        self.members.push(Member {
+        self.members.push(MovingService {
             old: service,
             constraints,
             hosts,
@@ -306,7 +310,8 @@ impl<'a> Setup<'a> {
             .endpoint
             .iter_mut()
             .flat_map(|endpoint| &mut endpoint.ports);
-        let mut assigned = items(old.listed(service), "/Endpoint/Ports").collect::<Vec<_>>();
+        let mut assigned =
+            items_at(old.raw_service(service), "/Endpoint/Ports").collect::<Vec<_>>();
         let number = |port: &serde_json::Value, key| u32::try_from(port.get(key)?.as_u64()?).ok();
         let mut ports: Vec<_> = ports
             .filter(|port| port.mode() == PortMode::Ingress)
@@ -315,11 +320,11 @@ impl<'a> Setup<'a> {
         ports.sort_by_key(|port| port.published_port == 0);
         for port in &mut ports {
             let position = assigned.iter().position(|other| {
-                text(other, "/PublishMode") != "host"
+                text_at(other, "/PublishMode") != "host"
                     && port
                         .protocol()
                         .as_str_name()
-                        .ends_with(&text(other, "/Protocol").to_uppercase())
+                        .ends_with(&text_at(other, "/Protocol").to_uppercase())
                     && number(other, "TargetPort") == Some(port.target_port)
                     && (port.published_port == 0
                         || number(other, "PublishedPort") == Some(port.published_port))
@@ -329,12 +334,11 @@ impl<'a> Setup<'a> {
                     number(assigned.remove(position), "PublishedPort").unwrap_or(0);
             }
         }
-        let absent =
-            old.objects.nodes.iter().filter(|node| {
-                old.is_up(text(node, "/ID")) && same_host(node, &new.nodes).is_none()
-            });
+        let absent = old.objects.nodes.iter().filter(|node| {
+            old.is_up(text_at(node, "/ID")) && node_on_same_host(node, &new.nodes).is_none()
+        });
         let absent: Vec<&str> = absent
-            .map(|node| text(node, "/Description/Hostname"))
+            .map(|node| text_at(node, "/Description/Hostname"))
             .collect();
         if !absent.is_empty() && (!ports.is_empty() || service.record.replicas.is_none()) {
             self.findings.warnings.push(format!(
@@ -370,7 +374,7 @@ impl<'a> Setup<'a> {
     }
 
     /// Returns the nodes on which the service has to stay, and checks that it can run there.
-    fn hosts(
+    fn required_nodes(
         &mut self,
         old: &OldSwarm,
         new: &'a NewSwarm,
@@ -384,9 +388,9 @@ impl<'a> Setup<'a> {
             return Vec::new();
         };
         let mut hosts = Vec::new();
-        for id in service.record.nodes() {
+        for id in service.record.node_ids() {
             let host = old.hostname(id);
-            let (problem, hint) = match same_host(old.node(id), &new.nodes) {
+            let (problem, hint) = match node_on_same_host(old.node(id), &new.nodes) {
                 None => (
                     "has not joined this swarm".to_owned(),
                     "run skep swarm join-token worker to get the join command".to_owned(),
@@ -445,7 +449,7 @@ impl<'a> Setup<'a> {
                     }),
             );
         }
-        let mut subnets = Subnets::new(&old.objects.networks, new);
+        let mut subnets = SubnetAllocator::new(&old.objects.networks, new);
         for mut spec in wanted {
             let name = spec.name.clone();
             let mut networks = new.networks.iter();
@@ -454,7 +458,7 @@ impl<'a> Setup<'a> {
                     continue;
                 }
                 let mut staying = new.services.iter().filter(|s| !replaced.contains(s.id()));
-                if let Some(user) = staying.find(|service| uses(service, existing)) {
+                if let Some(user) = staying.find(|service| uses_network(service, existing)) {
                     let message = format!(
                         "network {name} overlaps a Docker Swarm network, which may prevent the \
                          Docker Swarm from starting tasks and taking services back"
@@ -475,13 +479,13 @@ impl<'a> Setup<'a> {
                 let text = format!(
                     "network {name}: remove, because its subnet overlaps a Docker Swarm subnet"
                 );
-                self.step(text, Verb::RemoveNetwork(remove));
+                self.add_step(text, Verb::RemoveNetwork(remove));
                 spec.subnets.clear();
             }
             subnets.assign(&mut spec)?;
             let ranges: Vec<&str> = spec.subnets.iter().map(|s| s.subnet.as_str()).collect();
             let text = format!("network {name}: create with {}", ranges.join(" and "));
-            self.step(
+            self.add_step(
                 text,
                 Verb::CreateNetwork(CreateNetwork { spec: Some(spec) }),
             );
@@ -504,7 +508,7 @@ impl<'a> Setup<'a> {
     ) {
         let tasks: Vec<_> = moving.iter().flat_map(|s| old::recorded_tasks(s)).collect();
         let specs: Vec<&ServiceSpec> = specs.iter().collect();
-        for used in locate(&specs, &old.objects, &tasks, &new.nodes, &new.volumes) {
+        for used in locate_volumes(&specs, &old.objects, &tasks, &new.nodes, &new.volumes) {
             match used.step {
                 VolumeStep::Adopt { node_id, node } => {
                     let text = format!("volume {}: adopt on {node}", used.name);
@@ -516,7 +520,7 @@ impl<'a> Setup<'a> {
                         name: used.name,
                         action: Some(Action::Adopt(adopt)),
                     };
-                    self.step(text, Verb::ChangeVolume(change));
+                    self.add_step(text, Verb::ChangeVolume(change));
                 }
                 VolumeStep::Known => {}
                 VolumeStep::Obstacle(why) => {
@@ -553,7 +557,7 @@ fn uses_ingress(spec: &ServiceSpec) -> bool {
     ports.any(|port| port.mode() == PortMode::Ingress)
 }
 
-fn uses(service: &Service, network: &Network) -> bool {
+fn uses_network(service: &Service, network: &Network) -> bool {
     service.spec.as_ref().is_some_and(|spec| {
         let mut attached = spec.task.iter().flat_map(|task| &task.networks);
         (network.is_ingress() && uses_ingress(spec)) || attached.any(|a| a.network == network.id())

@@ -8,8 +8,8 @@ use serde_json::Value;
 use skep_proto::v1::{Network, NetworkSpec, Subnet};
 use skep_proto::{Error, Result};
 
-use super::{NewSwarm, items};
-use crate::import::plan::text;
+use super::{NewSwarm, items_at};
+use crate::import::plan::text_at;
 
 const DEFAULT_POOL: &str = "10.0.0.0/8";
 const DEFAULT_BITS: u8 = 20;
@@ -20,7 +20,7 @@ const NEIGHBOURHOOD_BITS: u8 = 16;
 
 /// Address ranges of both swarms.
 #[derive(Debug)]
-pub struct Subnets {
+pub struct SubnetAllocator {
     pools: Vec<Ipv4Net>,
     bits: u8,
     docker: Vec<Ipv4Net>,
@@ -30,17 +30,19 @@ pub struct Subnets {
     avoided: Vec<Ipv4Net>,
 }
 
-impl Subnets {
+impl SubnetAllocator {
     /// Collects the ranges; `networks` are the Docker Swarm's.
     pub fn new(networks: &[Value], new: &NewSwarm) -> Self {
-        let overlays = networks.iter().filter(|n| text(n, "/Driver") == "overlay");
-        let docker = overlays.flat_map(|network| items(network, "/IPAM/Config"));
-        let docker = parse(docker.map(|config| text(config, "/Subnet")));
+        let overlays = networks
+            .iter()
+            .filter(|n| text_at(n, "/Driver") == "overlay");
+        let docker = overlays.flat_map(|network| items_at(network, "/IPAM/Config"));
+        let docker = parse_subnets(docker.map(|config| text_at(config, "/Subnet")));
         let addresses = new.nodes.iter().filter_map(|node| node.status.as_ref());
         let addresses = addresses.filter_map(|status| status.addr.parse::<Ipv4Addr>().ok());
         let hosts: Vec<Ipv4Net> = addresses.map(Ipv4Net::from).collect();
         let own = new.networks.iter().flat_map(|network| &network.subnets);
-        let own = parse(own.map(|subnet| subnet.subnet.as_str()));
+        let own = parse_subnets(own.map(|subnet| subnet.subnet.as_str()));
         let widen = |net: &Ipv4Net, bits: u8| Ipv4Net::new(net.addr(), bits).ok();
         let headroom = docker.iter().filter_map(|net| widen(net, HEADROOM_BITS));
         let neighbours = hosts
@@ -52,7 +54,7 @@ impl Subnets {
             .map(String::as_str)
             .chain(pools.is_empty().then_some(DEFAULT_POOL));
         Self {
-            pools: parse(pools),
+            pools: parse_subnets(pools),
             bits: match u8::try_from(new.cluster.subnet_bits) {
                 Ok(0) | Err(_) => DEFAULT_BITS,
                 Ok(bits) => bits,
@@ -65,7 +67,7 @@ impl Subnets {
 
     /// Whether a network of this swarm overlaps one of the Docker Swarm.
     pub fn collides(&self, network: &Network) -> bool {
-        let own = parse(network.subnets.iter().map(|s| s.subnet.as_str()));
+        let own = parse_subnets(network.subnets.iter().map(|s| s.subnet.as_str()));
         own.iter().any(|net| overlaps(net, &self.docker))
     }
 
@@ -86,8 +88,10 @@ impl Subnets {
                 "no subnet that is free in both swarms is left for network {}",
                 spec.name
             ))
-            .hint("create this swarm with a different address pool: skep swarm init \
-                 --default-addr-pool"));
+            .hint(
+                "create this swarm with a different address pool: skep swarm init \
+                 --default-addr-pool",
+            ));
         };
         self.taken.push(found);
         spec.subnets.push(Subnet {
@@ -100,13 +104,13 @@ impl Subnets {
 
 /// Whether Docker has chosen the subnet from a pool that its swarm was created with.
 pub fn is_from_pool(subnet: &str, settings: &Value) -> bool {
-    let pools = parse(items(settings, "/DefaultAddrPool").filter_map(Value::as_str));
+    let pools = parse_subnets(items_at(settings, "/DefaultAddrPool").filter_map(Value::as_str));
     let bits = settings.get("SubnetSize").and_then(Value::as_u64);
     let subnet = subnet.parse::<Ipv4Net>();
     subnet.is_ok_and(|net| bits == Some(net.prefix_len().into()) && overlaps(&net, &pools))
 }
 
-fn parse<'a>(texts: impl Iterator<Item = &'a str>) -> Vec<Ipv4Net> {
+fn parse_subnets<'a>(texts: impl Iterator<Item = &'a str>) -> Vec<Ipv4Net> {
     texts.filter_map(|text| text.parse().ok()).collect()
 }
 

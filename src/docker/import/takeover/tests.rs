@@ -9,7 +9,7 @@ use skep_proto::v1::{
 
 use super::old::{Activity, OldSwarm};
 use super::setup::Setup;
-use super::watch::Watch;
+use super::watch::TaskMonitor;
 use super::{LABEL, NewSwarm};
 use crate::import::plan::DockerObjects;
 
@@ -158,7 +158,7 @@ fn a_paused_service_is_planned_as_it_was_when_it_ran() {
     db["Endpoint"] =
         json!({"Ports": [{"TargetPort": 80, "Protocol": "tcp", "PublishedPort": 30007}]});
     let (before, new) = (running(std::slice::from_ref(&db)), new_swarm());
-    db["Spec"] = before.services[0].record.paused(&db["Spec"]);
+    db["Spec"] = before.services[0].record.paused_spec(&db["Spec"]);
     assert_eq!(db["Spec"]["Mode"]["Replicated"]["Replicas"], 0);
     let after = swarm(&[db], Vec::new());
     assert_eq!(after.services[0].activity, Activity::Paused);
@@ -187,7 +187,7 @@ fn a_second_run_does_only_what_is_left() {
     let mut web = service("shop_web", &[], json!([]));
     let (active, mut new) = (running(std::slice::from_ref(&web)), new_swarm());
     let spec = created(&plan(&active, &new, &[])).remove(0);
-    web["Spec"] = active.services[0].record.paused(&web["Spec"]);
+    web["Spec"] = active.services[0].record.paused_spec(&web["Spec"]);
     let paused = swarm(&[web], Vec::new());
     let with = |spec: &ServiceSpec| {
         vec![Service {
@@ -262,7 +262,9 @@ fn slots_go_back_to_their_hosts_in_order() {
     let tasks = vec![task(&db, 3, "a"), task(&db, 1, "b"), task(&db, 2, "b")];
     let old = swarm(&[db], tasks);
     let service = &old.services[0];
-    let steps = service.record.steps(&service.spec, &old.objects.nodes);
+    let steps = service
+        .record
+        .resume_specs(&service.spec, &old.objects.nodes);
     let shown = |s: &Value| {
         json!([
             s["Mode"]["Replicated"]["Replicas"],
@@ -274,7 +276,7 @@ fn slots_go_back_to_their_hosts_in_order() {
         shown,
         [json!([2, {"Constraints": ["node.id==b"]}]), json!([3, {}])]
     );
-    assert_eq!(service.record.original(&steps[0]), service.spec);
+    assert_eq!(service.record.original_spec(&steps[0]), service.spec);
 }
 
 #[test]
@@ -304,7 +306,7 @@ fn a_failing_service_is_given_up_only_after_the_others_have_started() {
     ];
     let start = Instant::now();
     let at = |seconds| start + Duration::from_secs(seconds);
-    let mut watch = Watch::new(TaskState::Running, Duration::from_secs(20));
+    let mut watch = TaskMonitor::new(TaskState::Running, Duration::from_secs(20));
     assert!(
         watch
             .observe(app, &failing, at(0))

@@ -14,7 +14,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A service's progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Status {
+pub struct ServiceProgress {
     /// Whether as many tasks have reached the goal as ran in the Docker Swarm.
     pub is_there: bool,
     /// Such as `1 of 2 running`.
@@ -25,7 +25,7 @@ pub struct Status {
 
 /// History of the new tasks.
 #[derive(Debug)]
-pub struct Watch {
+pub struct TaskMonitor {
     /// `Ready` for prepared tasks, or `Running`.
     goal: TaskState,
     /// How long a service may keep failing once all others are there.
@@ -39,7 +39,7 @@ pub struct Watch {
     delayed: BTreeMap<String, Instant>,
 }
 
-impl Watch {
+impl TaskMonitor {
     pub fn new(goal: TaskState, patience: Duration) -> Self {
         Self {
             goal,
@@ -52,22 +52,27 @@ impl Watch {
     }
 
     /// Returns the number of tasks that have ended so far.
-    pub fn failures(&self) -> usize {
+    pub fn failure_count(&self) -> usize {
         self.ended.len()
     }
 
     /// Returns the progress of a service with these tasks, or an error if it is time to give up.
-    pub fn observe(&mut self, old: &OldService, tasks: &[&Task], now: Instant) -> Result<Status> {
+    pub fn observe(
+        &mut self,
+        old: &OldService,
+        tasks: &[&Task],
+        now: Instant,
+    ) -> Result<ServiceProgress> {
         let live = || tasks.iter().filter(|task| task.is_live());
         let required = match (old.activity, old.record.replicas) {
             (Activity::Dormant, _) => 0,
             (_, Some(replicas)) => old
                 .record
-                .running()
+                .running_count()
                 .min(usize::try_from(replicas).unwrap_or(usize::MAX)),
             (_, None) => {
                 let nodes: BTreeSet<&str> = tasks.iter().map(|t| t.node_id.as_str()).collect();
-                old.record.running().min(nodes.len().max(1))
+                old.record.running_count().min(nodes.len().max(1))
             }
         };
         let count = |state| live().filter(|task| task.state() >= state).count();
@@ -83,7 +88,7 @@ impl Watch {
                 "running",
             ),
         };
-        let mut status = Status {
+        let mut status = ServiceProgress {
             is_there: reached >= required,
             text: format!("{reached} of {} {word}", required.max(reached)),
             retry: Vec::new(),
@@ -93,7 +98,7 @@ impl Watch {
         }
         let ended = tasks.iter().filter(|task| has_failed(task));
         self.ended.extend(ended.map(|task| task.id().to_owned()));
-        let Some(trouble) = trouble(tasks) else {
+        let Some(trouble) = failure_reason(tasks) else {
             if !status.is_there {
                 self.starting_at = Some(now);
             }
@@ -126,7 +131,7 @@ fn has_failed(task: &Task) -> bool {
 }
 
 /// Returns why the newest task has failed, or why a task has no node.
-fn trouble(tasks: &[&Task]) -> Option<String> {
+fn failure_reason(tasks: &[&Task]) -> Option<String> {
     if tasks.is_empty() {
         return Some("no node meets its constraints".into());
     }

@@ -125,12 +125,12 @@ fn the_engines_own_networks_are_named_in_services_by_their_names() {
 fn what_is_for_one_host_is_not_the_swarms() {
     let read = |json: serde_json::Value| serde_json::from_value::<NetworkSpec>(json).unwrap();
     let bridge = read(serde_json::json!({"Name": "a", "Driver": "bridge"}));
-    assert!(!bridge.is_of_the_swarm());
+    assert!(!bridge.is_swarm_scoped());
     let overlay = read(serde_json::json!({
         "Name": "a", "Driver": "overlay", "Attachable": true,
         "IPAM": {"Config": [{"Subnet": "10.9.0.0/24", "IPRange": "10.9.0.128/25"}]},
     }));
-    assert!(overlay.is_of_the_swarm());
+    assert!(overlay.is_swarm_scoped());
     let spec = v1::NetworkSpec::try_from(overlay).unwrap();
     assert!(spec.attachable);
     assert_eq!(spec.subnets[0].range, "10.9.0.128/25");

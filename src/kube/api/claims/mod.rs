@@ -11,13 +11,13 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::Meta;
 use skep_proto::{Error, Result};
 
-use crate::patch::merge;
-use crate::text;
-use super::kept::Kept;
 use super::names;
 use super::state::State;
+use super::stored::StoredObject;
 use super::view::Workload;
 use crate::import::claim::{self, Bindings, Owner};
+use crate::patch::merge;
+use crate::text;
 pub(super) use volumes::Volumes;
 
 /// Kind of claims.
@@ -27,7 +27,7 @@ pub(super) const TEMPLATE: &str = "PersistentVolumeClaimTemplate";
 
 /// An entry of `volumeClaimTemplates`.
 #[derive(Debug)]
-pub(super) struct Template<'a> {
+pub(super) struct ClaimTemplate<'a> {
     /// The claim template as it was stored.
     pub object: Value,
     /// Metadata of its StatefulSet, or of the config that stores it once the StatefulSet is deleted.
@@ -42,16 +42,16 @@ pub(super) struct Claims<'a> {
     pub space: &'a str,
     pub volumes: &'a Volumes,
     pub bindings: Bindings,
-    pub templates: BTreeMap<Owner, Template<'a>>,
+    pub templates: BTreeMap<Owner, ClaimTemplate<'a>>,
     /// Claims and templates that are stored.
-    pub kept: BTreeMap<Owner, &'a Kept>,
+    pub kept: BTreeMap<Owner, &'a StoredObject>,
     /// A workload that mounts it, by source.
     mounted: BTreeMap<&'a str, &'a str>,
 }
 
 impl<'a> Claims<'a> {
     /// Collects the claims of a namespace from a state that was read for [`CLAIM`].
-    pub fn of(state: &'a State, space: &'a str) -> Self {
+    pub fn from_state(state: &'a State, space: &'a str) -> Self {
         let mut claims = Self {
             space,
             volumes: &state.volumes,
@@ -62,47 +62,50 @@ impl<'a> Claims<'a> {
         };
         let services = state.services.iter().filter(|service| {
             let mut containers = service.spec.iter().flat_map(|spec| spec.containers());
-            names::of(service).0 == space && containers.any(|c| !c.mounts.is_empty())
+            names::namespaced_name(service).0 == space && containers.any(|c| !c.mounts.is_empty())
         });
-        let mut workloads: Vec<Workload<'_>> = services.map(Workload::of).collect();
+        let mut workloads: Vec<Workload<'_>> = services.map(Workload::from_service).collect();
         workloads.sort_by_key(|workload| workload.service.meta().created_at_ns);
         for workload in &workloads {
-            claims.observe(workload);
+            claims.add_workload(workload);
         }
-        let is_own = |kept: &&Kept| text(&kept.record.object, "/metadata/namespace") == space;
+        let is_own =
+            |kept: &&StoredObject| text(&kept.record.object, "/metadata/namespace") == space;
         for kept in state.kept.iter().filter(is_own) {
-            claims.recall(kept);
+            claims.add_stored(kept);
         }
         // Earlier versions stored no volume with a claim.
-        let owners = claims.bindings.all().map(|(owner, _)| owner);
+        let owners = claims.bindings.iter().map(|(owner, _)| owner);
         let owners: Vec<Owner> = owners.chain(claims.kept.keys()).cloned().collect();
         for owner in owners {
-            if !claims.bindings.own(&owner).contains_key("") {
+            if !claims.bindings.recorded_sources(&owner).contains_key("") {
                 claims
                     .bindings
-                    .insert(&owner, "", &owner.earlier(space, ""));
+                    .insert(&owner, "", &owner.legacy_source(space, ""));
             }
         }
         claims
     }
 
     /// Takes over the volumes that a workload mounts.
-    fn observe(&mut self, workload: &Workload<'a>) {
-        for (wanted, mount) in mounts::present(workload) {
+    fn add_workload(&mut self, workload: &Workload<'a>) {
+        for (wanted, mount) in mounts::current_mounts(workload) {
             let (owner, source) = (&wanted.owner, mount.source.as_str());
             self.mounted.insert(source, workload.name);
             let folder = if mount.volume_subpath.is_empty() {
-wanted.folder.as_str()
-} else {
-""
-};
+                wanted.folder.as_str()
+            } else {
+                ""
+            };
             // Otherwise it is a StatefulSet's volume, or one that somebody put in the claim's place.
-            if !owner.may_have(self.space, folder, source) && !is_bare(owner, folder, source) {
+            if !owner.may_have_source(self.space, folder, source)
+                && !lacks_namespace(owner, folder, source)
+            {
                 continue;
             }
             self.bindings.insert(owner, folder, source);
-            if let Some(object) = template(self.space, &workload.record.object, owner) {
-                let template = Template {
+            if let Some(object) = stored_template(self.space, &workload.record.object, owner) {
+                let template = ClaimTemplate {
                     object,
                     meta: workload.service.meta(),
                     replicas: Some(workload.service.replicas()),
@@ -114,7 +117,7 @@ wanted.folder.as_str()
 
     /// Takes over a stored claim or template. Deployers can write its config, so it is believed only
     /// about volumes that are named after it.
-    fn recall(&mut self, kept: &'a Kept) {
+    fn add_stored(&mut self, kept: &'a StoredObject) {
         let object = &kept.record.object;
         let name = text(object, "/metadata/name");
         let owner = match (text(object, "/kind"), name.split_once('/')) {
@@ -127,21 +130,23 @@ wanted.folder.as_str()
         };
         for (folder, source) in &kept.record.volumes {
             let is_owned = || {
-                let mut names = self.volumes.matching(source).into_iter();
+                let mut names = self.volumes.names_for_source(source).into_iter();
                 names.any(|name| self.volumes.belongs_to(name, self.space))
             };
-            if owner.may_have(self.space, folder, source)
-                || (is_bare(&owner, folder, source) && is_owned())
+            if owner.may_have_source(self.space, folder, source)
+                || (lacks_namespace(&owner, folder, source) && is_owned())
             {
                 self.bindings.insert(&owner, folder, source);
             }
         }
         if let Owner::Template { .. } = owner {
-            self.templates.entry(owner.clone()).or_insert(Template {
-                object: object.clone(),
-                meta: &kept.meta,
-                replicas: None,
-            });
+            self.templates
+                .entry(owner.clone())
+                .or_insert(ClaimTemplate {
+                    object: object.clone(),
+                    meta: &kept.meta,
+                    replicas: None,
+                });
         }
         self.kept.insert(owner, kept);
     }
@@ -150,7 +155,10 @@ wanted.folder.as_str()
     pub fn volumes_of(&self, claim: &str) -> Vec<String> {
         let owner = Owner::Claim(claim.to_owned());
         let mut all = Vec::new();
-        for sources in [self.bindings.of(&owner), self.bindings.own(&owner)] {
+        for sources in [
+            self.bindings.effective_sources(&owner),
+            self.bindings.recorded_sources(&owner),
+        ] {
             for name in sources.into_values() {
                 if !all.contains(&name) {
                     all.push(name);
@@ -165,16 +173,16 @@ wanted.folder.as_str()
         let replicas = self.templates.get(owner).and_then(|own| own.replicas);
         let replicas = u32::try_from(replicas.unwrap_or(0)).unwrap_or(u32::MAX);
         let mut all: BTreeSet<u32> = (0..replicas).collect();
-        for source in self.bindings.own(owner).values() {
-            let names = self.volumes.matching(source).into_iter();
-            let names = names.filter(|name| self.volumes.is_kept(name));
-            all.extend(names.filter_map(|name| claim::ordinal(source, name)));
+        for source in self.bindings.recorded_sources(owner).values() {
+            let names = self.volumes.names_for_source(source).into_iter();
+            let names = names.filter(|name| self.volumes.is_live(name));
+            all.extend(names.filter_map(|name| claim::volume_ordinal(source, name)));
         }
         all
     }
 
     /// Returns the name of a workload that mounts a claim.
-    pub fn user(&self, claim: &str) -> Option<String> {
+    pub fn mounting_workload(&self, claim: &str) -> Option<String> {
         let mut volumes = self.volumes_of(claim).into_iter();
         if let Some(workload) = volumes.find_map(|name| self.mounted.get(name.as_str())) {
             return Some((*workload).to_owned());
@@ -189,14 +197,19 @@ wanted.folder.as_str()
 
     /// Returns the source and the subpath of a new mount, and binds its claim if necessary.
     /// `is_alone`: the pod does not mount the whole claim as well.
-    fn locate(&mut self, owner: &Owner, folder: &str, is_alone: bool) -> Result<(String, String)> {
+    fn resolve_mount(
+        &mut self,
+        owner: &Owner,
+        folder: &str,
+        is_alone: bool,
+    ) -> Result<(String, String)> {
         let is_separate = is_alone && !folder.is_empty();
         for folder in [""].into_iter().chain(is_separate.then_some(folder)) {
-            if let Some(source) = self.leftover(owner, folder) {
+            if let Some(source) = self.leftover_source(owner, folder) {
                 self.bindings.insert(owner, folder, &source);
             }
         }
-        let is_used = |name: &str| self.volumes.is_kept(name) || self.mounted.contains_key(name);
+        let is_used = |name: &str| self.volumes.is_live(name) || self.mounted.contains_key(name);
         let whole = self.bindings.bind(owner, is_used).ok_or_else(|| {
             let why = format!(
                 "the claims {}-N are in use, and their volume names do not follow a single pattern",
@@ -205,7 +218,7 @@ wanted.folder.as_str()
             Error::invalid("spec.volumeClaimTemplates", why)
                 .hint("rename the template and copy the data, or delete these claims")
         })?;
-        let separate = self.bindings.of(owner).remove(folder);
+        let separate = self.bindings.effective_sources(owner).remove(folder);
         Ok(match separate.filter(|_| is_separate) {
             Some(source) => (source, String::new()),
             None => (whole, folder.to_owned()),
@@ -214,34 +227,38 @@ wanted.folder.as_str()
 
     /// Returns the source that an earlier version gave a folder, if it has data and is not recorded
     /// because its workload was removed.
-    fn leftover(&self, owner: &Owner, folder: &str) -> Option<String> {
+    fn leftover_source(&self, owner: &Owner, folder: &str) -> Option<String> {
         let stored = self.kept.get(owner).map(|kept| &kept.record.volumes);
         let is_derived = matches!(owner, Owner::Claim(n) if self.bindings.template_of(n).is_some());
         if is_derived
             || stored.is_some_and(|sources| sources.contains_key(""))
-            || self.bindings.own(owner).contains_key(folder)
+            || self.bindings.recorded_sources(owner).contains_key(folder)
         {
             return None;
         }
-        let source = owner.earlier(self.space, folder);
-        let is_left = self.volumes.matching(&source).into_iter().any(|name| {
-            // Earlier versions declared no kind.
-            let is_declared = self.volumes.record(name).is_some_and(|v| v.declared);
-            self.volumes.is_kept(name)
-                && self.volumes.belongs_to(name, self.space)
-                && (stored.is_some() || !is_declared)
-        });
-        (is_left && self.bindings.rival(owner, &source).is_none()).then_some(source)
+        let source = owner.legacy_source(self.space, folder);
+        let is_left = self
+            .volumes
+            .names_for_source(&source)
+            .into_iter()
+            .any(|name| {
+                // Earlier versions declared no kind.
+                let is_declared = self.volumes.record(name).is_some_and(|v| v.declared);
+                self.volumes.is_live(name)
+                    && self.volumes.belongs_to(name, self.space)
+                    && (stored.is_some() || !is_declared)
+            });
+        (is_left && self.bindings.conflicting_owner(owner, &source).is_none()).then_some(source)
     }
 }
 
 /// Whether it is a template's source without the namespace, as the first versions made them.
-fn is_bare(owner: &Owner, folder: &str, source: &str) -> bool {
-    matches!(owner, Owner::Template { .. }) && source == owner.earlier(names::DEFAULT, folder)
+fn lacks_namespace(owner: &Owner, folder: &str, source: &str) -> bool {
+    matches!(owner, Owner::Template { .. }) && source == owner.legacy_source(names::DEFAULT, folder)
 }
 
 /// Returns the object that is kept for a template of a StatefulSet; `None` for a claim.
-pub(super) fn template(space: &str, workload: &Value, owner: &Owner) -> Option<Value> {
+pub(super) fn stored_template(space: &str, workload: &Value, owner: &Owner) -> Option<Value> {
     let Owner::Template { set, name } = owner else {
         return None;
     };

@@ -6,38 +6,38 @@ use serde_json::Value;
 use skep_proto::Result;
 use skep_proto::v1::{Mount, MountType, Service, ServiceSpec, VolumeKind};
 
-use crate::text;
 use super::super::view::{Workload, template_of};
 use super::Claims;
 use crate::import::claim::{self, Owner};
+use crate::text;
 
 /// The name of a container, which is empty for the main one, and a path in it.
-type Place = (String, String);
+type MountPoint = (String, String);
 
 /// Claim and folder that a container mounts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::api) struct Wanted {
+pub(in crate::api) struct ClaimMount {
     pub owner: Owner,
     /// Empty: the whole claim.
     pub folder: String,
 }
 
-fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
+fn items_at<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
     let found = value.pointer(pointer).and_then(Value::as_array);
     found.map_or(&[], Vec::as_slice)
 }
 
 /// Returns the mounts of claims in a workload's object.
-pub(in crate::api) fn wanted(object: &Value) -> BTreeMap<Place, Wanted> {
+pub(in crate::api) fn requested_mounts(object: &Value) -> BTreeMap<MountPoint, ClaimMount> {
     let pod = template_of(object);
     let mut owners: BTreeMap<&str, Owner> = BTreeMap::new();
-    for volume in items(pod, "/spec/volumes") {
+    for volume in items_at(pod, "/spec/volumes") {
         if let Some(claim) = volume.get("persistentVolumeClaim") {
             let claim = text(claim, "/claimName").to_owned();
             owners.insert(text(volume, "/name"), Owner::Claim(claim));
         }
     }
-    for template in items(object, "/spec/volumeClaimTemplates") {
+    for template in items_at(object, "/spec/volumeClaimTemplates") {
         let name = text(template, "/metadata/name");
         let owner = Owner::Template {
             set: text(object, "/metadata/name").to_owned(),
@@ -45,27 +45,27 @@ pub(in crate::api) fn wanted(object: &Value) -> BTreeMap<Place, Wanted> {
         };
         owners.insert(name, owner);
     }
-    let containers = items(pod, "/spec/containers").iter();
-    let containers = containers.chain(items(pod, "/spec/initContainers"));
+    let containers = items_at(pod, "/spec/containers").iter();
+    let containers = containers.chain(items_at(pod, "/spec/initContainers"));
     let mut all = BTreeMap::new();
     for (index, container) in containers.enumerate() {
         let name = match index {
             0 => "",
             _ => text(container, "/name"),
         };
-        for mount in items(container, "/volumeMounts") {
+        for mount in items_at(container, "/volumeMounts") {
             if let Some(owner) = owners.get(text(mount, "/name")).cloned() {
-                let folder = claim::folder(text(mount, "/subPath"));
-                let place = place(name, text(mount, "/mountPath"));
-                all.insert(place, Wanted { owner, folder });
+                let folder = claim::sub_path_folder(text(mount, "/subPath"));
+                let place = mount_point(name, text(mount, "/mountPath"));
+                all.insert(place, ClaimMount { owner, folder });
             }
         }
     }
     all
 }
 
-fn place(container: &str, path: &str) -> Place {
-    (container.to_owned(), claim::folder(path))
+fn mount_point(container: &str, path: &str) -> MountPoint {
+    (container.to_owned(), claim::sub_path_folder(path))
 }
 
 fn is_volume(mount: &Mount) -> bool {
@@ -73,8 +73,8 @@ fn is_volume(mount: &Mount) -> bool {
 }
 
 /// Returns the mounts of claims that a workload's service has.
-fn placed<'a>(workload: &Workload<'a>) -> BTreeMap<Place, (Wanted, &'a Mount)> {
-    let mut wanted = wanted(&workload.record.object);
+fn mounts_by_point<'a>(workload: &Workload<'a>) -> BTreeMap<MountPoint, (ClaimMount, &'a Mount)> {
+    let mut wanted = requested_mounts(&workload.record.object);
     let mut all = BTreeMap::new();
     let spec = workload.service.spec.as_ref();
     let Some(task) = spec.and_then(|spec| spec.task.as_ref()) else {
@@ -85,7 +85,7 @@ fn placed<'a>(workload: &Workload<'a>) -> BTreeMap<Place, (Wanted, &'a Mount)> {
     for (name, container) in [("", &task.container)].into_iter().chain(companions) {
         let mounts = container.iter().flat_map(|container| &container.mounts);
         for mount in mounts.filter(|mount| is_volume(mount)) {
-            if let Some((place, wanted)) = wanted.remove_entry(&place(name, &mount.target)) {
+            if let Some((place, wanted)) = wanted.remove_entry(&mount_point(name, &mount.target)) {
                 all.insert(place, (wanted, mount));
             }
         }
@@ -94,15 +94,18 @@ fn placed<'a>(workload: &Workload<'a>) -> BTreeMap<Place, (Wanted, &'a Mount)> {
 }
 
 /// Iterates over the mounts of claims that a workload's service has.
-pub(super) fn present<'a>(
+pub(super) fn current_mounts<'a>(
     workload: &Workload<'a>,
-) -> impl Iterator<Item = (Wanted, &'a Mount)> + use<'a> {
-    placed(workload).into_values()
+) -> impl Iterator<Item = (ClaimMount, &'a Mount)> + use<'a> {
+    mounts_by_point(workload).into_values()
 }
 
 /// Returns the mounts of claims in the spec of a workload's object.
-fn in_spec<'a>(spec: &'a mut ServiceSpec, object: &Value) -> Vec<(Place, Wanted, &'a mut Mount)> {
-    let mut wanted = wanted(object);
+fn spec_mounts_mut<'a>(
+    spec: &'a mut ServiceSpec,
+    object: &Value,
+) -> Vec<(MountPoint, ClaimMount, &'a mut Mount)> {
+    let mut wanted = requested_mounts(object);
     let mut all = Vec::new();
     let Some(task) = &mut spec.task else {
         return all;
@@ -112,7 +115,7 @@ fn in_spec<'a>(spec: &'a mut ServiceSpec, object: &Value) -> Vec<(Place, Wanted,
     for (name, container) in [("", &mut task.container)].into_iter().chain(companions) {
         let mounts = container.iter_mut().flat_map(|own| &mut own.mounts);
         for mount in mounts.filter(|mount| is_volume(mount)) {
-            if let Some((place, wanted)) = wanted.remove_entry(&place(name, &mount.target)) {
+            if let Some((place, wanted)) = wanted.remove_entry(&mount_point(name, &mount.target)) {
                 all.push((place, wanted, mount));
             }
         }
@@ -122,16 +125,16 @@ fn in_spec<'a>(spec: &'a mut ServiceSpec, object: &Value) -> Vec<(Place, Wanted,
 
 /// Gives the mounts of claims in `spec` the volumes that they have in the service `now`, because these
 /// have the data. Returns the places of those mounts.
-pub(in crate::api) fn keep(
+pub(in crate::api) fn keep_current_volumes(
     spec: &mut ServiceSpec,
     object: &Value,
     now: &Service,
-) -> BTreeSet<Place> {
-    let present = placed(&Workload::of(now));
+) -> BTreeSet<MountPoint> {
+    let present = mounts_by_point(&Workload::from_service(now));
     let anywhere = present.values().map(|(wanted, mount)| (wanted, *mount));
-    let anywhere: BTreeMap<&Wanted, &Mount> = anywhere.collect();
+    let anywhere: BTreeMap<&ClaimMount, &Mount> = anywhere.collect();
     let mut kept = BTreeSet::new();
-    for (place, wanted, mount) in in_spec(spec, object) {
+    for (place, wanted, mount) in spec_mounts_mut(spec, object) {
         let here = present.get(&place).filter(|(own, _)| *own == wanted);
         let here = here.map(|(_, mount)| mount);
         if let Some(old) = here.or_else(|| anywhere.get(&wanted)) {
@@ -149,27 +152,29 @@ pub(in crate::api) fn keep(
 impl Claims<'_> {
     /// Gives the mounts of claims in `spec` their volumes; those that the service `now` has stay. Returns
     /// warnings about pods that do not see what others write.
-    pub fn mount(
+    pub fn bind_mounts(
         &mut self,
         spec: &mut ServiceSpec,
         object: &Value,
         now: Option<&Service>,
     ) -> Result<BTreeSet<String>> {
-        let kept = now.map(|now| keep(spec, object, now)).unwrap_or_default();
+        let kept = now
+            .map(|now| keep_current_volumes(spec, object, now))
+            .unwrap_or_default();
         let is_global = spec.is_global();
-        let mounts = in_spec(spec, object);
+        let mounts = spec_mounts_mut(spec, object);
         let whole = mounts.iter().filter(|(_, own, _)| own.folder.is_empty());
         let whole: BTreeSet<Owner> = whole.map(|(_, own, _)| own.owner.clone()).collect();
         let mut warnings = BTreeSet::new();
-        for (place, Wanted { owner, folder }, mount) in mounts {
+        for (place, ClaimMount { owner, folder }, mount) in mounts {
             if !kept.contains(&place) {
                 (mount.source, mount.volume_subpath) =
-                    self.locate(&owner, &folder, !whole.contains(&owner))?;
-                warnings.extend(self.differences(&owner, &folder, &mount.source));
+                    self.resolve_mount(&owner, &folder, !whole.contains(&owner))?;
+                warnings.extend(self.mount_warnings(&owner, &folder, &mount.source));
             }
             let is_local = mount.volume_driver.is_empty() && mount.volume_options.is_empty();
             // Earlier versions spread the pods of one claim, and each of these nodes has data.
-            if !is_global && self.volumes.holders(&mount.source).len() > 1 {
+            if !is_global && self.volumes.nodes_with_data(&mount.source).len() > 1 {
                 if !kept.contains(&place) {
                     mount.set_volume_kind(VolumeKind::Unspecified);
                 }
@@ -185,17 +190,17 @@ impl Claims<'_> {
     }
 
     /// Returns how a new mount differs from one in Kubernetes.
-    fn differences(&self, owner: &Owner, folder: &str, source: &str) -> Vec<String> {
+    fn mount_warnings(&self, owner: &Owner, folder: &str, source: &str) -> Vec<String> {
         let name = owner.name();
         let mut all = Vec::new();
-        if let Some(other) = self.bindings.rival(owner, source) {
+        if let Some(other) = self.bindings.conflicting_owner(owner, source) {
             all.push(format!(
                 "claim {name} shares the volume {source} with {}, because an earlier version gave \
                  both the same name: use a new claim to separate them",
                 other.name()
             ));
         }
-        let sources = self.bindings.of(owner).into_iter();
+        let sources = self.bindings.effective_sources(owner).into_iter();
         let separate = sources.filter(|(own, _)| folder.is_empty() && !own.is_empty());
         all.extend(separate.map(|(folder, volume)| {
             format!(

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use skep_client::Client;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{Kind, Node, SwarmVolume, VolumeKind, object};
 use skep_proto::{Code, Result};
-use skep_client::Client;
 
 use super::super::names::DEFAULT;
 use crate::import::claim;
@@ -64,7 +64,7 @@ impl Volumes {
     }
 
     /// Returns the ids of the nodes that have data of a volume without a single copy.
-    pub fn holders(&self, name: &str) -> Vec<&str> {
+    pub fn nodes_with_data(&self, name: &str) -> Vec<&str> {
         let record = self.record(name);
         let nodes = self.0.get(name).into_iter().flat_map(|own| &own.nodes);
         // Of such a volume, only discarded copies are recorded.
@@ -80,23 +80,23 @@ impl Volumes {
     }
 
     /// Returns the names of the volumes that a mount's source names.
-    pub fn matching(&self, source: &str) -> Vec<&str> {
-        let prefix = claim::prefix(source);
+    pub fn names_for_source(&self, source: &str) -> Vec<&str> {
+        let prefix = claim::volume_prefix(source);
         let from = self.0.range(prefix.to_owned()..);
         let near = from.map(|(name, _)| name.as_str());
         near.take_while(|name| name.starts_with(prefix))
-            .filter(|name| *name == source || claim::ordinal(source, name).is_some())
+            .filter(|name| *name == source || claim::volume_ordinal(source, name).is_some())
             .collect()
     }
 
     /// Whether a volume exists and has not been deleted.
-    pub fn is_kept(&self, name: &str) -> bool {
+    pub fn is_live(&self, name: &str) -> bool {
         let Some(volume) = self.record(name) else {
             return self.is_known(name);
         };
         let mut copies = volume.copies.iter();
-        let has_data =
-            copies.any(|copy| copy.state() != State::Discarded) || !self.holders(name).is_empty();
+        let has_data = copies.any(|copy| copy.state() != State::Discarded)
+            || !self.nodes_with_data(name).is_empty();
         !volume.removing && (has_data || volume.emptied_at_ns == 0)
     }
 

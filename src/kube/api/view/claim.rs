@@ -6,32 +6,35 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::Node;
 
-use crate::patch::merge;
-use crate::text;
-use super::super::claims::{CLAIM, Claims, Template};
+use super::super::claims::{CLAIM, ClaimTemplate, Claims};
 use super::super::names;
 use super::super::state::State;
 use super::workload::Workload;
-use super::{Wanted, condition, identify, kept, object, time};
+use super::{ObjectFilter, condition, format_time, object_without_nulls, set_metadata, stored};
 use crate::import::claim::Owner;
+use crate::patch::merge;
+use crate::text;
 
 /// Annotation with the node that has a claim's data.
 const NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// Returns the wanted claims.
-pub(super) fn objects(state: &State, wanted: Wanted<'_>) -> Vec<Value> {
+pub(super) fn objects(state: &State, wanted: ObjectFilter<'_>) -> Vec<Value> {
     let stored = state.kept.iter();
     let stored = stored.map(|kept| text(&kept.record.object, "/metadata/namespace"));
-    let running = state.services.iter().map(|service| names::of(service).0);
+    let running = state
+        .services
+        .iter()
+        .map(|service| names::namespaced_name(service).0);
     let mut spaces: BTreeSet<&str> = stored.chain(running).collect();
     spaces.retain(|space| ["", space].contains(&wanted.space));
     let mut all = Vec::new();
     for space in spaces {
-        let claims = Claims::of(state, space);
+        let claims = Claims::from_state(state, space);
         let mut own = Vec::new();
         for (owner, stored) in &claims.kept {
             if matches!(owner, Owner::Claim(name) if wanted.includes(space, name)) {
-                own.push(kept::shown(stored));
+                own.push(stored::to_object(stored));
             }
         }
         for (owner, template) in &claims.templates {
@@ -43,10 +46,10 @@ pub(super) fn objects(state: &State, wanted: Wanted<'_>) -> Vec<Value> {
                     && claims.bindings.template_of(name).map(|(first, _)| first) == Some(owner)
                     && !is_removing(&claims, name)
             });
-            own.extend(names.map(|name| derived(&claims, template, &name)));
+            own.extend(names.map(|name| claim_from_template(&claims, template, &name)));
         }
         for claim in &mut own {
-            fill(claim, &claims, state);
+            fill_status(claim, &claims, state);
         }
         all.append(&mut own);
     }
@@ -59,20 +62,20 @@ fn is_removing(claims: &Claims<'_>, claim: &str) -> bool {
 }
 
 /// Returns the claim of one pod of a StatefulSet.
-fn derived(claims: &Claims<'_>, template: &Template<'_>, name: &str) -> Value {
+fn claim_from_template(claims: &Claims<'_>, template: &ClaimTemplate<'_>, name: &str) -> Value {
     let mut volumes = claims.volumes_of(name).into_iter();
     let volume = volumes.find_map(|name| claims.volumes.record(&name));
     let meta = volume.map_or(template.meta, |volume| volume.meta());
     let mut claim = template.object.clone();
     merge(&mut claim, &json!({"apiVersion": "v1", "kind": CLAIM}));
-    let code = names::code(&format!("{}/{name}", claims.space), 13);
-    identify(
+    let code = names::suffix_from_id(&format!("{}/{name}", claims.space), 13);
+    set_metadata(
         &mut claim,
         &[
             ("name", json!(name)),
             ("uid", json!(format!("claim-{code}"))),
             ("resourceVersion", json!(template.meta.version.to_string())),
-            ("creationTimestamp", time(meta.created_at_ns)),
+            ("creationTimestamp", format_time(meta.created_at_ns)),
         ],
     );
     claim
@@ -80,11 +83,11 @@ fn derived(claims: &Claims<'_>, template: &Template<'_>, name: &str) -> Value {
 
 /// Adds the volume, its node and the status. A claim that no pod has mounted yet is bound as well,
 /// because `helm --wait` waits for that.
-fn fill(claim: &mut Value, claims: &Claims<'_>, state: &State) {
+fn fill_status(claim: &mut Value, claims: &Claims<'_>, state: &State) {
     let name = text(claim, "/metadata/name");
     let names = claims.volumes_of(name);
     let volumes = claims.volumes;
-    let shown = names.iter().find(|name| volumes.is_kept(name));
+    let shown = names.iter().find(|name| volumes.is_live(name));
     let shown = shown.or(names.first()).map_or("", String::as_str);
     let records = || names.iter().filter_map(|name| volumes.record(name));
     let lost = records().find_map(|volume| {
@@ -120,7 +123,7 @@ fn fill(claim: &mut Value, claims: &Claims<'_>, state: &State) {
         )]
     });
     let copy = volumes.record(shown).and_then(|volume| volume.current());
-    let node = match (copy, volumes.holders(shown).as_slice()) {
+    let node = match (copy, volumes.nodes_with_data(shown).as_slice()) {
         (Some(copy), _) => {
             let node = state.nodes.get(&copy.node_id);
             Some(node.map_or(copy.hostname.as_str(), Node::hostname))
@@ -138,7 +141,7 @@ fn fill(claim: &mut Value, claims: &Claims<'_>, state: &State) {
             "volumeName": given("volumeName").unwrap_or_else(|| json!(shown)),
             "volumeMode": given("volumeMode").unwrap_or_else(|| json!("Filesystem")),
         },
-        "status": object([
+        "status": object_without_nulls([
             ("phase", json!(phase)),
             ("accessModes", json!(given("accessModes"))),
             ("capacity", json!(given("resources/requests"))),

@@ -6,13 +6,13 @@ use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{CompanionStatus, ContainerStatus, Task, TaskState, TaskStatus};
 
-use crate::text;
 use super::workload::Workload;
-use super::{object, time};
+use super::{format_time, object_without_nulls};
+use crate::text;
 
 /// Returns the reference to the container that is called `wanted` in the task's pod; empty: the
 /// main one. `None` if there is none of this name.
-pub(in crate::api) fn reference(
+pub(in crate::api) fn container_reference(
     workload: &Workload<'_>,
     task: &Task,
     wanted: &str,
@@ -32,7 +32,7 @@ fn containers<'a>(template: &'a Value, list: &str) -> impl Iterator<Item = &'a V
 }
 
 /// Statuses of a pod's containers.
-pub(super) struct Statuses {
+pub(super) struct ContainerStatuses {
     pub containers: Vec<Value>,
     pub init: Vec<Value>,
     /// Whether all init containers have done their part.
@@ -42,7 +42,7 @@ pub(super) struct Statuses {
 }
 
 /// Returns the statuses of all containers of a task. `main` is the state of the main one.
-pub(super) fn statuses(task: &Task, template: &Value, main: Value) -> Statuses {
+pub(super) fn statuses(task: &Task, template: &Value, main: Value) -> ContainerStatuses {
     let none = TaskStatus::default();
     let status = task.status.as_ref().unwrap_or(&none);
     let restarts = task.restarts.as_ref().map_or(0, |r| r.count);
@@ -52,11 +52,11 @@ pub(super) fn statuses(task: &Task, template: &Value, main: Value) -> Statuses {
                state: Value,
                own: Option<&ContainerStatus>,
                restarts: u64| {
-        object([
+        object_without_nulls([
             ("name", json!(text(container, "/name"))),
             ("image", json!(text(container, "/image"))),
             ("imageID", json!("")),
-            ("containerID", json!(id(own))),
+            ("containerID", json!(container_id(own))),
             ("ready", json!(is_ready)),
             ("started", json!(is_ready)),
             ("restartCount", json!(restarts)),
@@ -71,7 +71,7 @@ pub(super) fn statuses(task: &Task, template: &Value, main: Value) -> Statuses {
             TaskState::Complete => is_done,
             _ => false,
         });
-        let state = state(own, !task.is_terminal() && !is_done);
+        let state = companion_state(own, !task.is_terminal() && !is_done);
         let restarts = own.map_or(0, |own| own.restarts.into());
         let own = own.and_then(|own| own.container.as_ref());
         (is_ready, one(container, is_ready, state, own, restarts))
@@ -97,7 +97,7 @@ pub(super) fn statuses(task: &Task, template: &Value, main: Value) -> Statuses {
     let others = all.map(|container| companion(container, false));
     let (ready, containers): (Vec<bool>, Vec<Value>) = first.into_iter().chain(others).unzip();
     let has_started = task.state() >= TaskState::Starting && !task.is_terminal();
-    Statuses {
+    ContainerStatuses {
         containers,
         is_initialized: has_started || init_ready.iter().all(|is_ready| *is_ready),
         are_ready: task.state() == TaskState::Running && ready.iter().all(|is_ready| *is_ready),
@@ -105,18 +105,18 @@ pub(super) fn statuses(task: &Task, template: &Value, main: Value) -> Statuses {
     }
 }
 
-fn id(container: Option<&ContainerStatus>) -> Option<String> {
+fn container_id(container: Option<&ContainerStatus>) -> Option<String> {
     let id = &container?.container_id;
     (!id.is_empty()).then(|| format!("docker://{id}"))
 }
 
 /// Returns the state of a further container. `goes_on`: it starts again after a failure.
-fn state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
+fn companion_state(own: Option<&CompanionStatus>, goes_on: bool) -> Value {
     let Some(own) = own else {
         return json!({"waiting": {"reason": "PodInitializing"}});
     };
     let state = own.state();
-    let since = time(own.at_ns);
+    let since = format_time(own.at_ns);
     if [TaskState::Starting, TaskState::Running].contains(&state) {
         return json!({"running": {"startedAt": since}});
     }
@@ -211,9 +211,9 @@ mod tests {
     #[test]
     fn the_first_container_is_the_main_one() {
         let service = Service::default();
-        let mut workload = Workload::of(&service);
+        let mut workload = Workload::from_service(&service);
         workload.record.object = json!({"kind": "Deployment", "spec": {"template": template()}});
-        let find = |name: &str| reference(&workload, &Task::default(), name);
+        let find = |name: &str| container_reference(&workload, &Task::default(), name);
         assert_eq!(find("").as_deref(), Some(""));
         assert_eq!(find("web").as_deref(), Some(""));
         assert_eq!(find("proxy").as_deref(), Some("/proxy"));

@@ -5,37 +5,37 @@ use serde_json::{Map, Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
+use super::super::state::State;
+use super::selection::WorkloadIndex;
+use super::service::{self, resolve_target_port, selector};
+use super::workload::Workload;
+use super::{object_without_nulls, pod};
 use crate::patch::merge;
 use crate::text;
-use super::super::state::State;
-use super::selection::Selection;
-use super::service::{self, selector, target};
-use super::workload::Workload;
-use super::{object, pod};
 
 /// Label of a slice with the name of the Service.
 const SERVICE: &str = "kubernetes.io/service-name";
 
 /// A Service with the workload that it leads to.
-struct Front<'a> {
+struct ServiceBackend<'a> {
     service: &'a Value,
     workload: Option<&'a Workload<'a>>,
     state: &'a State,
 }
 
 /// Returns the EndpointSlices of all Services in a namespace, or in all.
-pub(super) fn slices(state: &State, space: &str) -> Vec<Value> {
-    each(state, space, |front| front.slice())
+pub(super) fn endpoint_slices(state: &State, space: &str) -> Vec<Value> {
+    map_services(state, space, |front| front.to_slice())
 }
 
 /// Returns the Endpoints of all Services in a namespace, or in all.
-pub(super) fn whole(state: &State, space: &str) -> Vec<Value> {
-    each(state, space, |front| front.endpoints())
+pub(super) fn legacy_endpoints(state: &State, space: &str) -> Vec<Value> {
+    map_services(state, space, |front| front.to_endpoints())
 }
 
-fn each(state: &State, space: &str, make: fn(&Front<'_>) -> Value) -> Vec<Value> {
-    let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::of).collect();
-    let selection = Selection::of(&workloads);
+fn map_services(state: &State, space: &str, make: fn(&ServiceBackend<'_>) -> Value) -> Vec<Value> {
+    let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::from_service).collect();
+    let selection = WorkloadIndex::new(&workloads);
     let services = service::objects(state, space);
     // Kubernetes leaves the addresses of a Service without a selector to its author.
     let services = services.iter().filter(|service| {
@@ -44,18 +44,18 @@ fn each(state: &State, space: &str, make: fn(&Front<'_>) -> Value) -> Vec<Value>
     });
     let objects = services.map(|service| {
         let space = text(service, "/metadata/namespace");
-        make(&Front {
+        make(&ServiceBackend {
             service,
-            workload: selection.selected(space, &selector(service)).next(),
+            workload: selection.select(space, &selector(service)).next(),
             state,
         })
     });
     objects.collect()
 }
 
-impl Front<'_> {
+impl ServiceBackend<'_> {
     /// Returns the tasks that have an address, with their pod's reference and all their addresses.
-    fn tasks(&self) -> impl Iterator<Item = (&Task, Value, &[String])> {
+    fn addressed_tasks(&self) -> impl Iterator<Item = (&Task, Value, &[String])> {
         let workload = self.workload.into_iter();
         workload.flat_map(|workload| {
             let live = workload.tasks(self.state).iter().filter(|t| t.is_live());
@@ -73,7 +73,7 @@ impl Front<'_> {
         })
     }
 
-    fn node(&self, task: &Task) -> Value {
+    fn node_name(&self, task: &Task) -> Value {
         let node = self.state.nodes.get(&task.node_id);
         node.map_or(Value::Null, |node| json!(node.hostname()))
     }
@@ -85,8 +85,10 @@ impl Front<'_> {
             .pointer("/spec/ports")
             .and_then(Value::as_array);
         let ports = ports.into_iter().flatten().map(|port| {
-            let number = self.workload.and_then(|w| target(port, w.template()));
-            object([
+            let number = self
+                .workload
+                .and_then(|w| resolve_target_port(port, w.template()));
+            object_without_nulls([
                 // kubectl needs one, though it may be empty.
                 ("name", json!(text(port, "/name"))),
                 ("port", json!(number)),
@@ -119,16 +121,16 @@ impl Front<'_> {
         })
     }
 
-    fn slice(&self) -> Value {
-        let endpoints = self.tasks().map(|(task, pod, addrs)| {
+    fn to_slice(&self) -> Value {
+        let endpoints = self.addressed_tasks().map(|(task, pod, addrs)| {
             let is_ready = is_ready(task);
-            object([
+            object_without_nulls([
                 ("addresses", json!(addrs)),
                 (
                     "conditions",
                     json!({"ready": is_ready, "serving": is_ready, "terminating": false}),
                 ),
-                ("nodeName", self.node(task)),
+                ("nodeName", self.node_name(task)),
                 ("targetRef", pod),
             ])
         });
@@ -143,34 +145,36 @@ impl Front<'_> {
         })
     }
 
-    fn endpoints(&self) -> Value {
+    fn to_endpoints(&self) -> Value {
         let (mut ready, mut others) = (Vec::new(), Vec::new());
-        for (task, pod, addrs) in self.tasks() {
-            let address = object([
+        for (task, pod, addrs) in self.addressed_tasks() {
+            let address = object_without_nulls([
                 ("ip", json!(addrs.first())),
-                ("nodeName", self.node(task)),
+                ("nodeName", self.node_name(task)),
                 ("targetRef", pod),
             ]);
             if is_ready(task) {
-ready.push(address)
-} else {
-others.push(address)
-}
+                ready.push(address)
+            } else {
+                others.push(address)
+            }
         }
-        let some = |all: Vec<Value>| if all.is_empty() {
-Value::Null
-} else {
-Value::Array(all)
-};
+        let some = |all: Vec<Value>| {
+            if all.is_empty() {
+                Value::Null
+            } else {
+                Value::Array(all)
+            }
+        };
         let subset = (ready.len() + others.len() > 0).then(|| {
-            object([
+            object_without_nulls([
                 ("addresses", some(ready)),
                 ("notReadyAddresses", some(others)),
                 ("ports", some(self.ports())),
             ])
         });
         let name = text(self.service, "/metadata/name");
-        object([
+        object_without_nulls([
             ("apiVersion", json!("v1")),
             ("kind", json!("Endpoints")),
             ("metadata", self.metadata(name, "endpoints", &json!({}))),

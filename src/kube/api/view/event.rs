@@ -6,14 +6,14 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::TaskState;
 use skep_proto::v1::update_status::State as Update;
 
-use crate::text;
 use super::super::names;
 use super::super::state::State;
 use super::workload::Workload;
-use super::{pod, time};
+use super::{format_time, pod};
+use crate::text;
 
 /// Something that happened to an object.
-struct Happened<'a> {
+struct Occurrence<'a> {
     /// Whether somebody should look after it.
     is_warning: bool,
     reason: &'a str,
@@ -23,8 +23,8 @@ struct Happened<'a> {
 
 /// Returns the events of a workload and of its pods.
 pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
-    let mut events = Vec::from_iter(update(workload));
-    let failures = pod::Failures::of(workload.tasks(state));
+    let mut events = Vec::from_iter(update_event(workload));
+    let failures = pod::SlotFailures::from_tasks(workload.tasks(state));
     for task in workload.tasks(state).iter().filter(|task| task.is_live()) {
         let about = json!({
             "apiVersion": "v1",
@@ -35,13 +35,13 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
         });
         let version = task.meta().status_version;
         let mut tell = |is_warning: bool, reason: &str, message: &str, at_ns: i64| {
-            let happened = Happened {
+            let happened = Occurrence {
                 is_warning,
                 reason,
                 message,
                 at_ns,
             };
-            events.push(event(&about, version, &happened));
+            events.push(event_object(&about, version, &happened));
         };
         let created = task.meta().created_at_ns;
         if let Some(node) = state.nodes.get(&task.node_id) {
@@ -54,7 +54,7 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
             .restarts
             .as_ref()
             .is_some_and(|restarts| restarts.in_a_row > 0)
-            && let Some(error) = failures.before(task)
+            && let Some(error) = failures.previous_error(task)
         {
             tell(true, "BackOff", error, created);
         }
@@ -69,7 +69,7 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
 }
 
 /// Returns the event of the workload's last update.
-fn update(workload: &Workload<'_>) -> Option<Value> {
+fn update_event(workload: &Workload<'_>) -> Option<Value> {
     let service = workload.service;
     let update = service.update_status.as_ref()?;
     let has_failed = !update.first_failure.is_empty();
@@ -87,20 +87,24 @@ fn update(workload: &Workload<'_>) -> Option<Value> {
         "namespace": workload.space,
         "uid": service.id(),
     });
-    let happened = Happened {
+    let happened = Occurrence {
         is_warning,
         reason,
         message: &update.message,
         at_ns: update.state_since_ns.max(update.started_at_ns),
     };
-    Some(event(&about, service.meta().status_version, &happened))
+    Some(event_object(
+        &about,
+        service.meta().status_version,
+        &happened,
+    ))
 }
 
 /// Returns the event about an object at this version of the World.
-fn event(about: &Value, version: u64, happened: &Happened<'_>) -> Value {
+fn event_object(about: &Value, version: u64, happened: &Occurrence<'_>) -> Value {
     let of = |pointer| text(about, pointer);
-    let at = time(happened.at_ns);
-    let code = names::code(&format!("{}{}", of("/uid"), happened.reason), 12);
+    let at = format_time(happened.at_ns);
+    let code = names::suffix_from_id(&format!("{}{}", of("/uid"), happened.reason), 12);
     json!({
         "apiVersion": "v1",
         "kind": "Event",

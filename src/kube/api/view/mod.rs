@@ -5,7 +5,6 @@ mod claim;
 mod container;
 mod endpoint;
 mod event;
-mod kept;
 mod node;
 mod pod;
 mod replicaset;
@@ -15,6 +14,7 @@ mod run;
 mod selection;
 mod service;
 mod status;
+mod stored;
 mod template;
 mod usage;
 mod workload;
@@ -24,11 +24,11 @@ use std::ops::ControlFlow;
 use serde_json::{Map, Value, json};
 use skep_proto::human;
 
-use crate::text;
 use super::state::State;
+use crate::text;
 
-pub(super) use container::reference as container_of;
-pub(super) use pod::named as pod_named;
+pub(super) use container::container_reference as container_of;
+pub(super) use pod::find_by_name as pod_named;
 pub(super) use service::selects;
 pub(super) use workload::{Workload, is_paused, template_of};
 
@@ -40,7 +40,7 @@ pub(super) const PAGED: &[&str] = &["Pod", "Deployment", "StatefulSet", "DaemonS
 
 /// Objects of a kind that are wanted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted<'a> {
+pub(super) struct ObjectFilter<'a> {
     /// Namespace; empty: all.
     pub space: &'a str,
     /// Name; empty: any.
@@ -50,7 +50,7 @@ pub(super) struct Wanted<'a> {
     pub detail: Detail,
 }
 
-impl Wanted<'_> {
+impl ObjectFilter<'_> {
     fn includes(&self, space: &str, name: &str) -> bool {
         (self.name.is_empty() || name == self.name) && (space, name) > self.after
     }
@@ -68,13 +68,13 @@ pub(super) enum Detail {
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) fn objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
     let mut all = Vec::new();
-    let wanted = Wanted {
+    let wanted = ObjectFilter {
         space,
         name: "",
         after: ("", ""),
         detail: Detail::Whole,
     };
-    each(kind, state, wanted, &mut |object| {
+    visit_objects(kind, state, wanted, &mut |object| {
         all.push(object);
         ControlFlow::Continue(())
     });
@@ -84,13 +84,13 @@ pub(super) fn objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
 /// Returns the object of this name.
 pub(super) fn find(kind: &str, state: &State, space: &str, name: &str) -> Option<Value> {
     let mut found = None;
-    let wanted = Wanted {
+    let wanted = ObjectFilter {
         space,
         name,
         after: ("", ""),
         detail: Detail::Whole,
     };
-    each(kind, state, wanted, &mut |object| {
+    visit_objects(kind, state, wanted, &mut |object| {
         if text(&object, "/metadata/name") != name {
             return ControlFlow::Continue(());
         }
@@ -102,21 +102,21 @@ pub(super) fn find(kind: &str, state: &State, space: &str, name: &str) -> Option
 
 /// Passes the objects of a kind on, ordered by namespace and name, until `take` has enough. Of some kinds
 /// there may be thousands, so each of these is made when it is its turn.
-pub(super) fn each(
+pub(super) fn visit_objects(
     kind: &str,
     state: &State,
-    wanted: Wanted<'_>,
+    wanted: ObjectFilter<'_>,
     take: &mut dyn FnMut(Value) -> ControlFlow<()>,
 ) {
     let space = wanted.space;
     let workloads = || {
-        let all = state.services.iter().map(Workload::of);
+        let all = state.services.iter().map(Workload::from_service);
         all.filter(|workload| space.is_empty() || workload.space == space)
     };
     let mut objects: Vec<Value> = match kind {
         "Pod" => {
             let workloads: Vec<Workload<'_>> = workloads().collect();
-            return pod::each(&workloads, state, wanted, take);
+            return pod::visit_pods(&workloads, state, wanted, take);
         }
         "Deployment" | "StatefulSet" | "DaemonSet" | "CronJob" => {
             let own = workloads().filter(|workload| workload.kind == kind);
@@ -125,19 +125,19 @@ pub(super) fn each(
             own.sort_by_key(|workload| (workload.space, workload.name));
             let _ = own
                 .iter()
-                .try_for_each(|workload| take(workload.object(state)));
+                .try_for_each(|workload| take(workload.to_object(state)));
             return;
         }
-        "Node" => state.nodes.values().map(node::object).collect(),
-        "Namespace" => kept::namespaces(state),
+        "Node" => state.nodes.values().map(node::to_object).collect(),
+        "Namespace" => stored::namespaces(state),
         "PersistentVolumeClaim" => claim::objects(state, wanted),
         "Service" => service::objects(state, space),
-        "EndpointSlice" => endpoint::slices(state, space),
-        "Endpoints" => endpoint::whole(state, space),
-        "NodeMetrics" => usage::nodes(state),
+        "EndpointSlice" => endpoint::endpoint_slices(state, space),
+        "Endpoints" => endpoint::legacy_endpoints(state, space),
+        "NodeMetrics" => usage::node_metrics(state),
         "PodMetrics" => {
-            let loads = usage::newest(&state.load.tasks);
-            let pods = workloads().flat_map(|w| usage::pods(&w, state, &loads));
+            let loads = usage::latest_loads(&state.load.tasks);
+            let pods = workloads().flat_map(|w| usage::pod_metrics(&w, state, &loads));
             pods.collect()
         }
         "Event" => workloads()
@@ -151,11 +151,11 @@ pub(super) fn each(
             .collect(),
         "Job" => {
             let own = workloads().filter(|workload| workload.kind == kind);
-            let own = own.map(|workload| workload.object(state));
+            let own = own.map(|workload| workload.to_object(state));
             let runs = workloads().flat_map(|workload| run::objects(&workload, state));
             own.chain(runs).collect()
         }
-        kind => kept::objects(kind, state, space),
+        kind => stored::objects(kind, state, space),
     };
     let key = |object: &Value, pointer: &str| text(object, pointer).to_owned();
     objects.sort_by_cached_key(|object| {
@@ -168,7 +168,7 @@ pub(super) fn each(
 }
 
 /// Sets fields of an object's metadata.
-fn identify(object: &mut Value, fields: &[(&str, Value)]) {
+fn set_metadata(object: &mut Value, fields: &[(&str, Value)]) {
     let metadata = object.as_object_mut();
     let metadata = metadata.map(|o| o.entry("metadata").or_insert_with(|| json!({})));
     if let Some(Value::Object(metadata)) = metadata {
@@ -179,13 +179,13 @@ fn identify(object: &mut Value, fields: &[(&str, Value)]) {
 }
 
 /// Formats a time in whole seconds, as Kubernetes does.
-fn time(ns: i64) -> Value {
+fn format_time(ns: i64) -> Value {
     json!(human::rfc3339(ns - ns.rem_euclid(1_000_000_000)))
 }
 
 /// Returns a condition of a status.
 fn condition(kind: &str, is_true: bool, reason: &str, message: &str, since_ns: i64) -> Value {
-    let since = time(since_ns);
+    let since = format_time(since_ns);
     json!({
         "type": kind,
         "status": if is_true { "True" } else { "False" },
@@ -197,7 +197,7 @@ fn condition(kind: &str, is_true: bool, reason: &str, message: &str, since_ns: i
 }
 
 /// Builds an object from some fields, without those that are null.
-fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
+fn object_without_nulls<const N: usize>(fields: [(&str, Value); N]) -> Value {
     let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
     let fields = fields.map(|(name, value)| (name.to_owned(), value));
     Value::Object(fields.collect::<Map<_, _>>())

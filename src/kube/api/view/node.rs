@@ -4,14 +4,14 @@ use serde_json::{Map, Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Node, NodeState, Role};
 
-use super::pod::without_port;
-use super::{condition, template, time};
+use super::pod::strip_port;
+use super::{condition, format_time, template};
 
 /// Maximum pods of a node that Kubernetes' tools are told; Skep has no such limit.
 const PODS: &str = "1000";
 
 /// Returns a node as an object.
-pub(super) fn object(node: &Node) -> Value {
+pub(super) fn to_object(node: &Node) -> Value {
     let description = node.description.clone().unwrap_or_default();
     let platform = description.platform.clone().unwrap_or_default();
     let architecture = match platform.architecture.as_str() {
@@ -52,7 +52,7 @@ pub(super) fn object(node: &Node) -> Value {
     }
     let capacity = node.capacity();
     let capacity = json!({
-        "cpu": template::cpu(capacity.nano_cpus),
+        "cpu": template::format_cpu(capacity.nano_cpus),
         "memory": format!("{}Ki", capacity.memory_bytes / 1024),
         "pods": PODS,
     });
@@ -65,7 +65,7 @@ pub(super) fn object(node: &Node) -> Value {
             "name": node.hostname(),
             "uid": node.id(),
             "resourceVersion": meta.status_version.max(meta.version).to_string(),
-            "creationTimestamp": time(meta.created_at_ns),
+            "creationTimestamp": format_time(meta.created_at_ns),
             "labels": labels,
         },
         "spec": match node.availability() {
@@ -74,14 +74,14 @@ pub(super) fn object(node: &Node) -> Value {
         },
         "status": {
             "addresses": [
-                {"type": "InternalIP", "address": without_port(&status.addr)},
+                {"type": "InternalIP", "address": strip_port(&status.addr)},
                 {"type": "Hostname", "address": node.hostname()},
             ],
             "conditions": [ready],
             "capacity": capacity,
             "allocatable": capacity,
             "nodeInfo": {
-                "kubeletVersion": format!("v{}+skep", version(&description.skep_version)),
+                "kubeletVersion": format!("v{}+skep", version_or_own(&description.skep_version)),
                 "containerRuntimeVersion": format!("docker://{engine}"),
                 "operatingSystem": platform.os,
                 "architecture": architecture,
@@ -96,7 +96,7 @@ pub(super) fn object(node: &Node) -> Value {
     })
 }
 
-fn version(reported: &str) -> &str {
+fn version_or_own(reported: &str) -> &str {
     match reported {
         "" => env!("CARGO_PKG_VERSION"),
         version => version,

@@ -11,21 +11,24 @@ use skep_proto::v1::{Node, Task, TaskState};
 use super::super::names;
 use super::super::state::State;
 use super::workload::{JOB, Workload};
-use super::{Detail, Wanted, claim, condition, container, object, replicaset, run, template, time};
+use super::{
+    Detail, ObjectFilter, claim, condition, container, format_time, object_without_nulls,
+    replicaset, run, template,
+};
 
 /// Length of the part of a pod's name that identifies its task.
 const CODE_LEN: usize = 7;
 
 /// Passes the wanted pods of some workloads on, ordered by namespace and name, until `take` has enough.
-pub(super) fn each(
+pub(super) fn visit_pods(
     workloads: &[Workload<'_>],
     state: &State,
-    wanted: Wanted<'_>,
+    wanted: ObjectFilter<'_>,
     take: &mut dyn FnMut(Value) -> ControlFlow<()>,
 ) {
     let mut pods: Vec<(usize, &str, String, &Task)> = Vec::new();
     for (index, workload) in workloads.iter().enumerate() {
-        let own = tasks(workload, state).into_iter();
+        let own = visible_tasks(workload, state).into_iter();
         pods.extend(own.map(|task| (index, workload.space, name(workload, task), task)));
     }
     pods.retain(|(_, space, name, _)| wanted.includes(space, name));
@@ -33,17 +36,17 @@ pub(super) fn each(
     pods.sort_by(|a, b| (a.1, &a.2, a.0).cmp(&(b.1, &b.2, b.0)));
     // A new task of a StatefulSet's slot has the name of the one that it replaces.
     pods.dedup_by(|older, newest| (older.0, &older.2) == (newest.0, &newest.2));
-    let makers = workloads.iter().map(|workload| Maker {
+    let makers = workloads.iter().map(|workload| PodBuilder {
         workload,
         state,
         detail: wanted.detail,
         templates: BTreeMap::new(),
-        failures: Failures::of(workload.tasks(state)),
+        failures: SlotFailures::from_tasks(workload.tasks(state)),
     });
-    let mut makers: Vec<Maker<'_>> = makers.collect();
+    let mut makers: Vec<PodBuilder<'_>> = makers.collect();
     for (index, _, name, task) in pods {
         if let Some(maker) = makers.get_mut(index)
-            && take(maker.pod(task, name)).is_break()
+            && take(maker.build(task, name)).is_break()
         {
             return;
         }
@@ -51,7 +54,7 @@ pub(super) fn each(
 }
 
 /// Returns the tasks that are shown, newest first.
-fn tasks<'s>(workload: &Workload<'_>, state: &'s State) -> Vec<&'s Task> {
+fn visible_tasks<'s>(workload: &Workload<'_>, state: &'s State) -> Vec<&'s Task> {
     let all = workload.tasks(state).iter();
     let is_job = workload.service.is_job();
     let mut tasks: Vec<&Task> = all
@@ -62,16 +65,16 @@ fn tasks<'s>(workload: &Workload<'_>, state: &'s State) -> Vec<&'s Task> {
 }
 
 /// Returns the task of the pod with this name.
-pub(in crate::api) fn named<'s>(
+pub(in crate::api) fn find_by_name<'s>(
     state: &'s State,
     space: &str,
     wanted: &str,
 ) -> Option<(Workload<'s>, &'s Task)> {
-    let workloads = state.services.iter().map(Workload::of);
+    let workloads = state.services.iter().map(Workload::from_service);
     workloads
         .filter(|workload| workload.space == space)
         .find_map(|workload| {
-            let task = tasks(&workload, state)
+            let task = visible_tasks(&workload, state)
                 .into_iter()
                 .find(|t| name(&workload, t) == wanted)?;
             Some((workload, task))
@@ -80,13 +83,13 @@ pub(in crate::api) fn named<'s>(
 
 /// Returns the name of a task's pod.
 pub(super) fn name(workload: &Workload<'_>, task: &Task) -> String {
-    let code = names::code(task.id(), CODE_LEN);
+    let code = names::suffix_from_id(task.id(), CODE_LEN);
     let owner = workload.name;
     match workload.kind {
         "Pod" => owner.to_owned(),
         "StatefulSet" => format!("{owner}-{}", task.slot.saturating_sub(1)),
         "Deployment" => {
-            let hash = replicaset::hash(workload.service, task.template_version);
+            let hash = replicaset::template_hash(workload.service, task.template_version);
             format!("{owner}-{hash}-{code}")
         }
         "CronJob" => format!("{}-{code}", run::name(workload, task.job_iteration)),
@@ -95,31 +98,31 @@ pub(super) fn name(workload: &Workload<'_>, task: &Task) -> String {
 }
 
 /// Makes the pods of a workload. They share their templates, which may be large.
-struct Maker<'a> {
+struct PodBuilder<'a> {
     workload: &'a Workload<'a>,
     state: &'a State,
     detail: Detail,
     /// By the version that a task was created from.
     templates: BTreeMap<u64, Value>,
-    failures: Failures<'a>,
+    failures: SlotFailures<'a>,
 }
 
-impl Maker<'_> {
-    fn pod(&mut self, task: &Task, name: String) -> Value {
+impl PodBuilder<'_> {
+    fn build(&mut self, task: &Task, name: String) -> Value {
         let (workload, detail) = (self.workload, self.detail);
         let template = self.templates.entry(task.template_version);
         let template = template.or_insert_with(|| {
             let mut template = template_for(workload, task);
             if detail == Detail::Row {
-                reduce(&mut template);
+                trim_for_table(&mut template);
             }
             template
         });
         let template = template.clone();
-        self.one(task, name, template)
+        self.build_from_template(task, name, template)
     }
 
-    fn one(&self, task: &Task, name: String, mut template: Value) -> Value {
+    fn build_from_template(&self, task: &Task, name: String, mut template: Value) -> Value {
         let workload = self.workload;
         let service = workload.service;
         let mut part = |pointer| template.pointer_mut(pointer).map(Value::take);
@@ -136,8 +139,8 @@ impl Maker<'_> {
         let owner = match workload.kind {
             "Pod" => None,
             "Deployment" => {
-                let hash = replicaset::hash(service, task.template_version);
-                replicaset::label(&mut labels, &hash);
+                let hash = replicaset::template_hash(service, task.template_version);
+                replicaset::add_hash_label(&mut labels, &hash);
                 let name = format!("{}-{hash}", workload.name);
                 let id = format!("{}-{}", service.id(), task.template_version);
                 Some(("apps/v1", "ReplicaSet", name, id))
@@ -176,9 +179,9 @@ impl Maker<'_> {
         if self.detail == Detail::Whole {
             claim::add_to_pod(&mut spec, workload, &name);
         }
-        let going =
-            (!task.wants_to_run() && !task.is_terminal()).then(|| time(task.meta().updated_at_ns));
-        let metadata = object([
+        let going = (!task.wants_to_run() && !task.is_terminal())
+            .then(|| format_time(task.meta().updated_at_ns));
+        let metadata = object_without_nulls([
             ("name", Value::String(name)),
             ("namespace", json!(workload.space)),
             ("uid", json!(task.id())),
@@ -186,14 +189,14 @@ impl Maker<'_> {
                 "resourceVersion",
                 json!(task.meta().status_version.to_string()),
             ),
-            ("creationTimestamp", time(task.meta().created_at_ns)),
+            ("creationTimestamp", format_time(task.meta().created_at_ns)),
             ("deletionTimestamp", json!(going)),
             ("labels", labels),
             ("annotations", notes),
             ("ownerReferences", owner.unwrap_or_default()),
         ]);
         // The macro would copy the parts, and there are thousands of pods.
-        object([
+        object_without_nulls([
             ("apiVersion", json!("v1")),
             ("kind", json!("Pod")),
             ("metadata", metadata),
@@ -208,7 +211,7 @@ impl Maker<'_> {
             .status
             .as_ref()
             .map_or(task.meta().created_at_ns, |status| status.at_ns);
-        let main = self.running_state(task, since);
+        let main = self.main_container_state(task, since);
         let all = container::statuses(task, template, main);
         let phase = match now {
             TaskState::Complete => "Succeeded",
@@ -251,16 +254,16 @@ impl Maker<'_> {
         let host = node
             .and_then(|node| node.status.as_ref())
             .map(|status| status.addr.as_str());
-        object([
+        object_without_nulls([
             ("phase", json!(phase)),
             ("conditions", conditions),
             ("podIP", json!(addr)),
             ("podIPs", json!(addr.map(|ip| json!([{ "ip": ip }])))),
-            ("hostIP", json!(host.map(without_port))),
+            ("hostIP", json!(host.map(strip_port))),
             (
                 "startTime",
                 if is_placed {
-                    time(task.meta().created_at_ns)
+                    format_time(task.meta().created_at_ns)
                 } else {
                     Value::Null
                 },
@@ -268,10 +271,10 @@ impl Maker<'_> {
             (
                 "containerStatuses",
                 if is_placed {
-Value::Array(all.containers)
-} else {
-Value::Null
-},
+                    Value::Array(all.containers)
+                } else {
+                    Value::Null
+                },
             ),
             (
                 "initContainerStatuses",
@@ -281,9 +284,9 @@ Value::Null
     }
 
     /// Returns the state of the task's main container, with the reason why it does not run.
-    fn running_state(&self, task: &Task, since: i64) -> Value {
+    fn main_container_state(&self, task: &Task, since: i64) -> Value {
         if [TaskState::Starting, TaskState::Running].contains(&task.state()) {
-            return json!({"running": {"startedAt": time(since)}});
+            return json!({"running": {"startedAt": format_time(since)}});
         }
         let status = task.status.clone().unwrap_or_default();
         if task.is_terminal() {
@@ -299,13 +302,13 @@ Value::Null
                 "exitCode": code,
                 "reason": reason,
                 "message": status.error,
-                "startedAt": time(task.meta().created_at_ns),
-                "finishedAt": time(since),
+                "startedAt": format_time(task.meta().created_at_ns),
+                "finishedAt": format_time(since),
             }});
         }
         // The task that this one replaces knows what went wrong.
         let restarts = task.restarts.as_ref().filter(|r| r.in_a_row > 0);
-        let failed = restarts.and_then(|_| self.failures.before(task));
+        let failed = restarts.and_then(|_| self.failures.previous_error(task));
         let (reason, message) = match failed {
             Some(error) if error.to_lowercase().contains("image") => ("ImagePullBackOff", error),
             Some(error) => ("CrashLoopBackOff", error),
@@ -321,14 +324,14 @@ fn template_for(workload: &Workload<'_>, task: &Task) -> Value {
     if task.template_version != workload.service.template_version {
         let of_task = workload.service.template(task.template_version);
         if let Some(spec) = of_task.and_then(|template| template.task.as_ref()) {
-            template::follow(&mut template, spec);
+            template::sync_images(&mut template, spec);
         }
     }
     template
 }
 
 /// Removes from a template what no column shows.
-fn reduce(template: &mut Value) {
+fn trim_for_table(template: &mut Value) {
     let Some(Value::Object(spec)) = template.get_mut("spec") else {
         return;
     };
@@ -348,7 +351,7 @@ fn reduce(template: &mut Value) {
 }
 
 /// Returns an address without its port, if it has one.
-pub(super) fn without_port(addr: &str) -> &str {
+pub(super) fn strip_port(addr: &str) -> &str {
     match addr.parse::<std::net::SocketAddr>() {
         Ok(_) => addr
             .rsplit_once(':')
@@ -358,14 +361,14 @@ pub(super) fn without_port(addr: &str) -> &str {
 }
 
 /// Last failures of a workload's slots.
-pub(super) struct Failures<'a>(HashMap<(u64, &'a str), &'a Task>);
+pub(super) struct SlotFailures<'a>(HashMap<(u64, &'a str), &'a Task>);
 
-impl<'a> Failures<'a> {
+impl<'a> SlotFailures<'a> {
     /// Finds them in one pass over the workload's tasks.
-    pub fn of(tasks: &'a [Task]) -> Self {
+    pub fn from_tasks(tasks: &'a [Task]) -> Self {
         let mut last: HashMap<(u64, &str), &Task> = HashMap::new();
         for task in tasks.iter().filter(|task| task.is_terminal()) {
-            let known = last.entry(slot(task)).or_insert(task);
+            let known = last.entry(slot_key(task)).or_insert(task);
             if task.meta().created_at_ns >= known.meta().created_at_ns {
                 *known = task;
             }
@@ -374,14 +377,14 @@ impl<'a> Failures<'a> {
     }
 
     /// Returns the error of the last task in the slot of `task`.
-    pub fn before(&self, task: &Task) -> Option<&'a str> {
-        let error = &self.0.get(&slot(task))?.status.as_ref()?.error;
+    pub fn previous_error(&self, task: &Task) -> Option<&'a str> {
+        let error = &self.0.get(&slot_key(task))?.status.as_ref()?.error;
         (!error.is_empty()).then_some(error)
     }
 }
 
 /// Identifies a slot; a global service has one for each node.
-fn slot(task: &Task) -> (u64, &str) {
+fn slot_key(task: &Task) -> (u64, &str) {
     match task.slot {
         0 => (0, &task.node_id),
         slot => (slot, ""),

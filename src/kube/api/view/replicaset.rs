@@ -4,24 +4,24 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::Service;
 
-use crate::patch;
 use super::super::history::{self, Revision};
 use super::super::names;
 use super::super::state::State;
-use super::status::Counts;
+use super::status::TaskCounts;
 use super::workload::Workload;
-use super::{REVISION, rollout, template, time};
+use super::{REVISION, format_time, rollout, template};
+use crate::patch;
 
 /// Label with the hash of a template.
 const HASH: &str = "pod-template-hash";
 
 /// Returns the hash that names a template.
-pub(super) fn hash(service: &Service, template: u64) -> String {
-    names::code(&format!("{}/{template}", service.id()), 9)
+pub(super) fn template_hash(service: &Service, template: u64) -> String {
+    names::suffix_from_id(&format!("{}/{template}", service.id()), 9)
 }
 
 /// Adds the hash to the labels of a template, an object or a selector.
-pub(super) fn label(labels: &mut Value, hash: &str) {
+pub(super) fn add_hash_label(labels: &mut Value, hash: &str) {
     if !labels.is_object() {
         *labels = json!({});
     }
@@ -35,25 +35,28 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
     if workload.kind != "Deployment" {
         return Vec::new();
     }
-    history::all(workload, template::follow)
+    history::all_revisions(workload, template::sync_images)
         .iter()
-        .map(|revision| one(workload, state, revision))
+        .map(|revision| to_object(workload, state, revision))
         .collect()
 }
 
-fn one(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
+fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
     let service = workload.service;
     let (version, template) = (revision.version, revision.template());
-    let hash = hash(service, version);
+    let hash = template_hash(service, version);
     let all = workload.tasks(state).iter();
     let tasks = all.filter(|task| task.template_version == version);
-    let counts = Counts::of(tasks.clone(), version);
-    let proven = rollout::proven(workload, state, tasks);
+    let counts = TaskCounts::from_tasks(tasks.clone(), version);
+    let proven = rollout::count_stable(workload, state, tasks);
     let (wanted, watched) = if version == service.template_version {
-(service.replicas(), rollout::watched(workload, state))
-} else {
-(u64::try_from(counts.live).unwrap_or_default(), 0)
-};
+        (
+            service.replicas(),
+            rollout::count_monitored(workload, state),
+        )
+    } else {
+        (u64::try_from(counts.live).unwrap_or_default(), 0)
+    };
     let mut annotations = revision.annotations().clone();
     patch::merge(
         &mut annotations,
@@ -63,12 +66,12 @@ fn one(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
         .pointer("/metadata/labels")
         .cloned()
         .unwrap_or_default();
-    label(&mut labels, &hash);
+    add_hash_label(&mut labels, &hash);
     let mut template = template.clone();
     patch::merge(&mut template, &json!({"metadata": {"labels": labels}}));
     let selector = workload.record.object.pointer("/spec/selector/matchLabels");
     let mut selector = selector.cloned().unwrap_or_default();
-    label(&mut selector, &hash);
+    add_hash_label(&mut selector, &hash);
     json!({
         "apiVersion": "apps/v1",
         "kind": "ReplicaSet",
@@ -78,7 +81,7 @@ fn one(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
             "uid": format!("{}-{version}", service.id()),
             "resourceVersion": workload.version(state).to_string(),
             "generation": service.meta().version,
-            "creationTimestamp": time(service.meta().created_at_ns),
+            "creationTimestamp": format_time(service.meta().created_at_ns),
             "labels": labels,
             "annotations": annotations,
             "ownerReferences": [{

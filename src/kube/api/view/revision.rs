@@ -3,26 +3,26 @@
 use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 
-use crate::patch::merge;
 use super::super::history::{self, Revision};
 use super::super::state::State;
 use super::workload::Workload;
-use super::{replicaset, template, time};
+use super::{format_time, replicaset, template};
+use crate::patch::merge;
 
 /// Returns the revisions of a workload; none for a kind that has ReplicaSets, or no revisions.
 pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
     if !["StatefulSet", "DaemonSet"].contains(&workload.kind) {
         return Vec::new();
     }
-    history::all(workload, template::follow)
+    history::all_revisions(workload, template::sync_images)
         .iter()
-        .map(|revision| one(workload, state, revision))
+        .map(|revision| to_object(workload, state, revision))
         .collect()
 }
 
-fn one(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
+fn to_object(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
     let service = workload.service;
-    let hash = replicaset::hash(service, revision.version);
+    let hash = replicaset::template_hash(service, revision.version);
     // The patch that restores it.
     let mut template = revision.template().clone();
     merge(&mut template, &json!({"$patch": "replace"}));
@@ -34,7 +34,7 @@ fn one(workload: &Workload<'_>, state: &State, revision: &Revision) -> Value {
             "namespace": workload.space,
             "uid": format!("{}-{}", service.id(), revision.version),
             "resourceVersion": workload.version(state).to_string(),
-            "creationTimestamp": time(service.meta().created_at_ns),
+            "creationTimestamp": format_time(service.meta().created_at_ns),
             "labels": revision.template().pointer("/metadata/labels"),
             "annotations": revision.annotations(),
             "ownerReferences": [{

@@ -7,24 +7,24 @@ use serde_json::{Value, json};
 use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, TaskState, UpdateStatus};
 
-use super::super::history::taken_back;
+use super::super::history::rolled_back_update;
 use super::super::state::State;
-use super::status::Counts;
+use super::status::TaskCounts;
 use super::workload::Workload;
 use super::{condition, pod};
-pub(super) use available::{next, proven, watched};
+pub(super) use available::{count_monitored, count_stable, next_available_at};
 
 /// Returns the status of a workload's last update if that failed: it stands still, or was rolled back.
-fn failed<'a>(workload: &Workload<'a>) -> Option<&'a UpdateStatus> {
+fn failed_update<'a>(workload: &Workload<'a>) -> Option<&'a UpdateStatus> {
     let stopped = workload.service.update_status.as_ref().filter(|update| {
         let is_paused = matches!(update.state(), Update::Paused | Update::RollbackPaused);
         is_paused && !update.by_operator
     });
-    stopped.or_else(|| taken_back(workload))
+    stopped.or_else(|| rolled_back_update(workload))
 }
 
 /// Returns the status of an update that waits for somebody to let it go on.
-fn waiting(service: &Service) -> Option<&UpdateStatus> {
+fn paused_update(service: &Service) -> Option<&UpdateStatus> {
     let update = service.update_status.as_ref();
     update.filter(|update| {
         matches!(
@@ -35,11 +35,11 @@ fn waiting(service: &Service) -> Option<&UpdateStatus> {
 }
 
 /// Returns the condition `Progressing`.
-pub(super) fn progress(
+pub(super) fn progressing_condition(
     workload: &Workload<'_>,
     state: &State,
     wanted: usize,
-    counts: &Counts,
+    counts: &TaskCounts,
     since: i64,
 ) -> Value {
     let service = workload.service;
@@ -53,16 +53,16 @@ pub(super) fn progress(
         }
         paused
     };
-    if let Some(update) = failed(workload) {
+    if let Some(update) = failed_update(workload) {
         return made(false, "ProgressDeadlineExceeded", &update.message);
     }
     if workload.is_paused() {
         return paused("Deployment is paused");
     }
-    if let Some(update) = waiting(service) {
+    if let Some(update) = paused_update(service) {
         return paused(&update.message);
     }
-    let &Counts {
+    let &TaskCounts {
         updated,
         ready,
         available,
@@ -73,7 +73,7 @@ pub(super) fn progress(
         return made(true, "NewReplicaSetAvailable", message);
     }
     let mut message = format!("{updated} of {wanted} tasks are updated, {ready} are ready");
-    if let Some(why) = obstacle(workload, state) {
+    if let Some(why) = blocking_reason(workload, state) {
         message.push_str(&format!("; {why}"));
     } else if updated >= wanted && ready >= wanted {
         message.push_str("; waiting to confirm that they stay ready");
@@ -82,9 +82,9 @@ pub(super) fn progress(
 }
 
 /// Returns why the first task that should run does not, as `skep explain` tells it.
-fn obstacle(workload: &Workload<'_>, state: &State) -> Option<String> {
+fn blocking_reason(workload: &Workload<'_>, state: &State) -> Option<String> {
     let tasks = workload.tasks(state);
-    let failures = pod::Failures::of(tasks);
+    let failures = pod::SlotFailures::from_tasks(tasks);
     let late = tasks.iter().filter(|task| task.is_live());
     let mut late = late.filter(|task| task.state() != TaskState::Running);
     late.find_map(|task| {
@@ -96,7 +96,7 @@ fn obstacle(workload: &Workload<'_>, state: &State) -> Option<String> {
             .restarts
             .as_ref()
             .filter(|restarts| restarts.in_a_row > 0);
-        let failure = restarts.and_then(|_| failures.before(task));
+        let failure = restarts.and_then(|_| failures.previous_error(task));
         let status = task.status.as_ref().map(|status| status.message.as_str());
         let mut reasons = [verdict, failure, status].into_iter().flatten();
         let why = reasons.find(|why| !why.is_empty())?;
@@ -106,7 +106,7 @@ fn obstacle(workload: &Workload<'_>, state: &State) -> Option<String> {
 
 /// Adds a space to the manifest that `kubectl apply` keeps in an annotation, so that applying the same
 /// manifest again is a write. After a rollback, only a write ends the report of the failure.
-pub(super) fn touch_applied(object: &mut Value) {
+pub(super) fn touch_last_applied(object: &mut Value) {
     let pointer = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
     if let Some(Value::String(applied)) = object.pointer_mut(pointer) {
         applied.push(' ');

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::JobRun;
 
-use crate::patch::merge;
 use super::super::state::State;
 use super::workload::{JOB, Workload};
-use super::{status, time};
+use super::{format_time, status};
+use crate::patch::merge;
 
 /// Returns the name of a run's Job.
 pub(super) fn name(workload: &Workload<'_>, iteration: u64) -> String {
@@ -24,10 +24,10 @@ pub(super) fn objects(workload: &Workload<'_>, state: &State) -> Vec<Value> {
     let status = workload.service.schedule_status.as_ref();
     let runs = status.filter(|_| workload.kind == "CronJob");
     let runs = runs.into_iter().flat_map(|status| &status.runs);
-    runs.map(|run| one(workload, state, run)).collect()
+    runs.map(|run| to_object(workload, state, run)).collect()
 }
 
-fn one(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
+fn to_object(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
     let name = name(workload, run.iteration);
     let mut labels = workload.template().pointer("/metadata/labels").cloned();
     let labels = labels.get_or_insert_default();
@@ -50,7 +50,7 @@ fn one(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
             "uid": uid(workload, run.iteration),
             "resourceVersion": workload.version(state).to_string(),
             "generation": 1,
-            "creationTimestamp": time(run.started_at_ns),
+            "creationTimestamp": format_time(run.started_at_ns),
             "labels": labels,
             "ownerReferences": [{
                 "apiVersion": "batch/v1",
@@ -61,6 +61,6 @@ fn one(workload: &Workload<'_>, state: &State, run: &JobRun) -> Value {
             }],
         },
         "spec": spec,
-        "status": status::of_run(workload, workload.tasks(state), run),
+        "status": status::run_status(workload, workload.tasks(state), run),
     })
 }

@@ -5,27 +5,27 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::workload::Workload;
 use crate::by_label::{ByLabel, pairs};
 use crate::selector::Labels;
-use super::workload::Workload;
 
 /// Workloads by what refers to them.
 #[derive(Debug)]
-pub(super) struct Selection<'a> {
+pub(super) struct WorkloadIndex<'a> {
     /// By namespace.
     by_label: BTreeMap<&'a str, ByLabel<&'a Workload<'a>>>,
     /// By namespace, kind and name.
     by_name: BTreeMap<(&'a str, &'a str, &'a str), &'a Workload<'a>>,
 }
 
-impl<'a> Selection<'a> {
+impl<'a> WorkloadIndex<'a> {
     /// Indexes these workloads.
-    pub fn of(workloads: &'a [Workload<'a>]) -> Self {
+    pub fn new(workloads: &'a [Workload<'a>]) -> Self {
         let mut by_label: BTreeMap<&str, ByLabel<_>> = BTreeMap::new();
         let mut by_name = BTreeMap::new();
         for workload in workloads {
             let of_space = by_label.entry(workload.space).or_default();
-            of_space.add(pairs(labels(workload)), workload);
+            of_space.add(pairs(pod_labels(workload)), workload);
             let name = (workload.space, workload.kind, workload.name);
             by_name.entry(name).or_insert(workload);
         }
@@ -34,23 +34,25 @@ impl<'a> Selection<'a> {
 
     /// Returns the workloads of a namespace whose pods are selected, in order. An empty selector selects
     /// none.
-    pub fn selected<'s>(
+    pub fn select<'s>(
         &'s self,
         space: &str,
         selector: &'s Labels,
     ) -> impl Iterator<Item = &'a Workload<'a>> + use<'s, 'a> {
         let of_space = self.by_label.get(space);
         let of_space = of_space.filter(|_| !selector.is_empty()).into_iter();
-        let near = of_space.flat_map(move |all| all.near(selector)).copied();
-        near.filter(move |workload| selector.fit(labels(workload)))
+        let near = of_space
+            .flat_map(move |all| all.candidates(selector))
+            .copied();
+        near.filter(move |workload| selector.matches(pod_labels(workload)))
     }
 
     /// Returns the workload of this namespace, kind and name.
-    pub fn named(&self, space: &str, kind: &str, name: &str) -> Option<&Workload<'a>> {
+    pub fn find_by_name(&self, space: &str, kind: &str, name: &str) -> Option<&Workload<'a>> {
         self.by_name.get(&(space, kind, name)).copied()
     }
 }
 
-fn labels<'a>(workload: &'a Workload<'_>) -> Option<&'a Value> {
+fn pod_labels<'a>(workload: &'a Workload<'_>) -> Option<&'a Value> {
     workload.template().pointer("/metadata/labels")
 }

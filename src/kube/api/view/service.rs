@@ -7,27 +7,27 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{PortConfig, PortMode, PortProtocol};
 
+use super::super::state::State;
+use super::format_time;
+use super::selection::WorkloadIndex;
+use super::stored::to_object;
+use super::workload::Workload;
 use crate::selector::Labels;
 use crate::text;
-use super::super::state::State;
-use super::kept::shown;
-use super::selection::Selection;
-use super::time;
-use super::workload::Workload;
 
 /// Returns the labels that a Service asks for.
 pub(super) fn selector(service: &Value) -> Labels {
-    Labels::of_service(service.pointer("/spec/selector"))
+    Labels::from_service_selector(service.pointer("/spec/selector"))
 }
 
 /// Whether a Service selects a workload's pods.
 pub(in crate::api) fn selects(service: &Value, template: &Value) -> bool {
     let wanted = selector(service);
-    !wanted.is_empty() && wanted.fit(template.pointer("/metadata/labels"))
+    !wanted.is_empty() && wanted.matches(template.pointer("/metadata/labels"))
 }
 
 /// Returns the container's port that a Service's port leads to. It may be named in the template.
-pub(super) fn target(port: &Value, template: &Value) -> Option<u32> {
+pub(super) fn resolve_target_port(port: &Value, template: &Value) -> Option<u32> {
     let wanted = port.get("targetPort").or(port.get("port"))?;
     if let Some(number) = wanted.as_u64().filter(|number| *number > 0) {
         return u32::try_from(number).ok();
@@ -57,7 +57,7 @@ fn protocol(port: &PortConfig) -> &'static str {
 }
 
 /// Returns the workload's address on its networks.
-fn address(workload: &Workload<'_>, state: &State) -> String {
+fn cluster_ip(workload: &Workload<'_>, state: &State) -> String {
     let all = workload.service.virtual_addresses.iter();
     let mut own = all.filter(|addr| addr.network_id != state.ingress);
     let addr = own.find_map(|network| network.addrs.first());
@@ -66,26 +66,26 @@ fn address(workload: &Workload<'_>, state: &State) -> String {
 
 /// Returns the Services of a namespace.
 pub(super) fn objects(state: &State, space: &str) -> Vec<Value> {
-    let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::of).collect();
-    let selection = Selection::of(&workloads);
+    let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::from_service).collect();
+    let selection = WorkloadIndex::new(&workloads);
     let mut all = Vec::new();
     // Namespaces and names of the workloads that a Service selects, or is named after.
     let mut served = BTreeSet::new();
     // Namespaces and selectors whose workloads are among them already.
     let mut known = BTreeSet::new();
     for kept in &state.kept {
-        let mut object = shown(kept);
+        let mut object = to_object(kept);
         let own = text(&object, "/metadata/namespace").to_owned();
         if !space.is_empty() && own != space {
             continue;
         }
         let selector = selector(&object);
-        let found = selection.selected(&own, &selector).next();
-        complete(&mut object, found, state);
+        let found = selection.select(&own, &selector).next();
+        fill_assigned_fields(&mut object, found, state);
         served.insert((own.clone(), text(&object, "/metadata/name").to_owned()));
         let place = (own, selector);
         if !known.contains(&place) {
-            let selected = selection.selected(&place.0, &place.1);
+            let selected = selection.select(&place.0, &place.1);
             served.extend(selected.map(|w| (w.space.to_owned(), w.name.to_owned())));
             known.insert(place);
         }
@@ -98,14 +98,14 @@ pub(super) fn objects(state: &State, space: &str) -> Vec<Value> {
         .iter()
         .filter(|workload| (space.is_empty() || workload.space == space) && !is_served(workload));
     let derived: Vec<Value> = others
-        .filter_map(|workload| derived(workload, state))
+        .filter_map(|workload| derive_service(workload, state))
         .collect();
     all.extend(derived);
     all
 }
 
 /// Sets the address, the ports that the swarm has assigned, and defaults.
-fn complete(object: &mut Value, workload: Option<&Workload<'_>>, state: &State) {
+fn fill_assigned_fields(object: &mut Value, workload: Option<&Workload<'_>>, state: &State) {
     let Some(Value::Object(spec)) = object.get_mut("spec") else {
         return;
     };
@@ -115,7 +115,7 @@ fn complete(object: &mut Value, workload: Option<&Workload<'_>>, state: &State) 
     if let Some(workload) = workload
         && spec.get("clusterIP") != Some(&json!("None"))
     {
-        let address = address(workload, state);
+        let address = cluster_ip(workload, state);
         if !address.is_empty() {
             spec.insert("clusterIPs".to_owned(), json!([address]));
             spec.insert("clusterIP".to_owned(), json!(address));
@@ -131,7 +131,7 @@ fn complete(object: &mut Value, workload: Option<&Workload<'_>>, state: &State) 
         .into_iter()
         .flatten()
     {
-        let target = workload.and_then(|workload| target(port, workload.template()));
+        let target = workload.and_then(|workload| resolve_target_port(port, workload.template()));
         let Value::Object(port) = port else {
             continue;
         };
@@ -152,7 +152,7 @@ fn complete(object: &mut Value, workload: Option<&Workload<'_>>, state: &State) 
 }
 
 /// Returns the Service for a workload's published ports; `None` if it has none.
-fn derived(workload: &Workload<'_>, state: &State) -> Option<Value> {
+fn derive_service(workload: &Workload<'_>, state: &State) -> Option<Value> {
     let published = workload.service.published().iter();
     let published = published.filter(|port| port.mode() == PortMode::Ingress);
     let ports: Vec<Value> = published
@@ -171,7 +171,7 @@ fn derived(workload: &Workload<'_>, state: &State) -> Option<Value> {
         return None;
     }
     let meta = workload.service.meta();
-    let address = address(workload, state);
+    let address = cluster_ip(workload, state);
     Some(json!({
         "apiVersion": "v1",
         "kind": "Service",
@@ -180,7 +180,7 @@ fn derived(workload: &Workload<'_>, state: &State) -> Option<Value> {
             "namespace": workload.space,
             "uid": format!("{}-ports", meta.id),
             "resourceVersion": meta.version.to_string(),
-            "creationTimestamp": time(meta.created_at_ns),
+            "creationTimestamp": format_time(meta.created_at_ns),
         },
         "spec": {
             "type": "NodePort",

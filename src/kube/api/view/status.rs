@@ -4,26 +4,26 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Task, TaskState};
 
-use super::super::history::taken_back;
+use super::super::history::rolled_back_update;
 use super::super::state::State;
 use super::workload::Workload;
-use super::{condition, object, rollout, time};
+use super::{condition, format_time, object_without_nulls, rollout};
 
 /// Numbers of tasks that should run.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct TaskCounts {
     /// Tasks that have not ended.
     pub live: usize,
     /// Live tasks with the newest template.
     pub updated: usize,
     /// Live tasks that run and are healthy.
     pub ready: usize,
-    /// Ready tasks that are expected to stay so. [`Counts::of`] takes all of them for such.
+    /// Ready tasks that are expected to stay so. [`TaskCounts::of`] takes all of them for such.
     pub available: usize,
 }
 
-impl Counts {
-    pub fn of<'a>(tasks: impl Iterator<Item = &'a Task>, template: u64) -> Self {
+impl TaskCounts {
+    pub fn from_tasks<'a>(tasks: impl Iterator<Item = &'a Task>, template: u64) -> Self {
         let mut counts = Self::default();
         for task in tasks.filter(|task| task.is_live()) {
             counts.live += 1;
@@ -36,17 +36,17 @@ impl Counts {
 }
 
 /// Returns the status of a workload.
-pub(super) fn of(workload: &Workload<'_>, state: &State) -> Value {
+pub(super) fn for_workload(workload: &Workload<'_>, state: &State) -> Value {
     let service = workload.service;
     let tasks = workload.tasks(state);
     match workload.kind {
-        "Job" | "Pod" => return job(workload, tasks),
-        "CronJob" => return schedule(workload),
+        "Job" | "Pod" => return job_status(workload, tasks),
+        "CronJob" => return cron_job_status(workload),
         _ => {}
     }
-    let mut counts = Counts::of(tasks.iter(), service.template_version);
-    let watched = rollout::watched(workload, state);
-    let proven = rollout::proven(workload, state, tasks.iter());
+    let mut counts = TaskCounts::from_tasks(tasks.iter(), service.template_version);
+    let watched = rollout::count_monitored(workload, state);
+    let proven = rollout::count_stable(workload, state, tasks.iter());
     counts.available = proven.saturating_sub(watched);
     if workload.kind == "StatefulSet" {
         // Clients do not ask how many of its pods are available.
@@ -54,11 +54,11 @@ pub(super) fn of(workload: &Workload<'_>, state: &State) -> Value {
     }
     // Other kinds than Deployments have no condition that would tell of a failed update. After one, no pod
     // counts as updated until somebody writes the workload, so that clients do not take it for a success.
-    let has_failed = workload.kind != "Deployment" && taken_back(workload).is_some();
+    let has_failed = workload.kind != "Deployment" && rolled_back_update(workload).is_some();
     if has_failed || !workload.record.waiting.is_null() {
         counts.updated = 0;
     }
-    let Counts {
+    let TaskCounts {
         live,
         updated,
         ready,
@@ -92,7 +92,7 @@ pub(super) fn of(workload: &Workload<'_>, state: &State) -> Value {
         "StatefulSet" => {
             let revision = format!("{}-{}", workload.name, service.template_version);
             let is_done = updated == live;
-            object([
+            object_without_nulls([
                 ("currentReplicas", json!(updated)),
                 ("updateRevision", json!(revision)),
                 (
@@ -101,7 +101,7 @@ pub(super) fn of(workload: &Workload<'_>, state: &State) -> Value {
                 ),
             ])
         }
-        _ => object([
+        _ => object_without_nulls([
             (
                 "unavailableReplicas",
                 match wanted.saturating_sub(available) {
@@ -118,7 +118,7 @@ pub(super) fn of(workload: &Workload<'_>, state: &State) -> Value {
     status
 }
 
-fn conditions(workload: &Workload<'_>, state: &State, wanted: usize, counts: &Counts) -> Value {
+fn conditions(workload: &Workload<'_>, state: &State, wanted: usize, counts: &TaskCounts) -> Value {
     let service = workload.service;
     let update = service.update_status.as_ref();
     let since = update.map_or(service.meta().created_at_ns, |update| update.started_at_ns);
@@ -126,24 +126,24 @@ fn conditions(workload: &Workload<'_>, state: &State, wanted: usize, counts: &Co
     // old task stops as soon as the new one is ready, and not only when that is available.
     let is_available = counts.ready >= wanted - wanted / 4;
     let available = if is_available {
-(
+        (
             "MinimumReplicasAvailable",
             "Deployment has minimum availability.",
         )
-} else {
-(
+    } else {
+        (
             "MinimumReplicasUnavailable",
             "Deployment does not have minimum availability.",
         )
-};
+    };
     json!([
         condition("Available", is_available, available.0, available.1, since),
-        rollout::progress(workload, state, wanted, counts, since),
+        rollout::progressing_condition(workload, state, wanted, counts, since),
     ])
 }
 
 /// Returns the status of a job's current run.
-fn job(workload: &Workload<'_>, tasks: &[Task]) -> Value {
+fn job_status(workload: &Workload<'_>, tasks: &[Task]) -> Value {
     let run = workload.service.job_status.unwrap_or_default();
     let started_at_ns = match run.last_execution_at_ns {
         0 => workload.service.meta().created_at_ns,
@@ -154,11 +154,11 @@ fn job(workload: &Workload<'_>, tasks: &[Task]) -> Value {
         started_at_ns,
         ..JobRun::default()
     };
-    of_run(workload, tasks, &run)
+    run_status(workload, tasks, &run)
 }
 
 /// Returns the status of a run of a job.
-pub(super) fn of_run(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) -> Value {
+pub(super) fn run_status(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) -> Value {
     let current = || {
         tasks
             .iter()
@@ -176,10 +176,10 @@ pub(super) fn of_run(workload: &Workload<'_>, tasks: &[Task], run: &JobRun) -> V
     let started = run.started_at_ns;
     let is_over = run.ended_at_ns != 0;
     let is_complete = if is_over {
-run.succeeded
-} else {
-usize::try_from(wanted).is_ok_and(|wanted| succeeded >= wanted)
-};
+        run.succeeded
+    } else {
+        usize::try_from(wanted).is_ok_and(|wanted| succeeded >= wanted)
+    };
     let ended = ended.unwrap_or(started);
     let has_failed = is_over || (active == 0 && failed > 0);
     let conditions = match (is_complete, has_failed) {
@@ -187,15 +187,15 @@ usize::try_from(wanted).is_ok_and(|wanted| succeeded >= wanted)
         (_, true) => json!([condition("Failed", true, "BackoffLimitExceeded", "", ended)]),
         _ => Value::Null,
     };
-    object([
+    object_without_nulls([
         ("active", json!(active)),
         ("succeeded", json!(succeeded)),
         ("failed", json!(failed)),
-        ("startTime", time(started)),
+        ("startTime", format_time(started)),
         (
             "completionTime",
             if is_complete {
-                time(ended)
+                format_time(ended)
             } else {
                 Value::Null
             },
@@ -204,7 +204,7 @@ usize::try_from(wanted).is_ok_and(|wanted| succeeded >= wanted)
     ])
 }
 
-fn schedule(workload: &Workload<'_>) -> Value {
+fn cron_job_status(workload: &Workload<'_>) -> Value {
     let runs = workload.service.schedule_status.as_ref();
     let runs = runs.map_or(&[][..], |status| status.runs.as_slice());
     let active = runs.iter().filter(|run| run.ended_at_ns == 0).map(|run| {
@@ -212,16 +212,16 @@ fn schedule(workload: &Workload<'_>) -> Value {
             "name": format!("{}-{}", workload.name, run.iteration)})
     });
     let succeeded = runs.iter().rev().find(|run| run.succeeded);
-    object([
+    object_without_nulls([
         ("active", json!(active.collect::<Vec<_>>())),
         (
             "lastScheduleTime",
             runs.last()
-                .map_or(Value::Null, |run| time(run.started_at_ns)),
+                .map_or(Value::Null, |run| format_time(run.started_at_ns)),
         ),
         (
             "lastSuccessfulTime",
-            succeeded.map_or(Value::Null, |run| time(run.ended_at_ns)),
+            succeeded.map_or(Value::Null, |run| format_time(run.ended_at_ns)),
         ),
     ])
 }

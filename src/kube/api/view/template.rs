@@ -5,16 +5,16 @@ use serde_json::{Map, Value, json};
 use skep_proto::image::followed_tag;
 use skep_proto::v1::{CompanionKind, ContainerSpec, ResourceRequirements, Resources, TaskSpec};
 
+use super::object_without_nulls;
 use crate::text;
-use super::object;
 
 /// Returns an image's name without its digest.
-pub(super) fn image(name: &str) -> &str {
+pub(super) fn strip_digest(name: &str) -> &str {
     name.split('@').next().unwrap_or(name)
 }
 
 /// Gives the containers of a pod template the images that the task has.
-pub(super) fn follow(template: &mut Value, task: &TaskSpec) {
+pub(super) fn sync_images(template: &mut Value, task: &TaskSpec) {
     for list in ["containers", "initContainers"] {
         let found = template.get_mut("spec").and_then(|spec| spec.get_mut(list));
         let found = found.and_then(Value::as_array_mut);
@@ -25,8 +25,8 @@ pub(super) fn follow(template: &mut Value, task: &TaskSpec) {
                     .companion(text(container, "/name"))
                     .and_then(|companion| companion.container.as_ref()),
             };
-            let now = own.map_or("", |own| image(&own.image));
-            let is_other = !now.is_empty() && image(text(container, "/image")) != now;
+            let now = own.map_or("", |own| strip_digest(&own.image));
+            let is_other = !now.is_empty() && strip_digest(text(container, "/image")) != now;
             if let (Value::Object(fields), true) = (container, is_other) {
                 fields.insert("image".to_owned(), json!(now));
             }
@@ -35,19 +35,19 @@ pub(super) fn follow(template: &mut Value, task: &TaskSpec) {
 }
 
 /// Returns the template, whose first container and label `app` have the workload's name.
-pub(super) fn of(name: &str, task: &TaskSpec, restart: &str) -> Value {
+pub(super) fn from_task_spec(name: &str, task: &TaskSpec, restart: &str) -> Value {
     let main = task.container.clone().unwrap_or_default();
-    let mut containers = vec![container(name, &main, task.resources)];
+    let mut containers = vec![container_object(name, &main, task.resources)];
     let mut init = Vec::new();
     for companion in &task.companions {
         let own = companion.container.clone().unwrap_or_default();
-        let own = container(&companion.name, &own, companion.resources);
+        let own = container_object(&companion.name, &own, companion.resources);
         match companion.kind() {
             CompanionKind::Sidecar => containers.push(own),
             CompanionKind::Init => init.push(own),
         }
     }
-    let spec = object([
+    let spec = object_without_nulls([
         ("containers", json!(containers)),
         (
             "initContainers",
@@ -58,7 +58,7 @@ pub(super) fn of(name: &str, task: &TaskSpec, restart: &str) -> Value {
     json!({"metadata": {"labels": {"app": name}}, "spec": spec})
 }
 
-fn container(
+fn container_object(
     name: &str,
     container: &ContainerSpec,
     resources: Option<ResourceRequirements>,
@@ -74,20 +74,20 @@ fn container(
     let env: Vec<Value> = env.collect();
     let resources = resources.unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();
-    let limits = amounts(&Resources {
+    let limits = resource_quantities(&Resources {
         nano_cpus: limits.nano_cpus,
         memory_bytes: limits.memory_bytes,
     });
-    let requests = amounts(&resources.reservations.unwrap_or_default());
-    let resources = object([("limits", limits), ("requests", requests)]);
+    let requests = resource_quantities(&resources.reservations.unwrap_or_default());
+    let resources = object_without_nulls([("limits", limits), ("requests", requests)]);
     let is_set = |flag: bool| flag.then_some(true);
-    object([
+    object_without_nulls([
         ("name", json!(name)),
         // Without a tag beside it, the digest may be what its author chose.
         (
             "image",
             match followed_tag(container) {
-                Some(_) => json!(image(&container.image)),
+                Some(_) => json!(strip_digest(&container.image)),
                 None => json!(container.image),
             },
         ),
@@ -116,10 +116,10 @@ fn container(
 }
 
 /// Returns amounts of CPU and memory; null if there are none.
-pub(super) fn amounts(resources: &Resources) -> Value {
+pub(super) fn resource_quantities(resources: &Resources) -> Value {
     let mut amounts = Map::new();
     if resources.nano_cpus > 0 {
-        amounts.insert("cpu".to_owned(), cpu(resources.nano_cpus));
+        amounts.insert("cpu".to_owned(), format_cpu(resources.nano_cpus));
     }
     if resources.memory_bytes > 0 {
         amounts.insert(
@@ -128,14 +128,14 @@ pub(super) fn amounts(resources: &Resources) -> Value {
         );
     }
     if amounts.is_empty() {
-Value::Null
-} else {
-Value::Object(amounts)
-}
+        Value::Null
+    } else {
+        Value::Object(amounts)
+    }
 }
 
 /// Formats CPUs as `2` or `500m`.
-pub(super) fn cpu(nano: i64) -> Value {
+pub(super) fn format_cpu(nano: i64) -> Value {
     json!(match nano % 1_000_000_000 {
         0 => (nano / 1_000_000_000).to_string(),
         _ => format!("{}m", nano / 1_000_000),

@@ -10,9 +10,9 @@ use skep_proto::v1::{
     TaskState, TaskStatus, Verdict,
 };
 
-use crate::table::{Include, table};
-use super::super::kept::{Kept, OBJECT, Record};
+use super::super::stored::{OBJECT, Record, StoredObject};
 use super::*;
+use crate::table::{Include, table};
 
 mod kept;
 mod rollout;
@@ -61,7 +61,7 @@ fn written(name: &str, object: &Value) -> Service {
         ..Record::default()
     };
     let spec = service.spec.as_mut().unwrap();
-    spec.labels.insert(OBJECT.to_owned(), record.print());
+    spec.labels.insert(OBJECT.to_owned(), record.serialize());
     service
 }
 
@@ -194,7 +194,7 @@ fn a_paused_deployment_shows_the_template_that_waits() {
         ..Record::default()
     };
     let labels = &mut service.spec.as_mut().unwrap().labels;
-    labels.insert(OBJECT.to_owned(), record.print());
+    labels.insert(OBJECT.to_owned(), record.serialize());
     let tasks = [1, 2].map(|slot| task(slot, 2, TaskState::Running));
     let seen = one("Deployment", &state(service, tasks.into()));
     let image = seen.pointer("/spec/template/spec/containers/0/image");
@@ -320,7 +320,7 @@ fn a_service_has_the_address_and_the_ports_of_its_workload() {
             {"port": 80, "targetPort": "http"},
         ]},
     });
-    state.kept = vec![Kept {
+    state.kept = vec![StoredObject {
         meta: meta("config", 3).unwrap(),
         record: Record {
             object,

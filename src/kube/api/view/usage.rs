@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Load, LoadPoint};
 
-use crate::text;
 use super::super::state::State;
 use super::workload::Workload;
-use super::{pod, time};
+use super::{format_time, pod};
+use crate::text;
 
 /// Interval that the figures are averages of.
 const WINDOW: &str = "5s";
@@ -22,10 +22,10 @@ fn usage(point: &LoadPoint) -> Value {
 }
 
 /// Newest figures by the id of their node or task.
-pub(super) type Newest<'a> = HashMap<&'a str, &'a LoadPoint>;
+pub(super) type LatestLoads<'a> = HashMap<&'a str, &'a LoadPoint>;
 
 /// Returns the newest figures of all nodes or tasks that have been measured.
-pub(super) fn newest(loads: &[Load]) -> Newest<'_> {
+pub(super) fn latest_loads(loads: &[Load]) -> LatestLoads<'_> {
     let newest = loads
         .iter()
         .filter_map(|load| Some((load.id.as_str(), load.points.last()?)));
@@ -33,15 +33,15 @@ pub(super) fn newest(loads: &[Load]) -> Newest<'_> {
 }
 
 /// Returns the usage of all nodes that report it.
-pub(super) fn nodes(state: &State) -> Vec<Value> {
-    let loads = newest(&state.load.nodes);
+pub(super) fn node_metrics(state: &State) -> Vec<Value> {
+    let loads = latest_loads(&state.load.nodes);
     let nodes = state.nodes.values().filter_map(|node| {
         let point = loads.get(node.id())?;
         Some(json!({
             "apiVersion": "metrics.k8s.io/v1beta1",
             "kind": "NodeMetrics",
             "metadata": {"name": node.hostname()},
-            "timestamp": time(point.at_ns),
+            "timestamp": format_time(point.at_ns),
             "window": WINDOW,
             "usage": usage(point),
         }))
@@ -50,7 +50,11 @@ pub(super) fn nodes(state: &State) -> Vec<Value> {
 }
 
 /// Returns the usage of a workload's pods.
-pub(super) fn pods(workload: &Workload<'_>, state: &State, loads: &Newest<'_>) -> Vec<Value> {
+pub(super) fn pod_metrics(
+    workload: &Workload<'_>,
+    state: &State,
+    loads: &LatestLoads<'_>,
+) -> Vec<Value> {
     let template = workload.template();
     let tasks = workload.tasks(state).iter().filter_map(|task| {
         let point = loads.get(task.id())?;
@@ -62,7 +66,7 @@ pub(super) fn pods(workload: &Workload<'_>, state: &State, loads: &Newest<'_>) -
                 "namespace": workload.space,
                 "labels": template.pointer("/metadata/labels"),
             },
-            "timestamp": time(point.at_ns),
+            "timestamp": format_time(point.at_ns),
             "window": WINDOW,
             "containers": [{
                 "name": text(template, "/spec/containers/0/name"),

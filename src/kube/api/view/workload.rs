@@ -5,12 +5,12 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::{Concurrency, Service, Task, TaskSpec};
 
-use crate::text;
 use super::super::history;
-use super::super::kept::Record;
 use super::super::names;
 use super::super::state::State;
-use super::{REVISION, identify, object, rollout, status, template, time};
+use super::super::stored::Record;
+use super::{REVISION, format_time, object_without_nulls, rollout, set_metadata, status, template};
+use crate::text;
 
 /// Label of a job's pods with its name.
 pub(super) const JOB: &str = "batch.kubernetes.io/job-name";
@@ -28,15 +28,15 @@ pub(in crate::api) struct Workload<'a> {
 
 impl<'a> Workload<'a> {
     /// Returns the workload that a service is.
-    pub fn of(service: &'a Service) -> Self {
-        let (space, name) = names::of(service);
-        let record = Record::of(service).map(|mut record| {
+    pub fn from_service(service: &'a Service) -> Self {
+        let (space, name) = names::namespaced_name(service);
+        let record = Record::from_service(service).map(|mut record| {
             // Scaled, or given another image, by other clients.
-            follow(&mut record.object, service);
+            sync_from_service(&mut record.object, service);
             record
         });
         let record = record.unwrap_or_else(|| Record {
-            object: derived(service, name),
+            object: derive_object(service, name),
             ..Record::default()
         });
         let kinds = [
@@ -90,14 +90,14 @@ impl<'a> Workload<'a> {
     /// Returns when the status of an object of `kind` changes next although nothing happens in the swarm:
     /// a pod has been ready for long enough then. Unix ns.
     pub fn next_change(kind: &str, state: &State) -> Option<i64> {
-        rollout::next(kind, state)
+        rollout::next_available_at(kind, state)
     }
 
     /// Returns the object with its metadata and status.
-    pub fn object(&self, state: &State) -> Value {
+    pub fn to_object(&self, state: &State) -> Value {
         let meta = self.service.meta();
-        let mut object = self.record.wanted();
-        identify(
+        let mut object = self.record.desired_object();
+        set_metadata(
             &mut object,
             &[
                 ("namespace", json!(self.space)),
@@ -105,11 +105,11 @@ impl<'a> Workload<'a> {
                 ("uid", json!(meta.id)),
                 ("resourceVersion", json!(self.version(state).to_string())),
                 ("generation", json!(meta.version)),
-                ("creationTimestamp", time(meta.created_at_ns)),
+                ("creationTimestamp", format_time(meta.created_at_ns)),
             ],
         );
         if self.kind == "Deployment" {
-            let revision = history::number(self);
+            let revision = history::current_revision(self);
             let metadata = object
                 .pointer_mut("/metadata")
                 .and_then(Value::as_object_mut);
@@ -118,12 +118,12 @@ impl<'a> Workload<'a> {
                 notes.insert(REVISION.to_owned(), json!(revision.to_string()));
             }
         }
-        if history::taken_back(self).is_some() {
-            rollout::touch_applied(&mut object);
+        if history::rolled_back_update(self).is_some() {
+            rollout::touch_last_applied(&mut object);
         }
-        fill(&mut object, self.kind, self.name);
+        fill_defaults(&mut object, self.kind, self.name);
         if let Value::Object(fields) = &mut object {
-            fields.insert("status".to_owned(), status::of(self, state));
+            fields.insert("status".to_owned(), status::for_workload(self, state));
         }
         object
     }
@@ -137,12 +137,12 @@ pub(in crate::api) fn is_paused(object: &Value) -> bool {
 /// Returns the pod template of an object; a Pod is its own.
 pub(in crate::api) fn template_of(object: &Value) -> &Value {
     static NONE: Value = Value::Null;
-    let pointer = template_at(text(object, "/kind"));
+    let pointer = template_pointer(text(object, "/kind"));
     object.pointer(pointer).unwrap_or(&NONE)
 }
 
 /// Returns where objects of a kind have their pod template.
-fn template_at(kind: &str) -> &'static str {
+fn template_pointer(kind: &str) -> &'static str {
     match kind {
         "Pod" => "",
         "CronJob" => "/spec/jobTemplate/spec/template",
@@ -157,17 +157,17 @@ fn kind_of(service: &Service) -> &'static str {
         Some(Mode::Global(_)) => "DaemonSet",
         Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)) => {
             if spec.is_some_and(|spec| spec.schedule.is_some()) {
-"CronJob"
-} else {
-"Job"
-}
+                "CronJob"
+            } else {
+                "Job"
+            }
         }
         _ => "Deployment",
     }
 }
 
 /// Sets fields that clients expect, and that Kubernetes would set by default.
-fn fill(object: &mut Value, kind: &str, name: &str) {
+fn fill_defaults(object: &mut Value, kind: &str, name: &str) {
     let Some(Value::Object(spec)) = object.get_mut("spec") else {
         return;
     };
@@ -199,25 +199,26 @@ fn fill(object: &mut Value, kind: &str, name: &str) {
 }
 
 /// Takes over the number of replicas and the images from the service.
-fn follow(object: &mut Value, service: &Service) {
+fn sync_from_service(object: &mut Value, service: &Service) {
     let has_replicas = matches!(text(object, "/kind"), "Deployment" | "StatefulSet");
     if has_replicas && let Some(Value::Object(spec)) = object.get_mut("spec") {
         spec.insert("replicas".to_owned(), json!(service.replicas()));
     }
-    let pointer = template_at(text(object, "/kind"));
+    let pointer = template_pointer(text(object, "/kind"));
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     if let (Some(template), Some(task)) = (object.pointer_mut(pointer), task) {
-        template::follow(template, task);
+        template::sync_images(template, task);
     }
 }
 
 /// Builds the object of a service that was not made through Kubernetes' API.
-fn derived(service: &Service, name: &str) -> Value {
+fn derive_object(service: &Service, name: &str) -> Value {
     let spec = service.spec.clone().unwrap_or_default();
     let task: TaskSpec = spec.task.clone().unwrap_or_default();
     let kind = kind_of(service);
     let is_job = matches!(kind, "Job" | "CronJob");
-    let template = template::of(name, &task, if is_job { "OnFailure" } else { "Always" });
+    let template =
+        template::from_task_spec(name, &task, if is_job { "OnFailure" } else { "Always" });
     let labels = spec
         .labels
         .iter()
@@ -225,7 +226,7 @@ fn derived(service: &Service, name: &str) -> Value {
     let labels: serde_json::Map<_, _> = labels.map(|(k, v)| (k.clone(), json!(v))).collect();
     let selector = json!({"matchLabels": {"app": name}});
     let job = || {
-        object([
+        object_without_nulls([
             (
                 "completions",
                 json!(Some(spec.total_completions()).filter(|n| *n > 0)),
@@ -240,7 +241,7 @@ fn derived(service: &Service, name: &str) -> Value {
     let (version, own) = match (kind, &spec.schedule) {
         ("CronJob", Some(schedule)) => {
             let zone = Some(&schedule.timezone).filter(|zone| !zone.is_empty());
-            let own = object([
+            let own = object_without_nulls([
                 ("schedule", json!(schedule.cron)),
                 ("timeZone", json!(zone)),
                 ("suspend", json!(schedule.suspended)),

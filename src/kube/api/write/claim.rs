@@ -7,21 +7,21 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
+use skep_client::Client;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ChangeVolume, DiscardVolume, Service, ServiceSpec};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
-use skep_client::Client;
 
-use crate::text;
 use super::super::claims::{self, CLAIM, Claims, mounts};
-use super::super::kept::{self, Record};
 use super::super::state::State;
+use super::super::stored::{self, Record};
 use super::super::view::Workload;
 use super::Draft;
 use crate::import::claim::Owner;
+use crate::text;
 
 /// Field of a StatefulSet that says when its claims are deleted.
 const RETENTION: &str = "/spec/persistentVolumeClaimRetentionPolicy";
@@ -30,19 +30,25 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until no other request of this host chooses volumes: helm writes objects side by side, and two
 /// of them must not take the same name.
-async fn turn() -> Result<MutexGuard<'static, ()>> {
+async fn lock_bindings() -> Result<MutexGuard<'static, ()>> {
     static TURN: Mutex<()> = Mutex::const_new(());
     let turn = timeout(TURN_TIMEOUT, TURN.lock()).await;
-    turn.map_err(|_| Error::new(Code::Exhausted, "timed out waiting for other claims to be bound").hint("try again"))
+    turn.map_err(|_| {
+        Error::new(
+            Code::Exhausted,
+            "timed out waiting for other claims to be bound",
+        )
+        .hint("try again")
+    })
 }
 
 /// Reads what [`Claims`] needs. Of the claims themselves, only `name` is read whole.
-async fn read(client: &Client, space: &str, name: &str) -> Result<State> {
+async fn read_state(client: &Client, space: &str, name: &str) -> Result<State> {
     State::read(client, CLAIM, space, name).await
 }
 
-fn owners(workload: &Value) -> BTreeSet<Owner> {
-    let wanted = mounts::wanted(workload).into_values();
+fn claim_owners(workload: &Value) -> BTreeSet<Owner> {
+    let wanted = mounts::requested_mounts(workload).into_values();
     wanted.map(|wanted| wanted.owner).collect()
 }
 
@@ -54,13 +60,13 @@ pub(super) async fn create(
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     let (space, name) = (&draft.about.space, &draft.about.name);
-    let _turn = turn().await?;
-    let state = read(client, space, name).await?;
-    let mut claims = Claims::of(&state, space);
+    let _turn = lock_bindings().await?;
+    let state = read_state(client, space, name).await?;
+    let mut claims = Claims::from_state(&state, space);
     let owner = Owner::Claim(name.clone());
-    let chosen = claims.bindings.choose(&owner, |_| true);
+    let chosen = claims.bindings.bind_own_volume(&owner, |_| true);
     chosen.ok_or_else(|| Error::internal(format!("claim {name} has no volume")))?;
-    record.volumes = claims.bindings.own(&owner);
+    record.volumes = claims.bindings.recorded_sources(&owner);
     let mut volumes = claims.volumes_of(name).into_iter();
     if volumes.any(|volume| state.volumes.is_removing(&volume)) {
         warnings.push(format!(
@@ -69,30 +75,30 @@ pub(super) async fn create(
         ));
     }
     if !draft.is_dry {
-        kept::save(client, record, None).await?;
+        stored::save(client, record, None).await?;
     }
     Ok(())
 }
 
 /// Gives the mounts of claims in the spec of the workload `object` their volumes. Those that the service
 /// `now` has stay.
-pub(super) async fn mount(
+pub(super) async fn bind_mounts(
     client: &Client,
     draft: &Draft,
     object: &Value,
     spec: &mut ServiceSpec,
     now: Option<&Service>,
 ) -> Result<Vec<String>> {
-    let old = now.map(|now| Workload::of(now).record.object);
-    let all: BTreeSet<Owner> = old.iter().chain([object]).flat_map(owners).collect();
+    let old = now.map(|now| Workload::from_service(now).record.object);
+    let all: BTreeSet<Owner> = old.iter().chain([object]).flat_map(claim_owners).collect();
     if all.is_empty() {
         return Ok(Vec::new());
     }
     let (space, name) = (&draft.about.space, &draft.about.name);
-    let _turn = turn().await?;
-    let state = read(client, space, name).await?;
-    let mut claims = Claims::of(&state, space);
-    let mut warnings = Vec::from_iter(claims.mount(spec, object, now)?);
+    let _turn = lock_bindings().await?;
+    let state = read_state(client, space, name).await?;
+    let mut claims = Claims::from_state(&state, space);
+    let mut warnings = Vec::from_iter(claims.bind_mounts(spec, object, now)?);
     let shrinks = |object: &Value| text(object, &format!("{RETENTION}/whenScaled")) == "Delete";
     if shrinks(object) && !old.as_ref().is_some_and(shrinks) {
         warnings.push(format!(
@@ -102,11 +108,11 @@ pub(super) async fn mount(
     }
     if !draft.is_dry {
         for owner in &all {
-            store(
+            store_bindings(
                 client,
                 &claims,
                 owner,
-                claims::template(space, object, owner),
+                claims::stored_template(space, object, owner),
             )
             .await?;
         }
@@ -116,13 +122,13 @@ pub(super) async fn mount(
 
 /// Stores the volumes of a claim or template, so that they are known without its workloads. `template`
 /// replaces the present one.
-async fn store(
+async fn store_bindings(
     client: &Client,
     claims: &Claims<'_>,
     owner: &Owner,
     template: Option<Value>,
 ) -> Result<()> {
-    let mut volumes = claims.bindings.own(owner);
+    let mut volumes = claims.bindings.recorded_sources(owner);
     let stored = claims.kept.get(owner).copied();
     let Owner::Claim(name) = owner else {
         let present = || Some(claims.templates.get(owner)?.object.clone());
@@ -135,7 +141,7 @@ async fn store(
             ..Record::default()
         };
         if stored.is_none_or(|stored| stored.record != record) {
-            kept::save(client, &record, stored).await?;
+            stored::save(client, &record, stored).await?;
         }
         return Ok(());
     };
@@ -147,14 +153,14 @@ async fn store(
     if volumes == *stored {
         return Ok(());
     }
-    let Some(whole) = kept::one(client, CLAIM, claims.space, name).await? else {
+    let Some(whole) = stored::get_object(client, CLAIM, claims.space, name).await? else {
         return Ok(());
     };
     let record = Record {
         volumes,
         ..whole.record.clone()
     };
-    match kept::save(client, &record, Some(&whole)).await {
+    match stored::save(client, &record, Some(&whole)).await {
         // A deployer may mount a claim that it cannot change.
         Err(error) if error.code() == Code::Permission => Ok(()),
         done => done.map(drop),
@@ -162,33 +168,33 @@ async fn store(
 }
 
 /// Removes a workload by `remove`. Its claims stay, unless it is a StatefulSet whose policy says otherwise.
-pub(super) async fn release(
+pub(super) async fn remove_workload(
     client: &Client,
     workload: &Workload<'_>,
     remove: impl Future<Output = Result<()>>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     let object = &workload.record.object;
-    let all = owners(object);
+    let all = claim_owners(object);
     if all.is_empty() {
         return remove.await;
     }
-    let state = read(client, workload.space, workload.name).await?;
-    let claims = Claims::of(&state, workload.space);
+    let state = read_state(client, workload.space, workload.name).await?;
+    let claims = Claims::from_state(&state, workload.space);
     for owner in &all {
-        store(client, &claims, owner, None).await?;
+        store_bindings(client, &claims, owner, None).await?;
     }
     remove.await?;
     if text(object, &format!("{RETENTION}/whenDeleted")) != "Delete" {
         return Ok(());
     }
     for owner in all.iter().filter(|own| claims.templates.contains_key(own)) {
-        for source in claims.bindings.own(owner).values() {
-            for name in state.volumes.matching(source) {
+        for source in claims.bindings.recorded_sources(owner).values() {
+            for name in state.volumes.names_for_source(source) {
                 discard_unshared(client, &claims, owner, name, warnings).await?;
             }
         }
-        forget(client, workload.space, owner).await?;
+        remove_unused_template(client, workload.space, owner).await?;
     }
     Ok(())
 }
@@ -200,23 +206,23 @@ pub(super) async fn delete(
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let state = read(client, space, name).await?;
-    let claims = Claims::of(&state, space);
+    let state = read_state(client, space, name).await?;
+    let claims = Claims::from_state(&state, space);
     let owner = Owner::Claim(name.to_owned());
     for volume in claims.volumes_of(name) {
         discard_unshared(client, &claims, &owner, &volume, warnings).await?;
     }
     if let Some(stored) = claims.kept.get(&owner) {
-        kept::remove(client, stored).await?;
+        stored::remove(client, stored).await?;
     }
-    warnings.extend(claims.user(name).map(|workload| {
+    warnings.extend(claims.mounting_workload(name).map(|workload| {
         format!(
             "{workload} still mounts the claim {name}: its data is deleted when the current pods \
              terminate, and new pods start empty"
         )
     }));
     match claims.bindings.template_of(name) {
-        Some((template, _)) => forget(client, space, template).await,
+        Some((template, _)) => remove_unused_template(client, space, template).await,
         None => Ok(()),
     }
 }
@@ -228,29 +234,31 @@ pub(super) async fn delete_all(
     remove: impl Future<Output = Result<()>>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let state = read(client, space, space).await?;
-    let claims = Claims::of(&state, space);
-    for (owner, _) in claims.bindings.all() {
-        store(client, &claims, owner, None).await?;
+    let state = read_state(client, space, space).await?;
+    let claims = Claims::from_state(&state, space);
+    for (owner, _) in claims.bindings.iter() {
+        store_bindings(client, &claims, owner, None).await?;
     }
     remove.await?;
-    let sources = claims.bindings.all().flat_map(|(_, own)| own.values());
-    let names: BTreeSet<&str> = sources.flat_map(|s| state.volumes.matching(s)).collect();
+    let sources = claims.bindings.iter().flat_map(|(_, own)| own.values());
+    let names: BTreeSet<&str> = sources
+        .flat_map(|s| state.volumes.names_for_source(s))
+        .collect();
     for name in names {
-        discard(client, &claims, name, warnings).await?;
+        discard_volume(client, &claims, name, warnings).await?;
     }
     Ok(())
 }
 
 /// Removes a stored template that has neither a StatefulSet nor claims any more.
-async fn forget(client: &Client, space: &str, template: &Owner) -> Result<()> {
-    let state = read(client, space, &template.name()).await?;
-    let claims = Claims::of(&state, space);
+async fn remove_unused_template(client: &Client, space: &str, template: &Owner) -> Result<()> {
+    let state = read_state(client, space, &template.name()).await?;
+    let claims = Claims::from_state(&state, space);
     let found = claims.templates.get(template);
     let is_used =
         found.is_some_and(|own| own.replicas.is_some()) || !claims.ordinals(template).is_empty();
     match claims.kept.get(template) {
-        Some(stored) if !is_used => match kept::remove(client, stored).await {
+        Some(stored) if !is_used => match stored::remove(client, stored).await {
             // Its last claims were deleted side by side.
             Err(error) if error.code() == Code::NotFound => Ok(()),
             done => done,
@@ -267,10 +275,10 @@ async fn discard_unshared(
     name: &str,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let Some(other) = claims.bindings.rival(owner, name) else {
-        return discard(client, claims, name, warnings).await;
+    let Some(other) = claims.bindings.conflicting_owner(owner, name) else {
+        return discard_volume(client, claims, name, warnings).await;
     };
-    if claims.volumes.is_kept(name) {
+    if claims.volumes.is_live(name) {
         let other = other.name();
         warnings.push(format!(
             "volume {name} is not deleted, because an earlier version also bound it to the claim \
@@ -281,7 +289,7 @@ async fn discard_unshared(
 }
 
 /// Has the managers delete a volume once its tasks have ended.
-async fn discard(
+async fn discard_volume(
     client: &Client,
     claims: &Claims<'_>,
     name: &str,

@@ -3,48 +3,48 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use skep_client::{Client, term};
 use skep_proto::names::STACK_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{PortMode, RemoveNetwork, RemoveService, ReplaceTask, Service};
 use skep_proto::{Code, Error, Result};
-use skep_client::{Client, term};
 
-use crate::failure::Failure;
-use crate::{strict, text};
-use super::super::answer::{Outcome, failure, json as answered};
 use super::super::claims::CLAIM;
-use super::super::convert::written;
-use super::super::request::{Call, Target, supported};
+use super::super::convert::authored_object;
+use super::super::request::{ApiRequest, Target, check_supported};
+use super::super::response::{ApiResult, json_response as answered, object_failure};
 use super::super::router::Router;
 use super::super::view::Workload;
-use super::super::{kept, names, quota, state};
+use super::super::{names, quota, state, stored};
 use super::draft::is_outdated;
-use super::{Current, Source, around, claim, find, is_derived, workload};
+use super::{BackingObject, ExistingObject, claim, derived_object_error, find, related, workload};
+use crate::failure::Failure;
+use crate::{strict, text};
 
 pub(super) async fn delete(
     router: &Router,
-    call: &Call,
+    call: &ApiRequest,
     about: &Target,
     warnings: &mut Vec<String>,
-) -> Outcome {
-    let options = call.object()?;
+) -> ApiResult {
+    let options = call.body_object()?;
     if !options.is_null() {
         strict::check("DeleteOptions", &options).map_err(|why| {
-            Failure::bad(format!(
+            Failure::bad_request(format!(
                 "the body cannot be handled as DeleteOptions: {why}"
             ))
         })?;
     }
     let now = find(router, about).await?;
     let now = now.ok_or_else(|| Failure::not_found(about.kind, &about.name))?;
-    check(about, &options, &now)?;
+    check_preconditions(about, &options, &now)?;
     let mut uid = text(&now.shown, "/metadata/uid");
     let policies = [
         text(&options, "/propagationPolicy"),
         call.get("propagationPolicy"),
     ];
-    if policies.contains(&"Orphan") && matches!(now.source, Source::Service(_)) {
+    if policies.contains(&"Orphan") && matches!(now.source, BackingObject::Service(_)) {
         let why = "its tasks cannot be orphaned: they are deleted with it";
         return Err(Failure::invalid(
             about.kind,
@@ -55,45 +55,47 @@ pub(super) async fn delete(
     }
     let given = policies.into_iter().filter(|policy| !policy.is_empty());
     let known = ["Foreground", "Background", "Orphan"];
-    supported("propagationPolicy", given, &known)?;
-    let is_dry = call.is_dry_by(&options)?;
-    let fail = |error: Error| failure(error, about);
+    check_supported("propagationPolicy", given, &known)?;
+    let is_dry = call.is_dry_run_with(&options)?;
+    let fail = |error: Error| object_failure(error, about);
     let client = router.client();
     match (about.kind.kind, &now.source) {
         _ if is_dry => {}
-        ("Namespace", _) => Box::pin(namespace(client, about, warnings)).await?,
+        ("Namespace", _) => Box::pin(delete_namespace(client, about, warnings)).await?,
         (CLAIM, source) => {
             let deleted =
                 Box::pin(claim::delete(client, &about.space, &about.name, warnings)).await;
             deleted.map_err(fail)?;
-            if matches!(source, Source::Derived) {
+            if matches!(source, BackingObject::Derived) {
                 // Its StatefulSet may bring it back with the same uid, and clients would keep waiting.
                 uid = "";
             }
         }
-        (_, Source::Service(service)) => {
-            let workload = Workload::of(service);
-            let removal = Box::pin(remove(client, service));
-            let removed = Box::pin(claim::release(client, &workload, removal, warnings));
+        (_, BackingObject::Service(service)) => {
+            let workload = Workload::from_service(service);
+            let removal = Box::pin(remove_service(client, service));
+            let removed = Box::pin(claim::remove_workload(client, &workload, removal, warnings));
             removed.await.map_err(fail)?;
         }
-        (_, Source::Kept(object)) => {
+        (_, BackingObject::Kept(object)) => {
             let old = Some(&object.record.object);
-            around::follow(client, &about.space, old, None, false, warnings)
+            related::update_affected_services(client, &about.space, old, None, false, warnings)
                 .await
                 .map_err(fail)?;
-            kept::remove(client, object).await.map_err(fail)?;
+            stored::remove(client, object).await.map_err(fail)?;
         }
-        ("Service", Source::Derived) => close(client, about).await.map_err(fail)?,
-        ("Pod", Source::Derived) => {
-            warnings.extend(grace(&options));
+        ("Service", BackingObject::Derived) => {
+            unpublish_ports(client, about).await.map_err(fail)?
+        }
+        ("Pod", BackingObject::Derived) => {
+            warnings.extend(grace_period_warning(&options));
             let task = uid.to_owned();
             let verb = Verb::ReplaceTask(ReplaceTask { task });
             client.write(verb).await.map_err(fail)?;
         }
         // Kubernetes makes it again at once, with another uid: clients wait until this one is gone.
-        ("ServiceAccount", Source::Derived) => uid = "",
-        _ => return Err(is_derived(about)),
+        ("ServiceAccount", BackingObject::Derived) => uid = "",
+        _ => return Err(derived_object_error(about)),
     }
     Ok(answered(
         200,
@@ -113,7 +115,11 @@ pub(super) async fn delete(
 }
 
 /// Refuses to delete an object that is not the one that the client has seen.
-fn check(about: &Target, options: &Value, now: &Current) -> Result<(), Failure> {
+fn check_preconditions(
+    about: &Target,
+    options: &Value,
+    now: &ExistingObject,
+) -> Result<(), Failure> {
     let refused = |what: &str, wanted: &str, found: &str| {
         let why = format!("{what} in precondition: {wanted}, {what} in object meta: {found}");
         Err(Failure::precondition(about.kind, &about.name, &why))
@@ -136,7 +142,7 @@ fn check(about: &Target, options: &Value, now: &Current) -> Result<(), Failure> 
 }
 
 /// Returns a warning if the client wants another grace period than the pod's own.
-fn grace(options: &Value) -> Option<String> {
+fn grace_period_warning(options: &Value) -> Option<String> {
     let wanted = options.get("gracePeriodSeconds")?.as_u64()?;
     Some(format!(
         "the grace period of {wanted} s is ignored: the pod uses terminationGracePeriodSeconds \
@@ -144,20 +150,20 @@ fn grace(options: &Value) -> Option<String> {
     ))
 }
 
-async fn remove(client: &Arc<Client>, service: &Service) -> Result<()> {
-    let workload = Workload::of(service);
+async fn remove_service(client: &Arc<Client>, service: &Service) -> Result<()> {
+    let workload = Workload::from_service(service);
     let verb = RemoveService {
         service: service.id().to_owned(),
     };
     client.write(Verb::RemoveService(verb)).await?;
-    workload::clean_up(client, workload.space, &written(&workload)).await;
+    workload::remove_unused_files(client, workload.space, &authored_object(&workload)).await;
     Ok(())
 }
 
 /// Withdraws the published ports that are shown as a Service.
-async fn close(client: &Arc<Client>, about: &Target) -> Result<()> {
+async fn unpublish_ports(client: &Arc<Client>, about: &Target) -> Result<()> {
     let service = client
-        .service(&names::service(&about.space, &about.name))
+        .service(&names::service_name(&about.space, &about.name))
         .await?;
     let mut spec = service.spec.clone().unwrap_or_default();
     if let Some(endpoint) = &mut spec.endpoint {
@@ -170,7 +176,7 @@ async fn close(client: &Arc<Client>, about: &Target) -> Result<()> {
 }
 
 /// Removes a namespace with everything in it.
-async fn namespace(
+async fn delete_namespace(
     client: &Arc<Client>,
     about: &Target,
     warnings: &mut Vec<String>,
@@ -180,28 +186,30 @@ async fn namespace(
         let message = "namespaces \"default\" is forbidden: this namespace may not be deleted";
         return Err(Failure::new(403, "Forbidden", message));
     }
-    let fail = |error: Error| failure(error, about);
+    let fail = |error: Error| object_failure(error, about);
     let workloads = async {
-        for service in state::services(client, space).await? {
-            remove(client, &service).await?;
+        for service in state::list_services(client, space).await? {
+            remove_service(client, &service).await?;
         }
         Ok(())
     };
     let deleted = claim::delete_all(client, space, Box::pin(workloads), warnings).await;
     deleted.map_err(fail)?;
-    let mut objects = kept::list(client, None, Some(space)).await.map_err(fail)?;
-    let own = kept::one(client, "Namespace", "", space).await;
+    let mut objects = stored::list(client, None, Some(space))
+        .await
+        .map_err(fail)?;
+    let own = stored::get_object(client, "Namespace", "", space).await;
     objects.extend(own.map_err(fail)?);
     for object in objects {
         let old = &object.record.object;
         if text(old, "/kind") == quota::KIND {
-            match Box::pin(quota::follow(client, space, Some(old), None, false)).await {
+            match Box::pin(quota::sync_grant(client, space, Some(old), None, false)).await {
                 // A deployer does not get rid of its quota this way.
                 Err(error) if error.code() == Code::Permission => continue,
                 done => drop(done.map_err(fail)?),
             }
         }
-        kept::remove(client, &object).await.map_err(fail)?;
+        stored::remove(client, &object).await.map_err(fail)?;
     }
     let label = format!("{STACK_LABEL}={space}");
     let networks = client

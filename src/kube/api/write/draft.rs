@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
+use super::super::names;
+use super::super::request::{ApiRequest, Target};
+use super::super::{stored::Record, view};
+use super::ExistingObject;
 use crate::failure::Failure;
 use crate::{selector, strict, text};
-use super::super::names;
-use super::super::request::{Call, Target};
-use super::super::{kept::Record, view};
-use super::Current;
 
 /// Metadata that the server sets.
 const SET_BY_SERVER: &[&str] = &[
@@ -32,7 +32,7 @@ pub(super) struct Draft {
 }
 
 /// Returns the name of a new object; generates one if only its beginning is given.
-pub(super) fn name(object: &Value) -> String {
+pub(super) fn name_or_generate(object: &Value) -> String {
     match (
         text(object, "/metadata/name"),
         text(object, "/metadata/generateName"),
@@ -40,14 +40,14 @@ pub(super) fn name(object: &Value) -> String {
         ("", "") => String::new(),
         ("", start) => {
             let seed = rand::random::<u128>().to_string();
-            format!("{start}{}", names::code(&seed, 5))
+            format!("{start}{}", names::suffix_from_id(&seed, 5))
         }
         (name, _) => name.to_owned(),
     }
 }
 
 /// Returns what an apply wants, without what only identifies the object.
-pub(super) fn intent(object: &Value) -> Value {
+pub(super) fn applied_fields(object: &Value) -> Value {
     let mut object = object.clone();
     if let Value::Object(fields) = &mut object {
         fields.retain(|name, _| !["apiVersion", "kind", "status"].contains(&name.as_str()));
@@ -61,16 +61,19 @@ pub(super) fn intent(object: &Value) -> Value {
 impl Draft {
     /// Checks `object`, which replaces the present one `now`.
     pub fn new(
-        call: &Call,
+        call: &ApiRequest,
         about: &Target,
         mut object: Value,
-        now: Option<&Current>,
+        now: Option<&ExistingObject>,
         warnings: &mut Vec<String>,
     ) -> Result<Self, Failure> {
         let kind = about.kind;
-        without_nulls(&mut object);
+        strip_nulls(&mut object);
         let Value::Object(fields) = &mut object else {
-            return Err(Failure::bad(format!("the body is not a {}", kind.kind)));
+            return Err(Failure::bad_request(format!(
+                "the body is not a {}",
+                kind.kind
+            )));
         };
         for (name, wanted) in [
             ("kind", kind.kind.to_owned()),
@@ -78,16 +81,15 @@ impl Draft {
         ] {
             let given = fields.entry(name).or_insert_with(|| json!(wanted));
             if *given != wanted {
-                let message =
-                    format!("expected {name} {wanted:?}, got {given}");
-                return Err(Failure::bad(message));
+                let message = format!("expected {name} {wanted:?}, got {given}");
+                return Err(Failure::bad_request(message));
             }
         }
         // The status is counted, whatever a client sends.
         fields.remove("status");
         let unfit = |why: &str| {
             let (kind, version) = (kind.kind, kind.version);
-            Failure::bad(format!(
+            Failure::bad_request(format!(
                 "{kind} in version {version:?} cannot be handled as a {kind}: {why}"
             ))
         };
@@ -108,7 +110,7 @@ impl Draft {
         check_identity(about, &object)?;
         if let Some(now) = now {
             check_version(about, &object, now)?;
-            without_shown(&mut object, &now.shown, &now.record.object);
+            strip_echoed_fields(&mut object, &now.shown, &now.record.object);
         }
         check_selector(about, &object, now)?;
         let metadata = json!({"name": about.name, "namespace": about.space});
@@ -132,7 +134,7 @@ impl Draft {
                 applied,
                 ..Record::default()
             },
-            is_dry: call.is_dry(),
+            is_dry: call.is_dry_run(),
         })
     }
 
@@ -148,7 +150,7 @@ fn check_identity(about: &Target, object: &Value) -> Result<(), Failure> {
         text(object, "/metadata/namespace"),
     );
     if !space.is_empty() && !about.space.is_empty() && space != about.space {
-        return Err(Failure::bad(format!(
+        return Err(Failure::bad_request(format!(
             "the namespace of the provided object does not match the namespace sent on the \
              request: {space:?} and {:?}",
             about.space
@@ -175,14 +177,20 @@ fn check_identity(about: &Target, object: &Value) -> Result<(), Failure> {
         || !about.name.chars().all(is_sound)
         || !ends.iter().all(is_end)
     {
-        return invalid("must consist of letters, digits, '-' and '.', and start and end with a letter or \
-             digit");
+        return invalid(
+            "must consist of letters, digits, '-' and '.', and start and end with a letter or \
+             digit",
+        );
     }
     Ok(())
 }
 
 /// Refuses a selector that is too large. One that is stored may stay, so that its object can be changed.
-fn check_selector(about: &Target, object: &Value, now: Option<&Current>) -> Result<(), Failure> {
+fn check_selector(
+    about: &Target,
+    object: &Value,
+    now: Option<&ExistingObject>,
+) -> Result<(), Failure> {
     const FIELD: &str = "/spec/selector";
     let before = now.and_then(|now| now.record.object.pointer(FIELD));
     let given = object.pointer(FIELD).filter(|given| before != Some(*given));
@@ -191,7 +199,7 @@ fn check_selector(about: &Target, object: &Value, now: Option<&Current>) -> Resu
 }
 
 /// Refuses an object that is based on an older version or that replaced another one.
-fn check_version(about: &Target, object: &Value, now: &Current) -> Result<(), Failure> {
+fn check_version(about: &Target, object: &Value, now: &ExistingObject) -> Result<(), Failure> {
     let uid = text(object, "/metadata/uid");
     if !uid.is_empty() && uid != text(&now.shown, "/metadata/uid") {
         return Err(Failure::conflict(about.kind, &about.name));
@@ -199,10 +207,10 @@ fn check_version(about: &Target, object: &Value, now: &Current) -> Result<(), Fa
     let version = text(object, "/metadata/resourceVersion");
     // A derived object has version 0: nobody's change can be lost.
     if is_outdated(about, version, now.version)? {
-Err(Failure::conflict(about.kind, &about.name))
-} else {
-Ok(())
-}
+        Err(Failure::conflict(about.kind, &about.name))
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether an object, last changed at the version `newest`, was changed after the one that a client has.
@@ -219,26 +227,26 @@ pub(super) fn is_outdated(about: &Target, version: &str, newest: u64) -> Result<
     Ok(version < newest)
 }
 
-fn without_nulls(value: &mut Value) {
+fn strip_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(without_nulls);
+            fields.values_mut().for_each(strip_nulls);
         }
-        Value::Array(items) => items.iter_mut().for_each(without_nulls),
+        Value::Array(items) => items.iter_mut().for_each(strip_nulls),
         _ => {}
     }
 }
 
 /// Removes fields that the client only sends back: they are as shown, and nobody wrote them.
-fn without_shown(object: &mut Value, shown: &Value, written: &Value) {
+fn strip_echoed_fields(object: &mut Value, shown: &Value, written: &Value) {
     match (object, shown, written) {
         (Value::Object(fields), Value::Object(shown), Value::Object(written)) => {
             fields
                 .retain(|name, value| written.contains_key(name) || shown.get(name) != Some(value));
             for (name, value) in fields {
                 if let (Some(shown), Some(written)) = (shown.get(name), written.get(name)) {
-                    without_shown(value, shown, written);
+                    strip_echoed_fields(value, shown, written);
                 }
             }
         }
@@ -246,7 +254,7 @@ fn without_shown(object: &mut Value, shown: &Value, written: &Value) {
             if items.len() == shown.len() && items.len() == written.len() =>
         {
             for ((item, shown), written) in items.iter_mut().zip(shown).zip(written) {
-                without_shown(item, shown, written);
+                strip_echoed_fields(item, shown, written);
             }
         }
         _ => {}
@@ -264,7 +272,7 @@ mod tests {
             "ports": [{"port": 80, "nodePort": 30001}]}, "metadata": {"uid": "1"}});
         let mut sent = shown.clone();
         sent["spec"]["selector"] = json!({"app": "web"});
-        without_shown(&mut sent, &shown, &written);
+        strip_echoed_fields(&mut sent, &shown, &written);
         let wanted = json!({"spec": {"ports": [{"port": 80}], "type": "NodePort",
             "selector": {"app": "web"}}});
         assert_eq!(sent, wanted);
@@ -273,7 +281,7 @@ mod tests {
     #[test]
     fn a_selector_has_a_maximum_size_unless_it_is_stored() {
         let about = Target {
-            kind: crate::kinds::named("Service").unwrap(),
+            kind: crate::kinds::find_by_kind("Service").unwrap(),
             space: "default".to_owned(),
             name: "web".to_owned(),
         };
@@ -281,18 +289,18 @@ mod tests {
             let labels = (0..labels).map(|number| (format!("l{number}"), json!("a")));
             json!({"spec": {"selector": Value::Object(labels.collect())}})
         };
-        let call = Call::creating(b"");
-        let draft = |object: Value, now: Option<&Current>| {
+        let call = ApiRequest::creating(b"");
+        let draft = |object: Value, now: Option<&ExistingObject>| {
             Draft::new(&call, &about, object, now, &mut Vec::new())
         };
         assert!(draft(service(1_000), None).is_ok());
         assert!(draft(service(1_001), None).is_err());
         let stored = draft(service(1_000), None).unwrap().record;
-        let mut now = Current {
+        let mut now = ExistingObject {
             shown: stored.object.clone(),
             record: stored,
             version: 1,
-            source: super::super::Source::Derived,
+            source: super::super::BackingObject::Derived,
         };
         now.record.object["spec"] = service(1_001)["spec"].clone();
         let mut other = service(1_001);
@@ -304,11 +312,11 @@ mod tests {
     #[test]
     fn generated_names_begin_as_asked_for() {
         assert_eq!(
-            name(&json!({"metadata": {"name": "a", "generateName": "b-"}})),
+            name_or_generate(&json!({"metadata": {"name": "a", "generateName": "b-"}})),
             "a"
         );
-        let made = name(&json!({"metadata": {"generateName": "b-"}}));
+        let made = name_or_generate(&json!({"metadata": {"generateName": "b-"}}));
         assert!(made.starts_with("b-") && made.len() == 7, "{made}");
-        assert_eq!(name(&json!({})), "");
+        assert_eq!(name_or_generate(&json!({})), "");
     }
 }

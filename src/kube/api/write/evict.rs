@@ -4,35 +4,36 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Kind, Task, UpdateNode, object};
 use skep_proto::{Code, Error, Result};
-use skep_client::Client;
 
-use crate::failure::Failure;
-use crate::strict;
-use super::super::answer::{Outcome, failure, json as answered};
-use super::super::request::{Call, Target};
+use super::super::request::{ApiRequest, Target};
+use super::super::response::{ApiResult, json_response as answered, object_failure};
 use super::super::router::Router;
 use super::super::state::State;
 use super::super::view;
 use super::ATTEMPTS_MAX;
+use crate::failure::Failure;
+use crate::strict;
 
 /// Answers `POST pods/NAME/eviction`.
-pub(super) async fn evict(router: &Router, call: &Call, about: &Target) -> Outcome {
+pub(super) async fn evict(router: &Router, call: &ApiRequest, about: &Target) -> ApiResult {
     let client = router.client();
-    let eviction = call.object()?;
+    let eviction = call.body_object()?;
     if !eviction.is_null() {
-        strict::check("Eviction", &eviction)
-            .map_err(|why| Failure::bad(format!("the body is not a valid Eviction: {why}")))?;
+        strict::check("Eviction", &eviction).map_err(|why| {
+            Failure::bad_request(format!("the body is not a valid Eviction: {why}"))
+        })?;
     }
     let options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
-    let is_dry = call.is_dry_by(options)?;
+    let is_dry = call.is_dry_run_with(options)?;
     let mut attempt = 1;
     loop {
-        match drain(client, about, is_dry).await {
+        match drain_node(client, about, is_dry).await {
             // `kubectl drain` evicts all pods at the same time, and the first one changes their node.
             Err(error) if error.reason == "Conflict" && attempt < ATTEMPTS_MAX => attempt += 1,
             done => break done?,
@@ -43,9 +44,9 @@ pub(super) async fn evict(router: &Router, call: &Call, about: &Target) -> Outco
 }
 
 /// Drains the cordoned node of a pod.
-async fn drain(client: &Arc<Client>, about: &Target, is_dry: bool) -> Result<(), Failure> {
+async fn drain_node(client: &Arc<Client>, about: &Target, is_dry: bool) -> Result<(), Failure> {
     let state = State::read(client, "Pod", &about.space, &about.name).await;
-    let state = state.map_err(|e| failure(e, about))?;
+    let state = state.map_err(|e| object_failure(e, about))?;
     let found = view::pod_named(&state, &about.space, &about.name);
     let (_, task) = found.ok_or_else(|| Failure::not_found(about.kind, &about.name))?;
     if let Some(node) = state.nodes.get(&task.node_id) {
@@ -54,7 +55,8 @@ async fn drain(client: &Arc<Client>, about: &Target, is_dry: bool) -> Result<(),
             _ if is_dry => {}
             Availability::Drain => {}
             Availability::Active => {
-                let why = "only tasks on a cordoned node can be evicted: kubectl drain cordons the node";
+                let why =
+                    "only tasks on a cordoned node can be evicted: kubectl drain cordons the node";
                 return Err(Failure::invalid(about.kind, &about.name, "", why));
             }
             Availability::Pause => {
@@ -66,17 +68,17 @@ async fn drain(client: &Arc<Client>, about: &Target, is_dry: bool) -> Result<(),
                     spec: Some(spec),
                 };
                 let done = client.write(Verb::UpdateNode(verb)).await;
-                done.map_err(|e| failure(e, about))?;
+                done.map_err(|e| object_failure(e, about))?;
             }
         }
     }
     if is_dry {
-Ok(())
-} else {
-check_volumes(client, task)
+        Ok(())
+    } else {
+        check_volumes(client, task)
             .await
-            .map_err(|e| failure(e, about))
-}
+            .map_err(|e| object_failure(e, about))
+    }
 }
 
 /// Fails if a task keeps running on its drained node because a volume cannot follow it: the client would

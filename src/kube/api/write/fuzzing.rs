@@ -4,17 +4,17 @@
 use serde_json::{Value, json};
 use skep_proto::v1::{Meta, Service};
 
+use super::super::convert::convert;
+use super::super::names::DEFAULT;
+use super::super::path::Route;
+use super::super::request::{ApiRequest, Target};
+use super::super::state::State;
+use super::super::stored::{OBJECT, StoredObject};
+use super::super::view;
+use super::{BackingObject, Draft, ExistingObject, patch_draft, workload};
 use crate::selector::{Fields, Labels, PARTS_MAX};
 use crate::table::{self, Include};
 use crate::{kinds, patch, strict, text};
-use super::super::convert::convert;
-use super::super::kept::{Kept, OBJECT};
-use super::super::names::DEFAULT;
-use super::super::path::Page;
-use super::super::request::{Call, Target};
-use super::super::state::State;
-use super::super::view;
-use super::{Current, Draft, Source, patch_draft, workload};
 
 /// Kinds that are shown of a swarm with one workload.
 const DERIVED: &[&str] = &["Pod", "ReplicaSet", "Event", "Service", "Namespace"];
@@ -29,19 +29,19 @@ const PATCHES: &[&str] = &[
 
 /// Creates the object of a request's body. Asserts that nothing changes when a client writes back
 /// what it reads.
-pub fn body(data: &[u8]) {
-    let call = Call::creating(data);
-    let Some((about, draft)) = created(&call) else {
+pub fn fuzz_create(data: &[u8]) {
+    let call = ApiRequest::creating(data);
+    let Some((about, draft)) = draft_from_call(&call) else {
         return;
     };
-    let Some(state) = stored(&draft) else {
+    let Some(state) = state_with(&draft) else {
         return;
     };
     for kind in DERIVED.iter().chain([&about.kind.kind]) {
         let objects = view::objects(kind, &state, "");
         table::table(kind, &objects, Include::Object, 0, true);
     }
-    let Some(now) = present(&draft, &state) else {
+    let Some(now) = current_object(&draft, &state) else {
         return;
     };
     let again = Draft::new(
@@ -63,34 +63,35 @@ pub fn body(data: &[u8]) {
 
 /// Applies a patch of each kind to an object; the two are separated by a line `---`. Asserts that the
 /// object keeps its identity, that there is a way back, and that a repeated apply changes nothing.
-pub fn patched(data: &[u8]) {
+pub fn fuzz_patch(data: &[u8]) {
     let text = std::str::from_utf8(data).unwrap_or_default();
     let (object, change) = text.split_once("\n---\n").unwrap_or_default();
-    let change = Call::creating(change.as_bytes()).object();
-    let call = Call::creating(object.as_bytes());
-    let (Ok(change), Some((about, draft))) = (change, created(&call)) else {
+    let change = ApiRequest::creating(change.as_bytes()).body_object();
+    let call = ApiRequest::creating(object.as_bytes());
+    let (Ok(change), Some((about, draft))) = (change, draft_from_call(&call)) else {
         return;
     };
-    let now = stored(&draft).and_then(|state| present(&draft, &state));
+    let now = state_with(&draft).and_then(|state| current_object(&draft, &state));
     let Some(now) = now else {
         return;
     };
     let before = &now.record.object;
     for media in PATCHES {
-        let call = Call::patching(media);
-        let apply = |now: &Current| patch_draft(&call, &about, &change, Some(now), &mut Vec::new());
+        let call = ApiRequest::patching(media);
+        let apply =
+            |now: &ExistingObject| patch_draft(&call, &about, &change, Some(now), &mut Vec::new());
         let Ok(draft) = apply(&now) else {
             continue;
         };
         let after = &draft.record.object;
-        assert_eq!(text_of(after), text_of(before));
+        assert_eq!(identity_of(after), identity_of(before));
         let mut back = after.clone();
         let way = patch::diff(after, before);
         assert_eq!(patch::json_patch(&mut back, &way), Ok(()), "{way}");
         assert_eq!(&back, before, "{way}");
         // A directive says what to do, and not what is wanted.
         if media.contains("apply") && !change.to_string().contains("\"$") {
-            let now = stored(&draft).and_then(|state| present(&draft, &state));
+            let now = state_with(&draft).and_then(|state| current_object(&draft, &state));
             let again = now.map(|now| apply(&now).map(|draft| draft.record.object));
             if let Some(again) = again {
                 assert_eq!(again.as_ref().ok(), Some(after), "{again:?}");
@@ -100,17 +101,17 @@ pub fn patched(data: &[u8]) {
 }
 
 /// Returns what identifies an object.
-fn text_of(object: &Value) -> [&str; 3] {
+fn identity_of(object: &Value) -> [&str; 3] {
     ["/kind", "/metadata/name", "/metadata/namespace"].map(|pointer| text(object, pointer))
 }
 
 /// Selects objects as a list does: by a path, a label selector and a field selector, each on a line.
 /// Asserts that selectors that are joined select what fits both.
-pub fn selected(data: &[u8]) {
+pub fn fuzz_selectors(data: &[u8]) {
     let text = std::str::from_utf8(data).unwrap_or_default();
     let mut lines = text.split('\n');
     let mut line = || lines.next().unwrap_or_default().trim();
-    if let Some(Page::Object(place)) = Page::of(line()) {
+    if let Some(Route::Object(place)) = Route::parse(line()) {
         assert!(place.kind.is_namespaced || place.space.is_empty());
     }
     let pod = json!({"metadata": {"name": "web", "labels": {"app": "web", "tier": ""}}});
@@ -120,9 +121,9 @@ pub fn selected(data: &[u8]) {
     };
     let labels = |selector: &str| {
         let parsed = Labels::parse(selector).ok()?;
-        Some(parsed.fit(pod.pointer("/metadata/labels")))
+        Some(parsed.matches(pod.pointer("/metadata/labels")))
     };
-    let fields = |selector: &str| Some(Fields::parse(selector).ok()?.fit(&pod));
+    let fields = |selector: &str| Some(Fields::parse(selector).ok()?.matches(&pod));
     let (of_labels, of_fields) = (line(), line());
     // What is joined below has up to two parts more than these.
     let parts = [of_labels, of_fields].map(|selector| selector.split(',').count());
@@ -144,13 +145,13 @@ pub fn selected(data: &[u8]) {
 }
 
 /// Checks the object of a request that creates one; `None` if it is refused.
-fn created(call: &Call) -> Option<(Target, Draft)> {
-    let object = call.object().ok()?;
+fn draft_from_call(call: &ApiRequest) -> Option<(Target, Draft)> {
+    let object = call.body_object().ok()?;
     if call.is_protobuf() {
         let unknown = strict::check(text(&object, "/kind"), &object);
         assert_eq!(unknown, Ok(Vec::new()), "{object} has other fields");
     }
-    let kind = kinds::named(text(&object, "/kind"))?;
+    let kind = kinds::find_by_kind(text(&object, "/kind"))?;
     let about = Target {
         kind,
         space: if kind.is_namespaced { DEFAULT } else { "" }.to_owned(),
@@ -161,23 +162,23 @@ fn created(call: &Call) -> Option<(Target, Draft)> {
 }
 
 /// Returns the object as clients see it in a swarm that has only this one.
-fn present(draft: &Draft, state: &State) -> Option<Current> {
+fn current_object(draft: &Draft, state: &State) -> Option<ExistingObject> {
     let about = &draft.about;
     let shown = view::find(about.kind.kind, state, &about.space, &about.name)?;
     let record = state
         .services
         .first()
-        .map(|service| view::Workload::of(service).record);
-    Some(Current {
+        .map(|service| view::Workload::from_service(service).record);
+    Some(ExistingObject {
         shown,
         record: record.unwrap_or_else(|| draft.record.clone()),
         version: 0,
-        source: Source::Derived,
+        source: BackingObject::Derived,
     })
 }
 
 /// Returns a swarm with only this object; `None` if it is refused.
-fn stored(draft: &Draft) -> Option<State> {
+fn state_with(draft: &Draft) -> Option<State> {
     let mut state = State::default();
     let meta = Meta {
         id: "a".to_owned(),
@@ -195,7 +196,7 @@ fn stored(draft: &Draft) -> Option<State> {
     ]
     .contains(&kind)
     {
-        state.kept.push(Kept {
+        state.kept.push(StoredObject {
             meta,
             record: draft.record.clone(),
         });
@@ -204,7 +205,8 @@ fn stored(draft: &Draft) -> Option<State> {
     workload::check(draft).ok()?;
     let made = convert(DEFAULT, &draft.record.object, &[]).ok()?;
     let mut spec = made.spec;
-    spec.labels.insert(OBJECT.to_owned(), draft.record.print());
+    spec.labels
+        .insert(OBJECT.to_owned(), draft.record.serialize());
     state.services.push(Service {
         meta: Some(meta),
         spec: Some(spec),

@@ -1,7 +1,6 @@
 //! Writes: create, update, patch and delete, the same for all kinds. Each ends in ordinary writes to
 //! the managers, which validate them.
 
-mod around;
 mod claim;
 mod delete;
 mod draft;
@@ -11,6 +10,7 @@ pub mod fuzzing;
 mod node;
 mod pause;
 mod pull;
+mod related;
 mod scale;
 mod workload;
 
@@ -19,15 +19,15 @@ use serde_json::{Value, json};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service};
 
-use crate::failure::Failure;
-use crate::{kinds, patch, text};
-use super::answer::{self, Outcome, failure, json as answered};
-use super::kept::{self, Kept, Record};
 use super::path::ResourcePath;
-use super::request::{Call, Target};
+use super::request::{ApiRequest, Target};
+use super::response::{self, ApiResult, json_response as answered, object_failure};
 use super::router::Router;
 use super::state::State;
+use super::stored::{self, Record, StoredObject};
 use super::{names, ports, view};
+use crate::failure::Failure;
+use crate::{kinds, patch, text};
 use draft::Draft;
 
 /// Maximum attempts of a patch whose object is changed by others at the same time.
@@ -38,9 +38,9 @@ const MANAGERS_MAX: usize = 8;
 
 /// Part of the swarm that holds an object.
 #[derive(Debug, Clone)]
-enum Source {
+enum BackingObject {
     Service(Box<Service>),
-    Kept(Box<Kept>),
+    Kept(Box<StoredObject>),
     Node(Box<Node>),
     /// Made up from other objects.
     Derived,
@@ -48,31 +48,35 @@ enum Source {
 
 /// An object that exists.
 #[derive(Debug, Clone)]
-struct Current {
+struct ExistingObject {
     /// The object as clients see it.
     shown: Value,
     record: Record,
     /// World version at which its spec last changed.
     version: u64,
-    source: Source,
+    source: BackingObject,
 }
 
 /// Result of a write, for objects that are answered without having been written (dry run).
-enum Changed {
+enum WriteResult {
     Service(Box<Service>),
-    Kept(Box<Kept>),
+    Kept(Box<StoredObject>),
     Written,
 }
 
 /// Answers a request that changes something.
-pub(super) async fn change(router: &Router, call: &Call, place: ResourcePath) -> Outcome {
+pub(super) async fn handle_write(
+    router: &Router,
+    call: &ApiRequest,
+    place: ResourcePath,
+) -> ApiResult {
     let mut about = Target {
         kind: place.kind,
         space: place.space,
         name: place.name,
     };
     match (&call.method, place.part.as_str()) {
-        (_, "scale") => return Box::pin(scale::change(router, call, &about)).await,
+        (_, "scale") => return Box::pin(scale::handle_scale(router, call, &about)).await,
         (&Method::POST, "eviction") => return Box::pin(evict::evict(router, call, &about)).await,
         _ => {}
     }
@@ -90,53 +94,59 @@ pub(super) async fn change(router: &Router, call: &Call, place: ResourcePath) ->
     let mut warnings = Vec::new();
     let answer = match verb {
         "create" => {
-            let object = call.object()?;
-            about.name = draft::name(&object);
+            let object = call.body_object()?;
+            about.name = draft::name_or_generate(&object);
             let draft = Draft::new(call, &about, object, None, &mut warnings)?;
             if find(router, &about).await?.is_some() {
                 return Err(Failure::exists(about.kind, &about.name));
             }
-            check_space(router, &about).await?;
+            check_namespace(router, &about).await?;
             let changed = store(router, &draft, None, &mut warnings).await?;
-            answered(201, &shown(router, call, &about, changed).await?)
+            answered(
+                201,
+                &object_after_write(router, call, &about, changed).await?,
+            )
         }
         "update" => {
             let now = find(router, &about).await?;
             let now = now.ok_or_else(|| Failure::not_found(about.kind, &about.name))?;
-            let draft = Draft::new(call, &about, call.object()?, Some(&now), &mut warnings)?;
+            let draft = Draft::new(call, &about, call.body_object()?, Some(&now), &mut warnings)?;
             let changed = store(router, &draft, Some(&now), &mut warnings).await?;
-            answered(200, &shown(router, call, &about, changed).await?)
+            answered(
+                200,
+                &object_after_write(router, call, &about, changed).await?,
+            )
         }
-        "patch" => patched(router, call, &about, &mut warnings).await?,
+        "patch" => handle_patch(router, call, &about, &mut warnings).await?,
         _ => Box::pin(delete::delete(router, call, &about, &mut warnings)).await?,
     };
-    Ok(answer::warn(answer, &warnings))
+    Ok(response::add_warnings(answer, &warnings))
 }
 
 /// Refuses a new object in a namespace that does not exist.
-async fn check_space(router: &Router, about: &Target) -> Result<(), Failure> {
+async fn check_namespace(router: &Router, about: &Target) -> Result<(), Failure> {
     if ["", names::DEFAULT].contains(&about.space.as_str()) {
         return Ok(());
     }
-    let fail = |e| failure(e, about);
-    let kept = kept::one(router.client(), "Namespace", "", &about.space).await;
+    let fail = |e| object_failure(e, about);
+    let kept = stored::get_object(router.client(), "Namespace", "", &about.space).await;
     if kept.map_err(fail)?.is_some() {
         return Ok(());
     }
     let state = State::read(router.client(), "Namespace", "", &about.space).await;
     let state = state.map_err(fail)?;
     let exists = view::find("Namespace", &state, "", &about.space).is_some();
-    match (exists, kinds::named("Namespace")) {
+    match (exists, kinds::find_by_kind("Namespace")) {
         (false, Some(kind)) => Err(Failure::not_found(kind, &about.space)),
         _ => Ok(()),
     }
 }
 
 /// Reads an object with its source.
-async fn find(router: &Router, about: &Target) -> Result<Option<Current>, Failure> {
+async fn find(router: &Router, about: &Target) -> Result<Option<ExistingObject>, Failure> {
     let Target { kind, space, name } = about;
     let state = State::read(router.client(), kind.kind, space, name).await;
-    let state = state.map_err(|e| failure(e, about))?;
+    let state = state.map_err(|e| object_failure(e, about))?;
     let Some(object) = view::find(kind.kind, &state, space, name) else {
         return Ok(None);
     };
@@ -147,24 +157,24 @@ async fn find(router: &Router, about: &Target) -> Result<Option<Current>, Failur
             node.map(|node| {
                 (
                     node.meta().version,
-                    node::record(&node),
-                    Source::Node(node.into()),
+                    node::to_record(&node),
+                    BackingObject::Node(node.into()),
                 )
             })
         }
         "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" => {
-            let workloads = state.services.iter().map(view::Workload::of);
+            let workloads = state.services.iter().map(view::Workload::from_service);
             let mut own = workloads.filter(|w| (w.kind, w.space) == (kind.kind, space.as_str()));
             own.find(|workload| workload.name == name).map(|workload| {
                 let service = workload.service.clone();
                 let record = Record {
-                    object: workload.record.wanted(),
+                    object: workload.record.desired_object(),
                     ..workload.record
                 };
                 (
                     service.meta().version,
                     record,
-                    Source::Service(service.into()),
+                    BackingObject::Service(service.into()),
                 )
             })
         }
@@ -178,7 +188,7 @@ async fn find(router: &Router, about: &Target) -> Result<Option<Current>, Failur
                 (
                     kept.meta.version,
                     kept.record.clone(),
-                    Source::Kept(kept.into()),
+                    BackingObject::Kept(kept.into()),
                 )
             })
         }
@@ -188,9 +198,9 @@ async fn find(router: &Router, about: &Target) -> Result<Option<Current>, Failur
             object: object.clone(),
             ..Record::default()
         };
-        (0, record, Source::Derived)
+        (0, record, BackingObject::Derived)
     });
-    Ok(Some(Current {
+    Ok(Some(ExistingObject {
         shown: object,
         record,
         version,
@@ -203,56 +213,56 @@ async fn find(router: &Router, about: &Target) -> Result<Option<Current>, Failur
 async fn store(
     router: &Router,
     draft: &Draft,
-    now: Option<&Current>,
+    now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
-) -> Result<Changed, Failure> {
+) -> Result<WriteResult, Failure> {
     match (draft.about.kind.kind, now.map(|now| &now.source)) {
-        ("Node", Some(Source::Node(node))) => {
+        ("Node", Some(BackingObject::Node(node))) => {
             Box::pin(node::store(router, draft, node, warnings)).await
         }
         ("Deployment" | "StatefulSet" | "DaemonSet" | "Job" | "CronJob" | "Pod", source) => {
             let service = match source {
                 None => None,
-                Some(Source::Service(service)) => Some(service.as_ref()),
-                Some(_) => return Err(is_derived(&draft.about)),
+                Some(BackingObject::Service(service)) => Some(service.as_ref()),
+                Some(_) => return Err(derived_object_error(&draft.about)),
             };
             Box::pin(workload::store(router, draft, service, warnings)).await
         }
         (_, source) => {
             let kept = match source {
-                Some(Source::Kept(kept)) => Some(kept.as_ref()),
+                Some(BackingObject::Kept(kept)) => Some(kept.as_ref()),
                 _ => None,
             };
-            Box::pin(around::store(router, draft, kept, warnings)).await
+            Box::pin(related::store(router, draft, kept, warnings)).await
         }
     }
 }
 
-fn is_derived(about: &Target) -> Failure {
+fn derived_object_error(about: &Target) -> Failure {
     let why = "it is managed by a workload: change the workload instead";
     Failure::invalid(about.kind, &about.name, "", why)
 }
 
 /// Returns the object as it is after a write, or as it would be after a dry run.
-async fn shown(
+async fn object_after_write(
     router: &Router,
-    call: &Call,
+    call: &ApiRequest,
     about: &Target,
-    changed: Changed,
+    changed: WriteResult,
 ) -> Result<Value, Failure> {
     let Target { kind, space, name } = about;
     let state = State::read(router.client(), kind.kind, space, name).await;
-    let mut state = state.map_err(|e| failure(e, about))?;
+    let mut state = state.map_err(|e| object_failure(e, about))?;
     match changed {
-        Changed::Written => {}
-        Changed::Service(service) => {
+        WriteResult::Written => {}
+        WriteResult::Service(service) => {
             state
                 .services
                 .retain(|other| other.name() != service.name());
             state.services.push(*service);
         }
-        Changed::Kept(kept) => {
-            let id = |kept: &Kept| {
+        WriteResult::Kept(kept) => {
+            let id = |kept: &StoredObject| {
                 let own = &kept.record.object;
                 (
                     text(own, "/metadata/namespace").to_owned(),
@@ -265,18 +275,18 @@ async fn shown(
     }
     let found = view::find(kind.kind, &state, space, name);
     let mut object = found.ok_or_else(|| Failure::not_found(kind, name))?;
-    ports::fill(router, call, &mut object).await;
+    ports::add_image_ports(router, call, &mut object).await;
     Ok(object)
 }
 
-async fn patched(
+async fn handle_patch(
     router: &Router,
-    call: &Call,
+    call: &ApiRequest,
     about: &Target,
     warnings: &mut Vec<String>,
-) -> Outcome {
-    let change = call.object()?;
-    let is_apply = call.media() == "application/apply-patch+yaml";
+) -> ApiResult {
+    let change = call.body_object()?;
+    let is_apply = call.media_type() == "application/apply-patch+yaml";
     let mut attempt = 1;
     loop {
         let now = find(router, about).await?;
@@ -284,7 +294,7 @@ async fn patched(
             return Err(Failure::not_found(about.kind, &about.name));
         }
         if now.is_none() {
-            check_space(router, about).await?;
+            check_namespace(router, about).await?;
         }
         let mut told = Vec::new();
         let draft = patch_draft(call, about, &change, now.as_ref(), &mut told)?;
@@ -303,7 +313,7 @@ async fn patched(
                 let status = if now.is_some() { 200 } else { 201 };
                 return Ok(answered(
                     status,
-                    &shown(router, call, about, changed).await?,
+                    &object_after_write(router, call, about, changed).await?,
                 ));
             }
         }
@@ -312,10 +322,10 @@ async fn patched(
 
 /// Applies the patch to the present object.
 fn patch_draft(
-    call: &Call,
+    call: &ApiRequest,
     about: &Target,
     change: &Value,
-    now: Option<&Current>,
+    now: Option<&ExistingObject>,
     warnings: &mut Vec<String>,
 ) -> Result<Draft, Failure> {
     let kind = about.kind.kind;
@@ -328,7 +338,7 @@ fn patch_draft(
     let mut applied = now
         .map(|now| now.record.applied.clone())
         .unwrap_or_default();
-    let done = match call.media() {
+    let done = match call.media_type() {
         "application/merge-patch+json" => {
             patch::merge(&mut object, change);
             Ok(())
@@ -339,16 +349,22 @@ fn patch_draft(
             };
             // Unlike the others, it may be sound and not fit the object.
             if change.is_array() {
-patch::json_patch(&mut object, change).map_err(refused)?
-} else {
-return Err(Failure::bad("a JSON patch must be a list of operations"));
-}
+                patch::json_patch(&mut object, change).map_err(refused)?
+            } else {
+                return Err(Failure::bad_request(
+                    "a JSON patch must be a list of operations",
+                ));
+            }
             Ok(())
         }
         "application/strategic-merge-patch+json" => patch::strategic(kind, &mut object, change),
         "application/apply-patch+yaml" => {
             let manager = match call.get("fieldManager") {
-                "" => return Err(Failure::bad("fieldManager is required for apply patch")),
+                "" => {
+                    return Err(Failure::bad_request(
+                        "fieldManager is required for apply patch",
+                    ));
+                }
                 manager => manager.to_owned(),
             };
             let before = applied.get(&manager).cloned().unwrap_or_default();
@@ -360,7 +376,7 @@ return Err(Failure::bad("a JSON patch must be a list of operations"));
             {
                 applied.remove(&other);
             }
-            applied.insert(manager, draft::intent(change));
+            applied.insert(manager, draft::applied_fields(change));
             done
         }
         other => {
@@ -368,7 +384,7 @@ return Err(Failure::bad("a JSON patch must be a list of operations"));
             return Err(Failure::new(415, "UnsupportedMediaType", message));
         }
     };
-    done.map_err(|refused| Failure::bad(refused.to_string()))?;
+    done.map_err(|refused| Failure::bad_request(refused.to_string()))?;
     let mut draft = Draft::new(call, about, object, now, warnings)?;
     draft.record.applied = applied;
     Ok(draft)

@@ -7,14 +7,14 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Node, UpdateNode};
 
-use crate::failure::Failure;
-use super::super::answer::failure;
-use super::super::kept::Record;
+use super::super::response::object_failure;
 use super::super::router::Router;
-use super::{Changed, Draft};
+use super::super::stored::Record;
+use super::{Draft, WriteResult};
+use crate::failure::Failure;
 
 /// Returns what was written of a node, as opposed to what it reports.
-pub(super) fn record(node: &Node) -> Record {
+pub(super) fn to_record(node: &Node) -> Record {
     let labels = node
         .spec
         .as_ref()
@@ -40,7 +40,7 @@ pub(super) async fn store(
     draft: &Draft,
     node: &Node,
     warnings: &mut Vec<String>,
-) -> Result<Changed, Failure> {
+) -> Result<WriteResult, Failure> {
     let object = &draft.record.object;
     let labels = object
         .pointer("/metadata/labels")
@@ -77,7 +77,7 @@ pub(super) async fn store(
             spec: Some(spec),
         };
         let done = router.client().write(Verb::UpdateNode(verb)).await;
-        done.map_err(|error| failure(error, &draft.about))?;
+        done.map_err(|error| object_failure(error, &draft.about))?;
     }
-    Ok(Changed::Written)
+    Ok(WriteResult::Written)
 }

@@ -3,21 +3,25 @@
 
 use std::sync::Arc;
 
+use skep_client::Client;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Service, SteerUpdate, steer_update::Action};
 use skep_proto::{Code, Result};
-use skep_client::Client;
 
-use super::super::kept::Record;
+use super::super::stored::Record;
 use super::super::view::{Workload, is_paused};
 
 /// Has a changed template of a paused Deployment wait.
-pub(super) fn hold(record: &mut Record, now: Option<&Service>, warnings: &mut Vec<String>) {
+pub(super) fn defer_template(
+    record: &mut Record,
+    now: Option<&Service>,
+    warnings: &mut Vec<String>,
+) {
     if !is_paused(&record.object) {
         return;
     }
-    let Some(now) = now.map(Workload::of) else {
+    let Some(now) = now.map(Workload::from_service) else {
         let text = "spec.paused: the pods start immediately; only later changes are paused";
         return warnings.push(text.to_owned());
     };
@@ -29,7 +33,7 @@ pub(super) fn hold(record: &mut Record, now: Option<&Service>, warnings: &mut Ve
 }
 
 /// Pauses the rollout of a service, if one is under way.
-pub(super) async fn stop(client: &Arc<Client>, service: &Service) -> Result<()> {
+pub(super) async fn pause_rollout(client: &Arc<Client>, service: &Service) -> Result<()> {
     let verb = SteerUpdate {
         service: service.id().to_owned(),
         action: Action::Pause.into(),
@@ -45,7 +49,7 @@ mod tests {
     use serde_json::{Value, json};
     use skep_proto::v1::ServiceSpec;
 
-    use super::super::super::kept::OBJECT;
+    use super::super::super::stored::OBJECT;
     use super::*;
 
     fn deployment(image: &str, is_paused: bool) -> Record {
@@ -64,14 +68,14 @@ mod tests {
             let image = object.pointer("/spec/template/spec/containers/0/image");
             image.cloned().unwrap()
         };
-        [image(&record.object), image(&record.wanted())]
+        [image(&record.object), image(&record.desired_object())]
     }
 
     #[test]
     fn a_template_waits_until_its_deployment_is_resumed() {
         let service = |record: &Record| Service {
             spec: Some(ServiceSpec {
-                labels: [(OBJECT.to_owned(), record.print())].into(),
+                labels: [(OBJECT.to_owned(), record.serialize())].into(),
                 ..ServiceSpec::default()
             }),
             ..Service::default()
@@ -79,7 +83,7 @@ mod tests {
         let now = service(&deployment("web:1", false));
         let held = |mut record: Record, now: &Service| {
             let mut warnings = Vec::new();
-            hold(&mut record, Some(now), &mut warnings);
+            defer_template(&mut record, Some(now), &mut warnings);
             assert!(warnings.is_empty(), "{warnings:?}");
             record
         };

@@ -7,7 +7,7 @@ use crate::text;
 
 /// Returns the containers whose images are looked up again, by name; the main one, without a name,
 /// first.
-pub(super) fn anew(template: &Value) -> Vec<String> {
+pub(super) fn always_pulled_containers(template: &Value) -> Vec<String> {
     let list = |pointer| template.pointer(pointer).and_then(Value::as_array);
     let containers = list("/spec/containers").into_iter().flatten().enumerate();
     let containers = containers.map(|(index, container)| match index {
@@ -17,20 +17,20 @@ pub(super) fn anew(template: &Value) -> Vec<String> {
     let init = list("/spec/initContainers").into_iter().flatten();
     let init = init.map(|container| (text(container, "/name").to_owned(), container));
     let all = containers.chain(init);
-    all.filter(|(_, container)| is_always(container))
+    all.filter(|(_, container)| has_pull_policy_always(container))
         .map(|(name, _)| name)
         .collect()
 }
 
 /// Returns the name to look up for a container; `None` if the digest that it has stays.
-pub(super) fn reference(image: &str, is_anew: bool) -> Option<&str> {
+pub(super) fn reference_to_resolve(image: &str, is_anew: bool) -> Option<&str> {
     match image.split_once('@') {
         Some((name, _)) => is_anew.then_some(name),
         None => Some(image),
     }
 }
 
-fn is_always(container: &Value) -> bool {
+fn has_pull_policy_always(container: &Value) -> bool {
     let image = text(container, "/image");
     let name = image.rsplit('/').next().unwrap_or(image);
     match text(container, "/imagePullPolicy") {
@@ -59,11 +59,11 @@ mod tests {
             ],
             "initContainers": [container("e", "busybox:latest", "")],
         }});
-        assert_eq!(anew(&template), ["", "b", "e"]);
-        assert_eq!(anew(&Value::Null), [""; 0]);
+        assert_eq!(always_pulled_containers(&template), ["", "b", "e"]);
+        assert_eq!(always_pulled_containers(&Value::Null), [""; 0]);
         let pinned = "web:latest@sha256:0123";
-        assert_eq!(reference(pinned, true), Some("web:latest"));
-        assert_eq!(reference(pinned, false), None);
-        assert_eq!(reference("web:2", false), Some("web:2"));
+        assert_eq!(reference_to_resolve(pinned, true), Some("web:latest"));
+        assert_eq!(reference_to_resolve(pinned, false), None);
+        assert_eq!(reference_to_resolve("web:2", false), Some("web:2"));
     }
 }

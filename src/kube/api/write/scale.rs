@@ -6,26 +6,26 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::ScaleService;
 use skep_proto::v1::write_request::Verb;
 
-use crate::failure::Failure;
-use crate::{patch, text};
-use super::super::answer::{Outcome, failure, json as answered};
-use super::super::request::{Call, Target};
+use super::super::request::{ApiRequest, Target};
+use super::super::response::{ApiResult, json_response as answered, object_failure};
 use super::super::router::Router;
 use super::draft::is_outdated;
-use super::{Source, find};
+use super::{BackingObject, find};
+use crate::failure::Failure;
+use crate::{patch, text};
 
-pub(super) async fn change(router: &Router, call: &Call, about: &Target) -> Outcome {
+pub(super) async fn handle_scale(router: &Router, call: &ApiRequest, about: &Target) -> ApiResult {
     let now = find(router, about).await?;
     let now = now.ok_or_else(|| Failure::not_found(about.kind, &about.name))?;
-    let mut scale = shown(&now.shown);
+    let mut scale = to_scale(&now.shown);
     match call.method {
         Method::GET => return Ok(answered(200, &scale)),
-        Method::PUT => scale = call.object()?,
-        Method::PATCH if call.media() == "application/json-patch+json" => {
-            let refused = |refused: patch::Refused| Failure::bad(refused.to_string());
-            patch::json_patch(&mut scale, &call.object()?).map_err(refused)?;
+        Method::PUT => scale = call.body_object()?,
+        Method::PATCH if call.media_type() == "application/json-patch+json" => {
+            let refused = |refused: patch::Refused| Failure::bad_request(refused.to_string());
+            patch::json_patch(&mut scale, &call.body_object()?).map_err(refused)?;
         }
-        Method::PATCH => patch::merge(&mut scale, &call.object()?),
+        Method::PATCH => patch::merge(&mut scale, &call.body_object()?),
         _ => {
             return Err(Failure::no_method(
                 "the scale subresource only supports get, update and patch",
@@ -46,13 +46,13 @@ pub(super) async fn change(router: &Router, call: &Call, about: &Target) -> Outc
             why,
         ));
     };
-    if let (Source::Service(service), false) = (&now.source, call.is_dry()) {
+    if let (BackingObject::Service(service), false) = (&now.source, call.is_dry_run()) {
         let verb = ScaleService {
             service: service.id().to_owned(),
             replicas,
         };
         let done = router.client().write(Verb::ScaleService(verb)).await;
-        let done = done.map_err(|error| failure(error, about))?;
+        let done = done.map_err(|error| object_failure(error, about))?;
         let version = done.version.max(now.version).to_string();
         patch::merge(
             &mut scale,
@@ -63,7 +63,7 @@ pub(super) async fn change(router: &Router, call: &Call, about: &Target) -> Outc
     Ok(answered(200, &scale))
 }
 
-fn shown(object: &Value) -> Value {
+fn to_scale(object: &Value) -> Value {
     let of = |pointer: &str| object.pointer(pointer).cloned().unwrap_or_default();
     let labels = of("/spec/selector/matchLabels");
     let labels = labels.as_object().into_iter().flatten();

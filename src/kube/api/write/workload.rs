@@ -4,31 +4,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::Value;
+use skep_client::{Client, term};
+use skep_compose::DesiredFile;
 use skep_proto::error::TEXT_BYTES_MAX;
 use skep_proto::grants::{Owned, grant_name, labelled_stack};
-use skep_proto::image::name_tag;
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::image::make_tag_explicit;
+use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     CreateFile, CreateNetwork, CreateService, Kind, NetworkSpec, RemoveFile, ResolveImageRequest,
     Service, ServiceSpec, TaskSpec, UpdateFile, UpdateService, VolumeKind, object,
 };
 use skep_proto::{Code, Error, Result};
-use skep_client::{Client, term};
-use skep_compose::FileOf;
 
+use super::super::convert::{ConvertedWorkload, authored_object, convert};
+use super::super::history::History;
+use super::super::merge::merge_specs;
+use super::super::response::object_failure;
+use super::super::router::Router;
+use super::super::stored::{self, OBJECT};
+use super::super::view::{Workload, is_paused, template_of};
+use super::related::collect_remarks;
+use super::{Draft, WriteResult, claim, pause, pull};
 use crate::failure::Failure;
 use crate::selector::Labels;
 use crate::text;
-use super::super::answer::failure;
-use super::super::convert::{ConvertedWorkload, convert, written};
-use super::super::history::History;
-use super::super::kept::{self, OBJECT};
-use super::super::merge::merged;
-use super::super::router::Router;
-use super::super::view::{Workload, is_paused, template_of};
-use super::around::remarks;
-use super::{Changed, Draft, claim, pause, pull};
 
 /// Kinds whose earlier templates are kept.
 const HAVE_REVISIONS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet"];
@@ -37,10 +37,10 @@ const HAVE_REVISIONS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet"];
 /// one would only be refused after its conversion, which takes long.
 pub(super) fn check(draft: &Draft) -> Result<(), Failure> {
     check_fields(draft)?;
-    let bytes = draft.record.print().len();
+    let bytes = draft.record.serialize().len();
     if bytes > TEXT_BYTES_MAX {
         let error = Error::too_long(format!("labels[{OBJECT:?}]"), bytes);
-        return Err(failure(error, &draft.about));
+        return Err(object_failure(error, &draft.about));
     }
     Ok(())
 }
@@ -69,11 +69,12 @@ fn check_fields(draft: &Draft) -> Result<(), Failure> {
     ) {
         return Ok(());
     }
-    let selector = Labels::of(object.pointer("/spec/selector").unwrap_or(&Value::Null));
+    let selector =
+        Labels::from_label_selector(object.pointer("/spec/selector").unwrap_or(&Value::Null));
     if selector.is_empty() {
         return Err(draft.invalid("spec.selector", "Required value"));
     }
-    if !selector.fit(template.pointer("/metadata/labels")) {
+    if !selector.matches(template.pointer("/metadata/labels")) {
         let why = "`selector` does not match template `labels`";
         return Err(draft.invalid("spec.template.metadata.labels", why));
     }
@@ -86,66 +87,70 @@ pub(super) async fn store(
     draft: &Draft,
     now: Option<&Service>,
     warnings: &mut Vec<String>,
-) -> Result<Changed, Failure> {
+) -> Result<WriteResult, Failure> {
     check(draft)?;
-    let fail = |error: Error| failure(error, &draft.about);
+    let fail = |error: Error| object_failure(error, &draft.about);
     let client = router.client();
     let space = draft.about.space.as_str();
     let mut record = draft.record.clone();
-    pause::hold(&mut record, now, warnings);
+    pause::defer_template(&mut record, now, warnings);
     let object = &record.object;
-    let old = now.map(|service| written(&Workload::of(service)));
+    let old = now.map(|service| authored_object(&Workload::from_service(service)));
     let versions: Vec<&Value> = old.iter().chain([object]).collect();
-    let around = kept::around(client, space, &versions).await.map_err(fail)?;
+    let around = stored::related_objects(client, space, &versions)
+        .await
+        .map_err(fail)?;
     let after = convert(space, object, &around).map_err(fail)?;
     // An object that cannot be converted any more is replaced as a whole.
     let before = old
         .as_ref()
         .and_then(|old| convert(space, old, &around).ok());
     let before = before.unwrap_or_default();
-    let known = old.map(|old| remarks(&before, &old, &around));
+    let known = old.map(|old| collect_remarks(&before, &old, &around));
     let known: BTreeSet<String> = known.into_iter().flatten().collect();
-    let remarks = remarks(&after, object, &around).into_iter();
+    let remarks = collect_remarks(&after, object, &around).into_iter();
     warnings.extend(remarks.filter(|remark| !known.contains(remark)));
     let like = match now {
         Some(_) => None,
-        None => scheduled(client, space, object).await.map_err(fail)?,
+        None => parent_cron_job(client, space, object).await.map_err(fail)?,
     };
     let mut spec = match (now.and_then(|service| service.spec.as_ref()), &like) {
-        (Some(now), _) => merged(now, &before.spec, &after.spec).map_err(fail)?,
-        (None, Some(like)) => run_of(client, like, &after).await.map_err(fail)?,
+        (Some(now), _) => merge_specs(now, &before.spec, &after.spec).map_err(fail)?,
+        (None, Some(like)) => spec_from_cron_job(client, like, &after)
+            .await
+            .map_err(fail)?,
         (None, None) => after.spec.clone(),
     };
-    let mounted = claim::mount(client, draft, object, &mut spec, now.or(like.as_ref())).await;
+    let mounted = claim::bind_mounts(client, draft, object, &mut spec, now.or(like.as_ref())).await;
     warnings.extend(mounted.map_err(fail)?);
     let mut again = Vec::new();
     if let Some(now) = now {
-        keep_count(&mut spec, &after, now);
+        keep_autoscaled_replicas(&mut spec, &after, now);
         let notes = |object: &Value| {
             template_of(object)
                 .pointer("/metadata/annotations")
                 .cloned()
         };
-        if notes(object) != notes(&Workload::of(now).record.object) {
+        if notes(object) != notes(&Workload::from_service(now).record.object) {
             // Annotations of a template have no effect here but to restart its tasks.
             spec.task.get_or_insert_default().force_update += 1;
-            again = pull::anew(template_of(object));
+            again = pull::always_pulled_containers(template_of(object));
         }
     }
     if let Some(now) = now.filter(|_| HAVE_REVISIONS.contains(&draft.about.kind.kind)) {
-        record.history = History::after(now, object);
+        record.history = History::for_update(now, object);
     }
-    spec.labels.insert(OBJECT.to_owned(), record.print());
-    let renamed = renamed(&before.spec, &after.spec);
+    spec.labels.insert(OBJECT.to_owned(), record.serialize());
+    let renamed = containers_with_new_image(&before.spec, &after.spec);
     again.retain(|name| !renamed.contains(name));
     for (names, is_anew) in [(renamed, false), (again, true)] {
         for name in names {
-            warnings.extend(pin(client, &mut spec, &name, now, is_anew).await);
+            warnings.extend(pin_image(client, &mut spec, &name, now, is_anew).await);
         }
     }
     let mut now = now.cloned();
     if !draft.is_dry
-        && prepare(client, &before, &after, &mut spec)
+        && create_dependencies(client, &before, &after, &mut spec)
             .await
             .map_err(fail)?
     {
@@ -159,20 +164,20 @@ pub(super) async fn store(
     let done = done.map_err(fail)?;
     if let (Some(now), true, false) = (&now, is_paused(object), draft.is_dry) {
         // The write let a paused rollout go on.
-        pause::stop(client, now).await.map_err(fail)?;
+        pause::pause_rollout(client, now).await.map_err(fail)?;
     }
     Ok(done)
 }
 
 /// Returns the service of the CronJob that a new Job is a run of (`create job --from`).
-async fn scheduled(client: &Client, space: &str, job: &Value) -> Result<Option<Service>> {
+async fn parent_cron_job(client: &Client, space: &str, job: &Value) -> Result<Option<Service>> {
     let owner = job.pointer("/metadata/ownerReferences/0");
     let is_run = |owner: &&Value| text(job, "/kind") == "Job" && text(owner, "/kind") == "CronJob";
     let Some(owner) = owner.filter(is_run) else {
         return Ok(None);
     };
     match client.service(text(owner, "/uid")).await {
-        Ok(found) if Workload::of(&found).space == space => Ok(Some(found)),
+        Ok(found) if Workload::from_service(&found).space == space => Ok(Some(found)),
         Err(error) if error.code() != Code::NotFound => Err(error),
         _ => Ok(None),
     }
@@ -180,17 +185,25 @@ async fn scheduled(client: &Client, space: &str, job: &Value) -> Result<Option<S
 
 /// Returns the spec of a Job with all settings of the CronJob's service, also those that Kubernetes'
 /// objects do not have.
-async fn run_of(client: &Client, like: &Service, job: &ConvertedWorkload) -> Result<ServiceSpec> {
-    let cron = Workload::of(like);
-    let object = written(&cron);
-    let around = kept::around(client, cron.space, &[&object]).await?;
+async fn spec_from_cron_job(
+    client: &Client,
+    like: &Service,
+    job: &ConvertedWorkload,
+) -> Result<ServiceSpec> {
+    let cron = Workload::from_service(like);
+    let object = authored_object(&cron);
+    let around = stored::related_objects(client, cron.space, &[&object]).await?;
     let before = convert(cron.space, &object, &around)?;
     let spec = like.spec.clone().unwrap_or_default();
-    merged(&spec, &before.spec, &job.spec)
+    merge_specs(&spec, &before.spec, &job.spec)
 }
 
 /// Keeps the number of replicas that scaling by load has set.
-pub(super) fn keep_count(spec: &mut ServiceSpec, after: &ConvertedWorkload, now: &Service) {
+pub(super) fn keep_autoscaled_replicas(
+    spec: &mut ServiceSpec,
+    after: &ConvertedWorkload,
+    now: &Service,
+) {
     if !after.is_counted
         && let Some(now) = &now.spec
         && spec.is_job() == now.is_job()
@@ -207,8 +220,8 @@ pub(super) async fn apply(
     now: Option<&Service>,
     is_dry: bool,
     warnings: &mut Vec<String>,
-) -> Result<Changed> {
-    match write(client, spec.clone(), now, is_dry, warnings).await {
+) -> Result<WriteResult> {
+    match write_service(client, spec.clone(), now, is_dry, warnings).await {
         // Some managers have an earlier version.
         Err(error)
             if error.code() == Code::Precondition && error.field.ends_with("volume_kind") =>
@@ -222,19 +235,19 @@ pub(super) async fn apply(
                  upgrade",
                 error.message
             ));
-            write(client, spec, now, is_dry, warnings).await
+            write_service(client, spec, now, is_dry, warnings).await
         }
         done => done,
     }
 }
 
-async fn write(
+async fn write_service(
     client: &Arc<Client>,
     spec: ServiceSpec,
     now: Option<&Service>,
     is_dry: bool,
     warnings: &mut Vec<String>,
-) -> Result<Changed> {
+) -> Result<WriteResult> {
     let verb = match now {
         None => Verb::CreateService(CreateService { spec: Some(spec) }),
         Some(now) => Verb::UpdateService(UpdateService {
@@ -252,10 +265,10 @@ async fn write(
             let after = plan
                 .after
                 .ok_or_else(|| Error::internal("the plan has no service"))?;
-            return Ok((Changed::Service(after.into()), plan.warnings));
+            return Ok((WriteResult::Service(after.into()), plan.warnings));
         }
         let done = client.write(verb).await?;
-        Ok((Changed::Written, done.warnings))
+        Ok((WriteResult::Written, done.warnings))
     });
     let done: Result<_> = done
         .await
@@ -263,13 +276,13 @@ async fn write(
     let (changed, told) = done?;
     warnings.extend(
         told.iter()
-            .map(|text| skep_client::terms::Terms::Kube.warning("", text)),
+            .map(|text| skep_client::terms::Terms::Kube.translate_warning("", text)),
     );
     Ok(changed)
 }
 
 /// Returns the containers whose image differs, by name; the main one, without a name, first.
-fn renamed(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+fn containers_with_new_image(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let companions = after.task.iter().flat_map(|task| &task.companions);
     let names = std::iter::once(String::new()).chain(companions.map(|c| c.name.clone()));
     let image = |spec: &ServiceSpec, name: &str| {
@@ -283,17 +296,17 @@ fn renamed(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
 
 /// Resolves the image's name of a container, so that all nodes run the same image; with `is_anew`, also
 /// if it has been resolved before. Returns a warning if nobody knows it.
-async fn pin(
+async fn pin_image(
     client: &Arc<Client>,
     spec: &mut ServiceSpec,
     name: &str,
     now: Option<&Service>,
     is_anew: bool,
 ) -> Option<String> {
-    name_tag(spec);
+    make_tag_explicit(spec);
     let task = spec.task.as_mut()?;
     let container = task.container_named(name)?;
-    let reference = pull::reference(&container.image, is_anew)?;
+    let reference = pull::reference_to_resolve(&container.image, is_anew)?;
     let request = ResolveImageRequest {
         reference: reference.to_owned(),
         registry_auth: container.registry_auth.clone(),
@@ -301,7 +314,7 @@ async fn pin(
     };
     let mut images = client.images().ok()?;
     let found = client
-        .bounded(images.resolve(request))
+        .call_with_timeout(images.resolve(request))
         .await
         .unwrap_or_default();
     // Without the registry's answer a digest stays: the engine's own image may be another one.
@@ -319,14 +332,14 @@ async fn pin(
         ));
     }
     let before = now.and_then(|now| now.spec.as_ref()?.task.as_ref());
-    found.settle_container(name, task, before);
+    found.pin_container(name, task, before);
     None
 }
 
 /// Creates the networks and files that a workload needs, and points `spec` to the latter.
 ///
 /// Returns whether a file changed, and with it the services that use it.
-pub(super) async fn prepare(
+pub(super) async fn create_dependencies(
     client: &Arc<Client>,
     before: &ConvertedWorkload,
     after: &ConvertedWorkload,
@@ -352,9 +365,9 @@ pub(super) async fn prepare(
     }
     for file in &after.files {
         if renamed.contains(&file.spec.name)
-            || !before.files.iter().any(|other| is_same(other, file))
+            || !before.files.iter().any(|other| is_same_file(other, file))
         {
-            has_changed |= put(client, file).await?;
+            has_changed |= upsert_file(client, file).await?;
         }
     }
     Ok(has_changed)
@@ -409,12 +422,12 @@ pub(super) fn rename_files(spec: &mut ServiceSpec, wanted: &ServiceSpec) -> BTre
     renamed
 }
 
-fn is_same(one: &FileOf, other: &FileOf) -> bool {
+fn is_same_file(one: &DesiredFile, other: &DesiredFile) -> bool {
     (one.kind, &one.spec) == (other.kind, &other.spec)
 }
 
 /// Creates a secret or config, or gives the present one another content. Returns whether it existed.
-async fn put(client: &Arc<Client>, file: &FileOf) -> Result<bool> {
+async fn upsert_file(client: &Arc<Client>, file: &DesiredFile) -> Result<bool> {
     let name = &file.spec.name;
     let listed = client.list(file.kind, vec![term("name", name)]).await?;
     let now = listed.into_iter().find_map(|found| {
@@ -446,8 +459,8 @@ async fn put(client: &Arc<Client>, file: &FileOf) -> Result<bool> {
 }
 
 /// Removes the files of a workload that is gone. Those that others use stay.
-pub(super) async fn clean_up(client: &Arc<Client>, space: &str, object: &Value) {
-    let around = kept::around(client, space, &[object])
+pub(super) async fn remove_unused_files(client: &Arc<Client>, space: &str, object: &Value) {
+    let around = stored::related_objects(client, space, &[object])
         .await
         .unwrap_or_default();
     let files = convert(space, object, &around)
@@ -468,10 +481,10 @@ pub(super) async fn clean_up(client: &Arc<Client>, space: &str, object: &Value) 
 mod tests {
     use serde_json::json;
 
-    use crate::kinds;
-    use super::super::super::kept::Record;
     use super::super::super::request::Target;
+    use super::super::super::stored::Record;
     use super::*;
+    use crate::kinds;
 
     #[test]
     fn files_of_earlier_versions_get_their_unique_names() {
@@ -509,7 +522,7 @@ mod tests {
             });
             check(&Draft {
                 about: Target {
-                    kind: kinds::named("Job").unwrap(),
+                    kind: kinds::find_by_kind("Job").unwrap(),
                     space: "default".to_owned(),
                     name: "web".to_owned(),
                 },

@@ -6,7 +6,7 @@ use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Assignment, PortMode, TaskState, UpdateOrder, VolumeKind};
 
-use crate::engine::{Start, Writes, mounted};
+use crate::engine::{ContainerStart, Writes, mounted_names};
 use crate::host::Host;
 use crate::swarm::Swarm;
 use crate::system::{Millis, SECOND, now};
@@ -20,7 +20,7 @@ const OVERLAP_MAX: Millis = 20 * SECOND;
 const ONE_PER_SLOT: &str = "no slot runs twice beyond its policy";
 
 #[derive(Default)]
-pub struct Containers {
+pub struct ContainerChecker {
     /// Writes to each volume with a single copy that the managers have seen.
     acknowledged: BTreeMap<String, Writes>,
     /// Tasks whose writes an operator has given up, by volume.
@@ -31,7 +31,7 @@ pub struct Containers {
     start_first: BTreeSet<String>,
 }
 
-fn is_calm(host: &Host) -> bool {
+fn has_no_recent_fault(host: &Host) -> bool {
     host.disturbed_at.is_none_or(|at| at + AFTERMATH < now())
 }
 
@@ -45,14 +45,14 @@ fn local_claims(task: &Assignment) -> BTreeSet<String> {
 }
 
 /// Returns what a task needs for itself in the whole swarm.
-fn addresses(task: &Assignment) -> BTreeSet<String> {
+fn claimed_addresses(task: &Assignment) -> BTreeSet<String> {
     let all = task.addresses.iter().flat_map(|network| &network.addrs);
     all.map(|addr| format!("address {addr}")).collect()
 }
 
 /// Returns the volumes that a task must be the only writer of.
-fn fenced(task: &Assignment) -> BTreeSet<String> {
-    let volumes = mounted(task).filter(|_| task.fence_after_ns > 0);
+fn fenced_volumes(task: &Assignment) -> BTreeSet<String> {
+    let volumes = mounted_names(task).filter(|_| task.fence_after_ns > 0);
     volumes.map(|name| format!("volume {name}")).collect()
 }
 
@@ -64,8 +64,8 @@ fn has_one_replica(swarm: &Swarm, service_id: &str) -> bool {
     service.is_none_or(|service| service.replicas() <= 1)
 }
 
-impl Containers {
-    pub fn check_start(&self, swarm: &Swarm, host: usize, start: &Start) {
+impl ContainerChecker {
+    pub fn check_start(&self, swarm: &Swarm, host: usize, start: &ContainerStart) {
         if !start.container.is_main() {
             return;
         }
@@ -80,7 +80,8 @@ impl Containers {
             }
             let expected = self.acknowledged.get(volume).into_iter().flatten();
             if let Some(lost) = expected.clone().find(|write| !found.contains(*write)) {
-                let what = format!("{name} started on volume {volume}, which lacks the write by {lost}");
+                let what =
+                    format!("{name} started on volume {volume}, which lacks the write by {lost}");
                 story::fail("no task runs on an outdated volume", what);
             }
             if expected.count() > 0 {
@@ -89,8 +90,8 @@ impl Containers {
         }
         for other_host in &swarm.hosts {
             let is_local = other_host.index == host.index;
-            let are_calm = is_calm(host) && is_calm(other_host);
-            for other in other_host.engine.running() {
+            let are_calm = has_no_recent_fault(host) && has_no_recent_fault(other_host);
+            for other in other_host.engine.running_containers() {
                 let theirs = &*other.assignment;
                 if is_local && theirs.task_id == task.task_id {
                     continue;
@@ -100,10 +101,13 @@ impl Containers {
                     let mut shared = claims(task).into_iter().filter(|_| applies);
                     shared.find(|claim| claims(theirs).contains(claim))
                 };
-                let claim =
-                    shared(local_claims, is_local && are_calm).or(shared(addresses, are_calm));
+                let claim = shared(local_claims, is_local && are_calm)
+                    .or(shared(claimed_addresses, are_calm));
                 if let Some(claim) = claim {
-                    story::fail("nothing is allocated twice", format!("{} have {claim}", both()));
+                    story::fail(
+                        "nothing is allocated twice",
+                        format!("{} have {claim}", both()),
+                    );
                 }
                 if theirs.task_id == task.task_id {
                     story::fail("a task runs once", both());
@@ -114,13 +118,19 @@ impl Containers {
                     && (task.slot != 0 || is_local);
                 let is_moved = lock(&swarm.board).rebalanced.contains(&task.service_name);
                 if is_same_slot && are_calm && !may_overlap && !is_moved && !task.job {
-                    story::fail(ONE_PER_SLOT, format!("{} overlap despite stop-first", both()));
+                    story::fail(
+                        ONE_PER_SLOT,
+                        format!("{} overlap despite stop-first", both()),
+                    );
                 }
                 let can_fence = swarm.can_fence(other_host.index) && swarm.can_fence(host.index);
-                if let Some(volume) = shared(fenced, !may_overlap && can_fence)
+                if let Some(volume) = shared(fenced_volumes, !may_overlap && can_fence)
                     && has_one_replica(swarm, &task.service_id)
                 {
-                    story::fail("a fence holds", format!("{} both write to {volume}", both()));
+                    story::fail(
+                        "a fence holds",
+                        format!("{} both write to {volume}", both()),
+                    );
                 }
             }
         }
@@ -128,8 +138,8 @@ impl Containers {
 
     pub fn observe(&mut self, swarm: &Swarm) {
         let world = swarm.world();
-        self.acknowledge(&world);
-        self.waive(swarm, &world);
+        self.acknowledge_writes(&world);
+        self.apply_waivers(swarm, &world);
         for service in world.services() {
             let specs = service.spec.iter();
             let mut configs = specs.flat_map(|spec| spec.update.iter().chain(&spec.rollback));
@@ -138,8 +148,8 @@ impl Containers {
             }
         }
         let mut slots = BTreeMap::<_, Vec<String>>::new();
-        for host in swarm.hosts.iter().filter(|host| is_calm(host)) {
-            for container in host.engine.running() {
+        for host in swarm.hosts.iter().filter(|host| has_no_recent_fault(host)) {
+            for container in host.engine.running_containers() {
                 let task = &container.assignment;
                 let slot = match task.slot {
                     0 => u64::MAX - host.index as u64,
@@ -162,7 +172,7 @@ impl Containers {
     }
 
     /// Counts the write of a task as acknowledged once the managers have seen it run.
-    fn acknowledge(&mut self, world: &World) {
+    fn acknowledge_writes(&mut self, world: &World) {
         let is_single = |name: &str| {
             let volume = world.volume(name);
             volume.is_some_and(|volume| volume.kind() == VolumeKind::Single)
@@ -185,7 +195,7 @@ impl Containers {
     }
 
     /// Stops expecting the writes that operators have given up by now.
-    fn waive(&mut self, swarm: &Swarm, world: &World) {
+    fn apply_waivers(&mut self, swarm: &Swarm, world: &World) {
         let waivers = &mut lock(&swarm.board).waivers;
         let is_applied = |version| version <= world.version();
         for (_, waiver) in waivers.extract_if(.., |_, w| w.version.is_some_and(is_applied)) {

@@ -13,7 +13,7 @@ use crate::swarm::Swarm;
 /// Fails with the first difference between the hosts and the specs.
 pub fn check(swarm: &Swarm, checkers: &Checkers) -> Result<(), String> {
     let world = swarm.world();
-    nodes(swarm, checkers, &world)?;
+    check_nodes(swarm, checkers, &world)?;
     let root = world
         .cluster()
         .and_then(|c| c.root_ca.clone())
@@ -24,7 +24,7 @@ pub fn check(swarm: &Swarm, checkers: &Checkers) -> Result<(), String> {
     let mut by_service = BTreeMap::<String, Vec<(usize, Container)>>::new();
     let mut running = BTreeSet::new();
     for host in &swarm.hosts {
-        for container in host.engine.running() {
+        for container in host.engine.running_containers() {
             running.insert(container.assignment.task_id.clone());
             let all = by_service.entry(container.assignment.service_id.clone());
             all.or_default().push((host.index, container));
@@ -32,7 +32,7 @@ pub fn check(swarm: &Swarm, checkers: &Checkers) -> Result<(), String> {
     }
     for service in world.services() {
         let containers = by_service.remove(service.id()).unwrap_or_default();
-        runs_as_specified(service, &containers, world.node_count())
+        check_matches_spec(service, &containers, world.node_count())
             .map_err(|what| format!("service {} {what}", service.name()))?;
     }
     if let Some((_, container)) = by_service.values().flatten().next() {
@@ -54,7 +54,7 @@ pub fn check(swarm: &Swarm, checkers: &Checkers) -> Result<(), String> {
 }
 
 /// Checks that every node is ready in the role that it should have.
-pub fn nodes(swarm: &Swarm, checkers: &Checkers, world: &World) -> Result<(), String> {
+pub fn check_nodes(swarm: &Swarm, checkers: &Checkers, world: &World) -> Result<(), String> {
     for host in swarm.nodes() {
         let name = host.name();
         let node = world.node(&host.node_id());
@@ -68,8 +68,10 @@ pub fn nodes(swarm: &Swarm, checkers: &Checkers, world: &World) -> Result<(), St
             .is_some_and(|s| s.role() == Role::Manager);
         let own = crate::lock(&host.node).clone();
         let signs = [node.manager.is_some(), own.raft_id.is_some(), own.is_member];
-        if signs != [is_wanted; 3] || (is_wanted && checkers.replicas.lags(host)) {
-            return Err(format!("{name} has not settled into its role (should be a manager: {is_wanted})"));
+        if signs != [is_wanted; 3] || (is_wanted && checkers.replicas.is_lagging(host)) {
+            return Err(format!(
+                "{name} has not settled into its role (should be a manager: {is_wanted})"
+            ));
         }
     }
     let said = &checkers.explain.last;
@@ -78,17 +80,17 @@ pub fn nodes(swarm: &Swarm, checkers: &Checkers, world: &World) -> Result<(), St
         about.starts_with("node") || about.starts_with("manager")
     });
     if is_alarmed || said.headline.is_empty() {
-Err("explain does not report all nodes as healthy".to_owned())
-} else {
-Ok(())
-}
+        Err("explain does not report all nodes as healthy".to_owned())
+    } else {
+        Ok(())
+    }
 }
 
 pub fn last_explanation(checkers: &Checkers) -> String {
-    explain::text(&checkers.explain.last)
+    explain::format_explanation(&checkers.explain.last)
 }
 
-fn runs_as_specified(
+fn check_matches_spec(
     service: &Service,
     containers: &[(usize, Container)],
     hosts: usize,

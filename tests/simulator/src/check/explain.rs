@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::objects::Identified;
 use skep_proto::v1::Explanation;
 
-use super::replicas::Replicas;
+use super::replicas::ReplicaChecker;
 use crate::engine::Condition;
 use crate::swarm::Swarm;
 use crate::system::{Millis, SECOND, disk, now};
@@ -18,15 +18,15 @@ const SERVICE_GRACE: Millis = 20 * SECOND;
 const GAP_MAX: Millis = 4 * SECOND;
 
 #[derive(Default)]
-pub struct Honesty {
+pub struct ExplainChecker {
     /// Faults that every answer has been silent about, and since when.
     concealed: BTreeMap<String, Millis>,
     answered_at: Millis,
     pub last: Explanation,
 }
 
-impl Honesty {
-    pub fn observe(&mut self, swarm: &Swarm, replicas: &Replicas) {
+impl ExplainChecker {
+    pub fn observe(&mut self, swarm: &Swarm, replicas: &ReplicaChecker) {
         let Some(said) = std::mem::take(&mut lock(&swarm.board).explanations).pop() else {
             return;
         };
@@ -36,13 +36,16 @@ impl Honesty {
         if self.answered_at + GAP_MAX < now() {
             self.concealed.clear();
         }
-        let concealed = concealed(swarm, replicas, &said);
+        let concealed = unreported_faults(swarm, replicas, &said);
         self.concealed
             .retain(|what, _| concealed.contains_key(what));
         for (what, grace) in concealed {
             let since = *self.concealed.entry(what.clone()).or_insert(now());
             if since + grace < now() {
-                let what = format!("since {since} ms {what}, but explain reports: {}", text(&said));
+                let what = format!(
+                    "since {since} ms {what}, but explain reports: {}",
+                    format_explanation(&said)
+                );
                 story::fail("explain is honest", what);
             }
         }
@@ -50,20 +53,24 @@ impl Honesty {
     }
 }
 
-pub fn text(said: &Explanation) -> String {
+pub fn format_explanation(said: &Explanation) -> String {
     let problems = said.problems.iter();
     let problems = problems.map(|p| format!("\n    {}: {} {:?}", p.about, p.what, p.notes));
     format!("{}{}", said.headline, problems.collect::<String>())
 }
 
 /// Returns what is broken and not mentioned, each with the time that it may take to notice.
-fn concealed(swarm: &Swarm, replicas: &Replicas, said: &Explanation) -> BTreeMap<String, Millis> {
+fn unreported_faults(
+    swarm: &Swarm,
+    replicas: &ReplicaChecker,
+    said: &Explanation,
+) -> BTreeMap<String, Millis> {
     let mentions = |about: &str| said.problems.iter().any(|p| p.about.starts_with(about));
     let names = |about: String| said.problems.iter().any(|p| p.about == about);
     let (world, mut concealed) = (swarm.world(), BTreeMap::new());
     let mut slots = BTreeMap::<String, BTreeSet<u64>>::new();
     for host in swarm.nodes() {
-        for container in host.engine.running() {
+        for container in host.engine.running_containers() {
             let task = &container.assignment;
             slots
                 .entry(task.service_id.clone())
@@ -74,7 +81,7 @@ fn concealed(swarm: &Swarm, replicas: &Replicas, said: &Explanation) -> BTreeMap
             continue;
         };
         let (name, is_absent) = (host.name(), !host.is_running() || host.is_paused);
-        let is_useless = is_absent || disk::is_full(host.index) || replicas.lags(host);
+        let is_useless = is_absent || disk::is_full(host.index) || replicas.is_lagging(host);
         if node.manager.is_some() && is_useless && !mentions("manager") {
             concealed.insert(format!("manager {name} cannot replicate"), MANAGER_GRACE);
         }
@@ -83,7 +90,7 @@ fn concealed(swarm: &Swarm, replicas: &Replicas, said: &Explanation) -> BTreeMap
             concealed.insert(format!("node {name} cannot run tasks"), SERVICE_GRACE);
         }
     }
-    let clone = &swarm.hosts[swarm.spare()];
+    let clone = &swarm.hosts[swarm.spare_host()];
     let original = swarm
         .nodes()
         .iter()

@@ -48,14 +48,14 @@ impl History {
         self.ticks.len() as u64 - 1
     }
 
-    /// Records the start of a write, whose outcome is unknown if the run ends before [`Self::close`].
-    pub fn open(&mut self, register: &str, request: Request) -> u64 {
+    /// Records the start of a write, whose outcome is unknown if the run ends before [`Self::end_write`].
+    pub fn begin_write(&mut self, register: &str, request: Request) -> u64 {
         let began = self.tick();
         self.open.insert(began, (register.to_owned(), request));
         began
     }
 
-    pub fn close(&mut self, began: u64) {
+    pub fn end_write(&mut self, began: u64) {
         self.open.remove(&began);
     }
 
@@ -83,10 +83,11 @@ impl History {
             );
         }
         for (register, calls) in &self.calls {
-            let Err(stuck) = check(None, calls, step) else {
+            let Err(stuck) = check(None, calls, apply_operation) else {
                 continue;
             };
-            let mut what = format!("no ordering of the calls on {register} explains the marked call:");
+            let mut what =
+                format!("no ordering of the calls on {register} explains the marked call:");
             let time = |tick: u64| format!("{:.3}", self.ticks[tick as usize] as f64 / 1e3);
             for (index, call) in calls.iter().enumerate().take(stuck + 3) {
                 let mark = if index == stuck { '>' } else { ' ' };
@@ -99,7 +100,7 @@ impl History {
     }
 }
 
-fn step(value: &Option<String>, operation: &Operation) -> Option<Option<String>> {
+fn apply_operation(value: &Option<String>, operation: &Operation) -> Option<Option<String>> {
     let (request, answered) = match operation {
         Operation::Read(found) => return (found == value).then(|| value.clone()),
         Operation::Write(request, answered) => (request, *answered),
@@ -125,7 +126,7 @@ mod tests {
             ended,
             operation,
         });
-        check(None, &calls.collect::<Vec<_>>(), step).is_ok()
+        check(None, &calls.collect::<Vec<_>>(), apply_operation).is_ok()
     }
 
     fn create(outcome: Outcome) -> Operation {

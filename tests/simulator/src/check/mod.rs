@@ -13,9 +13,9 @@ use crate::swarm::Swarm;
 
 #[derive(Default)]
 pub struct Checkers {
-    containers: containers::Containers,
-    explain: explain::Honesty,
-    replicas: replicas::Replicas,
+    containers: containers::ContainerChecker,
+    explain: explain::ExplainChecker,
+    replicas: replicas::ReplicaChecker,
 }
 
 impl Checkers {
@@ -41,7 +41,7 @@ impl Checkers {
     }
 
     /// Excuses a manager whose disk was made to forget.
-    pub fn forget(&mut self, host: usize) {
-        self.replicas.forget(host);
+    pub fn forget_term(&mut self, host: usize) {
+        self.replicas.forget_term(host);
     }
 }

@@ -15,7 +15,7 @@ use crate::{lock, story};
 const LAG_MAX: Millis = 5 * SECOND;
 
 #[derive(Default)]
-pub struct Replicas {
+pub struct ReplicaChecker {
     /// States by version, each with the hosts that are known to have had it.
     seen: BTreeMap<u64, (Arc<World>, Vec<usize>)>,
     /// Newest version at each observation within [`LAG_MAX`].
@@ -24,7 +24,7 @@ pub struct Replicas {
     terms: BTreeMap<usize, (Option<u64>, u64)>,
 }
 
-impl Replicas {
+impl ReplicaChecker {
     pub fn observe(&mut self, swarm: &Swarm) {
         for host in &swarm.hosts {
             self.check_term(host);
@@ -85,12 +85,12 @@ impl Replicas {
         }
     }
 
-    pub fn forget(&mut self, host: usize) {
+    pub fn forget_term(&mut self, host: usize) {
         self.terms.remove(&host);
     }
 
     /// Whether a host has no manager, or one that does not keep up with the others.
-    pub fn lags(&self, host: &Host) -> bool {
+    pub fn is_lagging(&self, host: &Host) -> bool {
         let due = self.progress.front().map_or(0, |(_, version)| *version);
         host.manager().is_none_or(|m| m.world().version() < due)
     }

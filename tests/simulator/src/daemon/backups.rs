@@ -5,12 +5,12 @@ use futures_util::{FutureExt, TryStreamExt};
 use skep_manager::backups::{Backup, Destination};
 use skep_proto::Result;
 
-use crate::board::Shared;
+use crate::shared_state::SharedHandle;
 use crate::{lock, story};
 
-pub struct Archive(pub Shared);
+pub struct BackupDestination(pub SharedHandle);
 
-impl Destination for Archive {
+impl Destination for BackupDestination {
     fn write(&self, mut backup: Backup) -> BoxFuture<'_, Result<u64>> {
         let written = async move {
             let mut bytes = 0;

@@ -34,7 +34,7 @@ impl Daemon {
         };
         let root = world.cluster().and_then(|cluster| cluster.root_ca.as_ref());
         if let Some(root) = root.filter(|root| root.digest != lock(&self.board).root_digest) {
-            let issued = issue(&control, "client").await?;
+            let issued = request_context(&control, "client").await?;
             let mut board = lock(&self.board);
             match &board.credentials {
                 Some(credentials) => credentials
@@ -46,14 +46,14 @@ impl Daemon {
         }
         if lock(&self.board).guest.is_none() {
             let name = format!("guest{}-{}", self.host, now());
-            let issued = issue(&control, &name).await?;
+            let issued = request_context(&control, &name).await?;
             lock(&self.board).guest = Some((name, credentials(&issued)?));
         }
         Ok(())
     }
 }
 
-async fn issue(control: &ControlService, name: &str) -> Result<IssueOperatorResponse> {
+async fn request_context(control: &ControlService, name: &str) -> Result<IssueOperatorResponse> {
     let request = IssueOperatorRequest {
         name: name.to_owned(),
         ..IssueOperatorRequest::default()

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use skep_manager::identity::{FoundOptions, found};
-use skep_manager::keys::{self, Found, ManagerKeys};
+use skep_manager::keys::{self, LoadedKeys, ManagerKeys};
 use skep_manager::manager::{Config, Manager};
 use skep_proto::transport::{Credentials, DEFAULT_PORT};
 use skep_proto::v1::{
@@ -25,8 +25,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::board::Shared;
 use crate::engine::{Engine, registry};
+use crate::shared_state::SharedHandle;
 use crate::system::network::ip;
 use crate::{lock, story};
 
@@ -56,11 +56,11 @@ pub struct Daemon {
     pub folder: PathBuf,
     pub node: Arc<Mutex<Node>>,
     pub engine: Engine,
-    pub board: Shared,
+    pub board: SharedHandle,
 }
 
 /// A node that has started.
-struct Active {
+struct RunningNode {
     credentials: Credentials,
     managers: watch::Receiver<Vec<ManagerPeer>>,
     manager: Option<Arc<Manager>>,
@@ -89,13 +89,13 @@ impl Daemon {
         let keeper = Keeper::new(self.folder.clone());
         let mut founding = None;
         if lock(&self.node).id.is_empty() {
-            founding = self.enter(&keeper).await?;
+            founding = self.join_swarm(&keeper).await?;
         }
         let files = keeper.load(&[])?;
         let files = files.ok_or_else(|| Error::internal("the node's certificates are missing"))?;
         let credentials = files.credentials()?;
         let manager = match founding {
-            Some(request) => Some(self.found(&credentials, request).await?),
+            Some(request) => Some(self.init_swarm(&credentials, request).await?),
             None => None,
         };
         let (seeds, name) = (lock(&self.node).seeds.clone(), story::host_name(self.host));
@@ -117,7 +117,7 @@ impl Daemon {
             given: seeds,
         };
         let renewer = Renewer::start(credentials.clone(), keeper, managers, terminate.clone());
-        let mut active = Active {
+        let mut active = RunningNode {
             credentials,
             managers: worker.managers(),
             manager,
@@ -133,7 +133,7 @@ impl Daemon {
     }
 
     /// Joins the swarm. On the first host, returns the request that creates it instead.
-    async fn enter(&self, keeper: &Keeper) -> Result<Option<WriteRequest>> {
+    async fn join_swarm(&self, keeper: &Keeper) -> Result<Option<WriteRequest>> {
         let description = without_engine(&story::host_name(self.host), "");
         let world = lock(&self.board).world.clone();
         let Some(tokens) = world.cluster().and_then(|c| c.join_tokens.clone()) else {
@@ -152,7 +152,7 @@ impl Daemon {
                 root_pem: founding.root_pem,
             };
             keeper.save(&files)?;
-            self.remember(founding.node_id, vec![cluster_addr(self.host).to_string()]);
+            self.save_membership(founding.node_id, vec![cluster_addr(self.host).to_string()]);
             return Ok(Some(founding.request));
         };
         let managers = world.managers().filter_map(|node| node.manager.as_ref());
@@ -170,11 +170,11 @@ impl Daemon {
         )
         .await?;
         keeper.save(&joined.files)?;
-        self.remember(joined.node_id, addrs);
+        self.save_membership(joined.node_id, addrs);
         Ok(None)
     }
 
-    async fn found(
+    async fn init_swarm(
         &self,
         credentials: &Credentials,
         request: WriteRequest,
@@ -185,7 +185,7 @@ impl Daemon {
         Ok(manager)
     }
 
-    fn remember(&self, id: String, seeds: Vec<String>) {
+    fn save_membership(&self, id: String, seeds: Vec<String>) {
         story::alias(&id, self.host);
         let mut node = lock(&self.node);
         (node.id, node.seeds) = (id, seeds);
@@ -198,7 +198,7 @@ impl Daemon {
         raft_id
     }
 
-    async fn follow_role(&self, active: &mut Active, mut role: watch::Receiver<Role>) {
+    async fn follow_role(&self, active: &mut RunningNode, mut role: watch::Receiver<Role>) {
         loop {
             let wanted = *role.borrow_and_update();
             self.follow_addr(active);
@@ -210,7 +210,7 @@ impl Daemon {
             let manager = active.manager.clone();
             let failed = async {
                 match manager {
-                    Some(manager) => manager.failed().await,
+                    Some(manager) => manager.wait_for_failure().await,
                     None => std::future::pending().await,
                 }
             };
@@ -225,7 +225,7 @@ impl Daemon {
         }
     }
 
-    fn follow_addr(&self, active: &Active) {
+    fn follow_addr(&self, active: &RunningNode) {
         let Some(world) = active.manager.as_ref().map(|manager| manager.world()) else {
             return;
         };
@@ -236,14 +236,14 @@ impl Daemon {
         }
     }
 
-    async fn take_role(&self, active: &mut Active, role: Role) -> Result<()> {
+    async fn take_role(&self, active: &mut RunningNode, role: Role) -> Result<()> {
         let node = lock(&self.node).clone();
         let listed = active.managers.borrow().clone();
         let mut addrs: Vec<String> = listed.iter().map(|m| m.addr.clone()).collect();
         let is_unlisted = !listed.is_empty() && listed.iter().all(|m| m.node_id != node.id);
         let is_let_go = match &active.manager {
             Some(manager) if is_unlisted && role == Role::Manager => {
-                manager.is_let_go(&addrs).await.unwrap_or(false)
+                manager.was_removed_from_raft(&addrs).await.unwrap_or(false)
             }
             _ => false,
         };
@@ -294,8 +294,12 @@ impl Daemon {
         let node = lock(&self.node).clone();
         let path = keys::path(&self.folder);
         let keys = match ManagerKeys::load(&path)? {
-            Some(Found::Open(keys)) => keys,
-            Some(Found::Locked(_)) => return Err(Error::internal("autolock is not supported in the simulator")),
+            Some(LoadedKeys::Open(keys)) => keys,
+            Some(LoadedKeys::Locked(_)) => {
+                return Err(Error::internal(
+                    "autolock is not supported in the simulator",
+                ));
+            }
             None => ManagerKeys::create(&path, false)?,
         };
         let manager = Manager::start(Config {
@@ -313,13 +317,13 @@ impl Daemon {
             end: mpsc::channel(1).0,
         })
         .await?;
-        manager.back_up_to(Arc::new(backups::Archive(self.board.clone())));
+        manager.back_up_to(Arc::new(backups::BackupDestination(self.board.clone())));
         lock(&self.node).manager = Arc::downgrade(&manager);
         Ok(manager)
     }
 }
 
-impl Active {
+impl RunningNode {
     async fn stop_manager(&mut self) {
         if let Some(manager) = self.manager.take() {
             manager.hand_over(Instant::now() + STOP_TIMEOUT).await;

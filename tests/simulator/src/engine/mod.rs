@@ -14,7 +14,7 @@ use skep_proto::v1::{Assignment, ContainerSpec, NodeDescription};
 use skep_worker::runtime::{Event, Health, Phase, View, container_name};
 use tokio::sync::{broadcast, watch};
 
-pub use self::volumes::{Volumes, Writes, mounted};
+pub use self::volumes::{Volumes, Writes, mounted_names};
 use crate::dice::Dice;
 use crate::system::{Millis, now};
 use crate::{lock, story};
@@ -65,19 +65,19 @@ impl Container {
 }
 
 /// A container that has just started, and what it found in its volumes.
-pub struct Start {
+pub struct ContainerStart {
     pub container: Container,
     pub found: Vec<(String, Writes)>,
 }
 
-pub struct State {
+pub struct EngineState {
     host: usize,
     pub condition: Condition,
     /// By name.
     pub containers: BTreeMap<String, Container>,
     pub volumes: Volumes,
     /// Starts that the checkers have not seen yet.
-    pub starts: Vec<Start>,
+    pub starts: Vec<ContainerStart>,
     created: u64,
     events: broadcast::Sender<Event>,
     /// Description of the node by the worker that runs at present.
@@ -87,11 +87,11 @@ pub struct State {
 
 /// Handle of one host's engine, which outlives its daemon.
 #[derive(Clone)]
-pub struct Engine(Arc<Mutex<State>>);
+pub struct Engine(Arc<Mutex<EngineState>>);
 
 impl Engine {
     pub fn new(host: usize, dice: Dice) -> Self {
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(EngineState {
             host,
             condition: Condition::Up,
             containers: BTreeMap::new(),
@@ -104,7 +104,7 @@ impl Engine {
         })))
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub fn state(&self) -> MutexGuard<'_, EngineState> {
         lock(&self.0)
     }
 
@@ -120,7 +120,7 @@ impl Engine {
     }
 
     /// Returns the main containers that run.
-    pub fn running(&self) -> Vec<Container> {
+    pub fn running_containers(&self) -> Vec<Container> {
         let state = self.state();
         let all = state.containers.values();
         let running = all.filter(|c| c.is_running() && c.is_main());
@@ -128,7 +128,7 @@ impl Engine {
     }
 }
 
-impl State {
+impl EngineState {
     pub fn set_condition(&mut self, condition: Condition) {
         self.condition = condition;
         if condition == Condition::Stopped {
@@ -136,7 +136,7 @@ impl State {
             self.events = broadcast::Sender::new(EVENTS_MAX);
             for container in self.containers.values_mut().filter(|c| c.is_running()) {
                 container.view.with_engine = true;
-                exit(self.host, container, 137);
+                exit_container(self.host, container, 137);
             }
         }
         self.report_volumes();
@@ -148,7 +148,7 @@ impl State {
             if container.healthy_at.take_if(|at| *at <= now()).is_some() {
                 container.view.health = Health::Healthy;
             } else if let Some((_, code)) = container.exit.take_if(|(at, _)| *at <= now()) {
-                exit(self.host, container, code);
+                exit_container(self.host, container, code);
             } else {
                 continue;
             }
@@ -176,9 +176,9 @@ impl State {
     }
 }
 
-fn exit(host: usize, container: &mut Container, code: i32) {
+fn exit_container(host: usize, container: &mut Container, code: i32) {
     let view = &mut container.view;
     (view.phase, view.exit_code, view.pid) = (Phase::Exited, code, 0);
     let what = format!("container {} exits with {code}", container.name());
-    story::tell(&story::host_name(host), what);
+    story::record_line(&story::host_name(host), what);
 }

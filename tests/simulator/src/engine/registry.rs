@@ -10,8 +10,8 @@ use skep_proto::{Error, Result, host};
 use tokio::runtime::Handle;
 use tonic::{Request, Response, Status};
 
-use crate::board::Shared;
 use crate::lock;
+use crate::shared_state::SharedHandle;
 use crate::system::network::ip;
 
 /// Port of the service for other nodes.
@@ -19,7 +19,7 @@ pub const PORT: u16 = 7946;
 /// Image whose tag moves. No manager reaches its registry directly.
 pub const FOLLOWED_IMAGE: &str = "registry.invalid/app:latest";
 
-struct Registry(Shared);
+struct Registry(SharedHandle);
 
 #[tonic::async_trait]
 impl ImagePeer for Registry {
@@ -39,7 +39,7 @@ impl ImagePeer for Registry {
 }
 
 /// Serves managers until the process ends.
-pub fn serve(host: usize, credentials: Credentials, board: Shared) -> Result<()> {
+pub fn serve(host: usize, credentials: Credentials, board: SharedHandle) -> Result<()> {
     let listener = host::listen(SocketAddr::new(ip(host), PORT));
     let listener = listener.map_err(|error| Error::internal(error.to_string()))?;
     let options = AcceptOptions::default();

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::MutexGuard;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use parking_lot::MutexGuard;
 use skep_proto::companions;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{Assignment, EngineDescription};
@@ -18,7 +18,10 @@ use skep_worker::runtime::{
 use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::BroadcastStream;
 
-use super::{CRASHING_IMAGE, Condition, Container, Engine, INIT, Start, State, exit, mounted};
+use super::{
+    CRASHING_IMAGE, Condition, Container, ContainerStart, Engine, EngineState, INIT,
+    exit_container, mounted_names,
+};
 use crate::story;
 use crate::system::{Millis, disk, now};
 
@@ -28,7 +31,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Engine {
     /// Waits until the engine answers a call that takes up to `longest`.
-    pub(super) async fn call(&self, longest: Millis) -> Result<MutexGuard<'_, State>> {
+    pub(super) async fn simulate_call(
+        &self,
+        longest: Millis,
+    ) -> Result<MutexGuard<'_, EngineState>> {
         let deadline = Instant::now() + CALL_TIMEOUT;
         let duration = self.state().dice.roll(longest);
         if duration > 0 {
@@ -48,7 +54,7 @@ impl Engine {
     }
 }
 
-impl State {
+impl EngineState {
     fn find(&mut self, reference: &str) -> Result<&mut Container> {
         let mut all = self.containers.iter_mut();
         let found = all.find(|(name, c)| *name == reference || c.view.id == reference);
@@ -59,7 +65,7 @@ impl State {
 
 impl Runtime for Engine {
     async fn describe(&self) -> Result<EngineFacts> {
-        let _state = self.call(0).await?;
+        let _state = self.simulate_call(0).await?;
         Ok(EngineFacts {
             engine: EngineDescription {
                 version: "simulated".to_owned(),
@@ -71,7 +77,7 @@ impl Runtime for Engine {
     }
 
     async fn ping(&self) -> Result<()> {
-        self.call(0).await.map(drop)
+        self.simulate_call(0).await.map(drop)
     }
 
     async fn list(&self) -> Result<Vec<Listed>> {
@@ -80,21 +86,21 @@ impl Runtime for Engine {
             task_id: view.task_id.clone(),
             phase: view.phase,
         };
-        let state = self.call(0).await?;
+        let state = self.simulate_call(0).await?;
         Ok(state.containers.values().map(listed).collect())
     }
 
     async fn inspect(&self, container: &str) -> Result<Option<View>> {
-        let mut state = self.call(0).await?;
+        let mut state = self.simulate_call(0).await?;
         Ok(state.find(container).ok().map(|c| c.view.clone()))
     }
 
     async fn pull(&self, _: &Assignment, _: Progress) -> Result<()> {
-        self.call(200).await.map(drop)
+        self.simulate_call(200).await.map(drop)
     }
 
     async fn create(&self, assignment: &Assignment, _: &[FileMount]) -> Result<Created> {
-        let mut state = self.call(100).await?;
+        let mut state = self.simulate_call(100).await?;
         let name = container_name(assignment);
         if state.containers.contains_key(&name) {
             return Err(RuntimeError::Conflict(format!("{name} exists")));
@@ -122,7 +128,7 @@ impl Runtime for Engine {
     }
 
     async fn start(&self, id: &str, assignment: &Assignment) -> Result<()> {
-        let mut state = self.call(300).await?;
+        let mut state = self.simulate_call(300).await?;
         let (soon, fails) = (now() + state.dice.roll(2_000), state.dice.percent(10));
         let container = state.find(id)?;
         if container.is_running() {
@@ -142,11 +148,11 @@ impl Runtime for Engine {
         }
         let container = container.clone();
         let what = format!("container {} starts", container.name());
-        story::tell(&story::host_name(state.host), what);
-        let found = mounted(&container.assignment)
+        story::record_line(&story::host_name(state.host), what);
+        let found = mounted_names(&container.assignment)
             .filter_map(|name| Some((name.clone(), state.volumes.write(&name, assignment)?)))
             .collect();
-        state.starts.push(Start { container, found });
+        state.starts.push(ContainerStart { container, found });
         let _ = state
             .events
             .send(Event::Touched(assignment.task_id.clone()));
@@ -155,11 +161,11 @@ impl Runtime for Engine {
 
     async fn stop(&self, id: &str, grace_ns: i64) -> Result<()> {
         let grace = grace_ns.unsigned_abs() / 1_000_000;
-        let mut state = self.call(grace.min(800)).await?;
+        let mut state = self.simulate_call(grace.min(800)).await?;
         let host = state.host;
         let container = state.find(id)?;
         if container.is_running() {
-            exit(host, container, 143);
+            exit_container(host, container, 143);
             let touched = Event::Touched(container.view.task_id.clone());
             let _ = state.events.send(touched);
         }
@@ -167,7 +173,7 @@ impl Runtime for Engine {
     }
 
     async fn remove(&self, id: &str) -> Result<()> {
-        let mut state = self.call(50).await?;
+        let mut state = self.simulate_call(50).await?;
         if let Ok(name) = state.find(id).map(|container| container.name()) {
             state.containers.remove(&name);
         }
@@ -175,7 +181,7 @@ impl Runtime for Engine {
     }
 
     async fn events(&self) -> Result<BoxStream<'static, Event>> {
-        let events = BroadcastStream::new(self.call(0).await?.events.subscribe());
+        let events = BroadcastStream::new(self.simulate_call(0).await?.events.subscribe());
         let engine = self.clone();
         let events = stream::unfold((events, engine), |(mut events, engine)| async {
             let event = events.next().await?.ok()?;
@@ -211,7 +217,7 @@ impl Runtime for Engine {
             && container.is_running()
             && !disk::is_dead(host)
         {
-            exit(host, container, 137);
+            exit_container(host, container, 137);
             let touched = Event::Touched(container.view.task_id.clone());
             let _ = state.events.send(touched);
         }

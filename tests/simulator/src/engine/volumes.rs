@@ -11,17 +11,17 @@ use skep_worker::runtime::reached::{Contact, Piece};
 use skep_worker::runtime::{Result, RuntimeError};
 use tokio::io::{AsyncReadExt, duplex};
 
-use super::{Condition, Engine, State};
+use super::{Condition, Engine, EngineState};
 use crate::story;
 
 /// Ids of the tasks that have written to a copy of a volume.
 pub type Writes = BTreeSet<String>;
 
 #[derive(Debug, Default)]
-pub struct Volumes(BTreeMap<String, Copy>);
+pub struct Volumes(BTreeMap<String, LocalCopy>);
 
 #[derive(Debug, Default)]
-struct Copy {
+struct LocalCopy {
     id: String,
     is_shared: bool,
     writes: Writes,
@@ -37,7 +37,7 @@ fn mounts(assignment: &Assignment) -> impl Iterator<Item = (String, bool)> {
     })
 }
 
-pub fn mounted(assignment: &Assignment) -> impl Iterator<Item = String> {
+pub fn mounted_names(assignment: &Assignment) -> impl Iterator<Item = String> {
     mounts(assignment).map(|(name, _)| name)
 }
 
@@ -48,7 +48,7 @@ impl Volumes {
             if !self.0.contains_key(&name) && assignment.existing_volumes.contains(&name) {
                 return Err(RuntimeError::Refused(format!("volume {name} is missing")));
             }
-            self.0.entry(name).or_insert_with(|| Copy {
+            self.0.entry(name).or_insert_with(|| LocalCopy {
                 id: id.to_owned(),
                 is_shared,
                 writes: Writes::new(),
@@ -78,7 +78,7 @@ impl Volumes {
     }
 }
 
-impl State {
+impl EngineState {
     /// Replaces a volume with a backup from before its first write. Returns whether that was possible.
     pub fn restore(&mut self, name: &str) -> bool {
         if self.condition != Condition::Up || self.refuse_if_used(name, true).is_err() {
@@ -94,10 +94,13 @@ impl State {
     fn refuse_if_used(&self, name: &str, running: bool) -> Result<()> {
         let mut users = self.containers.values();
         let user = users.find(|c| {
-            (c.is_running() || !running) && mounted(&c.assignment).any(|other| other == name)
+            (c.is_running() || !running) && mounted_names(&c.assignment).any(|other| other == name)
         });
         match user {
-            Some(user) => Err(refused(format!("container {} is using volume {name}", user.name()))),
+            Some(user) => Err(refusal_error(format!(
+                "container {} is using volume {name}",
+                user.name()
+            ))),
             None => Ok(()),
         }
     }
@@ -106,7 +109,7 @@ impl State {
 impl Engine {
     /// Lists, removes, reads or writes a volume. Data goes through the leader, not from node to node.
     pub(super) async fn serve_volumes(&self, what: What) -> Result<Contact> {
-        let mut state = self.call(400).await?;
+        let mut state = self.simulate_call(400).await?;
         let output = match what {
             What::ListVolumes(asked) => {
                 let names = state.volumes.0.keys();
@@ -121,7 +124,8 @@ impl Engine {
             What::RemoveVolume(asked) => {
                 state.refuse_if_used(&asked.name, true)?;
                 // A worker removes the ended tasks' containers that hold the volume.
-                let holds = |c: &super::Container| mounted(&c.assignment).any(|v| v == asked.name);
+                let holds =
+                    |c: &super::Container| mounted_names(&c.assignment).any(|v| v == asked.name);
                 state.containers.retain(|_, container| !holds(container));
                 state.volumes.0.remove(&asked.name);
                 state.report_volumes();
@@ -132,13 +136,14 @@ impl Engine {
                     state.refuse_if_used(&asked.name, true)?;
                 }
                 let copy = state.volumes.0.get(&asked.name);
-                let copy = copy.ok_or_else(|| refused(format!("no such volume: {}", asked.name)))?;
-                serde_json::to_vec(&copy.writes).map_err(refused)?
+                let copy =
+                    copy.ok_or_else(|| refusal_error(format!("no such volume: {}", asked.name)))?;
+                serde_json::to_vec(&copy.writes).map_err(refusal_error)?
             }
             What::WriteVolume(asked) => return Ok(self.clone().receive(asked.name, asked.copy)),
-            _ => return Err(refused("not supported by the simulated engine")),
+            _ => return Err(refusal_error("not supported by the simulated engine")),
         };
-        Ok(Contact::of_output(stream::iter([piece(output)])))
+        Ok(Contact::from_output(stream::iter([to_piece(output)])))
     }
 
     /// Replaces the content of a volume once all of it has arrived.
@@ -146,11 +151,14 @@ impl Engine {
         let (input, mut arriving) = duplex(64 << 10);
         let written = async move {
             let mut data = Vec::new();
-            arriving.read_to_end(&mut data).await.map_err(refused)?;
-            let writes = serde_json::from_slice(&data).map_err(refused)?;
-            let mut state = self.call(400).await?;
+            arriving
+                .read_to_end(&mut data)
+                .await
+                .map_err(refusal_error)?;
+            let writes = serde_json::from_slice(&data).map_err(refusal_error)?;
+            let mut state = self.simulate_call(400).await?;
             if state.condition == Condition::Full {
-                return Err(refused("no space left on device"));
+                return Err(refusal_error("no space left on device"));
             }
             state.refuse_if_used(&name, true)?;
             let copy = state.volumes.0.entry(name).or_default();
@@ -163,18 +171,18 @@ impl Engine {
             input: Box::new(input),
             exit: written.boxed(),
             // No mark of an earlier pass, so every pass has everything.
-            ..Contact::of_output(stream::iter([piece(Vec::new())]))
+            ..Contact::from_output(stream::iter([to_piece(Vec::new())]))
         }
     }
 }
 
-fn piece(data: Vec<u8>) -> Result<Piece> {
+fn to_piece(data: Vec<u8>) -> Result<Piece> {
     Ok(Piece {
         stderr: false,
         data: data.into(),
     })
 }
 
-fn refused(why: impl ToString) -> RuntimeError {
+fn refusal_error(why: impl ToString) -> RuntimeError {
     RuntimeError::Refused(why.to_string())
 }

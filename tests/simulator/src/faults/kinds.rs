@@ -29,7 +29,7 @@ pub enum Kind {
 
 /// Part of a host that a fault affects. Each has one fault at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum AffectedPart {
     Process,
     Network,
     Clock,
@@ -39,32 +39,52 @@ pub enum Part {
 }
 
 /// Every kind, with its name in stories.
-pub const KINDS: [(Kind, Part, &str); 23] = [
-    (Kind::Kill, Part::Process, "kill"),
-    (Kind::KillAtWrite, Part::Process, "kill during a write"),
-    (Kind::Terminate, Part::Process, "graceful stop"),
-    (Kind::PowerLoss, Part::Process, "power loss"),
+pub const KINDS: [(Kind, AffectedPart, &str); 23] = [
+    (Kind::Kill, AffectedPart::Process, "kill"),
+    (
+        Kind::KillAtWrite,
+        AffectedPart::Process,
+        "kill during a write",
+    ),
+    (Kind::Terminate, AffectedPart::Process, "graceful stop"),
+    (Kind::PowerLoss, AffectedPart::Process, "power loss"),
     (
         Kind::PowerLossAtWrite,
-        Part::Process,
+        AffectedPart::Process,
         "power loss during a write",
     ),
-    (Kind::Blackout, Part::Process, "power loss on all managers"),
-    (Kind::Pause, Part::Process, "pause"),
-    (Kind::Partition, Part::Network, "partition"),
-    (Kind::OneWayPartition, Part::Network, "one-way partition"),
-    (Kind::ClosedPorts, Part::Network, "closed ports"),
-    (Kind::SlowNetwork, Part::Network, "delay and loss"),
-    (Kind::ClockJump, Part::Clock, "clock jump"),
-    (Kind::FullDisk, Part::Disk, "full disk"),
-    (Kind::SlowDisk, Part::Disk, "slow disk"),
-    (Kind::OldDisk, Part::Process, "stale disk snapshot"),
-    (Kind::LostTail, Part::Process, "truncated log"),
-    (Kind::Clone, Part::Process, "cloned worker"),
-    (Kind::RoleChange, Part::Nothing, "promotion or demotion"),
-    (Kind::Reinstall, Part::Process, "reinstalled host"),
-    (Kind::EngineStop, Part::Engine, "stopped engine"),
-    (Kind::EngineHang, Part::Engine, "hung engine"),
-    (Kind::EngineFull, Part::Engine, "engine out of disk"),
-    (Kind::ContainerCrash, Part::Nothing, "container crash"),
+    (
+        Kind::Blackout,
+        AffectedPart::Process,
+        "power loss on all managers",
+    ),
+    (Kind::Pause, AffectedPart::Process, "pause"),
+    (Kind::Partition, AffectedPart::Network, "partition"),
+    (
+        Kind::OneWayPartition,
+        AffectedPart::Network,
+        "one-way partition",
+    ),
+    (Kind::ClosedPorts, AffectedPart::Network, "closed ports"),
+    (Kind::SlowNetwork, AffectedPart::Network, "delay and loss"),
+    (Kind::ClockJump, AffectedPart::Clock, "clock jump"),
+    (Kind::FullDisk, AffectedPart::Disk, "full disk"),
+    (Kind::SlowDisk, AffectedPart::Disk, "slow disk"),
+    (Kind::OldDisk, AffectedPart::Process, "stale disk snapshot"),
+    (Kind::LostTail, AffectedPart::Process, "truncated log"),
+    (Kind::Clone, AffectedPart::Process, "cloned worker"),
+    (
+        Kind::RoleChange,
+        AffectedPart::Nothing,
+        "promotion or demotion",
+    ),
+    (Kind::Reinstall, AffectedPart::Process, "reinstalled host"),
+    (Kind::EngineStop, AffectedPart::Engine, "stopped engine"),
+    (Kind::EngineHang, AffectedPart::Engine, "hung engine"),
+    (Kind::EngineFull, AffectedPart::Engine, "engine out of disk"),
+    (
+        Kind::ContainerCrash,
+        AffectedPart::Nothing,
+        "container crash",
+    ),
 ];

@@ -1,13 +1,13 @@
 //! The faults of a run. Each run draws some kinds, so that rare combinations are not drowned by all the
 //! others. Faults of different kinds overlap, on the same host too.
 
+mod inject;
 mod kinds;
-mod strike;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use self::kinds::{KINDS, Kind, Part};
+use self::kinds::{AffectedPart, KINDS, Kind};
 use crate::check::Checkers;
 use crate::dice::Dice;
 use crate::engine::Condition;
@@ -17,7 +17,7 @@ use crate::system::{Millis, SECOND, disk, now};
 
 struct Fault {
     kind: Kind,
-    part: Part,
+    part: AffectedPart,
     name: &'static str,
     hosts: BTreeSet<usize>,
     until: Millis,
@@ -27,7 +27,7 @@ struct Fault {
 
 pub struct Faults {
     dice: Dice,
-    kinds: Vec<(Kind, Part, &'static str)>,
+    kinds: Vec<(Kind, AffectedPart, &'static str)>,
     longest_gap: Millis,
     next_at: Millis,
     /// No fault begins before this time.
@@ -49,7 +49,9 @@ impl Faults {
         if dice.percent(10) {
             // These wait for undisturbed managers, which the others would rarely leave them.
             let needs_calm = |kind| matches!(kind, Kind::OldDisk | Kind::LostTail | Kind::Clone);
-            kinds.retain(|(_, part, _)| matches!(part, Part::Engine | Part::Nothing));
+            kinds.retain(|(_, part, _)| {
+                matches!(part, AffectedPart::Engine | AffectedPart::Nothing)
+            });
             kinds.extend(KINDS.into_iter().filter(|(kind, ..)| needs_calm(*kind)));
         }
         Self {
@@ -69,7 +71,7 @@ impl Faults {
     pub fn advance(&mut self, swarm: &mut Swarm, checkers: &mut Checkers) -> io::Result<()> {
         // Recovery is the code that runs least, so a host is often struck again while it recovers.
         for host in self.end(swarm, checkers, now())? {
-            let is_sudden = |(kind, ..): &(Kind, Part, &str)| {
+            let is_sudden = |(kind, ..): &(Kind, AffectedPart, &str)| {
                 matches!(kind, Kind::KillAtWrite | Kind::PowerLossAtWrite)
             };
             if let Some(kind) = self.kinds.iter().copied().find(is_sudden)
@@ -83,12 +85,12 @@ impl Faults {
             && let Some(&kind) = self.dice.pick(&self.kinds)
         {
             self.next_at = now() + self.dice.roll(self.longest_gap);
-            let hosts = self.victims(swarm, kind.0);
+            let hosts = self.choose_victims(swarm, kind.0);
             self.begin(swarm, checkers, kind, hosts)?;
         }
         let managers = swarm.managers();
         for fault in self.active.values() {
-            let is_local = matches!(fault.part, Part::Engine | Part::Nothing);
+            let is_local = matches!(fault.part, AffectedPart::Engine | AffectedPart::Nothing);
             let is_global = !is_local && fault.hosts.iter().any(|host| managers.contains(host));
             if is_global {
                 self.managers_disturbed_at = now();
@@ -103,8 +105,13 @@ impl Faults {
     }
 
     /// Handles a process that has ended in its turn.
-    pub fn bury(&self, swarm: &mut Swarm, checkers: &mut Checkers, host: usize) -> io::Result<()> {
-        story::tell(FAULT, format!("the process on {} exits", host_name(host)));
+    pub fn handle_process_exit(
+        &self,
+        swarm: &mut Swarm,
+        checkers: &mut Checkers,
+        host: usize,
+    ) -> io::Result<()> {
+        story::record_line(FAULT, format!("the process on {} exits", host_name(host)));
         let mut own = self.active.values().filter(|f| f.hosts.contains(&host));
         if own.any(|fault| fault.kind == Kind::PowerLossAtWrite) {
             return swarm.power_off(host, checkers);
@@ -115,8 +122,8 @@ impl Faults {
 
     /// Chooses hosts for a fault: the leader more often than other managers, and those more often than
     /// workers.
-    fn victims(&mut self, swarm: &Swarm, kind: Kind) -> BTreeSet<usize> {
-        let (all, managers) = (1..swarm.spare(), swarm.managers());
+    fn choose_victims(&mut self, swarm: &Swarm, kind: Kind) -> BTreeSet<usize> {
+        let (all, managers) = (1..swarm.spare_host(), swarm.managers());
         let any = self.dice.between(1, all.end as u64 - 1) as usize;
         let manager = self.dice.pick(&managers).copied().unwrap_or(any);
         let one = match self.dice.roll(10) {
@@ -137,7 +144,8 @@ impl Faults {
             | Kind::EngineStop
             | Kind::EngineHang
             | Kind::EngineFull => {
-                let busy = all.filter(|host| !swarm.hosts[*host].engine.running().is_empty());
+                let busy =
+                    all.filter(|host| !swarm.hosts[*host].engine.running_containers().is_empty());
                 let busy: Vec<usize> = busy.collect();
                 [self.dice.pick(&busy).copied().unwrap_or(any)].into()
             }
@@ -150,7 +158,7 @@ impl Faults {
         &mut self,
         swarm: &mut Swarm,
         checkers: &mut Checkers,
-        (kind, part, name): (Kind, Part, &'static str),
+        (kind, part, name): (Kind, AffectedPart, &'static str),
         hosts: BTreeSet<usize>,
     ) -> io::Result<()> {
         let is_taken = |f: &Fault| f.part == part && !f.hosts.is_disjoint(&hosts);
@@ -172,11 +180,14 @@ impl Faults {
             jump_ms: 0,
         };
         self.serial += 1;
-        let Some(detail) = self.strike(swarm, checkers, &mut fault)? else {
+        let Some(detail) = self.inject(swarm, checkers, &mut fault)? else {
             return Ok(());
         };
         story::count(&format!("fault: {name}"));
-        story::tell(FAULT, format!("{name}: {}{detail}", names(&fault.hosts)));
+        story::record_line(
+            FAULT,
+            format!("{name}: {}{detail}", format_host_names(&fault.hosts)),
+        );
         self.active.insert(self.serial, fault);
         Ok(())
     }
@@ -190,14 +201,14 @@ impl Faults {
     ) -> io::Result<Vec<usize>> {
         let mut relieved = Vec::new();
         for (serial, fault) in self.active.extract_if(.., |_, fault| fault.until <= time) {
-            if fault.part != Part::Nothing {
-                let what = format!("end of {}: {}", fault.name, names(&fault.hosts));
-                story::tell(FAULT, what);
+            if fault.part != AffectedPart::Nothing {
+                let what = format!("end of {}: {}", fault.name, format_host_names(&fault.hosts));
+                story::record_line(FAULT, what);
             }
             relieved.extend(fault.hosts.first());
             swarm.network.impairments.remove(&serial);
             if fault.kind == Kind::Clone {
-                swarm.power_off(swarm.spare(), checkers)?;
+                swarm.power_off(swarm.spare_host(), checkers)?;
             }
             for &index in &fault.hosts {
                 if fault.kind == Kind::Terminate && swarm.hosts[index].is_running() {
@@ -205,22 +216,22 @@ impl Faults {
                 }
                 let host = &mut swarm.hosts[index];
                 match fault.part {
-                    Part::Process => {
+                    AffectedPart::Process => {
                         host.is_paused = false;
-                        disk::with(index, |disk| {
+                        disk::with_disk(index, |disk| {
                             (disk.calls_left, disk.awaits_snapshot) = (None, false);
                         });
                         swarm.boot(index)?;
                     }
-                    Part::Clock => host.clock.skew_ms -= fault.jump_ms,
-                    Part::Disk => {
-                        disk::with(index, |disk| disk.is_full = false);
-                        swarm.platform.speed_up(index);
+                    AffectedPart::Clock => host.clock.skew_ms -= fault.jump_ms,
+                    AffectedPart::Disk => {
+                        disk::with_disk(index, |disk| disk.is_full = false);
+                        swarm.platform.end_slow_disk(index);
                     }
-                    Part::Engine if !swarm.network.powered_off.contains(&index) => {
+                    AffectedPart::Engine if !swarm.network.powered_off.contains(&index) => {
                         host.engine.state().set_condition(Condition::Up);
                     }
-                    Part::Engine | Part::Network | Part::Nothing => {}
+                    AffectedPart::Engine | AffectedPart::Network | AffectedPart::Nothing => {}
                 }
             }
         }
@@ -228,7 +239,7 @@ impl Faults {
     }
 }
 
-fn names(hosts: &BTreeSet<usize>) -> String {
+fn format_host_names(hosts: &BTreeSet<usize>) -> String {
     let names: Vec<String> = hosts.iter().copied().map(host_name).collect();
     names.join(" ")
 }

@@ -32,16 +32,16 @@ pub struct Disk {
 }
 
 /// A file with writes that are not synced.
-struct Dirty {
+struct DirtyFile {
     host: usize,
     /// Keeps the inode from being reused.
     file: File,
     /// Orders files by their first write; the numbers of inodes differ from run to run.
     serial: u64,
-    writes: Vec<Write>,
+    writes: Vec<UnsyncedWrite>,
 }
 
-struct Write {
+struct UnsyncedWrite {
     at: u64,
     length: u64,
     overwritten: Vec<u8>,
@@ -51,7 +51,7 @@ struct Write {
 struct Disks {
     disks: BTreeMap<usize, Disk>,
     /// By inode.
-    dirty: BTreeMap<u64, Dirty>,
+    dirty: BTreeMap<u64, DirtyFile>,
     serial: u64,
 }
 
@@ -67,21 +67,21 @@ fn disks() -> MutexGuard<'static, Disks> {
 }
 
 /// Reads or changes the condition of a host's disk.
-pub fn with<T>(host: usize, access: impl FnOnce(&mut Disk) -> T) -> T {
+pub fn with_disk<T>(host: usize, access: impl FnOnce(&mut Disk) -> T) -> T {
     access(disks().disks.entry(host).or_default())
 }
 
 pub fn is_full(host: usize) -> bool {
-    with(host, |disk| disk.is_full)
+    with_disk(host, |disk| disk.is_full)
 }
 
 pub fn is_dead(host: usize) -> bool {
-    with(host, |disk| disk.is_dead)
+    with_disk(host, |disk| disk.is_dead)
 }
 
 /// Counts a call towards the death of the process. Returns whether it is dead.
-fn dies(host: usize, is_sync: bool) -> bool {
-    with(host, |disk| {
+fn count_down_to_crash(host: usize, is_sync: bool) -> bool {
+    with_disk(host, |disk| {
         if (is_sync || !disk.counts_syncs_only) && !disk.awaits_snapshot {
             disk.is_dead |= disk.calls_left == Some(0);
             disk.calls_left = disk.calls_left.and_then(|left| left.checked_sub(1));
@@ -92,14 +92,14 @@ fn dies(host: usize, is_sync: bool) -> bool {
 
 /// Records a write that is about to be made, or returns its `errno`. `at`: its offset, if it names one.
 pub(super) fn before_write(fd: BorrowedFd<'_>, at: Option<u64>, length: usize) -> Option<i32> {
-    let host = super::current()?;
+    let host = super::current_host()?;
     let mut file = File::from(fd.try_clone_to_owned().ok()?);
     let metadata = file.metadata().ok().filter(fs::Metadata::is_file)?;
     let path = format!("/proc/self/fd/{}", fd.as_raw_fd());
-    if with(host, |disk| disk.awaits_snapshot) && is_snapshot(&path) {
-        with(host, |disk| disk.awaits_snapshot = false);
+    if with_disk(host, |disk| disk.awaits_snapshot) && is_snapshot(&path) {
+        with_disk(host, |disk| disk.awaits_snapshot = false);
     }
-    if dies(host, false) {
+    if count_down_to_crash(host, false) {
         return Some(libc::EIO);
     }
     let (size, length) = (metadata.len(), length as u64);
@@ -115,7 +115,7 @@ pub(super) fn before_write(fd: BorrowedFd<'_>, at: Option<u64>, length: usize) -
     if !disks.dirty.contains_key(&metadata.ino()) {
         let file = File::options().read(true).write(true).open(path).ok()?;
         disks.serial += 1;
-        let dirty = Dirty {
+        let dirty = DirtyFile {
             host,
             file,
             serial: disks.serial,
@@ -129,7 +129,7 @@ pub(super) fn before_write(fd: BorrowedFd<'_>, at: Option<u64>, length: usize) -
     let dirty = disks.dirty.get_mut(&metadata.ino())?;
     let mut overwritten = vec![0; size.saturating_sub(at).min(length) as usize];
     dirty.file.read_exact_at(&mut overwritten, at).ok()?;
-    dirty.writes.push(Write {
+    dirty.writes.push(UnsyncedWrite {
         at,
         length,
         overwritten,
@@ -150,7 +150,7 @@ fn is_appending(fd: BorrowedFd<'_>) -> bool {
 
 /// Makes the writes to a file durable, or returns an `errno`.
 pub(super) fn sync(fd: BorrowedFd<'_>) -> Option<i32> {
-    if super::current().is_some_and(|host| dies(host, true)) {
+    if super::current_host().is_some_and(|host| count_down_to_crash(host, true)) {
         return Some(libc::EIO);
     }
     let file = File::from(fd.try_clone_to_owned().ok()?);
@@ -160,7 +160,7 @@ pub(super) fn sync(fd: BorrowedFd<'_>) -> Option<i32> {
 
 /// Loses unsynced writes of a host whose process has ended. Returns the number of damaged files.
 pub fn lose_power(host: usize, dice: &mut Dice) -> io::Result<usize> {
-    let mut lost: Vec<Dirty> = {
+    let mut lost: Vec<DirtyFile> = {
         let mut disks = disks();
         let own = disks.dirty.extract_if(.., |_, dirty| dirty.host == host);
         own.map(|(_, dirty)| dirty).collect()
@@ -175,17 +175,17 @@ pub fn lose_power(host: usize, dice: &mut Dice) -> io::Result<usize> {
     Ok(damaged)
 }
 
-impl Dirty {
+impl DirtyFile {
     fn exists(&self) -> bool {
         self.file.metadata().is_ok_and(|found| found.nlink() > 0)
     }
 
     fn undo_some(&self, dice: &mut Dice) -> io::Result<bool> {
         let kept = if dice.percent(40) {
-0
-} else {
-dice.roll(self.writes.len() as u64 + 1) as usize
-};
+            0
+        } else {
+            dice.roll(self.writes.len() as u64 + 1) as usize
+        };
         for (index, write) in self.writes.iter().enumerate().skip(kept).rev() {
             let is_torn = index == kept && dice.percent(50);
             let part = if is_torn { dice.roll(write.length) } else { 0 };

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicPtr, Ordering};
 
 use libc::{c_char, c_int, c_long, c_uint, c_ulong, off_t, size_t, ssize_t};
 
-use super::{CLOCK, current, disk, fill_random};
+use super::{CLOCK, current_host, disk, fill_random};
 
 /// Defines a function that returns what `$simulated` gives, or else calls the C library's.
 macro_rules! replace {
@@ -55,7 +55,7 @@ replace!(clock_gettime = fn(id: libc::clockid_t, time: *mut libc::timespec) -> c
 });
 
 replace!(getrandom = fn(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
-    unsafe { random(buffer.cast(), length) }
+    unsafe { fill_random_raw(buffer.cast(), length) }
 });
 
 // ring asks the kernel for random numbers directly.
@@ -63,27 +63,27 @@ replace!(syscall = fn(
     number: c_long, a: usize, b: usize, c: usize, d: usize, e: usize, f: usize
 ) -> ssize_t {
     match number {
-        libc::SYS_getrandom => unsafe { random(a as *mut u8, b) },
+        libc::SYS_getrandom => unsafe { fill_random_raw(a as *mut u8, b) },
         _ => None,
     }
 });
 
-unsafe fn random(buffer: *mut u8, length: usize) -> Option<ssize_t> {
+unsafe fn fill_random_raw(buffer: *mut u8, length: usize) -> Option<ssize_t> {
     let filled = length > 0 && fill_random(unsafe { slice::from_raw_parts_mut(buffer, length) });
     filled.then(|| length.cast_signed())
 }
 
 replace!(write = fn(fd: c_int, data: *const c_void, length: size_t) -> ssize_t {
-    failure(file(fd).and_then(|file| disk::before_write(file, None, length)))
+    fail_with_errno(borrow_file_fd(fd).and_then(|file| disk::before_write(file, None, length)))
 });
 
 replace!(pwrite, pwrite64 = fn(fd: c_int, data: *const c_void, length: size_t, at: off_t) -> ssize_t {
-    failure(file(fd).and_then(|file| disk::before_write(file, u64::try_from(at).ok(), length)))
+    fail_with_errno(borrow_file_fd(fd).and_then(|file| disk::before_write(file, u64::try_from(at).ok(), length)))
 });
 
 // Never passed on, as nothing has to outlast the real machine.
 replace!(fsync, fdatasync = fn(fd: c_int) -> c_int {
-    Some(failure(file(fd).and_then(disk::sync)).unwrap_or(0))
+    Some(fail_with_errno(borrow_file_fd(fd).and_then(disk::sync)).unwrap_or(0))
 });
 
 // Reserved space would only use up the real machine's memory.
@@ -95,7 +95,7 @@ replace!(fallocate, fallocate64 = fn(fd: c_int, mode: c_int, at: off_t, length: 
 replace!(statvfs, statvfs64 = fn(path: *const c_char, found: *mut libc::statvfs) -> c_int {
     Some(unsafe {
         const BLOCKS: u64 = 10 << 20;
-        let free = if current().is_none_or(disk::is_full) { 0 } else { BLOCKS / 2 };
+        let free = if current_host().is_none_or(disk::is_full) { 0 } else { BLOCKS / 2 };
         found.write(std::mem::zeroed());
         let found = &mut *found;
         (found.f_bsize, found.f_frsize, found.f_blocks) = (4096, 4096, BLOCKS);
@@ -121,17 +121,17 @@ replace!(getifaddrs = fn(list: *mut *mut libc::ifaddrs) -> c_int {
 });
 
 replace!(open64 = fn(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
-    let path = current().map(|_| unsafe { CStr::from_ptr(path) }.to_bytes());
-    failure(path.filter(|path| path.starts_with(b"/proc/net/")).map(|_| libc::ENOENT))
+    let path = current_host().map(|_| unsafe { CStr::from_ptr(path) }.to_bytes());
+    fail_with_errno(path.filter(|path| path.starts_with(b"/proc/net/")).map(|_| libc::ENOENT))
 });
 
 /// Borrows a descriptor for the duration of a call, unless it is a standard stream.
-fn file<'a>(fd: c_int) -> Option<BorrowedFd<'a>> {
+fn borrow_file_fd<'a>(fd: c_int) -> Option<BorrowedFd<'a>> {
     (fd > libc::STDERR_FILENO).then(|| unsafe { BorrowedFd::borrow_raw(fd) })
 }
 
 /// Sets `errno` and returns -1, if there is an error.
-fn failure<T: From<i8>>(errno: Option<c_int>) -> Option<T> {
+fn fail_with_errno<T: From<i8>>(errno: Option<c_int>) -> Option<T> {
     unsafe { libc::__errno_location().write(errno?) };
     Some(T::from(-1))
 }

@@ -1,6 +1,6 @@
 //! The operating system of the simulated hosts: clocks, random numbers, disks and the network.
 //!
-//! All hosts take turns on one thread. [`enter`] says whose turn it is; until [`leave`], calls into the
+//! All hosts take turns on one thread. [`begin_turn`] says whose turn it is; until [`end_turn`], calls into the
 //! C library and `skep_proto::host` see that host. Other threads see the real system.
 
 pub mod disk;
@@ -65,19 +65,19 @@ pub fn advance_to(time: Millis) {
 }
 
 /// Begins the turn of a host.
-pub fn enter(host: usize, clock: Clock) {
+pub fn begin_turn(host: usize, clock: Clock) {
     HOST.set(Some(host));
     CLOCK.set(Some(clock));
 }
 
 /// Ends the turn of a host.
-pub fn leave() {
+pub fn end_turn() {
     HOST.set(None);
     CLOCK.set(Some(Clock::default()));
 }
 
 /// Returns the host whose turn it is.
-pub fn current() -> Option<usize> {
+pub fn current_host() -> Option<usize> {
     HOST.get()
 }
 

@@ -100,7 +100,7 @@ impl Network {
     }
 
     /// Directs calls on sockets to this host.
-    pub fn enter(&self, host: usize) {
+    pub fn select_host(&self, host: usize) {
         self.stacks.set_current(self.ids[host]);
     }
 
@@ -168,22 +168,22 @@ impl Network {
                 return false;
             };
             let (waiting, other) = if is_bare_ack(&first.packet) {
-(to, from)
-} else {
-(from, to)
-};
+                (to, from)
+            } else {
+                (from, to)
+            };
             let timeout = if waiting.port() < EPHEMERAL_MIN {
-SERVER_TIMEOUT
-} else {
-CLIENT_TIMEOUT
-};
+                SERVER_TIMEOUT
+            } else {
+                CLIENT_TIMEOUT
+            };
             if now() < first.sent + timeout {
                 return true;
             }
             if !flags(&first.packet).syn || flags(&first.packet).ack {
-                deliver(reset(other, waiting));
+                deliver(reset_packet(other, waiting));
                 self.half_open
-                    .push_back((now() + KEEPALIVE, reset(waiting, other)));
+                    .push_back((now() + KEEPALIVE, reset_packet(waiting, other)));
             }
             false
         });
@@ -195,13 +195,13 @@ CLIENT_TIMEOUT
     pub fn disconnect(&mut self, host: usize, tell: bool) {
         for socket in netstat(ip(host)).entries {
             let Some(peer) = socket.peer else { continue };
-            self.stacks.deliver(reset(peer, socket.local));
-            let reset = reset(socket.local, peer);
+            self.stacks.deliver(reset_packet(peer, socket.local));
+            let reset = reset_packet(socket.local, peer);
             if tell {
-self.send(reset)
-} else {
-self.half_open.push_back((now() + KEEPALIVE, reset))
-}
+                self.send(reset)
+            } else {
+                self.half_open.push_back((now() + KEEPALIVE, reset))
+            }
         }
     }
 }
@@ -226,7 +226,7 @@ fn is_bare_ack(packet: &Packet) -> bool {
     !(syn || fin || rst || psh)
 }
 
-fn reset(from: SocketAddr, to: SocketAddr) -> Packet {
+fn reset_packet(from: SocketAddr, to: SocketAddr) -> Packet {
     let segment = TcpSegment {
         src_port: from.port(),
         dst_port: to.port(),

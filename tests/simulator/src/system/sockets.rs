@@ -8,14 +8,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
-use skep_proto::host::{Pending, SimulatedListener, SimulatedStream, Simulation, Stream};
+use skep_proto::host::{SimulatedListener, SimulatedStream, Simulation, SimulationFuture, Stream};
 use skep_proto::transport::DEFAULT_PORT;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use turmoil_net::shim::tokio::net::{TcpListener, TcpStream};
 
 use super::network::{host_at, ip};
-use super::{Millis, current, now};
+use super::{Millis, current_host, now};
 use crate::dice::Dice;
 
 /// First of the ports that listeners really have.
@@ -56,7 +56,7 @@ impl Platform {
     }
 
     /// Completes the work that is due, and calls `wake` for each host that has something to do.
-    pub fn complete(&self, mut wake: impl FnMut(usize)) {
+    pub fn complete_due_work(&self, mut wake: impl FnMut(usize)) {
         LOOPED.take().into_iter().for_each(&mut wake);
         let mut working = self.working.borrow_mut();
         while let Some(due) = working.first_entry().filter(|first| first.key().0 <= now()) {
@@ -67,7 +67,7 @@ impl Platform {
         }
     }
 
-    /// Returns when [`Self::complete`] next has something to do.
+    /// Returns when [`Self::complete_due_work`] next has something to do.
     pub fn next_due(&self) -> Option<Millis> {
         if LOOPED.with_borrow(|looped| !looped.is_empty()) {
             return Some(now() + 1);
@@ -76,7 +76,7 @@ impl Platform {
     }
 
     /// Ends a period in which a host's disk was slow, and the delays that it has caused.
-    pub fn speed_up(&self, host: usize) {
+    pub fn end_slow_disk(&self, host: usize) {
         self.slow.borrow_mut().remove(&host);
         let mut working = self.working.borrow_mut();
         let delayed = working.extract_if(.., |key, _| key.1 == host);
@@ -86,7 +86,7 @@ impl Platform {
 }
 
 impl Simulation for Platform {
-    fn connect(&self, addr: &str) -> Pending<io::Result<Box<dyn SimulatedStream>>> {
+    fn connect(&self, addr: &str) -> SimulationFuture<io::Result<Box<dyn SimulatedStream>>> {
         let addr = addr.parse::<SocketAddr>().map(|mut addr| {
             if addr.port() == FORWARDED_PORT {
                 addr.set_port(DEFAULT_PORT);
@@ -96,14 +96,14 @@ impl Simulation for Platform {
         });
         Box::pin(async move {
             let addr = addr.map_err(|_| io::Error::other("the simulated network has no DNS"))?;
-            note_loop(addr);
+            record_loopback(addr);
             let socket = Socket(TcpStream::connect(addr).await?, addr);
             Ok(Box::new(socket) as Box<dyn SimulatedStream>)
         })
     }
 
     fn listen(&self, addr: SocketAddr) -> io::Result<Box<dyn SimulatedListener>> {
-        let own = ip(current().ok_or(io::ErrorKind::AddrNotAvailable)?);
+        let own = ip(current_host().ok_or(io::ErrorKind::AddrNotAvailable)?);
         let (ports, newest) = &mut *self.ports.borrow_mut();
         *newest += 1;
         ports.insert(SocketAddr::new(own, addr.port()), *newest);
@@ -111,8 +111,8 @@ impl Simulation for Platform {
         Ok(Box::new(Listener(bound.ok_or(io::ErrorKind::WouldBlock)??)))
     }
 
-    fn blocking_delay(&self) -> Pending<()> {
-        let host = current().unwrap_or_default();
+    fn blocking_delay(&self) -> SimulationFuture<()> {
+        let host = current_host().unwrap_or_default();
         let mut dice = self.dice.borrow_mut();
         let delay = match self.slow.borrow().get(&host) {
             Some(longest) => longest / 4 + dice.roll(longest - longest / 4),
@@ -131,8 +131,8 @@ impl Simulation for Platform {
     }
 }
 
-fn note_loop(peer: SocketAddr) {
-    let own = current().filter(|host| *host == host_at(peer.ip()));
+fn record_loopback(peer: SocketAddr) {
+    let own = current_host().filter(|host| *host == host_at(peer.ip()));
     LOOPED.with_borrow_mut(|looped| looped.extend(own));
 }
 
@@ -172,7 +172,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        note_loop(self.1);
+        record_loopback(self.1);
         Pin::new(&mut self.0).poll_write(cx, buf)
     }
 

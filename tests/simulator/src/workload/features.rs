@@ -37,7 +37,7 @@ pub fn create(world: &World, dice: &mut Dice) -> Verb {
 }
 
 /// Returns a random request.
-pub fn act(world: &World, dice: &mut Dice) -> Option<Verb> {
+pub fn random_request(world: &World, dice: &mut Dice) -> Option<Verb> {
     let services: Vec<_> = world.services().collect();
     let service = dice.pick(&services).copied();
     Some(match dice.roll(36) {
@@ -46,7 +46,7 @@ pub fn act(world: &World, dice: &mut Dice) -> Option<Verb> {
             add_feature(dice, &mut spec);
             requests::update(service?, Some(spec))
         }
-        4..7 | 12 | 13 => volumes::act(world, dice)?,
+        4..7 | 12 | 13 => volumes::random_request(world, dice)?,
         7 => {
             let tasks: Vec<_> = world.tasks().filter(|task| task.is_live()).collect();
             let task = dice.pick(&tasks)?.id().to_owned();
@@ -194,7 +194,7 @@ fn add_feature(dice: &mut Dice, spec: &mut ServiceSpec) {
 }
 
 /// Returns a spec whose tasks can run on any node and stay as they are.
-pub fn modest(spec: &ServiceSpec) -> ServiceSpec {
+pub fn schedulable_spec(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = requests::modest(spec);
     (spec.scaling, spec.follow_image_ns) = (None, 0);
     let task = spec.task.get_or_insert_default();
@@ -209,7 +209,7 @@ pub fn modest(spec: &ServiceSpec) -> ServiceSpec {
     spec
 }
 
-/// Whether a spec was made by [`modest`]. The swarm fills in defaults, so it is not equal to that.
-pub fn is_modest(spec: &ServiceSpec) -> bool {
+/// Whether a spec was made by [`schedulable_spec`]. The swarm fills in defaults, so it is not equal to that.
+pub fn is_schedulable_spec(spec: &ServiceSpec) -> bool {
     spec.labels.contains_key("modest")
 }

@@ -27,7 +27,7 @@ pub(super) async fn run(mut admin: Client) {
             requests: 0,
         };
         // Opens a connection, which must not outlast the revocation either.
-        let was_served = is_served(&mut guest).await;
+        let was_served = is_write_authorised(&mut guest).await;
         let revoke = Verb::RevokeContext(RevokeContext { name: name.clone() });
         if !was_served || admin.send(revoke).await.is_err() {
             continue;
@@ -35,7 +35,7 @@ pub(super) async fn run(mut admin: Client) {
         story::count("verb: RevokeContext");
         tracing::info!("RevokeContext {name}");
         for _ in 0..ATTEMPTS {
-            if is_served(&mut guest).await {
+            if is_write_authorised(&mut guest).await {
                 let what = format!("a write by {name} was accepted");
                 story::fail("a revoked context is refused", what);
             }
@@ -44,7 +44,7 @@ pub(super) async fn run(mut admin: Client) {
 }
 
 /// Whether a write gets as far as the lookup of its object, which does not exist.
-async fn is_served(guest: &mut Client) -> bool {
+async fn is_write_authorised(guest: &mut Client) -> bool {
     let remove = Verb::RemoveFile(RemoveFile {
         kind: Kind::Config.into(),
         reference: "absent".to_owned(),

@@ -24,9 +24,9 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use crate::board::{Phase, Shared, Waiver};
 use crate::dice::Dice;
 use crate::lock;
+use crate::shared_state::{DataLossWaiver, Phase, SharedHandle};
 use crate::system::{Millis, now};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ const OPERATORS: u64 = 2;
 const REGISTER_USERS: u64 = 3;
 
 /// Runs all clients until the process is killed.
-pub async fn run(board: Shared, mut dice: Dice) {
+pub async fn run(board: SharedHandle, mut dice: Dice) {
     let credentials = loop {
         if let Some(credentials) = lock(&board).credentials.clone() {
             break credentials;
@@ -56,10 +56,10 @@ pub async fn run(board: Shared, mut dice: Dice) {
         tokio::spawn(registers::run(client(format!("r{number}"))));
     }
     tokio::spawn(guest::run(client("g".to_owned())));
-    explain(client("e".to_owned())).await;
+    poll_explain(client("e".to_owned())).await;
 }
 
-async fn explain(mut client: Client) {
+async fn poll_explain(mut client: Client) {
     loop {
         client.pause(500, 1_000).await;
         let call =
@@ -73,7 +73,7 @@ async fn explain(mut client: Client) {
 /// A client that sends each call to a random manager.
 struct Client {
     name: String,
-    board: Shared,
+    board: SharedHandle,
     credentials: Credentials,
     channels: BTreeMap<String, Channel>,
     dice: Dice,
@@ -90,7 +90,7 @@ impl Client {
     }
 
     /// Returns a name that no other request has.
-    fn unique(&mut self) -> String {
+    fn unique_name(&mut self) -> String {
         self.requests += 1;
         format!("{}-{}", self.name, self.requests)
     }
@@ -124,9 +124,9 @@ impl Client {
 
     /// Sends a request once, and records any data that it gives up.
     async fn send(&mut self, verb: Verb) -> Result<WriteResponse> {
-        let request_id = self.unique();
-        if let Some(volume) = volumes::given_up(&verb).map(str::to_owned) {
-            let waiver = Waiver {
+        let request_id = self.unique_name();
+        if let Some(volume) = volumes::abandoned_volume(&verb).map(str::to_owned) {
+            let waiver = DataLossWaiver {
                 volume,
                 version: None,
             };

@@ -12,8 +12,8 @@ use skep_proto::v1::{
 };
 
 use super::{Client, features, requests, volumes};
-use crate::board::Phase;
 use crate::engine::Engine;
+use crate::shared_state::Phase;
 use crate::{lock, outline, story};
 
 pub(super) async fn run(mut client: Client, heals: bool) {
@@ -31,10 +31,10 @@ pub(super) async fn run(mut client: Client, heals: bool) {
                 if client.dice.percent(10) {
                     lock(&client.board).pushed += 1;
                 }
-                let verb = (0..10).find_map(|_| features::act(&world, &mut client.dice));
+                let verb = (0..10).find_map(|_| features::random_request(&world, &mut client.dice));
                 verb.into_iter().collect()
             }
-            Phase::Healing if heals => remedies(&world, &lock(&client.board).engines),
+            Phase::Healing if heals => repair_requests(&world, &lock(&client.board).engines),
             _ => Vec::new(),
         };
         for verb in verbs {
@@ -51,7 +51,7 @@ pub(super) async fn run(mut client: Client, heals: bool) {
 
 /// Sends a request. Returns the one that must follow it, if any.
 async fn send(client: &mut Client, world: &World, verb: Verb) -> Option<Verb> {
-    let what = outline::request(world, &verb);
+    let what = outline::describe_request(world, &verb);
     let kind = what.split(' ').next().unwrap_or_default();
     if let Verb::RebalanceService(rebalance) = &verb {
         lock(&client.board)
@@ -64,11 +64,11 @@ async fn send(client: &mut Client, world: &World, verb: Verb) -> Option<Verb> {
         .ok()?;
     story::count(&format!("verb: {kind}"));
     tracing::info!("{what}");
-    volumes::recover(&client.board, &verb, &response.related)
+    volumes::continue_recovery(&client.board, &verb, &response.related)
 }
 
 /// Returns the requests after which every service can run. `hosts`: the nodes that exist, by id.
-fn remedies(world: &World, hosts: &BTreeMap<String, Engine>) -> Vec<Verb> {
+fn repair_requests(world: &World, hosts: &BTreeMap<String, Engine>) -> Vec<Verb> {
     let mut verbs = Vec::new();
     for node in world.nodes() {
         let mut spec = node.spec.clone().unwrap_or_default();
@@ -103,14 +103,14 @@ fn remedies(world: &World, hosts: &BTreeMap<String, Engine>) -> Vec<Verb> {
     verbs.extend(world.volumes().filter_map(|v| volumes::remedy(world, v)));
     for service in world.services() {
         let Some(spec) = &service.spec else { continue };
-        let (name, modest) = (service.name().to_owned(), features::modest(spec));
+        let (name, modest) = (service.name().to_owned(), features::schedulable_spec(spec));
         let state = service.update_status.as_ref().map(|status| status.state());
         if service.is_stopped() {
             verbs.push(Verb::SetStopped(SetStopped {
                 service: name,
                 stopped: false,
             }));
-        } else if !features::is_modest(spec) {
+        } else if !features::is_schedulable_spec(spec) {
             verbs.push(requests::update(service, Some(modest)));
         } else if state == Some(update_status::State::Canary) {
             verbs.push(Verb::SteerUpdate(SteerUpdate {

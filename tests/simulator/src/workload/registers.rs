@@ -26,7 +26,7 @@ pub(super) async fn run(mut client: Client) {
     loop {
         client.pause(20, 600).await;
         let name = format!("register{}-{}", now() / EPOCH, client.dice.roll(2));
-        let value = client.unique();
+        let value = client.unique_name();
         let spec = Some(FileSpec {
             name: name.clone(),
             labels: [(VALUE.to_owned(), value.clone())].into(),
@@ -45,7 +45,7 @@ pub(super) async fn run(mut client: Client) {
             ),
             5 => {
                 if let Some((request, id)) = earlier.take() {
-                    repeat(&mut client, request, &id).await;
+                    resend_write(&mut client, request, &id).await;
                 }
                 continue;
             }
@@ -99,15 +99,15 @@ async fn write(
     verb: Verb,
 ) -> Option<(WriteRequest, String)> {
     let write = WriteRequest {
-        request_id: client.unique(),
+        request_id: client.unique_name(),
         verb: Some(verb),
         ..WriteRequest::default()
     };
     let shared = client.board.clone();
-    let first = lock(&shared).history.open(name, request.clone());
+    let first = lock(&shared).history.begin_write(name, request.clone());
     let record = |began, outcome| {
         let history = &mut lock(&shared).history;
-        history.close(first);
+        history.end_write(first);
         history.record(name, began, Operation::Write(request.clone(), outcome));
     };
     for attempt in 0..ATTEMPTS_MAX {
@@ -137,7 +137,7 @@ async fn write(
 
 /// Sends an acknowledged write again, as a client does that has missed the answer. It is not recorded,
 /// because it must have no effect.
-async fn repeat(client: &mut Client, request: WriteRequest, id: &str) {
+async fn resend_write(client: &mut Client, request: WriteRequest, id: &str) {
     let request_id = request.request_id.clone();
     let answer = match client.write(request).await {
         Ok(response) if response.id == id => return story::count("requests repeated"),
@@ -147,6 +147,7 @@ async fn repeat(client: &mut Client, request: WriteRequest, id: &str) {
             _ => return,
         },
     };
-    let what = format!("request {request_id} returned the id {id}, but its retry returned {answer}");
+    let what =
+        format!("request {request_id} returned the id {id}, but its retry returned {answer}");
     story::fail("a request takes effect once", what);
 }

@@ -10,12 +10,12 @@ use skep_proto::v1::{
     SwarmVolume, UseCopy, VolumeCopy,
 };
 
-use crate::board::Shared;
 use crate::dice::Dice;
 use crate::lock;
+use crate::shared_state::SharedHandle;
 
 /// Returns a random request about a volume.
-pub fn act(world: &World, dice: &mut Dice) -> Option<Verb> {
+pub fn random_request(world: &World, dice: &mut Dice) -> Option<Verb> {
     let volumes: Vec<_> = world.volumes().collect();
     let nodes: Vec<_> = world.nodes().collect();
     let (volume, node) = (dice.pick(&volumes)?, dice.pick(&nodes)?.id().to_owned());
@@ -40,7 +40,7 @@ pub fn act(world: &World, dice: &mut Dice) -> Option<Verb> {
             to: node,
         }),
     };
-    Some(change(&volume.name, action))
+    Some(volume_request(&volume.name, action))
 }
 
 /// Returns what `explain` suggests for a volume whose data is on a node that was removed.
@@ -56,10 +56,10 @@ pub fn remedy(world: &World, volume: &SwarmVolume) -> Option<Verb> {
         }),
         None => Action::Abandon(AbandonVolume {}),
     };
-    Some(change(&volume.name, action))
+    Some(volume_request(&volume.name, action))
 }
 
-fn change(name: &str, action: Action) -> Verb {
+fn volume_request(name: &str, action: Action) -> Verb {
     Verb::ChangeVolume(ChangeVolume {
         name: name.to_owned(),
         action: Some(action),
@@ -67,7 +67,7 @@ fn change(name: &str, action: Action) -> Verb {
 }
 
 /// Returns the volume whose current data a request gives up, if any.
-pub fn given_up(verb: &Verb) -> Option<&str> {
+pub fn abandoned_volume(verb: &Verb) -> Option<&str> {
     let Verb::ChangeVolume(change) = verb else {
         return None;
     };
@@ -81,7 +81,7 @@ pub fn given_up(verb: &Verb) -> Option<&str> {
 
 /// Goes on with a recovery that has begun, as `skep volume recover` does: writes a backup to the node
 /// that the managers have chosen, and returns the request that ends it.
-pub fn recover(board: &Shared, begun: &Verb, chosen: &[String]) -> Option<Verb> {
+pub fn continue_recovery(board: &SharedHandle, begun: &Verb, chosen: &[String]) -> Option<Verb> {
     let Verb::ChangeVolume(ChangeVolume {
         name,
         action: Some(Action::BeginRecovery(_)),
@@ -92,5 +92,5 @@ pub fn recover(board: &Shared, begun: &Verb, chosen: &[String]) -> Option<Verb> 
     let node = chosen.first()?.clone();
     let engine = lock(board).engines.get(&node)?.clone();
     let is_written = engine.state().restore(name);
-    is_written.then(|| change(name, Action::UseCopy(UseCopy { node })))
+    is_written.then(|| volume_request(name, Action::UseCopy(UseCopy { node })))
 }

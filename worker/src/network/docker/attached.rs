@@ -19,14 +19,14 @@ use skep_proto::v1::{AttachedContainer, AttachedContainers, NodeDescription};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::names::relay::Arrival;
+use crate::names::relay::RelayCandidate;
 use crate::network::Networks;
-use crate::network::docker::members::Running;
+use crate::network::docker::members::RunningContainer;
 use crate::network::docker::{Bridges, LABEL_CLUSTER, LABEL_NETWORK, TIMEOUT};
 use crate::network::kernel;
-use crate::network::plan::items::refusal;
+use crate::network::plan::items::unsupported_reason;
 use crate::network::tables::Tables;
-use crate::requirements::rootless;
+use crate::requirements::rootless_fault;
 use crate::runtime::{Result, RuntimeError};
 
 /// Interval between full scans of the containers, because events may be missed.
@@ -55,7 +55,7 @@ pub async fn describe(networks: Arc<Networks>, description: watch::Sender<NodeDe
 
 /// Engine event that concerns attached containers.
 #[derive(Debug, PartialEq, Eq)]
-enum News {
+enum AttachmentEvent {
     /// A container that is not a task has started.
     Runs(String),
     /// A container, task or not, has joined a network.
@@ -71,30 +71,30 @@ enum News {
     NetworkGone(String),
 }
 
-fn news(event: EventMessage) -> Option<News> {
+fn parse_event(event: EventMessage) -> Option<AttachmentEvent> {
     let actor = event.actor?;
     let id = actor.id?;
     let mut attributes = actor.attributes.unwrap_or_default();
     let is_task = attributes.contains_key(LABEL_CLUSTER);
     match (event.typ?, event.action?.as_str()) {
-        (EventMessageTypeEnum::CONTAINER, "start") if is_task => Some(News::IsTask(id)),
-        (EventMessageTypeEnum::CONTAINER, "start") => Some(News::Runs(id)),
-        (EventMessageTypeEnum::CONTAINER, "die") => Some(News::Ended(id)),
+        (EventMessageTypeEnum::CONTAINER, "start") if is_task => Some(AttachmentEvent::IsTask(id)),
+        (EventMessageTypeEnum::CONTAINER, "start") => Some(AttachmentEvent::Runs(id)),
+        (EventMessageTypeEnum::CONTAINER, "die") => Some(AttachmentEvent::Ended(id)),
         (EventMessageTypeEnum::NETWORK, "connect") => {
-            attributes.remove("container").map(News::Joins)
+            attributes.remove("container").map(AttachmentEvent::Joins)
         }
-        (EventMessageTypeEnum::NETWORK, "disconnect") => Some(News::Left {
+        (EventMessageTypeEnum::NETWORK, "disconnect") => Some(AttachmentEvent::Left {
             container: attributes.remove("container")?,
             network: id,
         }),
-        (EventMessageTypeEnum::NETWORK, "destroy") => Some(News::NetworkGone(id)),
+        (EventMessageTypeEnum::NETWORK, "destroy") => Some(AttachmentEvent::NetworkGone(id)),
         _ => None,
     }
 }
 
 /// Containers and networks that this engine is known to have.
 #[derive(Debug, Default)]
-struct Seen {
+struct Inventory {
     /// Attached containers, by the engine's ids of the container and the network.
     containers: BTreeMap<(String, String), AttachedContainer>,
     /// Swarm ids of networks by the engine's ids; `None`: the network is not the swarm's.
@@ -102,14 +102,14 @@ struct Seen {
     /// Containers that have joined a network, with the deadline for their start event.
     joining: BTreeMap<String, Instant>,
     /// Running containers that are not tasks, on whatever networks, by id.
-    running: BTreeMap<String, Running>,
+    running: BTreeMap<String, RunningContainer>,
     /// Running containers of tasks that have been inspected.
     tasks: BTreeSet<String>,
 }
 
-impl Seen {
+impl Inventory {
     /// Replaces the recorded networks of `container`.
-    fn put(&mut self, container: &str, places: Vec<(String, AttachedContainer)>) {
+    fn set_attachments(&mut self, container: &str, places: Vec<(String, AttachedContainer)>) {
         self.containers.retain(|(id, _), _| id != container);
         for (network, place) in places {
             self.containers
@@ -121,13 +121,13 @@ impl Seen {
         self.networks.get(engine_id).cloned().flatten()
     }
 
-    fn end(&mut self, container: &str) {
-        self.put(container, Vec::new());
+    fn remove_container(&mut self, container: &str) {
+        self.set_attachments(container, Vec::new());
         self.running.remove(container);
         self.tasks.remove(container);
     }
 
-    fn all(&self) -> AttachedContainers {
+    fn attached_containers(&self) -> AttachedContainers {
         AttachedContainers {
             containers: self.containers.values().cloned().collect(),
         }
@@ -154,9 +154,9 @@ impl Bridges {
         // First, so that an engine that is down does not cause a warning at each retry.
         let docker = self.client.docker().await?;
         let is_rootless = self.client.settings().await?.is_rootless;
-        let fault = is_rootless.then(|| rootless(&self.client));
+        let fault = is_rootless.then(|| rootless_fault(&self.client));
         self.networks.engine_fault.send_replace(fault);
-        if let Err(error) = self.renew_all().await {
+        if let Err(error) = self.recreate_outdated().await {
             tracing::warn!(%error, "cannot update all of the engine's networks; retrying");
         }
         let filters = HashMap::from([
@@ -174,11 +174,11 @@ impl Bridges {
             .build();
         let mut events = docker.events(Some(options));
         let mut tables = self.networks.tables();
-        let mut seen = Seen::default();
-        self.look(&mut seen).await?;
+        let mut seen = Inventory::default();
+        self.scan_containers(&mut seen).await?;
         let mut look_at = Instant::now() + LOOK_INTERVAL;
         loop {
-            let all = seen.all();
+            let all = seen.attached_containers();
             self.networks.attached.send_if_modified(|said| {
                 let is_new = said.as_ref() != Some(&all);
                 *said = Some(all);
@@ -193,8 +193,8 @@ impl Bridges {
             let known = tables.borrow_and_update().networks.clone();
             tokio::select! {
                 event = events.next() => match event {
-                    Some(Ok(event)) => self.heard(&mut seen, event).await?,
-                    Some(Err(error)) => return Err(self.client.error(error)),
+                    Some(Ok(event)) => self.handle_event(&mut seen, event).await?,
+                    Some(Err(error)) => return Err(self.client.convert_error(error)),
                     None => return Ok(()),
                 },
                 () = tokio::time::sleep_until(wake_at) => match late {
@@ -205,7 +205,7 @@ impl Bridges {
                     _ => {
                         // Events can be lost, and a removed network does not come back by itself.
                         self.missing.notify_one();
-                        self.look(&mut seen).await?;
+                        self.scan_containers(&mut seen).await?;
                         look_at = Instant::now() + LOOK_INTERVAL;
                     }
                 },
@@ -215,16 +215,16 @@ impl Bridges {
                     }
                     // Containers may have joined a network before the network tables named it.
                     if tables.borrow().networks != known {
-                        self.look(&mut seen).await?;
+                        self.scan_containers(&mut seen).await?;
                     }
                 }
             }
         }
     }
 
-    fn publish_members(&self, seen: &Seen) {
+    fn publish_members(&self, seen: &Inventory) {
         let members = seen.running.values().filter_map(|container| {
-            let member = container.member(seen.running.values(), |id| seen.swarm_id(id))?;
+            let member = container.to_member(seen.running.values(), |id| seen.swarm_id(id))?;
             Some((container.process.clone(), member))
         });
         let members: BTreeMap<_, _> = members.collect();
@@ -239,7 +239,7 @@ impl Bridges {
     }
 
     /// Notes a running container for DNS relays.
-    fn note(&self, seen: &mut Seen, container: Running, tables: &Tables) {
+    fn record_container(&self, seen: &mut Inventory, container: RunningContainer, tables: &Tables) {
         let id = container.process.container.clone();
         if !container.is_task {
             seen.running.insert(id, container);
@@ -248,9 +248,9 @@ impl Bridges {
         // The ingress network has no names.
         let has_names = |id: &String| tables.networks.get(id).is_some_and(|n| !n.ingress);
         let named = |id: &str| seen.swarm_id(id).filter(has_names);
-        if let Some(mut member) = container.member(std::iter::empty(), named) {
+        if let Some(mut member) = container.to_member(std::iter::empty(), named) {
             member.has_other_networks = false;
-            let task = Arrival::Task(container.process, member);
+            let task = RelayCandidate::Task(container.process, member);
             self.networks.containers.announce(task);
         }
         if tables.revision > 0 {
@@ -258,31 +258,31 @@ impl Bridges {
         }
     }
 
-    async fn heard(&self, seen: &mut Seen, event: EventMessage) -> Result<()> {
-        match news(event) {
-            Some(News::Runs(id)) => {
+    async fn handle_event(&self, seen: &mut Inventory, event: EventMessage) -> Result<()> {
+        match parse_event(event) {
+            Some(AttachmentEvent::Runs(id)) => {
                 seen.joining.remove(&id);
                 self.inspect(seen, &id).await?;
             }
-            Some(News::Joins(id)) => {
+            Some(AttachmentEvent::Joins(id)) => {
                 seen.joining.insert(id, Instant::now() + STARTS_WITHIN);
             }
-            Some(News::IsTask(id)) => {
+            Some(AttachmentEvent::IsTask(id)) => {
                 seen.joining.remove(&id);
                 let networks = self.networks.tables().borrow().networks.clone();
                 if networks.values().any(|network| !network.ingress) {
                     self.inspect(seen, &id).await?;
                 }
             }
-            Some(News::Left { container, network }) => {
+            Some(AttachmentEvent::Left { container, network }) => {
                 if let Some(running) = seen.running.get_mut(&container) {
                     running.endpoints.remove(&network);
                 }
                 seen.containers.remove(&(container, network));
             }
-            Some(News::Ended(id)) => seen.end(&id),
+            Some(AttachmentEvent::Ended(id)) => seen.remove_container(&id),
             // An unknown network may be ours, too, if it was created a moment ago.
-            Some(News::NetworkGone(id)) => {
+            Some(AttachmentEvent::NetworkGone(id)) => {
                 let known = seen.networks.remove(&id);
                 if known.is_none_or(|ours| ours.is_some()) {
                     self.missing.notify_one();
@@ -294,8 +294,8 @@ impl Bridges {
     }
 
     /// Inspects all running containers, except tasks that are known.
-    async fn look(&self, seen: &mut Seen) -> Result<()> {
-        let ours = self.ours().await?;
+    async fn scan_containers(&self, seen: &mut Inventory) -> Result<()> {
+        let ours = self.swarm_network_ids().await?;
         seen.networks = ours
             .iter()
             .map(|(id, ours)| (id.clone(), Some(ours.clone())))
@@ -319,13 +319,13 @@ impl Bridges {
     }
 
     /// Returns the swarm's networks that the engine has: the swarm's ids by the engine's.
-    async fn ours(&self) -> Result<HashMap<String, String>> {
+    async fn swarm_network_ids(&self) -> Result<HashMap<String, String>> {
         let label = HashMap::from([("label", vec![LABEL_NETWORK.to_owned()])]);
         let listed = self.list(label).await?;
         Ok(listed.into_iter().map(|n| (n.engine_id, n.id)).collect())
     }
 
-    async fn inspect(&self, seen: &mut Seen, id: &str) -> Result<()> {
+    async fn inspect(&self, seen: &mut Inventory, id: &str) -> Result<()> {
         let inspect = |docker: bollard::Docker| async move {
             docker
                 .inspect_container(id, None::<InspectContainerOptions>)
@@ -334,30 +334,30 @@ impl Bridges {
         let found = match self.client.call(TIMEOUT, inspect).await {
             Ok(found) => found,
             Err(RuntimeError::NotFound(_)) => {
-                seen.end(id);
+                seen.remove_container(id);
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
         let is_new = |id: &String| !seen.networks.contains_key(id);
         if networks_of(&found).any(is_new) {
-            let ours = self.ours().await?;
+            let ours = self.swarm_network_ids().await?;
             for network in networks_of(&found) {
                 let id = ours.get(network).cloned();
                 seen.networks.insert(network.clone(), id);
             }
         }
         let tables = self.networks.tables().borrow().clone();
-        match Running::from_inspected(&found) {
-            Some(container) => self.note(seen, container, &tables),
-            None => seen.end(id),
+        match RunningContainer::from_inspected(&found) {
+            Some(container) => self.record_container(seen, container, &tables),
+            None => seen.remove_container(id),
         }
         let mut stay = Vec::new();
-        for (network, place) in places(&found, &seen.networks) {
-            if may_stay(&tables, &place) {
+        for (network, place) in attachments_of(&found, &seen.networks) {
+            if has_allowed_addrs(&tables, &place) {
                 stay.push((network, place));
             } else {
-                self.turn_out(&network, &place).await?;
+                self.evict_container(&network, &place).await?;
             }
         }
         let servers = found
@@ -367,17 +367,17 @@ impl Bridges {
         let has_come = !stay.is_empty();
         self.networks
             .nameservers
-            .of_container(id, &servers, has_come);
-        seen.put(id, stay);
+            .set_for_container(id, &servers, has_come);
+        seen.set_attachments(id, stay);
         if has_come {
-            let settled = kernel::settle_new_ports().await;
+            let settled = kernel::configure_new_ports().await;
             settled.map_err(RuntimeError::Unavailable)?;
         }
         Ok(())
     }
 
     /// Disconnects a container from a network where its address may belong to another container.
-    async fn turn_out(&self, network: &str, place: &AttachedContainer) -> Result<()> {
+    async fn evict_container(&self, network: &str, place: &AttachedContainer) -> Result<()> {
         tracing::warn!(
             container = place.name, addrs = ?place.addrs, network = place.network_id,
             "disconnecting a container from a swarm network: the network is not attachable, or \
@@ -398,22 +398,22 @@ impl Bridges {
     }
 
     /// Creates the attachable networks that the engine lacks; returns whether it then has all.
-    pub(in crate::network) async fn open(&self, tables: &Tables) -> Result<bool> {
+    pub(in crate::network) async fn create_attachable(&self, tables: &Tables) -> Result<bool> {
         let networks = tables.networks.values();
-        let open = networks.filter(|n| !n.containers.is_empty() && refusal(n).is_none());
+        let open = networks.filter(|n| !n.containers.is_empty() && unsupported_reason(n).is_none());
         let open: Vec<_> = open.collect();
         if open.is_empty() {
             return Ok(true);
         }
-        let ours = self.ours().await?;
+        let ours = self.swarm_network_ids().await?;
         let mut has_all = true;
         for network in open {
             if ours.values().any(|id| *id == network.id) {
                 continue;
             }
-            let ready = self.networks.ready(&network.id).await;
+            let ready = self.networks.wait_until_ready(&network.id).await;
             let made = match ready {
-                Ok(network) => self.made(&network).await.map(|_| ()),
+                Ok(network) => self.ensure_network(&network).await.map(|_| ()),
                 Err(why) => Err(RuntimeError::Unavailable(why)),
             };
             if let Err(error) = made {
@@ -437,7 +437,7 @@ fn networks_of(found: &ContainerInspectResponse) -> impl Iterator<Item = &String
 }
 
 /// Returns a running container's addresses and names on swarm networks, by the engine's ids.
-fn places(
+fn attachments_of(
     found: &ContainerInspectResponse,
     networks: &HashMap<String, Option<String>>,
 ) -> Vec<(String, AttachedContainer)> {
@@ -482,7 +482,7 @@ fn places(
 
 /// Whether all addresses are in the range that this host's engine may assign. `true` while no
 /// leader has sent the network, as its range is unknown.
-fn may_stay(tables: &Tables, place: &AttachedContainer) -> bool {
+fn has_allowed_addrs(tables: &Tables, place: &AttachedContainer) -> bool {
     let Some(network) = tables.networks.get(&place.network_id) else {
         return true;
     };

@@ -25,31 +25,37 @@ fn tasks_are_told_from_other_containers() {
     use EventMessageTypeEnum::{CONTAINER, NETWORK};
     let id = || "id".to_owned();
     for (event, meant) in [
-        (event(CONTAINER, "start", &[]), Some(News::Runs(id()))),
+        (
+            event(CONTAINER, "start", &[]),
+            Some(AttachmentEvent::Runs(id())),
+        ),
         (
             event(CONTAINER, "start", &[(LABEL_CLUSTER, "c")]),
-            Some(News::IsTask(id())),
+            Some(AttachmentEvent::IsTask(id())),
         ),
-        (event(CONTAINER, "die", &[]), Some(News::Ended(id()))),
+        (
+            event(CONTAINER, "die", &[]),
+            Some(AttachmentEvent::Ended(id())),
+        ),
         (
             event(NETWORK, "connect", &[("container", "c")]),
-            Some(News::Joins("c".to_owned())),
+            Some(AttachmentEvent::Joins("c".to_owned())),
         ),
         (
             event(NETWORK, "disconnect", &[("container", "c")]),
-            Some(News::Left {
+            Some(AttachmentEvent::Left {
                 container: "c".to_owned(),
                 network: id(),
             }),
         ),
         (
             event(NETWORK, "destroy", &[]),
-            Some(News::NetworkGone(id())),
+            Some(AttachmentEvent::NetworkGone(id())),
         ),
         (event(NETWORK, "disconnect", &[]), None),
         (event(NETWORK, "create", &[]), None),
     ] {
-        assert_eq!(news(event), meant);
+        assert_eq!(parse_event(event), meant);
     }
 }
 
@@ -96,7 +102,7 @@ fn a_container_is_where_it_has_an_address_on_a_network_of_ours() {
         ("e2".to_owned(), None),
         ("e3".to_owned(), Some("n3".to_owned())),
     ]);
-    let found = places(&inspected(true, Some("other")), &networks);
+    let found = attachments_of(&inspected(true, Some("other")), &networks);
     let [(engine_id, place)] = found.as_slice() else {
         panic!("{found:?}")
     };
@@ -107,8 +113,8 @@ fn a_container_is_where_it_has_an_address_on_a_network_of_ours() {
     );
     assert_eq!(place.addrs, ["10.9.0.130"]);
     assert_eq!(place.aliases, ["0123", "hammer"]);
-    assert!(places(&inspected(false, None), &networks).is_empty());
-    assert!(places(&inspected(true, Some(LABEL_CLUSTER)), &networks).is_empty());
+    assert!(attachments_of(&inspected(false, None), &networks).is_empty());
+    assert!(attachments_of(&inspected(true, Some(LABEL_CLUSTER)), &networks).is_empty());
 }
 
 #[test]
@@ -125,14 +131,14 @@ fn who_has_an_address_that_is_not_this_hosts_may_not_stay() {
         networks: vec![network("open", "10.9.0.128/29"), network("closed", "")],
         ..NetworkTables::default()
     };
-    tables.tell(told).unwrap();
+    tables.apply_change(told).unwrap();
     let stays = |network: &str, addr: &str| {
         let place = AttachedContainer {
             network_id: network.to_owned(),
             addrs: vec![addr.to_owned()],
             ..AttachedContainer::default()
         };
-        may_stay(&tables, &place)
+        has_allowed_addrs(&tables, &place)
     };
     assert!(stays("open", "10.9.0.130"));
     assert!(!stays("open", "10.9.0.7"));

@@ -11,7 +11,7 @@ use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuild
 use futures_util::StreamExt;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::names::relay::{Arrival, Containers, Member};
+use crate::names::relay::{Containers, NetworkMember, RelayCandidate};
 use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
 use crate::network::namespace::Process;
 use crate::runtime::Result;
@@ -33,7 +33,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running container.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningContainer {
     pub process: Process,
     name: String,
     pub is_task: bool,
@@ -48,7 +48,7 @@ pub struct Endpoint {
     names: Vec<String>,
 }
 
-impl Running {
+impl RunningContainer {
     /// Returns `None` unless the container runs.
     pub fn from_inspected(found: &ContainerInspectResponse) -> Option<Self> {
         let pid = found.state.as_ref()?.pid.filter(|pid| *pid > 0)?;
@@ -76,17 +76,17 @@ impl Running {
 
     /// Returns its place among `others`; `None` if it is on none of the swarm's networks. `swarm_id`
     /// returns the swarm's id for one of the engine's networks.
-    pub fn member<'a>(
+    pub fn to_member<'a>(
         &self,
         others: impl Iterator<Item = &'a Self>,
         swarm_id: impl Fn(&str) -> Option<String>,
-    ) -> Option<Member> {
+    ) -> Option<NetworkMember> {
         let mut own = self.endpoints.iter();
         let (network_id, addr) = own.find_map(|(id, endpoint)| swarm_id(id).zip(endpoint.addr))?;
         let near = others.flat_map(|other| &other.endpoints);
         let near = near.filter(|(id, _)| self.endpoints.contains_key(*id));
         let neighbours: BTreeSet<String> = near.flat_map(|(_, at)| at.names.clone()).collect();
-        Some(Member {
+        Some(NetworkMember {
             name: self.name.clone(),
             network_id,
             addr,
@@ -100,17 +100,17 @@ impl Bridges {
     /// Announces standalone containers before their command runs, so that a relay gets even their
     /// first query. The engine cannot be asked for that: it answers only after the start. Runs until it
     /// is aborted.
-    pub(in crate::network) async fn anticipate_starts(&self) {
+    pub(in crate::network) async fn watch_starts(&self) {
         let mut expected = HashMap::new();
         loop {
-            if let Err(error) = self.anticipate(&mut expected).await {
+            if let Err(error) = self.watch_starts_once(&mut expected).await {
                 tracing::debug!(%error, "cannot watch for starting containers; retrying");
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn anticipate(
+    async fn watch_starts_once(
         &self,
         expected: &mut HashMap<String, AbortOnDropHandle<()>>,
     ) -> Result<()> {
@@ -121,7 +121,8 @@ impl Bridges {
         let options = EventsOptionsBuilder::default().filters(&filters).build();
         let mut events = self.client.docker().await?.events(Some(options));
         while let Some(event) = events.next().await {
-            let EventMessage { action, actor, .. } = event.map_err(|e| self.client.error(e))?;
+            let EventMessage { action, actor, .. } =
+                event.map_err(|e| self.client.convert_error(e))?;
             let actor = actor.unwrap_or_default();
             let mut attributes = actor.attributes.unwrap_or_default();
             let id = attributes.remove("container");
@@ -188,7 +189,7 @@ async fn await_process(container: String, containers: Arc<Containers>) {
     let poll = async {
         loop {
             match BUNDLES.iter().find_map(find) {
-                Some(process) => return containers.announce(Arrival::Starting(process)),
+                Some(process) => return containers.announce(RelayCandidate::Starting(process)),
                 None => tokio::time::sleep(START_POLL).await,
             }
         }
@@ -202,12 +203,12 @@ mod tests {
 
     use super::*;
 
-    fn running(name: &str, networks: serde_json::Value) -> Running {
+    fn running(name: &str, networks: serde_json::Value) -> RunningContainer {
         let found = json!({
             "Id": name, "Name": format!("/{name}"), "State": {"Pid": 7},
             "NetworkSettings": {"Networks": networks},
         });
-        Running::from_inspected(&serde_json::from_value(found).unwrap()).unwrap()
+        RunningContainer::from_inspected(&serde_json::from_value(found).unwrap()).unwrap()
     }
 
     #[test]
@@ -219,10 +220,10 @@ mod tests {
             running("other", json!({"c": on("foreign", "cache")})),
         ];
         let swarm_id = |id: &str| (id == "open").then(|| "n1".to_owned());
-        let app = all[0].member(all.iter(), swarm_id).unwrap();
+        let app = all[0].to_member(all.iter(), swarm_id).unwrap();
         assert_eq!(app.network_id, "n1");
         assert!(app.has_other_networks);
         assert_eq!(Vec::from_iter(&app.neighbours), ["app", "db", "store", "x"]);
-        assert_eq!(all[1].member(all.iter(), swarm_id), None);
+        assert_eq!(all[1].to_member(all.iter(), swarm_id), None);
     }
 }

@@ -21,10 +21,10 @@ use skep_proto::v1::{Assignment, HostNetwork};
 use tokio::sync::{Mutex, Notify};
 
 use crate::network::Networks;
-use crate::network::docker::recreate::{KNOWS_UNPROTECTED, LABEL_API, api_of};
+use crate::network::docker::recreate::{KNOWS_UNPROTECTED, LABEL_API, parse_api_label};
 use crate::network::kernel;
 use crate::network::plan::family::Family;
-use crate::network::plan::items::{bridge_of, refusal};
+use crate::network::plan::items::{bridge_name, unsupported_reason};
 use crate::runtime::docker::client::Client;
 use crate::runtime::{Owner, Result, RuntimeError};
 
@@ -85,17 +85,17 @@ impl Bridges {
     /// The default route leads through the ingress network, if the task is on it: replies to remote
     /// clients then come from the address that they connected to. Engines that cannot be told
     /// choose the network that comes first by name.
-    pub async fn of(&self, assignment: &Assignment) -> Result<Vec<Joined>> {
+    pub async fn prepare_for_task(&self, assignment: &Assignment) -> Result<Vec<Joined>> {
         let mut joined = Vec::new();
         for address in &assignment.addresses {
-            let ready = self.networks.ready(&address.network_id).await;
+            let ready = self.networks.wait_until_ready(&address.network_id).await;
             let network = ready.map_err(RuntimeError::Unavailable)?;
-            if let Some(why) = refusal(&network) {
+            if let Some(why) = unsupported_reason(&network) {
                 return Err(RuntimeError::Refused(why));
             }
             let addr = |family: Family| {
                 family.subnet_of(&network)?;
-                Some(family.first_of(&address.addrs)?.to_string())
+                Some(family.first_addr(&address.addrs)?.to_string())
             };
             let settings = EndpointSettings {
                 ipam_config: Some(EndpointIpamConfig {
@@ -111,7 +111,7 @@ impl Bridges {
                 ..EndpointSettings::default()
             };
             joined.push(Joined {
-                network: self.made(&network).await?,
+                network: self.ensure_network(&network).await?,
                 settings,
                 gateway: network
                     .subnets
@@ -144,8 +144,8 @@ impl Bridges {
 
     /// Returns the engine's name for a network, which is created if it is missing. The reason of a
     /// failure is among this host's faults until creation succeeds.
-    pub(in crate::network) async fn made(&self, network: &HostNetwork) -> Result<String> {
-        let made = self.make_if_missing(network).await;
+    pub(in crate::network) async fn ensure_network(&self, network: &HostNetwork) -> Result<String> {
+        let made = self.create_if_missing(network).await;
         let why = match &made {
             Ok(_) => None,
             Err(RuntimeError::Unavailable(_)) => return made,
@@ -161,16 +161,16 @@ impl Bridges {
         made
     }
 
-    async fn make_if_missing(&self, network: &HostNetwork) -> Result<String> {
+    async fn create_if_missing(&self, network: &HostNetwork) -> Result<String> {
         let _making = self.making.lock().await;
-        let bridge = bridge_of(&network.id);
+        let bridge = bridge_name(&network.id);
         let all = self.list(HashMap::new()).await?;
         let mut ours = all.iter().find(|n| n.id == network.id);
         let mut old_name = None;
         if let Some(found) = ours
-            && self.must_renew(found).await?
+            && self.must_recreate(found).await?
         {
-            self.take_apart(found).await?;
+            self.tear_down(found).await?;
             // The new network keeps the old name, by which its containers refer to it.
             old_name = Some(found.name.clone());
             ours = None;
@@ -178,40 +178,40 @@ impl Bridges {
         let name = match (ours, old_name) {
             (Some(ours), _) => ours.name.clone(),
             (None, Some(name)) => {
-                self.make(network, &name, &bridge).await?;
+                self.create_network(network, &name, &bridge).await?;
                 name
             }
             (None, None) => {
-                let mut name = name_at(self.api().await?, network);
+                let mut name = engine_network_name(self.api_version().await?, network);
                 if all.iter().any(|other| other.name == name) {
                     name = format!("{name}.{}", network.id);
                 }
-                self.make(network, &name, &bridge).await?;
+                self.create_network(network, &name, &bridge).await?;
                 name
             }
         };
-        let settled = kernel::settle_new_bridge(&bridge).await;
+        let settled = kernel::configure_new_bridge(&bridge).await;
         // A rootless engine creates its bridges in another network namespace.
         settled.map_err(|why| match self.networks.engine_fault.borrow().clone() {
             Some(fault) => RuntimeError::Refused(fault),
             None => RuntimeError::Unavailable(why),
         })?;
         if ours.is_none() {
-            let answered = self.networks.answer(&network.id).await;
+            let answered = self.networks.add_proxy_neighbours(&network.id).await;
             answered.map_err(RuntimeError::Unavailable)?;
         }
-        self.put_back(network, &name).await?;
+        self.reconnect_containers(network, &name).await?;
         Ok(name)
     }
 
-    pub(in crate::network) async fn api(&self) -> Result<(usize, usize)> {
+    pub(in crate::network) async fn api_version(&self) -> Result<(usize, usize)> {
         let version = self.client.docker().await?.client_version();
         Ok((version.major_version, version.minor_version))
     }
 
     /// Configures the bridge ports of a container that has just started.
     pub async fn started(&self) -> Result<()> {
-        let settled = kernel::settle_new_ports().await;
+        let settled = kernel::configure_new_ports().await;
         settled.map_err(RuntimeError::Unavailable)
     }
 
@@ -227,14 +227,14 @@ impl Bridges {
         Some(Duration::from_nanos(longest.unsigned_abs()))
     }
 
-    async fn make(&self, network: &HostNetwork, name: &str, bridge: &str) -> Result<()> {
+    async fn create_network(&self, network: &HostNetwork, name: &str, bridge: &str) -> Result<()> {
         let subnets = Family::ALL
             .into_iter()
             .filter_map(|family| family.subnet_of(network));
         let subnets: Vec<IpamConfig> = subnets
             .map(|(subnet, gateway)| {
-                let family = Family::of(&gateway);
-                let part = part_of(network, family);
+                let family = Family::from_addr(&gateway);
+                let part = assignable_range(network, family);
                 IpamConfig {
                     subnet: Some(subnet),
                     gateway: Some(gateway.to_string()),
@@ -244,7 +244,7 @@ impl Bridges {
                         None => format!("{gateway}/{}", family.bits()),
                         Some(own) => own.to_string(),
                     }),
-                    auxiliary_addresses: part.map(|part| reserved(network, part)),
+                    auxiliary_addresses: part.map(|part| reserved_addrs(network, part)),
                 }
             })
             .collect();
@@ -258,7 +258,7 @@ impl Bridges {
                 .map_err(RuntimeError::Unavailable)?,
             mtu => mtu,
         };
-        let api = self.api().await?;
+        let api = self.api_version().await?;
         let words = |pairs: Vec<(String, String)>| Some(HashMap::from_iter(pairs));
         let kind = match (network.ingress, network.internal) {
             (true, _) => "ingress",
@@ -275,7 +275,7 @@ impl Bridges {
                 config: Some(subnets),
                 ..Ipam::default()
             }),
-            options: words(options(api, bridge, mtu)),
+            options: words(driver_options(api, bridge, mtu)),
             labels: words(vec![
                 (LABEL_NETWORK.to_owned(), network.id.clone()),
                 (NETWORK_NAME_LABEL.to_owned(), network.name.clone()),
@@ -308,7 +308,7 @@ impl Bridges {
             if now.revision > 0 && !is_clean {
                 let is_told = |id: &str| now.networks.contains_key(id);
                 let removed = self.remove(|id| !is_told(id)).await;
-                let opened = self.open(&now).await;
+                let opened = self.create_attachable(&now).await;
                 clean = matches!((removed, opened), (Ok(true), Ok(true))).then_some(now.networks);
             }
             tokio::select! {
@@ -350,7 +350,7 @@ impl Bridges {
     pub(in crate::network) async fn list(
         &self,
         filters: HashMap<&str, Vec<String>>,
-    ) -> Result<Vec<Found>> {
+    ) -> Result<Vec<EngineNetwork>> {
         let options = ListNetworksOptionsBuilder::default()
             .filters(&filters)
             .build();
@@ -359,11 +359,13 @@ impl Bridges {
         let listed = self.client.call(TIMEOUT, list).await?;
         let found = listed.into_iter().map(|network| {
             let mut labels = network.labels.unwrap_or_default();
-            Found {
+            EngineNetwork {
                 name: network.name.unwrap_or_default(),
                 engine_id: network.id.unwrap_or_default(),
                 id: labels.remove(LABEL_NETWORK).unwrap_or_default(),
-                made_by: labels.get(LABEL_API).and_then(|label| api_of(label)),
+                made_by: labels
+                    .get(LABEL_API)
+                    .and_then(|label| parse_api_label(label)),
             }
         });
         Ok(found.collect())
@@ -371,7 +373,7 @@ impl Bridges {
 }
 
 /// Returns the bridge driver's options for a network. Engines from 27 on refuse unknown ones.
-fn options(api: (usize, usize), bridge: &str, mtu: u32) -> Vec<(String, String)> {
+fn driver_options(api: (usize, usize), bridge: &str, mtu: u32) -> Vec<(String, String)> {
     let option = |name: &str, value: &str| {
         let name = format!("com.docker.network.bridge.{name}");
         (name, value.to_owned())
@@ -395,7 +397,7 @@ fn options(api: (usize, usize), bridge: &str, mtu: u32) -> Vec<(String, String)>
 /// leads through its first network by name, and through those that the engine knows as internal
 /// last. The ingress network therefore sorts before all others, and internal ones that the engine
 /// may not know as such sort last.
-fn name_at(api: (usize, usize), network: &HostNetwork) -> String {
+fn engine_network_name(api: (usize, usize), network: &HostNetwork) -> String {
     let name = &network.name;
     if api >= CHOOSES_ROUTE {
         return name.clone();
@@ -410,16 +412,16 @@ fn name_at(api: (usize, usize), network: &HostNetwork) -> String {
 }
 
 /// Returns the address range of one family that the engine may assign to non-task containers.
-fn part_of(network: &HostNetwork, family: Family) -> Option<IpNet> {
+fn assignable_range(network: &HostNetwork, family: Family) -> Option<IpNet> {
     let mut parts = network
         .containers
         .iter()
         .filter_map(|part| part.parse().ok());
-    parts.find(|part: &IpNet| Family::of(&part.addr()) == family)
+    parts.find(|part: &IpNet| Family::from_addr(&part.addr()) == family)
 }
 
 /// Returns the reserved addresses within the subnet `part`, which the engine must not assign.
-fn reserved(network: &HostNetwork, part: IpNet) -> HashMap<String, String> {
+fn reserved_addrs(network: &HostNetwork, part: IpNet) -> HashMap<String, String> {
     let reserved = network.subnets.iter().flat_map(|subnet| &subnet.reserved);
     let within = |addr: &String| {
         addr.parse::<IpAddr>()
@@ -431,7 +433,7 @@ fn reserved(network: &HostNetwork, part: IpNet) -> HashMap<String, String> {
 }
 
 /// A network of the engine.
-pub(in crate::network) struct Found {
+pub(in crate::network) struct EngineNetwork {
     pub(in crate::network) name: String,
     pub(in crate::network) engine_id: String,
     /// Swarm's id of the network; empty: the network is not Skep's.
@@ -447,7 +449,7 @@ mod tests {
     #[test]
     fn an_engine_is_told_only_of_options_that_it_knows() {
         let modes = |api| {
-            let options = options(api, "skep-a", 1450).into_iter();
+            let options = driver_options(api, "skep-a", 1450).into_iter();
             let modes = options.filter(|(name, _)| name.contains("gateway_mode"));
             modes.map(|(_, mode)| mode).collect::<Vec<_>>()
         };
@@ -471,7 +473,7 @@ mod tests {
             network("tools", true, true),
         ];
         let names = |api| {
-            let mut names: Vec<String> = all.iter().map(|n| name_at(api, n)).collect();
+            let mut names: Vec<String> = all.iter().map(|n| engine_network_name(api, n)).collect();
             names.sort();
             names.join(" ")
         };

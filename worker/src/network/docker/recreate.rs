@@ -12,9 +12,9 @@ use bollard::models::{
 use bollard::query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder};
 use skep_proto::v1::HostNetwork;
 
-use crate::network::docker::{Bridges, Found, LABEL_NETWORK, TIMEOUT};
+use crate::network::docker::{Bridges, EngineNetwork, LABEL_NETWORK, TIMEOUT};
 use crate::network::kernel;
-use crate::network::plan::items::bridge_of;
+use crate::network::plan::items::bridge_name;
 use crate::runtime::{Result, RuntimeError};
 
 /// API version from which engines know the option for unprotected networks.
@@ -23,14 +23,19 @@ pub const KNOWS_UNPROTECTED: (usize, usize) = (1, 48);
 pub const LABEL_API: &str = "io.skep.api";
 
 /// Parses the value of [`LABEL_API`].
-pub fn api_of(label: &str) -> Option<(usize, usize)> {
+pub fn parse_api_label(label: &str) -> Option<(usize, usize)> {
     let (major, minor) = label.split_once('.')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
 /// Whether an engine with API version `api` drops traffic from other hosts to the network of this
 /// bridge. `rules`: the engine's chain for bridges, as `iptables -S` prints it.
-fn is_cut(api: (usize, usize), made_by: Option<(usize, usize)>, bridge: &str, rules: &str) -> bool {
+fn blocks_remote_traffic(
+    api: (usize, usize),
+    made_by: Option<(usize, usize)>,
+    bridge: &str,
+    rules: &str,
+) -> bool {
     let drops = format!("-A DOCKER ! -i {bridge} -o {bridge} -j DROP");
     api >= KNOWS_UNPROTECTED
         && match made_by {
@@ -42,27 +47,27 @@ fn is_cut(api: (usize, usize), made_by: Option<(usize, usize)>, bridge: &str, ru
 impl Bridges {
     /// Checks all networks after a connection to the engine was opened, because its version may
     /// have changed.
-    pub(in crate::network) async fn renew_all(&self) -> Result<()> {
+    pub(in crate::network) async fn recreate_outdated(&self) -> Result<()> {
         let label = HashMap::from([("label", vec![LABEL_NETWORK.to_owned()])]);
         let tables = self.networks.tables().borrow().clone();
         for found in self.list(label).await? {
             if let Some(network) = tables.networks.get(&found.id) {
-                self.made(network).await?;
+                self.ensure_network(network).await?;
             }
         }
         Ok(())
     }
 
     /// Whether a network of the engine has to be recreated.
-    pub(in crate::network) async fn must_renew(&self, found: &Found) -> Result<bool> {
-        let api = self.api().await?;
+    pub(in crate::network) async fn must_recreate(&self, found: &EngineNetwork) -> Result<bool> {
+        let api = self.api_version().await?;
         if api < KNOWS_UNPROTECTED || found.made_by.is_some_and(|by| by >= KNOWS_UNPROTECTED) {
             return Ok(false);
         }
         // Without the `iptables` program the engine has no such rules.
         let rules = kernel::run("iptables", &["-w", "5", "-S", "DOCKER"], "").await;
-        let bridge = bridge_of(&found.id);
-        Ok(is_cut(
+        let bridge = bridge_name(&found.id);
+        Ok(blocks_remote_traffic(
             api,
             found.made_by,
             &bridge,
@@ -70,8 +75,8 @@ impl Bridges {
         ))
     }
 
-    /// Removes a network of the engine, and remembers its containers for [`Self::put_back`].
-    pub(in crate::network) async fn take_apart(&self, found: &Found) -> Result<()> {
+    /// Removes a network of the engine, and remembers its containers for [`Self::reconnect_containers`].
+    pub(in crate::network) async fn tear_down(&self, found: &EngineNetwork) -> Result<()> {
         let on_it = HashMap::from([("network", vec![found.engine_id.clone()])]);
         let options = ListContainersOptionsBuilder::default()
             .all(true)
@@ -104,7 +109,7 @@ impl Bridges {
             if let Some(place) = place {
                 let mut waiting = self.waiting.lock().await;
                 let of_network = waiting.entry(found.id.clone()).or_default();
-                of_network.push((id, same_place(place)));
+                of_network.push((id, reconnect_settings(place)));
             }
             let disconnect = |docker: bollard::Docker| async move {
                 docker.disconnect_network(&found.engine_id, request).await
@@ -117,7 +122,7 @@ impl Bridges {
     }
 
     /// Reconnects the containers that were on a network before it was removed.
-    pub(in crate::network) async fn put_back(
+    pub(in crate::network) async fn reconnect_containers(
         &self,
         network: &HostNetwork,
         name: &str,
@@ -155,7 +160,7 @@ impl Bridges {
 }
 
 /// Returns endpoint settings that request the container's addresses and names again.
-fn same_place(place: EndpointSettings) -> EndpointSettings {
+fn reconnect_settings(place: EndpointSettings) -> EndpointSettings {
     let given = place.ipam_config.unwrap_or_default();
     let held = |addr: Option<String>| addr.filter(|addr| !addr.is_empty());
     EndpointSettings {
@@ -179,22 +184,22 @@ mod tests {
         let rules = "-N DOCKER\n-A DOCKER ! -i skep-a -o skep-a -j DROP\n\
                      -A DOCKER ! -i skep-b -o skep-b -j ACCEPT\n";
         let (old, new) = ((1, 41), (1, 51));
-        assert!(is_cut(new, Some(old), "skep-b", ""));
-        assert!(!is_cut(new, Some(new), "skep-a", rules));
+        assert!(blocks_remote_traffic(new, Some(old), "skep-b", ""));
+        assert!(!blocks_remote_traffic(new, Some(new), "skep-a", rules));
         assert!(
-            !is_cut(old, Some(old), "skep-a", rules),
+            !blocks_remote_traffic(old, Some(old), "skep-a", rules),
             "it is still there"
         );
         // Without the label with the API version, the engine's firewall rules decide.
-        assert!(is_cut(new, None, "skep-a", rules));
-        assert!(!is_cut(new, None, "skep-b", rules));
-        assert_eq!(api_of("1.47"), Some((1, 47)));
-        assert_eq!(api_of("latest"), None);
+        assert!(blocks_remote_traffic(new, None, "skep-a", rules));
+        assert!(!blocks_remote_traffic(new, None, "skep-b", rules));
+        assert_eq!(parse_api_label("1.47"), Some((1, 47)));
+        assert_eq!(parse_api_label("latest"), None);
     }
 
     #[test]
     fn a_container_comes_back_to_its_addresses() {
-        let place = same_place(EndpointSettings {
+        let place = reconnect_settings(EndpointSettings {
             ip_address: Some("10.0.0.5".to_owned()),
             global_ipv6_address: Some(String::new()),
             aliases: Some(vec!["db".to_owned()]),

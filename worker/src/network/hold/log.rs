@@ -13,7 +13,7 @@ use nix::sys::socket::{
 };
 use tokio::net::UnixDatagram;
 
-use crate::network::kernel::conntrack::{attribute, split};
+use crate::network::kernel::conntrack::{attribute, split_message};
 
 /// Number of the netfilter log group that our rules log to.
 const GROUP: u16 = 24_791;
@@ -46,9 +46,9 @@ pub fn statement(prefix: &str) -> String {
 
 /// Whether this kernel can log packets to a process. One that does not would refuse all other rules
 /// in the same script. Checked once, by a dry run.
-pub fn is_possible() -> bool {
+pub fn is_supported() -> bool {
     *ANSWER.get_or_init(|| {
-        let answer = is_accepted();
+        let answer = check_support();
         if let Err(why) = &answer {
             tracing::warn!(%why, "{FAULT}");
         }
@@ -63,11 +63,10 @@ pub fn fault() -> Option<String> {
     (ANSWER.get() == Some(&false)).then(|| FAULT.to_owned())
 }
 
-const FAULT: &str =
-    "this host refuses connections to services with no tasks instead of holding them: its kernel \
+const FAULT: &str = "this host refuses connections to services with no tasks instead of holding them: its kernel \
      has no nfnetlink_log or nft_log";
 
-fn is_accepted() -> Result<(), String> {
+fn check_support() -> Result<(), String> {
     let mut check = Command::new("nft")
         .args(["-c", "-f", "-"])
         .stdin(Stdio::piped())
@@ -93,7 +92,7 @@ fn is_accepted() -> Result<(), String> {
 
 /// A logged packet.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Logged {
+pub struct LoggedPacket {
     /// Log prefix of the rule that logged the packet.
     pub prefix: String,
     pub packet: Vec<u8>,
@@ -102,9 +101,9 @@ pub struct Logged {
 /// Subscription to our log group. The netlink socket is held as a `UnixDatagram`: waiting and
 /// reading work the same on any datagram socket.
 #[derive(Debug)]
-pub struct Log(UnixDatagram);
+pub struct PacketLog(UnixDatagram);
 
-impl Log {
+impl PacketLog {
     /// Subscribes to logged packets in this thread's network namespace.
     pub fn open() -> io::Result<Self> {
         let netlink = socket(
@@ -117,11 +116,15 @@ impl Log {
         bind(fd, &NetlinkAddr::new(0, 0))?;
         let mode = [&PACKET_BYTES.to_be_bytes()[..], &[COPY_PACKETS, 0]].concat();
         for attributes in [
-            named(COMMAND, &[BIND]),
+            encode_attribute(COMMAND, &[BIND]),
             // The kernel sends each packet at once, instead of many together.
-            [named(MODE, &mode), named(THRESHOLD, &1_u32.to_be_bytes())].concat(),
+            [
+                encode_attribute(MODE, &mode),
+                encode_attribute(THRESHOLD, &1_u32.to_be_bytes()),
+            ]
+            .concat(),
         ] {
-            send(fd, &request(&attributes), MsgFlags::empty())?;
+            send(fd, &config_request(&attributes), MsgFlags::empty())?;
             // The kernel's reply is there as soon as the request is sent.
             let mut answer = [0; 64];
             recv(fd, &mut answer, MsgFlags::empty())?;
@@ -135,7 +138,7 @@ impl Log {
     }
 
     /// Waits for logged packets. Cancel safe: none is lost when the future is dropped.
-    pub async fn next(&self) -> io::Result<Vec<Logged>> {
+    pub async fn next(&self) -> io::Result<Vec<LoggedPacket>> {
         let mut buffer = vec![0; BUFFER_BYTES];
         loop {
             self.0.readable().await?;
@@ -156,7 +159,7 @@ impl Log {
     }
 }
 
-fn named(kind: u16, content: &[u8]) -> Vec<u8> {
+fn encode_attribute(kind: u16, content: &[u8]) -> Vec<u8> {
     let length = u16::try_from(4 + content.len()).unwrap_or(0);
     let mut whole = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
     whole.extend(content);
@@ -164,7 +167,7 @@ fn named(kind: u16, content: &[u8]) -> Vec<u8> {
     whole
 }
 
-fn request(attributes: &[u8]) -> Vec<u8> {
+fn config_request(attributes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(20 + attributes.len()).unwrap_or(0);
     let mut message = length.to_ne_bytes().to_vec();
     message.extend(CONFIGURE.to_ne_bytes());
@@ -177,15 +180,15 @@ fn request(attributes: &[u8]) -> Vec<u8> {
     message
 }
 
-fn parse(mut messages: &[u8]) -> Vec<Logged> {
+fn parse(mut messages: &[u8]) -> Vec<LoggedPacket> {
     let mut all = Vec::new();
-    while let Some((kind, body, rest)) = split(messages) {
+    while let Some((kind, body, rest)) = split_message(messages) {
         let content = |kind| Some(attribute(body, kind)?.1);
         if kind == PACKET
             && let (Some(prefix), Some(packet)) = (content(PREFIX), content(PAYLOAD))
         {
             let prefix = prefix.strip_suffix(&[0]).unwrap_or(prefix);
-            all.push(Logged {
+            all.push(LoggedPacket {
                 prefix: String::from_utf8_lossy(prefix).into_owned(),
                 packet: packet.to_vec(),
             });
@@ -202,11 +205,15 @@ mod tests {
     #[test]
     fn packets_are_read_with_their_prefix() {
         let message = |kind: u16, attributes: Vec<u8>| {
-            let mut message = request(&attributes);
+            let mut message = config_request(&attributes);
             message[4..6].copy_from_slice(&kind.to_ne_bytes());
             message
         };
-        let packet = [named(PREFIX, b"net/web\0"), named(PAYLOAD, &[1, 2, 3])].concat();
+        let packet = [
+            encode_attribute(PREFIX, b"net/web\0"),
+            encode_attribute(PAYLOAD, &[1, 2, 3]),
+        ]
+        .concat();
         let messages = [
             message(PACKET, packet.clone()),
             message(3, Vec::new()),

@@ -18,7 +18,7 @@ use skep_proto::v1::{Backends, HeldConnections};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::network::Networks;
-use crate::network::hold::log::Log;
+use crate::network::hold::log::PacketLog;
 use crate::network::hold::packet::Packet;
 use crate::network::hold::queue::Queue;
 use crate::network::plan::chains::SENT_AGAIN;
@@ -32,7 +32,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const RAW: i32 = 255;
 
 /// Holds connections to services without a ready task, until the Tokio task is aborted.
-pub async fn keep(networks: Arc<Networks>) {
+pub async fn run(networks: Arc<Networks>) {
     let mut tables = networks.tables();
     let is_used = |tables: &Tables| {
         let mut services = tables.backends.values();
@@ -43,8 +43,8 @@ pub async fn keep(networks: Arc<Networks>) {
     }
     let mut queue = Queue::default();
     loop {
-        let held = match Log::open() {
-            Ok(log) => hold(&networks, &log, &mut queue).await,
+        let held = match PacketLog::open() {
+            Ok(log) => hold_connections(&networks, &log, &mut queue).await,
             Err(error) => Err(error),
         };
         if let Err(error) = held {
@@ -55,7 +55,11 @@ pub async fn keep(networks: Arc<Networks>) {
     }
 }
 
-async fn hold(networks: &Networks, log: &Log, queue: &mut Queue) -> io::Result<()> {
+async fn hold_connections(
+    networks: &Networks,
+    log: &PacketLog,
+    queue: &mut Queue,
+) -> io::Result<()> {
     let mut report = networks.report();
     let mut tick = tokio::time::interval(INTERVAL);
     loop {
@@ -85,7 +89,7 @@ async fn hold(networks: &Networks, log: &Log, queue: &mut Queue) -> io::Result<(
         let is_applied = report.borrow_and_update().revision >= tables.revision;
         let mut is_served = false;
         for key in queue.services() {
-            is_served |= advance(queue, &key, &tables, is_applied);
+            is_served |= release_or_expire(queue, &key, &tables, is_applied);
         }
         if !is_told || is_served {
             let services = queue.report(Instant::now());
@@ -96,7 +100,7 @@ async fn hold(networks: &Networks, log: &Log, queue: &mut Queue) -> io::Result<(
 
 /// Releases a service's held connections if it has a ready task, and refuses those that have been
 /// held for too long. Returns whether any were released.
-fn advance(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: bool) -> bool {
+fn release_or_expire(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: bool) -> bool {
     let now = Instant::now();
     let group = tables.backends.get(key);
     let name = group.map_or("", |group| group.service.service_name.as_str());
@@ -104,7 +108,7 @@ fn advance(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: bool) -> b
         && group.tasks.values().any(|task| task.ready)
     {
         // Until the kernel has the new rules, it would drop packets that are sent again.
-        let served = is_applied.then(|| queue.serve(key, now)).flatten();
+        let served = is_applied.then(|| queue.release(key, now)).flatten();
         let Some((held, packets)) = served else {
             return false;
         };
@@ -114,13 +118,13 @@ fn advance(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: bool) -> b
             "released held connections: a task is ready");
         let again = packets.iter();
         let again = again.filter(|packet| is_redirected(&group.service, packet.server.port()));
-        send_all(again.filter_map(|packet| Some((packet.server.ip(), packet.again()?))));
+        send_all(again.filter_map(|packet| Some((packet.server.ip(), packet.to_resend()?))));
         return true;
     }
     // The limit is 0 if the service was stopped or removed, or no longer scales to zero.
     let limit_ns = group.map_or(0, |group| group.service.hold_ns);
     let limit = Duration::from_nanos(limit_ns.max(0).unsigned_abs());
-    let over = queue.give_up(key, limit, now);
+    let over = queue.take_expired(key, limit, now);
     if !over.is_empty() {
         let connections = over.len();
         tracing::warn!(
@@ -130,7 +134,7 @@ fn advance(queue: &mut Queue, key: &Key, tables: &Tables, is_applied: bool) -> b
             "refused held connections: timed out waiting for a ready task"
         );
         let refusals = over.iter();
-        send_all(refusals.filter_map(|packet| Some((packet.client.ip(), packet.refusal()?))));
+        send_all(refusals.filter_map(|packet| Some((packet.client.ip(), packet.to_tcp_reset()?))));
     }
     false
 }
@@ -156,7 +160,7 @@ fn send_all(packets: impl Iterator<Item = (IpAddr, Vec<u8>)>) {
         };
         let opened = match socket.take() {
             Some(socket) => Ok(socket),
-            None => open(domain),
+            None => open_raw_socket(domain),
         };
         let sent = opened.and_then(|open| {
             let open = socket.insert(open);
@@ -169,7 +173,7 @@ fn send_all(packets: impl Iterator<Item = (IpAddr, Vec<u8>)>) {
     }
 }
 
-fn open(domain: Domain) -> io::Result<Socket> {
+fn open_raw_socket(domain: Domain) -> io::Result<Socket> {
     let socket = Socket::new(domain, Type::RAW, Some(Protocol::from(RAW)))?;
     socket.set_nonblocking(true)?;
     socket.set_mark(SENT_AGAIN)?;

@@ -64,7 +64,7 @@ impl Packet {
     /// Returns the packet to send again, with a new checksum; `None` if it was cut short, or is
     /// neither TCP nor UDP. Packets of this host and its containers have no checksum yet, because
     /// devices usually add it.
-    pub fn again(&self) -> Option<Vec<u8>> {
+    pub fn to_resend(&self) -> Option<Vec<u8>> {
         let length = |at: usize| Some(u16::from_be_bytes(*self.bytes.get(at..)?.first_chunk()?));
         let length = match self.client {
             SocketAddr::V4(_) => usize::from(length(2)?),
@@ -87,7 +87,7 @@ impl Packet {
 
     /// Returns the TCP reset by which the server refuses the connection; `None` for other
     /// protocols, whose clients do not wait for an answer.
-    pub fn refusal(&self) -> Option<Vec<u8>> {
+    pub fn to_tcp_reset(&self) -> Option<Vec<u8>> {
         if self.protocol != TCP {
             return None;
         }
@@ -205,7 +205,7 @@ pub mod tests {
             let packet = Packet::parse(&bytes).unwrap();
             assert_eq!(packet.client, client.parse().unwrap());
             assert_eq!(packet.server, server.parse().unwrap());
-            let again = packet.again().unwrap();
+            let again = packet.to_resend().unwrap();
             assert!(is_right(&again));
             assert_eq!(again.len(), bytes.len());
         }
@@ -218,7 +218,7 @@ pub mod tests {
             ("[2001:db8::7]:50000", "[2001:db8::1]:8080"),
         ] {
             let packet = Packet::parse(&syn(client, server)).unwrap();
-            let refusal = packet.refusal().unwrap();
+            let refusal = packet.to_tcp_reset().unwrap();
             assert!(is_right(&refusal));
             let back = Packet::parse(&refusal).unwrap();
             assert_eq!((back.client, back.server), (packet.server, packet.client));
@@ -234,13 +234,13 @@ pub mod tests {
         for length in 0..whole.len() {
             let packet = Packet::parse(&whole[..length]);
             assert_eq!(packet.is_some(), length >= 24, "{length}");
-            let sent = packet.as_ref().and_then(Packet::again);
+            let sent = packet.as_ref().and_then(Packet::to_resend);
             assert_eq!(sent, None, "{length}");
         }
         let mut datagram = whole;
         datagram[9] = 17;
-        assert_eq!(Packet::parse(&datagram).unwrap().refusal(), None);
+        assert_eq!(Packet::parse(&datagram).unwrap().to_tcp_reset(), None);
         datagram[9] = 132;
-        assert_eq!(Packet::parse(&datagram).unwrap().again(), None);
+        assert_eq!(Packet::parse(&datagram).unwrap().to_resend(), None);
     }
 }

@@ -17,7 +17,7 @@ const SAID_FOR: Duration = Duration::from_secs(5);
 /// All held connections, by the service whose first task they wait for.
 #[derive(Debug, Default)]
 pub struct Queue {
-    services: BTreeMap<Key, Waiting>,
+    services: BTreeMap<Key, ServiceBacklog>,
     connections: usize,
     /// Reports on released connections, with the time of their release.
     served: Vec<(Instant, HeldService)>,
@@ -25,7 +25,7 @@ pub struct Queue {
 
 /// Connections to one service on one network, held until it has a ready task.
 #[derive(Debug)]
-struct Waiting {
+struct ServiceBacklog {
     since: Instant,
     first: SocketAddr,
     port: u16,
@@ -35,7 +35,7 @@ struct Waiting {
 impl Queue {
     /// Holds a connection; a retransmitted packet replaces the earlier one.
     pub fn hold(&mut self, key: Key, packet: Packet, now: Instant) {
-        let waiting = self.services.entry(key).or_insert_with(|| Waiting {
+        let waiting = self.services.entry(key).or_insert_with(|| ServiceBacklog {
             since: now,
             first: packet.client,
             port: packet.server.port(),
@@ -62,7 +62,7 @@ impl Queue {
 
     /// Removes the connections to a service that has a ready task, and records how long the first
     /// of them was held.
-    pub fn serve(&mut self, key: &Key, now: Instant) -> Option<(HeldService, Vec<Packet>)> {
+    pub fn release(&mut self, key: &Key, now: Instant) -> Option<(HeldService, Vec<Packet>)> {
         let waiting = self.services.remove(key)?;
         self.connections -= waiting.connections.len();
         let waited = now.saturating_duration_since(waiting.since);
@@ -76,7 +76,7 @@ impl Queue {
     }
 
     /// Removes and returns the connections to a service that have been held for `limit`.
-    pub fn give_up(&mut self, key: &Key, limit: Duration, now: Instant) -> Vec<Packet> {
+    pub fn take_expired(&mut self, key: &Key, limit: Duration, now: Instant) -> Vec<Packet> {
         let Some(waiting) = self.services.get_mut(key) else {
             return Vec::new();
         };
@@ -103,7 +103,7 @@ impl Queue {
     }
 }
 
-impl Waiting {
+impl ServiceBacklog {
     fn report(&self, (_, service_id): &Key) -> HeldService {
         HeldService {
             service_id: service_id.clone(),
@@ -141,8 +141,8 @@ mod tests {
         assert_eq!(held.len(), 1);
         assert_eq!((held[0].client.as_str(), held[0].port), ("192.0.2.7", 8080));
         assert_eq!(held[0].waited_ns, 0);
-        assert!(queue.serve(&key("db"), start).is_none());
-        let (report, packets) = queue.serve(&key("web"), start + 2 * SECOND).unwrap();
+        assert!(queue.release(&key("db"), start).is_none());
+        let (report, packets) = queue.release(&key("web"), start + 2 * SECOND).unwrap();
         assert_eq!(report.waited_ns, 2_000_000_000);
         assert_eq!(packets, [from(1), from(2)], "each once");
         assert_eq!(queue.report(start + 3 * SECOND), [report]);
@@ -158,7 +158,8 @@ mod tests {
         queue.hold(key("web"), from(2), start + 5 * SECOND);
         // A retransmitted packet does not extend the time for which its connection is held.
         queue.hold(key("web"), from(1), start + 7 * SECOND);
-        let mut over = |second| queue.give_up(&key("web"), 10 * SECOND, start + second * SECOND);
+        let mut over =
+            |second| queue.take_expired(&key("web"), 10 * SECOND, start + second * SECOND);
         assert!(over(9).is_empty());
         assert_eq!(over(10), [from(1)]);
         assert_eq!(over(15), [from(2)]);
@@ -174,7 +175,7 @@ mod tests {
         }
         assert_eq!(queue.connections, CONNECTIONS_MAX);
         assert_eq!(
-            queue.serve(&key("web"), now).unwrap().1.len(),
+            queue.release(&key("web"), now).unwrap().1.len(),
             CONNECTIONS_MAX
         );
         assert_eq!(queue.connections, 0);

@@ -20,7 +20,7 @@ impl Client {
     }
 
     /// Returns the name of the task that answers.
-    fn ask(&self) -> Result<String, String> {
+    fn query(&self) -> Result<String, String> {
         let mut buffer = [0; 9];
         let sent = self.0.send(b"?");
         let answer = sent.and_then(|_| self.0.recv(&mut buffer));
@@ -48,8 +48,8 @@ fn a_task_that_goes_leaves_nobody_waiting() {
     let Some(swarm) = Swarm::new() else { return };
     let server: SocketAddr = format!("{}:8080", swarm.hosts[2].addr).parse().unwrap();
     let client = Client::new(&swarm.client, server);
-    let first = eventually("an answer", || client.ask());
-    assert_eq!(client.ask(), Ok(first.clone()), "it stays with its task");
+    let first = eventually("an answer", || client.query());
+    assert_eq!(client.query(), Ok(first.clone()), "it stays with its task");
 
     let mut tables = swarm.tables();
     tables.revision = 2;
@@ -59,7 +59,7 @@ fn a_task_that_goes_leaves_nobody_waiting() {
     }
     swarm.tell(&tables);
     eventually("the other one answers", || {
-        let now = client.ask()?;
+        let now = client.query()?;
         (now != first).then_some(()).ok_or(now)
     });
 
@@ -77,7 +77,7 @@ fn a_task_that_goes_leaves_nobody_waiting() {
         "refused, not ignored"
     );
     let inner = "10.200.1.2:80".parse().unwrap();
-    Client::new(&swarm.web[0], inner).ask().unwrap_err();
+    Client::new(&swarm.web[0], inner).query().unwrap_err();
     assert!(!tracks_untranslated(&swarm.hosts[0], inner));
 
     // Clients that ask for a service before it exists reach it once it does.
@@ -89,14 +89,14 @@ fn a_task_that_goes_leaves_nobody_waiting() {
         (Client::new(&swarm.web[0], inner), inner, &swarm.hosts[0]),
     ];
     for (client, server, host) in &early {
-        client.ask().unwrap_err();
+        client.query().unwrap_err();
         assert!(tracks_untranslated(host, *server), "{server}");
     }
     let mut tables = swarm.tables();
     tables.revision = 5;
     swarm.tell(&tables);
     for (client, server, _) in &early {
-        eventually(&format!("an answer from {server}"), || client.ask());
+        eventually(&format!("an answer from {server}"), || client.query());
     }
 
     // A DNS server that is published gets no queries of tasks to their gateway.
@@ -109,7 +109,7 @@ fn a_task_that_goes_leaves_nobody_waiting() {
     swarm.tell(&tables);
     let names = |ip: &str| format!("{ip}:53").parse().unwrap();
     let client = Client::new(&swarm.client, names(&swarm.hosts[0].addr));
-    eventually("an answer to a client", || client.ask());
+    eventually("an answer to a client", || client.query());
     let gateway = names("10.200.1.1");
-    Client::new(&swarm.web[0], gateway).ask().unwrap_err();
+    Client::new(&swarm.web[0], gateway).query().unwrap_err();
 }

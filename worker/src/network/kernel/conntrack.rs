@@ -17,7 +17,7 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 
 use crate::network::kernel::own_addrs;
-use crate::network::plan::opened::Opened;
+use crate::network::plan::opened::OpenedDestinations;
 
 /// Netlink message types of conntrack: subsystem and command.
 const GET: u16 = 1 << 8 | 1;
@@ -55,15 +55,15 @@ const TIMEOUT_S: i64 = 5;
 
 /// Selects the tracked connections that keep clients from a service.
 #[derive(Debug, Default)]
-pub struct Stale {
+pub struct StaleFilter {
     /// Addresses of removed tasks.
     pub gone: BTreeSet<IpAddr>,
     /// Ports and addresses that have become a service's. Connections that clients opened to them
     /// earlier are not translated.
-    pub opened: Opened,
+    pub opened: OpenedDestinations,
 }
 
-impl Stale {
+impl StaleFilter {
     /// Whether there is nothing to look for.
     pub fn is_empty(&self) -> bool {
         self.gone.is_empty() && self.opened.is_empty()
@@ -71,9 +71,12 @@ impl Stale {
 
     /// Whether a connection is selected. `answering` is the address that answers its client, and
     /// `own` are this host's addresses.
-    fn has(&self, connection: &[u8], answering: IpAddr, own: &BTreeSet<IpAddr>) -> bool {
+    fn matches(&self, connection: &[u8], answering: IpAddr, own: &BTreeSet<IpAddr>) -> bool {
         let bypasses = |asked: Asked| {
-            !asked.is_translated && self.opened.leads(asked.protocol, asked.server, own)
+            !asked.is_translated
+                && self
+                    .opened
+                    .reaches_service(asked.protocol, asked.server, own)
         };
         self.gone.contains(&answering)
             || (!self.opened.is_empty() && Asked::parse(connection).is_some_and(bypasses))
@@ -112,15 +115,15 @@ impl Asked {
 }
 
 /// Deletes every tracked connection that `stale` selects; returns their number.
-pub fn forget(stale: &Stale) -> io::Result<usize> {
+pub fn delete_stale(stale: &StaleFilter) -> io::Result<usize> {
     let own = if stale.opened.is_empty() {
-BTreeSet::new()
-} else {
-own_addrs::of_all_devices()?
-};
+        BTreeSet::new()
+    } else {
+        own_addrs::all_device_addrs()?
+    };
     let mut found = Vec::new();
     let netlink =
-        each_on_socket(|connection| found.extend(request_to_delete(connection, stale, &own)))?;
+        dump_connections(|connection| found.extend(delete_request(connection, stale, &own)))?;
     for request in &found {
         // No error if the connection has ended in the meantime.
         send(netlink.as_raw_fd(), request, MsgFlags::empty())?;
@@ -130,11 +133,11 @@ own_addrs::of_all_devices()?
 
 /// Calls `look` with the netlink attributes of every tracked connection.
 pub fn each(look: impl FnMut(&[u8])) -> io::Result<()> {
-    each_on_socket(look).map(drop)
+    dump_connections(look).map(drop)
 }
 
-fn each_on_socket(look: impl FnMut(&[u8])) -> io::Result<OwnedFd> {
-    let request = message(GET, REQUEST | DUMP, 0, &[]);
+fn dump_connections(look: impl FnMut(&[u8])) -> io::Result<OwnedFd> {
+    let request = build_message(GET, REQUEST | DUMP, 0, &[]);
     dump(SockProtocol::NetlinkNetFilter, &request, look)
 }
 
@@ -157,7 +160,7 @@ pub(crate) fn dump(
     loop {
         let length = recv(fd, &mut buffer, MsgFlags::empty())?;
         let mut rest = buffer.get(..length).unwrap_or_default();
-        while let Some((kind, body, next)) = split(rest) {
+        while let Some((kind, body, next)) = split_message(rest) {
             match kind {
                 DONE => return Ok(netlink),
                 ERROR => return Err(io::Error::other("cannot list tracked connections")),
@@ -172,7 +175,7 @@ pub(crate) fn dump(
 }
 
 /// Splits off the first netlink message: its type, its attributes, and the remaining bytes.
-pub fn split(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
+pub fn split_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let length = usize::try_from(u32::from_ne_bytes(*messages.first_chunk()?)).ok()?;
     let kind = u16::from_ne_bytes(*messages.get(4..)?.first_chunk()?);
     let body = messages.get(HEADERS.min(length)..length)?;
@@ -180,7 +183,7 @@ pub fn split(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     (length >= 16).then_some((kind, body, next.unwrap_or_default()))
 }
 
-fn message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
+fn build_message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(HEADERS + attributes.len()).unwrap_or(0);
     let mut message = Vec::with_capacity(HEADERS + attributes.len());
     message.extend(length.to_ne_bytes());
@@ -194,7 +197,11 @@ fn message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the request that deletes a connection, if `stale` selects it.
-fn request_to_delete(connection: &[u8], stale: &Stale, own: &BTreeSet<IpAddr>) -> Option<Vec<u8>> {
+fn delete_request(
+    connection: &[u8],
+    stale: &StaleFilter,
+    own: &BTreeSet<IpAddr>,
+) -> Option<Vec<u8>> {
     let reply = attribute(connection, REPLY)?;
     let addresses = attribute(reply.1, ADDRESSES)?.1;
     let (family, source) = match attribute(addresses, SOURCE_V4) {
@@ -204,13 +211,13 @@ fn request_to_delete(connection: &[u8], stale: &Stale, own: &BTreeSet<IpAddr>) -
             (INET6, IpAddr::from(*source.first_chunk::<16>()?))
         }
     };
-    if !stale.has(connection, source, own) {
+    if !stale.matches(connection, source, own) {
         return None;
     }
     let named = [ORIGINAL, ZONE, ID];
     let parts = named.iter().filter_map(|kind| attribute(connection, *kind));
     let attributes: Vec<u8> = parts.flat_map(|(whole, _)| whole.to_vec()).collect();
-    Some(message(DELETE, REQUEST, family, &attributes))
+    Some(build_message(DELETE, REQUEST, family, &attributes))
 }
 
 /// Finds a netlink attribute by type; returns it with its header, and its content alone.
@@ -249,15 +256,15 @@ mod tests {
         nest(kind | 0x8000, &nest(ADDRESSES | 0x8000, &addresses))
     }
 
-    fn request(connection: &[u8], stale: &Stale) -> Option<Vec<u8>> {
+    fn request(connection: &[u8], stale: &StaleFilter) -> Option<Vec<u8>> {
         let own = BTreeSet::from([IpAddr::from([192, 0, 2, 7])]);
-        request_to_delete(connection, stale, &own)
+        delete_request(connection, stale, &own)
     }
 
-    fn gone(addr: impl Into<IpAddr>) -> Stale {
-        Stale {
+    fn gone(addr: impl Into<IpAddr>) -> StaleFilter {
+        StaleFilter {
             gone: BTreeSet::from([addr.into()]),
-            ..Stale::default()
+            ..StaleFilter::default()
         }
     }
 
@@ -272,7 +279,7 @@ mod tests {
         .concat();
         assert_eq!(request(&connection, &gone(service)), None);
         let asked = request(&connection, &gone(task)).unwrap();
-        let (kind, body, rest) = split(&asked).unwrap();
+        let (kind, body, rest) = split_message(&asked).unwrap();
         assert_eq!((kind, rest), (DELETE, &[][..]));
         let wanted = [tuple(ORIGINAL, client, service), nest(ID, &[1, 2, 3, 4])].concat();
         assert_eq!(body, wanted);
@@ -287,8 +294,8 @@ mod tests {
     #[test]
     fn a_connection_from_before_a_port_was_published_is_forgotten() {
         let mut after = Ruleset::default();
-        after.map(Table::Ip, "published", "17 . 514", "goto port_17_514");
-        let mut stale = Stale::default();
+        after.add_to_map(Table::Ip, "published", "17 . 514", "goto port_17_514");
+        let mut stale = StaleFilter::default();
         assert!(stale.is_empty());
         stale.opened.add(&Ruleset::default(), &after);
         assert!(!stale.is_empty());
@@ -326,7 +333,7 @@ mod tests {
         let gone = gone([10, 0, 1, 7]);
         for length in 0..whole.len() {
             assert_eq!(request(&whole[..length], &gone), None, "{length}");
-            assert!(split(&whole[..length]).is_none_or(|(_, body, _)| body.len() < length));
+            assert!(split_message(&whole[..length]).is_none_or(|(_, body, _)| body.len() < length));
         }
     }
 }

@@ -6,7 +6,7 @@
 //! - Containers send DNS queries to the host, which a firewall such as ufw would refuse.
 //! - firewalld refuses traffic of all devices that are in none of its zones.
 
-use crate::network::kernel::{hairpin, ipv6, output, run};
+use crate::network::kernel::{hairpin, ipv6, run, run_for_output};
 use crate::network::plan::chains::{ANNOUNCER_PORT, BRIDGE_PREFIX};
 use crate::network::plan::routes::{SEALED, TUNNEL};
 
@@ -25,7 +25,7 @@ const PASSING: [&str; 6] = [
 ];
 
 /// Returns the matches of the rules that accept incoming traffic, as `iptables -S` prints them.
-fn coming() -> [String; 5] {
+fn input_matches() -> [String; 5] {
     [
         "-i skep-+ -p udp -m udp --dport 53".to_owned(),
         "-i skep-+ -p tcp -m tcp --dport 53".to_owned(),
@@ -39,17 +39,17 @@ fn coming() -> [String; 5] {
 
 /// Adds the missing exceptions for our traffic to the host's firewall. Returns a fault if local
 /// containers still cannot reach the ports that are published on the bridge `ingress`.
-pub async fn admit(ingress: Option<&str>) -> Result<Option<String>, String> {
-    let listed = admit_by("iptables").await?;
+pub async fn add_exceptions(ingress: Option<&str>) -> Result<Option<String>, String> {
+    let listed = add_exceptions_with("iptables").await?;
     if ipv6::is_here() {
-        admit_by("ip6tables").await?;
+        add_exceptions_with("ip6tables").await?;
     }
-    admit_to_zones().await?;
-    Ok(ingress.and_then(|bridge| hairpin::fault(&listed, bridge)))
+    add_to_firewalld_zone().await?;
+    Ok(ingress.and_then(|bridge| hairpin::find_fault(&listed, bridge)))
 }
 
 /// Inserts the missing rules, and returns the list of all rules.
-async fn admit_by(program: &str) -> Result<String, String> {
+async fn add_exceptions_with(program: &str) -> Result<String, String> {
     // A host without iptables has no rules that could drop our traffic.
     let list = || async {
         run(program, &["-w", "5", "-S"], "")
@@ -57,49 +57,49 @@ async fn admit_by(program: &str) -> Result<String, String> {
             .unwrap_or_default()
     };
     let listed = list().await;
-    let missing = missing(&listed);
+    let missing = missing_rules(&listed);
     for rule in &missing {
         let args = format!("-w 5 -I {rule}");
         run(program, &args.split(' ').collect::<Vec<_>>(), "").await?;
     }
     if missing.is_empty() {
-Ok(listed)
-} else {
-Ok(list().await)
-}
+        Ok(listed)
+    } else {
+        Ok(list().await)
+    }
 }
 
 /// Returns the rules to insert into a filter that could drop our traffic.
-fn missing(listed: &str) -> Vec<String> {
+fn missing_rules(listed: &str) -> Vec<String> {
     let has = |line: &str| listed.lines().any(|listed| listed == line);
     let has_engine = has(&format!("-N {OF_ENGINE}"));
     let passing = if has_engine {
-Some(OF_ENGINE)
-} else {
-has("-P FORWARD DROP").then_some("FORWARD")
-};
+        Some(OF_ENGINE)
+    } else {
+        has("-P FORWARD DROP").then_some("FORWARD")
+    };
     let mut rules = Vec::new();
     if let Some(chain) = passing {
         rules.extend(PASSING.map(|what| format!("{chain} {what} -j ACCEPT")));
     }
     // The rules are added even if the policy accepts everything, because it may change unnoticed.
     if has_engine || has("-P INPUT DROP") {
-        rules.extend(coming().map(|what| format!("INPUT {what} -j ACCEPT")));
+        rules.extend(input_matches().map(|what| format!("INPUT {what} -j ACCEPT")));
     }
     rules.retain(|rule| !has(&format!("-A {rule}")));
     rules
 }
 
-/// Reverts [`admit`], except for zones, whose entries have no effect without the devices.
-pub async fn forget() {
+/// Reverts [`add_exceptions`], except for zones, whose entries have no effect without the devices.
+pub async fn remove_exceptions() {
     let passing = [OF_ENGINE, "FORWARD"].map(|chain| PASSING.map(|what| format!("{chain} {what}")));
-    let coming = coming().map(|what| format!("INPUT {what}"));
+    let coming = input_matches().map(|what| format!("INPUT {what}"));
     for rule in passing.into_iter().flatten().chain(coming) {
         let args = format!("-w 5 -D {rule} -j ACCEPT");
         let args: Vec<&str> = args.split(' ').collect();
         // The rule is in one of the chains, or in none if the engine does not filter.
-        let _ = output("iptables", &args, "").await;
-        let _ = output("ip6tables", &args, "").await;
+        let _ = run_for_output("iptables", &args, "").await;
+        let _ = run_for_output("ip6tables", &args, "").await;
     }
 }
 
@@ -108,7 +108,7 @@ const ZONE: &str = "--zone=trusted";
 
 /// Adds our devices to a firewalld zone, if firewalld is running. Includes the networks' bridges,
 /// as not every engine adds them.
-pub async fn admit_to_zones() -> Result<(), String> {
+pub async fn add_to_firewalld_zone() -> Result<(), String> {
     let table = ["-t", "list", "table", "inet", "firewalld"];
     let Ok(listed) = run("nft", &table, "").await else {
         return Ok(());
@@ -142,19 +142,25 @@ mod tests {
     #[test]
     fn what_is_there_is_not_inserted_again() {
         let engine = "-P INPUT ACCEPT\n-P FORWARD DROP\n-N DOCKER-USER\n";
-        let rules = missing(engine);
+        let rules = missing_rules(engine);
         assert_eq!(rules.len(), 11, "{rules:?}");
         assert_eq!(rules[0], "DOCKER-USER -i skep0 -j ACCEPT");
         let all: Vec<String> = rules.iter().map(|rule| format!("-A {rule}\n")).collect();
-        assert_eq!(missing(&(engine.to_owned() + &all.concat())), [""; 0]);
-        assert_eq!(missing(&(engine.to_owned() + &all[1..].concat())).len(), 1);
+        assert_eq!(missing_rules(&(engine.to_owned() + &all.concat())), [""; 0]);
+        assert_eq!(
+            missing_rules(&(engine.to_owned() + &all[1..].concat())).len(),
+            1
+        );
     }
 
     #[test]
     fn where_nothing_is_dropped_nothing_is_inserted() {
-        assert_eq!(missing("-P INPUT ACCEPT\n-P FORWARD ACCEPT\n"), [""; 0]);
-        assert_eq!(missing(""), [""; 0]);
-        let ufw = missing("-P INPUT DROP\n-P FORWARD DROP\n");
+        assert_eq!(
+            missing_rules("-P INPUT ACCEPT\n-P FORWARD ACCEPT\n"),
+            [""; 0]
+        );
+        assert_eq!(missing_rules(""), [""; 0]);
+        let ufw = missing_rules("-P INPUT DROP\n-P FORWARD DROP\n");
         assert_eq!(ufw[0], "FORWARD -i skep0 -j ACCEPT");
         assert_eq!(ufw.len(), 11, "{ufw:?}");
     }

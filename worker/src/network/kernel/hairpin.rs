@@ -15,7 +15,7 @@ struct Packet<'a> {
 
 /// Returns the fault if the rules, as `iptables -S` lists them, drop such connections to tasks on the
 /// bridge `ingress`. Rules with conditions beyond devices and connection state are ignored.
-pub fn fault(listed: &str, ingress: &str) -> Option<String> {
+pub fn find_fault(listed: &str, ingress: &str) -> Option<String> {
     let is_engines = |word: &&str| *word == "docker0" || word.starts_with("br-");
     let mut bridges: Vec<&str> = listed.split_whitespace().filter(is_engines).collect();
     bridges.sort_unstable();
@@ -23,7 +23,7 @@ pub fn fault(listed: &str, ingress: &str) -> Option<String> {
     bridges.into_iter().find_map(|bridge| {
         let packets = [(bridge, ingress, "NEW"), (ingress, bridge, "ESTABLISHED")];
         let rule = packets.into_iter().find_map(|(from, to, state)| {
-            verdict(listed, "FORWARD", Packet { from, to, state }, DEPTH_MAX)?.err()
+            trace_chain(listed, "FORWARD", Packet { from, to, state }, DEPTH_MAX)?.err()
         })?;
         Some(format!(
             "containers on {bridge} cannot reach published ports at this host's own address: \
@@ -34,7 +34,7 @@ pub fn fault(listed: &str, ingress: &str) -> Option<String> {
 }
 
 /// Follows a packet through a chain. `Err` is the rule that drops it; `None`: the chain returns.
-fn verdict<'a>(
+fn trace_chain<'a>(
     listed: &'a str,
     chain: &str,
     packet: Packet<'_>,
@@ -43,13 +43,16 @@ fn verdict<'a>(
     let depth = depth.checked_sub(1)?;
     let prefix = format!("-A {chain} ");
     for line in listed.lines() {
-        match line.strip_prefix(&prefix).and_then(|r| target(r, packet)) {
+        match line
+            .strip_prefix(&prefix)
+            .and_then(|r| matching_target(r, packet))
+        {
             None => {}
             Some("ACCEPT") => return Some(Ok(())),
             Some("DROP" | "REJECT") => return Some(Err(line)),
             Some("RETURN") => return None,
             Some(other) => {
-                if let Some(decided) = verdict(listed, other, packet, depth) {
+                if let Some(decided) = trace_chain(listed, other, packet, depth) {
                     return Some(decided);
                 }
             }
@@ -59,7 +62,7 @@ fn verdict<'a>(
 }
 
 /// Returns a rule's target if the rule is known to match the packet.
-fn target<'a>(rule: &'a str, packet: Packet<'_>) -> Option<&'a str> {
+fn matching_target<'a>(rule: &'a str, packet: Packet<'_>) -> Option<&'a str> {
     let is_device = |pattern: &str, device: &str| match pattern.strip_suffix('+') {
         Some(prefix) => device.starts_with(prefix),
         None => device == pattern,
@@ -99,7 +102,7 @@ mod tests {
     #[test]
     fn the_rule_that_drops_a_request_or_its_reply_is_named() {
         let rule = |listed: &str| {
-            let fault = fault(listed, "skep-in")?;
+            let fault = find_fault(listed, "skep-in")?;
             fault.split('\'').nth(2).map(str::to_owned)
         };
         assert_eq!(rule(ISOLATION).unwrap(), "-A STAGE-2 -o docker0 -j DROP");

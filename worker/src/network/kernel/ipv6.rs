@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use skep_proto::v1::{Endpoint, NetworkTables};
 
-use crate::network::kernel::text;
+use crate::network::kernel::str_field;
 use crate::network::plan::KernelState;
 use crate::network::plan::routes::{EntryKey, SEALED, TUNNEL};
 
@@ -21,7 +21,7 @@ pub fn is_here() -> bool {
 }
 
 /// Removes IPv6 addresses from a leader's change, because this kernel does not support them.
-pub fn leave_out(change: &mut NetworkTables) {
+pub fn strip_addresses(change: &mut NetworkTables) {
     let is_ipv4 = |addr: &String| !addr.contains(':');
     for network in &mut change.networks {
         network.subnets.retain(|subnet| is_ipv4(&subnet.subnet));
@@ -35,7 +35,7 @@ pub fn leave_out(change: &mut NetworkTables) {
 
 /// Removes entries for bridges that the engine has not created yet, because they are added with the
 /// bridge.
-pub fn without_absent(wanted: &mut KernelState) {
+pub fn drop_missing_bridges(wanted: &mut KernelState) {
     let mut known = BTreeMap::new();
     let mut is_there = |bridge: &String| match known.get(bridge) {
         Some(is_there) => *is_there,
@@ -51,7 +51,7 @@ pub fn without_absent(wanted: &mut KernelState) {
 
 /// Returns the sysctl settings for forwarding, and those of the tunnel or a bridge. Omits missing
 /// ones, because a device whose MTU is too small for IPv6 has none.
-pub fn settings(device: &str) -> Vec<(PathBuf, &'static str)> {
+pub fn sysctls(device: &str) -> Vec<(PathBuf, &'static str)> {
     let root = Path::new(SETTINGS);
     let own = root.join("conf").join(device);
     let mut settings = vec![
@@ -74,14 +74,14 @@ pub fn settings(device: &str) -> Vec<(PathBuf, &'static str)> {
 /// address detection. Detection takes up to two seconds from the first container on, in which the
 /// kernel neither answers for the addresses nor asks for a neighbour; but the leader assigns each
 /// address only once.
-pub fn unquestioned(bridge: &str, link: &Value) -> String {
+pub fn nodad_commands(bridge: &str, link: &Value) -> String {
     let addrs = link.get("addr_info").and_then(Value::as_array);
     let addrs = addrs.into_iter().flatten();
     let questioned =
         addrs.filter(|addr| addr.get("tentative").and_then(Value::as_bool) == Some(true));
     let anew = questioned.filter_map(|addr| {
         let length = addr.get("prefixlen")?.as_u64()?;
-        let addr = format!("{}/{length} dev {bridge}", text(addr, "local")?);
+        let addr = format!("{}/{length} dev {bridge}", str_field(addr, "local")?);
         Some(format!("addr del {addr}\naddr add {addr} nodad\n"))
     });
     anew.collect()
@@ -90,14 +90,14 @@ pub fn unquestioned(bridge: &str, link: &Value) -> String {
 /// Lets devices that have their address from router advertisements keep accepting them. With
 /// forwarding on, Linux ignores advertisements unless `accept_ra` is 2, and the host would lose
 /// its address.
-pub fn listen_on(links: &[Value]) -> io::Result<()> {
+pub fn keep_accepting_ra(links: &[Value]) -> io::Result<()> {
     for link in links {
-        let name = text(link, "ifname").unwrap_or_default();
+        let name = str_field(link, "ifname").unwrap_or_default();
         let accepts = Path::new(SETTINGS)
             .join("conf")
             .join(name)
             .join("accept_ra");
-        if !is_told_by_routers(link) || std::fs::read_to_string(&accepts)?.trim() != "1" {
+        if !has_slaac_addr(link) || std::fs::read_to_string(&accepts)?.trim() != "1" {
             continue;
         }
         std::fs::write(accepts, "2")?;
@@ -110,13 +110,13 @@ pub fn listen_on(links: &[Value]) -> io::Result<()> {
 }
 
 /// Whether a device has an address from router advertisements.
-fn is_told_by_routers(link: &Value) -> bool {
+fn has_slaac_addr(link: &Value) -> bool {
     let addrs = link.get("addr_info").and_then(Value::as_array);
     let mut addrs = addrs.into_iter().flatten();
     addrs.any(|addr| {
         let is = |key: &str| addr.get(key).and_then(Value::as_bool) == Some(true);
-        text(addr, "family") == Some("inet6")
-            && text(addr, "scope") == Some("global")
+        str_field(addr, "family") == Some("inet6")
+            && str_field(addr, "scope") == Some("global")
             && is("dynamic")
     })
 }
@@ -150,7 +150,7 @@ mod tests {
             }],
             ..NetworkTables::default()
         };
-        leave_out(&mut told);
+        strip_addresses(&mut told);
         assert_eq!(told.networks[0].subnets.len(), 1);
         assert_eq!(told.backends[0].virtual_addrs, ["10.0.1.5"]);
         assert_eq!(told.backends[0].endpoints[0].addrs, ["10.0.1.5"]);
@@ -165,6 +165,6 @@ mod tests {
                 {"family": "inet6", "scope": "global", "dynamic": dynamic}
             ]})
         };
-        assert!(is_told_by_routers(&with(true)) && !is_told_by_routers(&with(false)));
+        assert!(has_slaac_addr(&with(true)) && !has_slaac_addr(&with(false)));
     }
 }

@@ -19,11 +19,11 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use crate::network::plan::KernelState;
-use crate::network::plan::chains::{BRIDGE_MAC, BRIDGE_PREFIX, Here, TUNNEL_ID};
+use crate::network::plan::chains::{BRIDGE_MAC, BRIDGE_PREFIX, LocalHost, TUNNEL_ID};
 use crate::network::plan::family::Family;
-use crate::network::plan::nftables::{Ruleset, Table, remove};
-use crate::network::plan::routes::{self, Lines, TUNNEL, is_sealed};
-use crate::network::plan::tunnel_addr::{mac_of, speaks_as};
+use crate::network::plan::nftables::{Ruleset, Table, removal_script};
+use crate::network::plan::routes::{self, CommandBatches, TUNNEL, is_encrypted_route};
+use crate::network::plan::tunnel_addr::{mac_of, source_addr};
 use crate::network::wireguard;
 
 /// Timeout for one run of `ip`, `nft` or another tool.
@@ -36,7 +36,7 @@ pub const MTU_DEFAULT: u32 = 1500;
 
 /// Our rules, routes and devices, as found in the kernel.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct ObservedState {
     /// Contents of our nftables tables; `None`: there are none, or not of this version.
     pub rules: Option<Ruleset>,
     /// Routes, rules, neighbour and FDB entries.
@@ -45,36 +45,40 @@ pub struct Found {
     pub links: Vec<Value>,
 }
 
-impl Found {
+impl ObservedState {
     /// Reads our rules, routes and devices from the kernel.
-    pub async fn now() -> Result<Self, String> {
-        let [questions, questions6] = Family::ALL.map(routes::questions);
+    pub async fn read() -> Result<Self, String> {
+        let [questions, questions6] = Family::ALL.map(routes::query_commands);
         let frames = ["-j", "fdb", "show", "dev", TUNNEL];
         let table = async |table: Table| {
             let family = table.family();
             let listed = run("nft", &["-jp", "list", "table", family, "skep"], "").await;
-            Ruleset::read(table, &serde_json::from_str(&listed.ok()?).ok()?)
+            Ruleset::parse(table, &serde_json::from_str(&listed.ok()?).ok()?)
         };
         let of_ipv6 = async {
             if !ipv6::is_here() {
                 return (Some(Ruleset::default()), Ok::<_, String>(Vec::new()));
             }
             let args = ["-6", "-force", "-j", "-d", "-batch", "-"];
-            let rows = async { Ok(rows_of(&output("ip", &args, &questions6).await?.stdout)) };
+            let rows = async {
+                Ok(parse_json_rows(
+                    &run_for_output("ip", &args, &questions6).await?.stdout,
+                ))
+            };
             tokio::join!(table(Table::Ip6), rows)
         };
         let (bridge, ip, rows, frames, (ip6, rows6)) = tokio::join!(
             table(Table::Bridge),
             table(Table::Ip),
-            output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
+            run_for_output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
             run("bridge", &frames, ""),
             of_ipv6,
         );
-        let mut rows = rows_of(&rows?.stdout);
+        let mut rows = parse_json_rows(&rows?.stdout);
         // The FDB cannot be listed while there is no tunnel.
-        rows.extend(rows_of(frames.unwrap_or_default().as_bytes()));
-        let mut paths = routes::read(&rows, Family::V4);
-        paths.extend(routes::read(&rows6?, Family::V6));
+        rows.extend(parse_json_rows(frames.unwrap_or_default().as_bytes()));
+        let mut paths = routes::parse_entries(&rows, Family::V4);
+        paths.extend(routes::parse_entries(&rows6?, Family::V6));
         rows.retain(|row| row.get("ifname").is_some());
         let rules = [bridge, ip, ip6].into_iter().collect::<Option<Vec<_>>>();
         Ok(Self {
@@ -89,35 +93,35 @@ impl Found {
     }
 
     fn link(&self, name: &str) -> Option<&Value> {
-        let named = |link: &&Value| text(link, "ifname") == Some(name);
+        let named = |link: &&Value| str_field(link, "ifname") == Some(name);
         self.links.iter().find(named)
     }
 
     /// Returns the device that has an address of this host, and so carries the tunnel.
-    fn carrier(&self, addr: IpAddr) -> Option<&Value> {
+    fn underlay_device(&self, addr: IpAddr) -> Option<&Value> {
         self.links.iter().find(|link| has_addr(link, addr))
     }
 
     /// Returns the MTU of containers, whose packets have to fit through the tunnel.
-    pub fn mtu(&self, here: &Here, with_ipv6: bool) -> u32 {
-        let carrier = here.addr.and_then(|addr| self.carrier(addr));
+    pub fn mtu(&self, here: &LocalHost, with_ipv6: bool) -> u32 {
+        let carrier = here.addr.and_then(|addr| self.underlay_device(addr));
         let mtu = carrier.and_then(|link| link.get("mtu")?.as_u64());
         let mtu = mtu.and_then(|mtu| u32::try_from(mtu).ok());
         mtu.unwrap_or(MTU_DEFAULT)
             .min(MTU_DEFAULT)
-            .saturating_sub(around(here))
+            .saturating_sub(tunnel_overhead(here))
             .max(if with_ipv6 { ipv6::MTU_MIN } else { 0 })
     }
 
     /// Returns the `ip` commands that bring the tunnel to its desired state, and whether they
     /// recreate it; `None` if nothing differs.
-    fn tunnel(&self, here: &Here) -> Option<(String, bool)> {
+    fn tunnel_commands(&self, here: &LocalHost) -> Option<(String, bool)> {
         let addr = here.addr?;
-        let carrier = self.carrier(addr);
+        let carrier = self.underlay_device(addr);
         let room = carrier.and_then(|link| link.get("mtu")?.as_u64());
         let mtu = room
             .unwrap_or(MTU_DEFAULT.into())
-            .saturating_sub(around(here).into())
+            .saturating_sub(tunnel_overhead(here).into())
             .max(if here.ipv6 { ipv6::MTU_MIN.into() } else { 0 });
         let (mac, port) = (mac_of(addr), here.port);
         // Omits an address that this host does not have itself, because NAT sets it on the way. An
@@ -125,7 +129,7 @@ impl Found {
         let is_own = carrier.is_some() || addr.is_ipv6();
         let local = is_own.then(|| addr.to_string());
         let mut set = format!("link set dev {TUNNEL} address {mac} mtu {mtu} up\n");
-        let speaker = speaks_as(addr);
+        let speaker = source_addr(addr);
         if speaker != addr {
             set.push_str(&format!("addr replace {speaker}/48 dev {TUNNEL} nodad\n"));
         }
@@ -135,11 +139,11 @@ impl Found {
             let number = |key| data.and_then(|data| data.get(key)?.as_u64());
             if number("id") == Some(TUNNEL_ID.into())
                 && number("port") == Some(port.into())
-                && data.and_then(|data| text(data, "local").or(text(data, "local6")))
+                && data.and_then(|data| str_field(data, "local").or(str_field(data, "local6")))
                     == local.as_deref()
             {
                 let is_as_set = link.get("mtu").and_then(Value::as_u64) == Some(mtu)
-                    && text(link, "address") == Some(&mac)
+                    && str_field(link, "address") == Some(&mac)
                     && is_up(link)
                     && (speaker == addr || has_addr(link, speaker));
                 return (!is_as_set).then_some((set, false));
@@ -156,27 +160,28 @@ impl Found {
     }
 
     /// Configures the tunnel devices and the networks' bridges.
-    pub async fn settle(&mut self, here: &Here) -> Result<(), String> {
-        if let Some((lines, is_new)) = self.tunnel(here) {
+    pub async fn configure_devices(&mut self, here: &LocalHost) -> Result<(), String> {
+        if let Some((lines, is_new)) = self.tunnel_commands(here) {
             run("ip", &["-batch", "-"], &lines).await?;
             // These routes and neighbours were removed with the tunnel's old device.
             self.paths
-                .retain(|place, way| !is_new || place.outlives_tunnel() || is_sealed(way));
+                .retain(|place, way| !is_new || place.outlives_tunnel() || is_encrypted_route(way));
         }
         if here.ipv6 {
-            let listening = ipv6::listen_on(&self.links);
-            listening.map_err(|error| format!("cannot keep accepting router advertisements: {error}"))?;
+            let listening = ipv6::keep_accepting_ra(&self.links);
+            listening
+                .map_err(|error| format!("cannot keep accepting router advertisements: {error}"))?;
         }
         if here.addr.is_some() {
-            settings(TUNNEL, false)?;
+            apply_sysctls(TUNNEL, false)?;
         }
         for link in &self.links {
-            let name = text(link, "ifname").unwrap_or_default();
+            let name = str_field(link, "ifname").unwrap_or_default();
             if name.starts_with(BRIDGE_PREFIX) {
-                settle_bridge(name, link).await?;
+                configure_bridge(name, link).await?;
             }
         }
-        settle_ports(&self.links).await
+        enable_hairpin(&self.links).await
     }
 }
 
@@ -184,19 +189,19 @@ fn has_addr(link: &Value, addr: IpAddr) -> bool {
     let addr = addr.to_string();
     let all = link.get("addr_info").and_then(Value::as_array);
     let mut all = all.into_iter().flatten();
-    all.any(|info| text(info, "local") == Some(&addr))
+    all.any(|info| str_field(info, "local") == Some(&addr))
 }
 
 /// Enables hairpin mode on bridge ports, because a container's packets to its own service may
 /// return by the port by which they left.
-async fn settle_ports(links: &[Value]) -> Result<(), String> {
+async fn enable_hairpin(links: &[Value]) -> Result<(), String> {
     let ports = links.iter().filter(|link| {
-        let bridge = text(link, "master").unwrap_or_default();
+        let bridge = str_field(link, "master").unwrap_or_default();
         let returns = link.pointer("/linkinfo/info_slave_data/hairpin");
         bridge.starts_with(BRIDGE_PREFIX) && returns.and_then(Value::as_bool) != Some(true)
     });
     let lines: Vec<String> = ports
-        .filter_map(|port| text(port, "ifname"))
+        .filter_map(|port| str_field(port, "ifname"))
         .map(|port| format!("link set dev {port} type bridge_slave hairpin on\n"))
         .collect();
     if !lines.is_empty() {
@@ -206,33 +211,35 @@ async fn settle_ports(links: &[Value]) -> Result<(), String> {
 }
 
 /// Returns the overhead of a packet in this host's tunnel, in bytes.
-fn around(here: &Here) -> u32 {
-    let family = here.addr.map_or(Family::V4, |addr| Family::of(&addr));
+fn tunnel_overhead(here: &LocalHost) -> u32 {
+    let family = here
+        .addr
+        .map_or(Family::V4, |addr| Family::from_addr(&addr));
     let [(_, less), (_, more)] = TUNNEL_BYTES;
     if family == Family::V4 { less } else { more }
 }
 
 /// Configures the bridge ports of containers that were just started.
-pub async fn settle_new_ports() -> Result<(), String> {
+pub async fn configure_new_ports() -> Result<(), String> {
     let links = run("ip", &["-j", "-d", "link", "show", "type", "veth"], "").await?;
-    settle_ports(&rows_of(links.as_bytes())).await
+    enable_hairpin(&parse_json_rows(links.as_bytes())).await
 }
 
 /// Configures a new bridge to answer for addresses that are elsewhere, before containers join it.
-pub async fn settle_new_bridge(name: &str) -> Result<(), String> {
+pub async fn configure_new_bridge(name: &str) -> Result<(), String> {
     let listed = run("ip", &["-j", "addr", "show", "dev", name], "").await?;
-    for link in rows_of(listed.as_bytes()) {
-        settle_bridge(name, &link).await?;
+    for link in parse_json_rows(listed.as_bytes()) {
+        configure_bridge(name, &link).await?;
     }
     Ok(())
 }
 
-async fn settle_bridge(name: &str, link: &Value) -> Result<(), String> {
-    let mut lines = ipv6::unquestioned(name, link);
-    if text(link, "address") != Some(BRIDGE_MAC) {
+async fn configure_bridge(name: &str, link: &Value) -> Result<(), String> {
+    let mut lines = ipv6::nodad_commands(name, link);
+    if str_field(link, "address") != Some(BRIDGE_MAC) {
         lines.push_str(&format!("link set dev {name} address {BRIDGE_MAC}\n"));
     }
-    settings(name, true)?;
+    apply_sysctls(name, true)?;
     if !lines.is_empty() {
         run("ip", &["-batch", "-"], &lines).await?;
     }
@@ -240,7 +247,7 @@ async fn settle_bridge(name: &str, link: &Value) -> Result<(), String> {
 }
 
 /// Applies the kernel settings of one device.
-pub fn settings(device: &str, is_bridge: bool) -> Result<(), String> {
+pub fn apply_sysctls(device: &str, is_bridge: bool) -> Result<(), String> {
     let conf = Path::new("/proc/sys/net/ipv4/conf");
     let own = conf.join(device);
     // The higher value of `all` and the device applies. 2 (loose) thus overrides 1 (strict), which
@@ -263,7 +270,7 @@ pub fn settings(device: &str, is_bridge: bool) -> Result<(), String> {
         ]);
     }
     if ipv6::is_here() {
-        wanted.extend(ipv6::settings(device));
+        wanted.extend(ipv6::sysctls(device));
     }
     for (path, value) in wanted {
         let failed = |error| format!("cannot set {} to {value}: {error}", path.display());
@@ -276,45 +283,49 @@ pub fn settings(device: &str, is_bridge: bool) -> Result<(), String> {
 
 /// Changes the kernel's state from `old` to `new`. Make-before-break: new routes exist before
 /// connections use them, and old ones until none does.
-pub async fn change(old: &KernelState, new: &KernelState) -> Result<(), String> {
-    tell(routes::added(&old.paths, &new.paths)).await?;
-    let script = old.rules.script(&new.rules);
+pub async fn apply_diff(old: &KernelState, new: &KernelState) -> Result<(), String> {
+    run_batches(routes::add_commands(&old.paths, &new.paths)).await?;
+    let script = old.rules.diff_script(&new.rules);
     if !script.is_empty() {
         run("nft", &["-f", "-"], &script).await?;
     }
-    tell(routes::removed(&old.paths, &new.paths)).await
+    run_batches(routes::remove_commands(&old.paths, &new.paths)).await
 }
 
-/// Applies a change like [`change`], but recreates our nftables tables atomically, whatever is in
+/// Applies a change like [`apply_diff`], but recreates our nftables tables atomically, whatever is in
 /// them.
 pub async fn replace(old: &KernelState, new: &KernelState) -> Result<(), String> {
-    tell(routes::added(&old.paths, &new.paths)).await?;
-    run("nft", &["-f", "-"], &new.rules.anew()).await?;
-    tell(routes::removed(&old.paths, &new.paths)).await
+    run_batches(routes::add_commands(&old.paths, &new.paths)).await?;
+    run("nft", &["-f", "-"], &new.rules.recreate_script()).await?;
+    run_batches(routes::remove_commands(&old.paths, &new.paths)).await
 }
 
 /// Removes all our rules, routes and devices from the kernel.
 pub async fn clear() -> Result<(), String> {
-    let found = Found::now().await?;
+    let found = ObservedState::read().await?;
     run(
         "nft",
         &["-f", "-"],
-        &(remove(Table::Bridge) + &remove(Table::Ip)),
+        &(removal_script(Table::Bridge) + &removal_script(Table::Ip)),
     )
     .await?;
     if ipv6::is_here() {
-        run("nft", &["-f", "-"], &remove(Table::Ip6)).await?;
+        run("nft", &["-f", "-"], &removal_script(Table::Ip6)).await?;
     }
-    tell(routes::removed(&found.paths, &routes::Entries::new())).await?;
+    run_batches(routes::remove_commands(
+        &found.paths,
+        &routes::Entries::new(),
+    ))
+    .await?;
     if found.link(TUNNEL).is_some() {
         run("ip", &["link", "del", "dev", TUNNEL], "").await?;
     }
     wireguard::remove().await?;
-    firewall::forget().await;
+    firewall::remove_exceptions().await;
     Ok(())
 }
 
-async fn tell(lines: Lines) -> Result<(), String> {
+async fn run_batches(lines: CommandBatches) -> Result<(), String> {
     // IPv6 neighbours come first, because IPv4 routes may lead through them.
     for (program, family, lines) in [
         ("ip", Some("-6"), lines.ip6),
@@ -330,23 +341,27 @@ async fn tell(lines: Lines) -> Result<(), String> {
 }
 
 /// Adds the IPv6 proxy neighbour entries of a new bridge.
-pub async fn answer(paths: &routes::Entries) -> Result<(), String> {
-    tell(routes::added(&routes::Entries::new(), paths)).await
+pub async fn add_proxy_neighbours(paths: &routes::Entries) -> Result<(), String> {
+    run_batches(routes::add_commands(&routes::Entries::new(), paths)).await
 }
 
 /// Runs a program, and returns its output if it succeeds.
 pub async fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
-    let output = output(program, args, input).await?;
+    let output = run_for_output(program, args, input).await?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{program} {}: {}", args.join(" "), reason(&said)))
+    Err(format!(
+        "{program} {}: {}",
+        args.join(" "),
+        first_error(&said)
+    ))
 }
 
 /// Returns the first error that a program has printed. nft names a line of its input by number, which
 /// nobody can look up, so the beginning of that line is added.
-fn reason(said: &str) -> String {
+fn first_error(said: &str) -> String {
     let mut lines = said.lines();
     let first = lines.next().unwrap_or("no reason given");
     match lines.next().filter(|_| first.starts_with("/dev/stdin:")) {
@@ -356,7 +371,7 @@ fn reason(said: &str) -> String {
 }
 
 /// Runs a program, and returns its exit status and output.
-pub async fn output(program: &str, args: &[&str], input: &str) -> Result<Output, String> {
+pub async fn run_for_output(program: &str, args: &[&str], input: &str) -> Result<Output, String> {
     let run = async {
         let mut child = Command::new(program)
             .args(args)
@@ -366,7 +381,7 @@ pub async fn output(program: &str, args: &[&str], input: &str) -> Result<Output,
             .kill_on_drop(true)
             .spawn()?;
         if let Some(process) = child.id() {
-            notifications::caused_by(process);
+            notifications::record_own_process(process);
         }
         let mut stdin = child.stdin.take();
         // Reads and writes concurrently, so that neither side waits for the other.
@@ -402,7 +417,7 @@ pub async fn output(program: &str, args: &[&str], input: &str) -> Result<Output,
 }
 
 /// Parses the entries of all JSON arrays in a program's output.
-pub fn rows_of(answer: &[u8]) -> Vec<Value> {
+pub fn parse_json_rows(answer: &[u8]) -> Vec<Value> {
     let arrays = serde_json::Deserializer::from_slice(answer).into_iter::<Vec<Value>>();
     arrays.map_while(Result::ok).flatten().collect()
 }
@@ -414,7 +429,7 @@ pub fn is_up(link: &Value) -> bool {
 }
 
 /// Returns a string field of a JSON object.
-pub fn text<'a>(value: &'a Value, key: &str) -> Option<&'a str> {
+pub fn str_field<'a>(value: &'a Value, key: &str) -> Option<&'a str> {
     value.get(key)?.as_str()
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use nix::sched::{CloneFlags, setns};
 use tokio::sync::oneshot;
 
-use super::conntrack::{self, Stale};
+use super::conntrack::{self, StaleFilter};
 use super::run;
 
 /// Address of the engine's resolver in every container on a user-defined network.
@@ -81,14 +81,14 @@ impl Namespace {
             std::process::id(),
             self.0.as_raw_fd()
         );
-        let applied = run("nsenter", &[&net, "nft", "-f", "-"], &rules()).await;
+        let applied = run("nsenter", &[&net, "nft", "-f", "-"], &redirect_script()).await;
         applied.map_err(io::Error::other)?;
         // Clients that keep their socket, as nginx does, would stay with the engine's resolver.
-        let stale = Stale {
+        let stale = StaleFilter {
             gone: [ENGINE_RESOLVER.ip()].into(),
-            ..Stale::default()
+            ..StaleFilter::default()
         };
-        self.enter(move || conntrack::forget(&stale))
+        self.enter(move || conntrack::delete_stale(&stale))
             .await
             .map(drop)
     }
@@ -96,7 +96,7 @@ impl Namespace {
 
 /// Returns the nftables script. Its NAT chain runs just before the engine's. Once the kernel refuses
 /// a query because no daemon listens, the set `down` hands all further ones back to the engine.
-fn rules() -> String {
+fn redirect_script() -> String {
     let (engine, relay) = (ENGINE_RESOLVER.ip(), RELAY.ip());
     format!(
         "add table ip skep

@@ -10,13 +10,13 @@ use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use nix::errno::Errno;
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{
     AddressFamily, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, setsockopt, socket,
     sockopt::RcvBufForce,
 };
+use parking_lot::Mutex;
 use tokio::net::UnixDatagram;
 
 use crate::network::kernel::conntrack::attribute;
@@ -50,7 +50,7 @@ const NEW_SETTINGS: u16 = 80;
 static CAUSES: Mutex<VecDeque<u32>> = Mutex::new(VecDeque::new());
 
 /// Records a process that we started, and that is about to change the kernel.
-pub fn caused_by(process: u32) {
+pub fn record_own_process(process: u32) {
     let mut causes = CAUSES.lock();
     if causes.len() >= CAUSES_MAX {
         causes.pop_front();
@@ -58,7 +58,7 @@ pub fn caused_by(process: u32) {
     causes.push_back(process);
 }
 
-fn is_own(process: u32) -> bool {
+fn is_own_process(process: u32) -> bool {
     let causes = CAUSES.lock();
     causes.contains(&process)
 }
@@ -66,12 +66,12 @@ fn is_own(process: u32) -> bool {
 /// Subscription to kernel notifications. The netlink sockets are held as `UnixDatagram`, because
 /// waiting and reading work the same on any datagram socket.
 #[derive(Debug)]
-pub struct Notices {
+pub struct ChangeMonitor {
     routes: UnixDatagram,
     rules: UnixDatagram,
 }
 
-impl Notices {
+impl ChangeMonitor {
     /// Subscribes to changes in this thread's network namespace.
     pub fn open() -> io::Result<Self> {
         let listen = |protocol, groups| {
@@ -90,11 +90,11 @@ impl Notices {
 
     /// Waits until another process has changed our state, or may have. Cancel safe: no
     /// notification is lost when the future is dropped.
-    pub async fn foreign(&self) -> io::Result<()> {
+    pub async fn wait_for_external_change(&self) -> io::Result<()> {
         loop {
             let heard = tokio::select! {
-                ready = self.routes.readable() => ready.and_then(|()| read(&self.routes, is_way)),
-                ready = self.rules.readable() => ready.and_then(|()| read(&self.rules, is_rule)),
+                ready = self.routes.readable() => ready.and_then(|()| read(&self.routes, is_routing_change)),
+                ready = self.rules.readable() => ready.and_then(|()| read(&self.rules, is_ruleset_change)),
             }?;
             if heard.is_foreign {
                 return Ok(());
@@ -107,16 +107,16 @@ impl Notices {
 }
 
 #[derive(Default)]
-struct Heard {
+struct ReadSummary {
     count: usize,
     /// Whether another process changed our rules, routes or devices.
     is_foreign: bool,
 }
 
 /// Reads all pending notifications.
-fn read(netlink: &UnixDatagram, is_ours: fn(u16, &[u8]) -> bool) -> io::Result<Heard> {
+fn read(netlink: &UnixDatagram, is_ours: fn(u16, &[u8]) -> bool) -> io::Result<ReadSummary> {
     let mut buffer = vec![0; BUFFER_BYTES];
-    let mut heard = Heard::default();
+    let mut heard = ReadSummary::default();
     loop {
         let length = match netlink.try_recv(&mut buffer) {
             Ok(length) => length,
@@ -129,15 +129,16 @@ fn read(netlink: &UnixDatagram, is_ours: fn(u16, &[u8]) -> bool) -> io::Result<H
             Err(error) => return Err(error),
         };
         let mut rest = buffer.get(..length).unwrap_or_default();
-        while let Some((notice, next)) = split(rest) {
+        while let Some((notice, next)) = split_message(rest) {
             heard.count += 1;
-            heard.is_foreign |= is_ours(notice.kind, notice.body) && !is_own(notice.process);
+            heard.is_foreign |=
+                is_ours(notice.kind, notice.body) && !is_own_process(notice.process);
             rest = next;
         }
     }
 }
 
-struct Notice<'a> {
+struct Notification<'a> {
     kind: u16,
     /// Id of the process whose request caused the change; 0: the kernel itself.
     process: u32,
@@ -145,29 +146,29 @@ struct Notice<'a> {
 }
 
 /// Splits the first netlink message off a buffer, and returns it with the rest.
-fn split(messages: &[u8]) -> Option<(Notice<'_>, &[u8])> {
+fn split_message(messages: &[u8]) -> Option<(Notification<'_>, &[u8])> {
     const HEADER: usize = 16;
-    let length = usize::try_from(number(messages, 0)?).ok()?;
-    let notice = Notice {
+    let length = usize::try_from(read_u32(messages, 0)?).ok()?;
+    let notice = Notification {
         kind: u16::from_ne_bytes(*messages.get(4..)?.first_chunk()?),
-        process: number(messages, 12)?,
+        process: read_u32(messages, 12)?,
         body: messages.get(HEADER..length)?,
     };
     let next = messages.get(length.next_multiple_of(4)..);
     Some((notice, next.unwrap_or_default()))
 }
 
-fn number(bytes: &[u8], at: usize) -> Option<u32> {
+fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
     Some(u32::from_ne_bytes(*bytes.get(at..)?.first_chunk()?))
 }
 
 /// Whether an rtnetlink notification reports a change to our devices, routes, rules or settings.
-fn is_way(kind: u16, body: &[u8]) -> bool {
+fn is_routing_change(kind: u16, body: &[u8]) -> bool {
     let content = |header: usize, kind| Some(attribute(body.get(header..)?, kind)?.1);
     let is = match kind {
         NEW_LINK | DELETE_LINK => content(16, 3).map(|name| {
-            let name = text(name);
-            let is_up = number(body, 8).is_some_and(|flags| flags & 1 != 0);
+            let name = strip_nul(name);
+            let is_up = read_u32(body, 8).is_some_and(|flags| flags & 1 != 0);
             name == TUNNEL.as_bytes()
                 || ([&b"skep-"[..], b"skepwg", SEALED.as_bytes()]
                     .iter()
@@ -178,13 +179,13 @@ fn is_way(kind: u16, body: &[u8]) -> bool {
             .get(5)
             .map(|protocol| PROTOCOL.parse() == Ok(*protocol)),
         DELETE_RULE => content(12, 6)
-            .and_then(|priority| number(priority, 0))
+            .and_then(|priority| read_u32(priority, 0))
             .map(|priority| (GUARDED..=OTHERS).contains(&priority)),
-        DELETE_NEIGHBOUR => number(body, 4)
+        DELETE_NEIGHBOUR => read_u32(body, 4)
             .zip(if_nametoindex(TUNNEL).ok())
             .map(|(device, tunnel)| device == tunnel),
         // Settings that apply to all devices (`NETCONFA_IFINDEX_ALL`).
-        NEW_SETTINGS => content(4, 1).map(|device| number(device, 0) == Some(u32::MAX)),
+        NEW_SETTINGS => content(4, 1).map(|device| read_u32(device, 0) == Some(u32::MAX)),
         _ => None,
     };
     is.unwrap_or(false)
@@ -192,7 +193,7 @@ fn is_way(kind: u16, body: &[u8]) -> bool {
 
 /// Whether an nftables notification is about our tables, or about the rules that let our packets
 /// through the host's own firewall (see `firewall`).
-fn is_rule(kind: u16, body: &[u8]) -> bool {
+fn is_ruleset_change(kind: u16, body: &[u8]) -> bool {
     const NEW_GENERATION: u8 = 15;
     const NEW_TABLE: u8 = 0;
     const DELETE_TABLE: u8 = 2;
@@ -201,7 +202,7 @@ fn is_rule(kind: u16, body: &[u8]) -> bool {
     const DELETE_RULE: u8 = 8;
     let [what, _] = kind.to_le_bytes();
     let attributes = body.get(4..).unwrap_or_default();
-    let named = |kind| attribute(attributes, kind).map(|(_, name)| text(name));
+    let named = |kind| attribute(attributes, kind).map(|(_, name)| strip_nul(name));
     // Engines delete rules of FORWARD all the time.
     let has_ours = |chain| [Some(&b"DOCKER-USER"[..]), Some(b"INPUT")].contains(&chain);
     match (named(1), what) {
@@ -218,7 +219,7 @@ fn is_rule(kind: u16, body: &[u8]) -> bool {
 }
 
 /// Strips the terminating NUL.
-fn text(content: &[u8]) -> &[u8] {
+fn strip_nul(content: &[u8]) -> &[u8] {
     content.strip_suffix(&[0]).unwrap_or(content)
 }
 
@@ -240,34 +241,49 @@ mod tests {
             let header = [&[0; 8][..], &flags.to_ne_bytes(), &[0; 4]].concat();
             [header, attribute_of(3, format!("{name}\0").as_bytes())].concat()
         };
-        assert!(is_way(DELETE_LINK, &link("skep0", 0)));
-        assert!(is_way(NEW_LINK, &link("skep-abc", 0)));
-        assert!(!is_way(NEW_LINK, &link("skep-abc", 1)), "one more port");
-        assert!(!is_way(DELETE_LINK, &link("veth1", 0)));
-        assert!(is_way(DELETE_ROUTE, &[2, 32, 0, 0, 254, 94, 0, 1]));
-        assert!(!is_way(DELETE_ROUTE, &[2, 32, 0, 0, 254, 2, 0, 1]));
+        assert!(is_routing_change(DELETE_LINK, &link("skep0", 0)));
+        assert!(is_routing_change(NEW_LINK, &link("skep-abc", 0)));
+        assert!(
+            !is_routing_change(NEW_LINK, &link("skep-abc", 1)),
+            "one more port"
+        );
+        assert!(!is_routing_change(DELETE_LINK, &link("veth1", 0)));
+        assert!(is_routing_change(
+            DELETE_ROUTE,
+            &[2, 32, 0, 0, 254, 94, 0, 1]
+        ));
+        assert!(!is_routing_change(
+            DELETE_ROUTE,
+            &[2, 32, 0, 0, 254, 2, 0, 1]
+        ));
         let rule = |priority: u32| [vec![0; 12], attribute_of(6, &priority.to_ne_bytes())].concat();
-        assert!(is_way(DELETE_RULE, &rule(24_001)));
-        assert!(!is_way(DELETE_RULE, &rule(32_766)));
+        assert!(is_routing_change(DELETE_RULE, &rule(24_001)));
+        assert!(!is_routing_change(DELETE_RULE, &rule(32_766)));
 
         let rules = |table: &[u8], chain: &[u8]| {
             [vec![0; 4], attribute_of(1, table), attribute_of(2, chain)].concat()
         };
-        assert!(is_rule(10 << 8 | 2, &rules(b"skep\0", b"")));
-        assert!(is_rule(10 << 8 | 8, &rules(b"filter\0", b"DOCKER-USER\0")));
-        assert!(!is_rule(10 << 8 | 8, &rules(b"filter\0", b"DOCKER\0")));
-        assert!(is_rule(10 << 8, &rules(b"firewalld\0", b"")));
-        assert!(!is_rule(10 << 8 | 6, &rules(b"firewalld\0", b"")));
-        assert!(!is_rule(10 << 8 | 15, &[0; 12]));
+        assert!(is_ruleset_change(10 << 8 | 2, &rules(b"skep\0", b"")));
+        assert!(is_ruleset_change(
+            10 << 8 | 8,
+            &rules(b"filter\0", b"DOCKER-USER\0")
+        ));
+        assert!(!is_ruleset_change(
+            10 << 8 | 8,
+            &rules(b"filter\0", b"DOCKER\0")
+        ));
+        assert!(is_ruleset_change(10 << 8, &rules(b"firewalld\0", b"")));
+        assert!(!is_ruleset_change(10 << 8 | 6, &rules(b"firewalld\0", b"")));
+        assert!(!is_ruleset_change(10 << 8 | 15, &[0; 12]));
     }
 
     #[test]
     fn what_is_cut_short_is_nothing() {
         for kind in [16, 25, 29, 33, 80, 10 << 8 | 8] {
             for length in 0..24 {
-                assert!(!is_way(kind, &vec![0; length]));
-                assert!(!is_rule(kind, &vec![0; length]));
-                assert!(split(&vec![0; length]).is_none_or(|(n, _)| n.body.is_empty()));
+                assert!(!is_routing_change(kind, &vec![0; length]));
+                assert!(!is_ruleset_change(kind, &vec![0; length]));
+                assert!(split_message(&vec![0; length]).is_none_or(|(n, _)| n.body.is_empty()));
             }
         }
     }

@@ -35,7 +35,7 @@ pub fn addresses() -> Vec<String> {
         (is_own && !is_of_engine(&device.interface_name)).then_some(IpAddr::V4(addr))
     });
     let listed = std::fs::read_to_string(IPV6).unwrap_or_default();
-    let mut all: Vec<IpAddr> = ipv4.chain(lasting(&listed)).collect();
+    let mut all: Vec<IpAddr> = ipv4.chain(parse_stable_addrs(&listed)).collect();
     all.sort_unstable();
     all.dedup();
     all.truncate(ADDRESSES_MAX);
@@ -43,7 +43,7 @@ pub fn addresses() -> Vec<String> {
 }
 
 /// Returns the addresses of all devices of this host, also those that no other host can reach.
-pub fn of_all_devices() -> io::Result<BTreeSet<IpAddr>> {
+pub fn all_device_addrs() -> io::Result<BTreeSet<IpAddr>> {
     let addrs = getifaddrs()?.filter_map(|device| {
         let addr = device.address?;
         let v4 = addr.as_sockaddr_in().map(|addr| addr.ip().into());
@@ -52,7 +52,7 @@ pub fn of_all_devices() -> io::Result<BTreeSet<IpAddr>> {
     Ok(addrs.collect())
 }
 
-fn lasting(listed: &str) -> impl Iterator<Item = IpAddr> {
+fn parse_stable_addrs(listed: &str) -> impl Iterator<Item = IpAddr> {
     listed.lines().filter_map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();
         let [addr, _, _, GLOBAL, flags, device] = words.as_slice() else {
@@ -79,10 +79,12 @@ fe800000000000000000000000000001 02 40 20 80     eth0
 fd000000000000000000000000000001 05 40 00 80 skep-abc
 nonsense
 ";
-        let found: Vec<String> = lasting(listed).map(|addr| addr.to_string()).collect();
+        let found: Vec<String> = parse_stable_addrs(listed)
+            .map(|addr| addr.to_string())
+            .collect();
         assert_eq!(found, ["2001:db8::7"]);
         assert!(addresses().iter().all(|addr| !addr.starts_with("127.")));
-        let all = of_all_devices().unwrap();
+        let all = all_device_addrs().unwrap();
         assert!(all.contains(&IpAddr::from([127, 0, 0, 1])), "{all:?}");
     }
 }

@@ -51,11 +51,11 @@ fn rules(ports: &[(u32, u32, &str)]) -> KernelState {
         backends: vec![service],
         ..NetworkTables::default()
     };
-    tables.tell(told).unwrap();
+    tables.apply_change(told).unwrap();
     let mut planner = Planner::new("here");
     planner.ipv6 = ipv6::is_here();
     KernelState {
-        rules: planner.all(&tables).rules,
+        rules: planner.full_state(&tables).rules,
         ..KernelState::default()
     }
 }
@@ -64,9 +64,12 @@ fn rules(ports: &[(u32, u32, &str)]) -> KernelState {
 fn a_refused_rule_is_named() {
     let error = "/dev/stdin:5:1-3: Error: Could not process rule: Operation not supported";
     let rule = format!("add rule ip skep own {}", "x".repeat(5000));
-    let told = reason(&format!("{error}\n{rule}\n^^^\n"));
+    let told = first_error(&format!("{error}\n{rule}\n^^^\n"));
     assert_eq!(told, format!("{error}, in: {}", &rule[..160]));
-    assert_eq!(reason("No such device\nCommand failed\n"), "No such device");
+    assert_eq!(
+        first_error("No such device\nCommand failed\n"),
+        "No such device"
+    );
 }
 
 #[test]
@@ -100,8 +103,8 @@ fn published_ports_change_in_place() {
         let name = format!("port_6_{port}");
         let chain = Chain::new(vec![format!("tcp dport {port} accept")]);
         let (key, way) = (format!("6 . {port}"), format!("goto {name}"));
-        older.rules.chain(Table::Ip, name, chain);
-        older.rules.map(Table::Ip, "published", key, way);
+        older.rules.add_chain(Table::Ip, name, chain);
+        older.rules.add_to_map(Table::Ip, "published", key, way);
     }
     let space = Space::new();
     let changes = space.inside(move || {
@@ -109,9 +112,9 @@ fn published_ports_change_in_place() {
             replace(&KernelState::default(), &older).await.unwrap();
             let mut has = older;
             for want in steps {
-                change(&has, &want).await.unwrap();
-                let found = Found::now().await.unwrap().rules.unwrap();
-                assert_eq!(found.distance(&want.rules), 0, "{found:?}");
+                apply_diff(&has, &want).await.unwrap();
+                let found = ObservedState::read().await.unwrap().rules.unwrap();
+                assert_eq!(found.count_differences(&want.rules), 0, "{found:?}");
                 has = want;
             }
         });

@@ -26,7 +26,7 @@ pub struct Target {
 
 /// Returns the DNAT statement that spreads connections over `targets`, which are of one family;
 /// `None` when there is none. `protocol` is an IP protocol number.
-pub fn translate(protocol: Option<u32>, targets: &[Target], sticky: bool) -> Option<String> {
+pub fn dnat_statement(protocol: Option<u32>, targets: &[Target], sticky: bool) -> Option<String> {
     let only = |protocol| format!("meta l4proto {protocol} ");
     let mut rule = protocol.map(only).unwrap_or_default();
     let mut sorted: Vec<&Target> = targets.iter().collect();
@@ -43,14 +43,14 @@ pub fn translate(protocol: Option<u32>, targets: &[Target], sticky: bool) -> Opt
             return Some(rule);
         }
         [first, ..] if sticky => {
-            let client = Family::of(&first.addr).word();
+            let client = Family::from_addr(&first.addr).keyword();
             let _ = write!(rule, "dnat to jhash {client} saddr mod {PARTS} seed {SEED}");
-            entries(&mut rule, parts(&sorted));
+            write_map_entries(&mut rule, assign_buckets(&sorted));
         }
         _ => {
             let _ = write!(rule, "dnat to numgen inc mod {}", sorted.len());
             let each = sorted.iter().enumerate();
-            entries(&mut rule, each.map(|(n, target)| (n.to_string(), *target)));
+            write_map_entries(&mut rule, each.map(|(n, target)| (n.to_string(), *target)));
         }
     }
     Some(rule)
@@ -58,7 +58,7 @@ pub fn translate(protocol: Option<u32>, targets: &[Target], sticky: bool) -> Opt
 
 /// Returns the end of a DNAT statement for targets without a port, which leads each of `ports` to its
 /// number plus `offset`. A map, because nftables cannot add.
-pub fn shift(ports: impl Iterator<Item = u32>, offset: i64) -> String {
+pub fn port_offset_map(ports: impl Iterator<Item = u32>, offset: i64) -> String {
     if offset == 0 {
         return String::new();
     }
@@ -71,14 +71,17 @@ pub fn shift(ports: impl Iterator<Item = u32>, offset: i64) -> String {
 
 /// Returns the index of the task id that a client sticks to; the same on every host. `client` is
 /// the client's address as a number.
-pub fn stays_with(client: u32, tasks: &[&str]) -> Option<usize> {
+pub fn sticky_task_index(client: u32, tasks: &[&str]) -> Option<usize> {
     let part = u64::from(client % PARTS);
     let scored = tasks.iter().enumerate();
     let best = scored.max_by_key(|(_, task)| mix(seed(task) ^ part));
     best.map(|(at, _)| at)
 }
 
-fn entries<'a>(rule: &mut String, entries: impl IntoIterator<Item = (String, &'a Target)>) {
+fn write_map_entries<'a>(
+    rule: &mut String,
+    entries: impl IntoIterator<Item = (String, &'a Target)>,
+) {
     let mut before = " map { ";
     for (key, target) in entries {
         let _ = write!(rule, "{before}{key} : {}", target.addr);
@@ -92,7 +95,7 @@ fn entries<'a>(rule: &mut String, entries: impl IntoIterator<Item = (String, &'a
 
 /// Assigns each bucket to the task that scores highest for it (rendezvous hashing), so that adding
 /// or removing a task moves only its own clients.
-fn parts<'a>(targets: &[&'a Target]) -> Vec<(String, &'a Target)> {
+fn assign_buckets<'a>(targets: &[&'a Target]) -> Vec<(String, &'a Target)> {
     let seeds: Vec<u64> = targets.iter().map(|t| seed(&t.task_id)).collect();
     let mut ranges: Vec<(u32, u32, &Target)> = Vec::new();
     for part in 0..PARTS {
@@ -104,11 +107,13 @@ fn parts<'a>(targets: &[&'a Target]) -> Vec<(String, &'a Target)> {
             _ => ranges.push((part, part, target)),
         }
     }
-    let key = |first, last| if first == last {
-format!("{first}")
-} else {
-format!("{first}-{last}")
-};
+    let key = |first, last| {
+        if first == last {
+            format!("{first}")
+        } else {
+            format!("{first}-{last}")
+        }
+    };
     let named = ranges.into_iter();
     named
         .map(|(first, last, target)| (key(first, last), target))
@@ -148,27 +153,27 @@ mod tests {
         let mut some = targets(2);
         some[1].port = Some(8080);
         assert_eq!(
-            translate(Some(6), &some, false).unwrap(),
+            dnat_statement(Some(6), &some, false).unwrap(),
             "meta l4proto 6 dnat to numgen inc mod 2 map { 0 : 10.0.1.1 . 80, 1 : 10.0.1.2 . 8080 }"
         );
         assert_eq!(
-            translate(Some(17), &targets(1), true).unwrap(),
+            dnat_statement(Some(17), &targets(1), true).unwrap(),
             "meta l4proto 17 dnat to 10.0.1.1:80"
         );
         some[0].port = None;
         assert_eq!(
-            translate(None, &some[..1], false).unwrap(),
+            dnat_statement(None, &some[..1], false).unwrap(),
             "dnat to 10.0.1.1"
         );
-        assert_eq!(translate(None, &[], false), None);
+        assert_eq!(dnat_statement(None, &[], false), None);
         some[0].addr = "fd00::5".parse().unwrap();
         some[0].port = Some(80);
         assert_eq!(
-            translate(Some(6), &some[..1], false).unwrap(),
+            dnat_statement(Some(6), &some[..1], false).unwrap(),
             "meta l4proto 6 dnat to [fd00::5]:80"
         );
         some[1].addr = "fd00::6".parse().unwrap();
-        let sticky = translate(Some(6), &some, true).unwrap();
+        let sticky = dnat_statement(Some(6), &some, true).unwrap();
         assert!(sticky.contains("jhash ip6 saddr") && sticky.contains(" : fd00::5 . 80"));
     }
 
@@ -176,7 +181,7 @@ mod tests {
     fn homes(targets: &[Target]) -> BTreeMap<u32, IpAddr> {
         let all: Vec<&Target> = targets.iter().collect();
         let mut homes = BTreeMap::new();
-        for (key, target) in parts(&all) {
+        for (key, target) in assign_buckets(&all) {
             let (first, last) = key.split_once('-').unwrap_or((&key, &key));
             for part in first.parse().unwrap()..=last.parse().unwrap() {
                 assert!(homes.insert(part, target.addr).is_none());

@@ -8,7 +8,7 @@ use skep_proto::transport::TASK_SOURCE_PORTS;
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Chain, Ruleset, Table};
 use crate::network::plan::routes::{MARKS, MARKS_MASK, SEALED, TUNNEL};
-use crate::network::plan::tunnel_addr::{SUBNET_WITHIN, within};
+use crate::network::plan::tunnel_addr::{SUBNET_WITHIN, inner_addr};
 
 /// Name prefix of networks' bridges, which no other device of ours has.
 pub const BRIDGE_PREFIX: &str = "skep-";
@@ -28,7 +28,7 @@ const SWARM_PORTS: &str = "{ 2377, 7946 }";
 
 /// A host's own address and tunnel settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Here {
+pub struct LocalHost {
     /// Address at which the host receives tunnel traffic, if the leader has sent one.
     pub addr: Option<IpAddr>,
     /// UDP port of the tunnel between hosts.
@@ -39,7 +39,7 @@ pub struct Here {
     pub ipv6: bool,
 }
 
-impl Here {
+impl LocalHost {
     /// Returns the address families that the host's kernel supports.
     pub fn families(&self) -> impl Iterator<Item = Family> + use<> {
         let ipv6 = self.ipv6;
@@ -50,7 +50,7 @@ impl Here {
 }
 
 /// Returns the base chains, which are attached to netfilter's hooks.
-pub fn base(here: &Here) -> Ruleset {
+pub fn base_chains(here: &LocalHost) -> Ruleset {
     let mut rules = Ruleset::default();
     // Sends packets between containers on one bridge through the host's IP layer, too, so that its
     // connection tracking sees them and no container needs rules.
@@ -70,13 +70,13 @@ pub fn base(here: &Here) -> Ruleset {
         // Neighbour discovery stays on its own link.
         lifted.insert(0, format!("icmpv6 type {NEIGHBOURS} accept"));
     }
-    rules.chain(
+    rules.add_chain(
         Table::Bridge,
         "lift",
-        Chain::on("type filter hook prerouting priority -300;", lifted),
+        Chain::with_hook("type filter hook prerouting priority -300;", lifted),
     );
     for family in here.families() {
-        of_family(&mut rules, here, family);
+        add_family_chains(&mut rules, here, family);
     }
     rules
 }
@@ -84,10 +84,10 @@ pub fn base(here: &Here) -> Ruleset {
 /// ICMPv6 types of neighbour discovery.
 const NEIGHBOURS: &str = "{ nd-neighbor-solicit, nd-neighbor-advert }";
 
-fn of_family(rules: &mut Ruleset, here: &Here, family: Family) {
-    let (ip, tunnels) = (family.word(), tunnels());
+fn add_family_chains(rules: &mut Ruleset, here: &LocalHost, family: Family) {
+    let (ip, tunnels) = (family.keyword(), tunnel_set());
     let mut chain = |name: &str, hook, lines: Vec<String>| {
-        rules.chain(family.table(), name, Chain::on(hook, lines));
+        rules.add_chain(family.table(), name, Chain::with_hook(hook, lines));
     };
     let mut foreign = vec![format!(
         "iifname != \"lo\" iifname != \"skep*\" {ip} saddr @subnets drop"
@@ -231,14 +231,14 @@ fn of_family(rules: &mut Ruleset, here: &Here, family: Family) {
     chain(
         "outward",
         "type nat hook postrouting priority 100;",
-        sources(here, family),
+        snat_rules(here, family),
     );
-    rules.chain(family.table(), "isolated", isolated(family));
+    rules.add_chain(family.table(), "isolated", isolation_chain(family));
 }
 
 /// Returns the chain for packets from an internal network to its host, which only resolves names for it.
-fn isolated(family: Family) -> Chain {
-    let (ip, icmp) = (family.word(), family.icmp());
+fn isolation_chain(family: Family) -> Chain {
+    let (ip, icmp) = (family.keyword(), family.icmp_keyword());
     let mut rules = vec![
         "ct state established,related accept".to_owned(),
         format!("{ip} daddr @subnets meta l4proto {{ 6, 17 }} th dport 53 accept"),
@@ -251,13 +251,13 @@ fn isolated(family: Family) -> Chain {
 }
 
 /// Returns the names of both tunnel devices as an nftables set.
-fn tunnels() -> String {
+fn tunnel_set() -> String {
     format!("{{ \"{TUNNEL}\", \"{SEALED}\" }}")
 }
 
 /// Returns the source NAT rules: a client's address is kept, unless replies would not route back.
-fn sources(here: &Here, family: Family) -> Vec<String> {
-    let ip = family.word();
+fn snat_rules(here: &LocalHost, family: Family) -> Vec<String> {
+    let ip = family.keyword();
     let mut lost = vec![
         // Packets from a task or host to itself, through a service or another host.
         format!("{ip} saddr . {ip} daddr @returning"),
@@ -269,9 +269,9 @@ fn sources(here: &Here, family: Family) -> Vec<String> {
     }
     let mut rules = Vec::new();
     if let Some(addr) = here.addr {
-        let own = within(addr, family);
+        let own = inner_addr(addr, family);
         let masked = lost.iter();
-        let tunnels = tunnels();
+        let tunnels = tunnel_set();
         rules.extend(masked.map(|who| format!("oifname {tunnels} {who} snat to {own}")));
     }
     rules.extend(
@@ -290,7 +290,7 @@ fn sources(here: &Here, family: Family) -> Vec<String> {
 
 /// Kind of network, by the traffic that it lets through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum NetworkKind {
     /// Tasks reach each other and addresses outside the swarm.
     Open,
     /// Tasks reach only each other.
@@ -300,10 +300,10 @@ pub enum Kind {
 }
 
 /// Returns the chain for new connections from a network's bridge.
-pub fn leaving(kind: Kind, family: Family, subnet: &str) -> Chain {
-    let (ip, icmp) = (family.word(), family.icmp());
+pub fn outbound_chain(kind: NetworkKind, family: Family, subnet: &str) -> Chain {
+    let (ip, icmp) = (family.keyword(), family.icmp_keyword());
     let mut rules = vec![format!("{ip} saddr != {subnet} drop")];
-    if kind != Kind::Ingress {
+    if kind != NetworkKind::Ingress {
         // Rejects packets to services without ready tasks, and of untracked connections, because an
         // error at once is better than a timeout.
         rules.extend([
@@ -314,8 +314,8 @@ pub fn leaving(kind: Kind, family: Family, subnet: &str) -> Chain {
     }
     let refused = format!("reject with {icmp} admin-prohibited");
     rules.extend(match kind {
-        Kind::Internal => vec![refused],
-        Kind::Open | Kind::Ingress => vec![
+        NetworkKind::Internal => vec![refused],
+        NetworkKind::Open | NetworkKind::Ingress => vec![
             "ct status dnat accept".to_owned(),
             format!("{ip} daddr @subnets {refused}"),
             "accept".to_owned(),
@@ -325,23 +325,23 @@ pub fn leaving(kind: Kind, family: Family, subnet: &str) -> Chain {
 }
 
 /// Returns the chain for new connections from elsewhere to a network's bridge.
-pub fn entering(kind: Kind, family: Family, subnet: &str, encrypted: bool) -> Chain {
-    let ip = family.word();
+pub fn inbound_chain(kind: NetworkKind, family: Family, subnet: &str, encrypted: bool) -> Chain {
+    let ip = family.keyword();
     let (own, other) = if encrypted {
-(SEALED, TUNNEL)
-} else {
-(TUNNEL, SEALED)
-};
+        (SEALED, TUNNEL)
+    } else {
+        (TUNNEL, SEALED)
+    };
     let mut rules = vec![
         format!("iifname \"{other}\" drop"),
         match kind {
-            Kind::Ingress => format!("{ip} daddr . meta l4proto . th dport @targets accept"),
-            Kind::Open | Kind::Internal => {
+            NetworkKind::Ingress => format!("{ip} daddr . meta l4proto . th dport @targets accept"),
+            NetworkKind::Open | NetworkKind::Internal => {
                 format!("iifname \"{own}\" {ip} saddr {subnet} accept")
             }
         },
     ];
-    if kind != Kind::Internal {
+    if kind != NetworkKind::Internal {
         // Accepts connections to ports that the engine publishes on this host.
         rules.push("ct status dnat accept".to_owned());
     }

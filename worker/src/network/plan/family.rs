@@ -22,7 +22,7 @@ impl Family {
     pub const ALL: [Self; 2] = [Self::V4, Self::V6];
 
     /// Returns the address family of an address.
-    pub fn of(addr: &IpAddr) -> Self {
+    pub fn from_addr(addr: &IpAddr) -> Self {
         match addr {
             IpAddr::V4(_) => Self::V4,
             IpAddr::V6(_) => Self::V6,
@@ -30,7 +30,7 @@ impl Family {
     }
 
     /// Returns the address family of a subnet.
-    pub fn of_subnet(subnet: &str) -> Self {
+    pub fn from_subnet(subnet: &str) -> Self {
         if subnet.contains(':') {
             Self::V6
         } else {
@@ -39,12 +39,12 @@ impl Family {
     }
 
     /// Returns the address family's keyword in nftables rules.
-    pub fn word(self) -> &'static str {
+    pub fn keyword(self) -> &'static str {
         self.table().family()
     }
 
     /// Returns the keyword of ICMP for this address family in nftables rules.
-    pub fn icmp(self) -> &'static str {
+    pub fn icmp_keyword(self) -> &'static str {
         match self {
             Self::V4 => "icmp",
             Self::V6 => "icmpv6",
@@ -68,16 +68,16 @@ impl Family {
     }
 
     /// Returns the first of these addresses that is of this address family.
-    pub fn first_of(self, addrs: &[String]) -> Option<IpAddr> {
+    pub fn first_addr(self, addrs: &[String]) -> Option<IpAddr> {
         let mut parsed = addrs.iter().filter_map(|addr| addr.parse().ok());
-        parsed.find(|addr| Self::of(addr) == self)
+        parsed.find(|addr| Self::from_addr(addr) == self)
     }
 
     /// Returns a network's subnet of this family, in its canonical form, and its gateway.
     pub fn subnet_of(self, network: &HostNetwork) -> Option<(String, IpAddr)> {
         network.subnets.iter().find_map(|subnet| {
             let net = subnet.subnet.parse::<IpNet>().ok()?.trunc();
-            if Self::of(&net.addr()) != self {
+            if Self::from_addr(&net.addr()) != self {
                 return None;
             }
             let first: IpAddr = match net.addr() {

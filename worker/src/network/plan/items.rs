@@ -8,43 +8,46 @@ use skep_proto::v1::{Endpoint, HostNetwork, PortProtocol};
 
 use crate::network::plan::KernelState;
 use crate::network::plan::balance::Target;
-use crate::network::plan::chains::{self, BRIDGE_PREFIX, Kind};
+use crate::network::plan::chains::{self, BRIDGE_PREFIX, NetworkKind};
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Table, short_digest};
-use crate::network::plan::routes::{Entries, EntryKey, by};
-use crate::network::plan::service::{alike, number, ports_of, publish, serve, target};
-use crate::network::plan::tunnel_addr::{ends, hop, mac_of};
+use crate::network::plan::routes::{Entries, EntryKey, next_hop};
+use crate::network::plan::service::{
+    balance_published_ports, balance_virtual_addr, group_by_ports, ports_of, protocol_number,
+    to_target,
+};
+use crate::network::plan::tunnel_addr::{gateway_for, mac_of, neighbour_addrs};
 use crate::network::tables::{Group, Key, Tables};
 
 /// Returns the name of a network's bridge, which is the same on every host.
-pub fn bridge_of(network_id: &str) -> String {
+pub fn bridge_name(network_id: &str) -> String {
     let short: String = network_id.chars().take(10).collect();
     format!("{BRIDGE_PREFIX}{short}")
 }
 
 /// Returns why hosts cannot set up a network; `None` if they can.
-pub fn refusal(network: &HostNetwork) -> Option<String> {
+pub fn unsupported_reason(network: &HostNetwork) -> Option<String> {
     let has_subnet = Family::V4.subnet_of(network).is_some();
     (!has_subnet).then(|| format!("network {} has no IPv4 subnet", network.name))
 }
 
 /// Returns a network's own sets, chains and routes, which filter its traffic.
-pub fn of_network(network: &HostNetwork) -> KernelState {
+pub fn network_state(network: &HostNetwork) -> KernelState {
     let mut wanted = KernelState::default();
-    if refusal(network).is_some() {
+    if unsupported_reason(network).is_some() {
         return wanted;
     }
     let kind = match (network.ingress, network.internal) {
-        (true, _) => Kind::Ingress,
-        (false, true) => Kind::Internal,
-        (false, false) => Kind::Open,
+        (true, _) => NetworkKind::Ingress,
+        (false, true) => NetworkKind::Internal,
+        (false, false) => NetworkKind::Open,
     };
-    let bridge = bridge_of(&network.id);
+    let bridge = bridge_name(&network.id);
     let rules = &mut wanted.rules;
     for family in Family::ALL {
         // Also without a subnet of the family, because containers have link-local addresses.
-        if kind == Kind::Internal {
-            rules.put(family.table(), "internal", bridge.clone());
+        if kind == NetworkKind::Internal {
+            rules.add_to_set(family.table(), "internal", bridge.clone());
         }
         let Some((subnet, _)) = family.subnet_of(network) else {
             continue;
@@ -54,28 +57,28 @@ pub fn of_network(network: &HostNetwork) -> KernelState {
             Family::V6 => "subnets6",
         };
         let table = family.table();
-        rules.put(Table::Bridge, lifted, subnet.clone());
-        rules.put(table, "subnets", subnet.clone());
+        rules.add_to_set(Table::Bridge, lifted, subnet.clone());
+        rules.add_to_set(table, "subnets", subnet.clone());
         if network.ingress {
-            rules.put(table, "ingress", subnet.clone());
+            rules.add_to_set(table, "ingress", subnet.clone());
         }
         let own = network
             .containers
             .iter()
             .filter(|part| part.contains(':') == (family == Family::V6));
         for part in own {
-            rules.put(table, "askers", part.clone());
+            rules.add_to_set(table, "askers", part.clone());
         }
         for (map, chain) in [
-            ("leaving", chains::leaving(kind, family, &subnet)),
+            ("leaving", chains::outbound_chain(kind, family, &subnet)),
             (
                 "entering",
-                chains::entering(kind, family, &subnet, network.encrypted),
+                chains::inbound_chain(kind, family, &subnet, network.encrypted),
             ),
         ] {
             let name = format!("{map}_{}", short_digest(&network.id));
-            rules.map(table, map, bridge.clone(), format!("goto {name}"));
-            rules.chain(table, name, chain);
+            rules.add_to_map(table, map, bridge.clone(), format!("goto {name}"));
+            rules.add_chain(table, name, chain);
         }
         if network.encrypted {
             wanted.paths.extend([
@@ -88,29 +91,29 @@ pub fn of_network(network: &HostNetwork) -> KernelState {
 }
 
 /// Returns the nftables set element, FDB entry and neighbour entries for reaching another host.
-pub fn of_host(addr: IpAddr) -> KernelState {
+pub fn host_state(addr: IpAddr) -> KernelState {
     let mut wanted = KernelState::default();
     wanted
         .rules
-        .put(Family::of(&addr).table(), "hosts", addr.to_string());
+        .add_to_set(Family::from_addr(&addr).table(), "hosts", addr.to_string());
     let mac = mac_of(addr);
     wanted
         .paths
         .insert(EntryKey::FdbEntry(mac.clone()), addr.to_string());
-    let ends = ends(addr).map(|end| (EntryKey::Neighbour(end), mac.clone()));
+    let ends = neighbour_addrs(addr).map(|end| (EntryKey::Neighbour(end), mac.clone()));
     wanted.paths.extend(ends);
     wanted
 }
 
 /// Returns the IPv6 proxy neighbour entries for a network's bridge on this host: for tasks
 /// elsewhere and for services, which containers look for on their own link.
-pub fn answered(tables: &Tables, network_id: &str, node_id: &str) -> Entries {
+pub fn proxy_neighbours(tables: &Tables, network_id: &str, node_id: &str) -> Entries {
     let mut paths = Entries::new();
-    for (key, group) in tables.of(network_id) {
-        if let Some(served) = Served::of(tables, key) {
-            paths.extend(served.service(node_id).paths);
+    for (key, group) in tables.services_on(network_id) {
+        if let Some(served) = ServiceView::from_tables(tables, key) {
+            paths.extend(served.service_state(node_id).paths);
             let tasks = group.tasks.values();
-            paths.extend(tasks.flat_map(|task| served.task(task, node_id).paths));
+            paths.extend(tasks.flat_map(|task| served.task_state(task, node_id).paths));
         }
     }
     paths.retain(|place, _| matches!(place, EntryKey::ProxyNeighbour(_)));
@@ -119,18 +122,18 @@ pub fn answered(tables: &Tables, network_id: &str, node_id: &str) -> Entries {
 
 /// A service on a network that this host carries.
 #[derive(Debug)]
-pub struct Served<'a> {
+pub struct ServiceView<'a> {
     tables: &'a Tables,
     network: &'a HostNetwork,
     /// The service and its tasks, from the network tables.
     pub group: &'a Group,
 }
 
-impl<'a> Served<'a> {
+impl<'a> ServiceView<'a> {
     /// Returns the service; `None` if it does not exist, or its network cannot be set up.
-    pub fn of(tables: &'a Tables, key: &Key) -> Option<Self> {
+    pub fn from_tables(tables: &'a Tables, key: &Key) -> Option<Self> {
         let network = tables.networks.get(&key.0)?;
-        if refusal(network).is_some() {
+        if unsupported_reason(network).is_some() {
             return None;
         }
         Some(Self {
@@ -141,22 +144,22 @@ impl<'a> Served<'a> {
     }
 
     /// Whether an unchanged task needs the same rules in both versions of the service.
-    pub fn leads_as(&self, other: &Self) -> bool {
+    pub fn has_same_task_rules(&self, other: &Self) -> bool {
         self.network == other.network && self.group.service.ports == other.group.service.ports
     }
 
     /// Returns the rules and entries that lead to the service, on the host `node_id`.
-    pub fn service(&self, node_id: &str) -> KernelState {
+    pub fn service_state(&self, node_id: &str) -> KernelState {
         let mut wanted = KernelState::default();
         for family in Family::ALL {
             let Some((subnet, _)) = family.subnet_of(self.network) else {
                 continue;
             };
             if self.network.ingress {
-                publish(&mut wanted.rules, self.group, family, node_id);
-            } else if let Some(addr) = family.first_of(&self.group.service.virtual_addrs) {
-                serve(&mut wanted.rules, self.group, addr, &subnet, node_id);
-                self.answer(&mut wanted, addr);
+                balance_published_ports(&mut wanted.rules, self.group, family, node_id);
+            } else if let Some(addr) = family.first_addr(&self.group.service.virtual_addrs) {
+                balance_virtual_addr(&mut wanted.rules, self.group, addr, &subnet, node_id);
+                self.add_proxy_neighbour(&mut wanted, addr);
             }
         }
         wanted
@@ -164,12 +167,12 @@ impl<'a> Served<'a> {
 
     /// Returns the published TCP ports with the PROXY protocol, and the tasks to which the host
     /// `node_id` forwards connections to each.
-    pub fn announced(&self, node_id: &str) -> Announcing {
-        let mut all = Announcing::new();
+    pub fn proxied_ports(&self, node_id: &str) -> ProxiedPorts {
+        let mut all = ProxiedPorts::new();
         if !self.network.ingress {
             return all;
         }
-        let alike = alike(self.group, Family::V4, node_id);
+        let alike = group_by_ports(self.group, Family::V4, node_id);
         let ports = || {
             let each = alike.iter().flat_map(|(published, tasks)| {
                 let published = published.iter();
@@ -187,8 +190,8 @@ impl<'a> Served<'a> {
             };
             let (sticky, to) = all.entry(published).or_default();
             *sticky = self.group.service.sticky;
-            to.extend(tasks.iter().map(|task| Announced {
-                target: target(task, Some(target_port)),
+            to.extend(tasks.iter().map(|task| ProxyBackend {
+                target: to_target(task, Some(target_port)),
                 version: port.proxy_protocol,
             }));
         }
@@ -196,7 +199,7 @@ impl<'a> Served<'a> {
     }
 
     /// Returns the rules and routes that lead to one task, on the host `node_id`.
-    pub fn task(&self, task: &Endpoint, node_id: &str) -> KernelState {
+    pub fn task_state(&self, task: &Endpoint, node_id: &str) -> KernelState {
         let mut wanted = KernelState::default();
         let is_here = task.node_id == node_id;
         let host = task.node_addr.parse::<IpAddr>().ok().filter(|_| !is_here);
@@ -207,17 +210,17 @@ impl<'a> Served<'a> {
             return wanted;
         }
         for family in Family::ALL {
-            let Some(addr) = family.first_of(&task.addrs) else {
+            let Some(addr) = family.first_addr(&task.addrs) else {
                 continue;
             };
             if family.subnet_of(self.network).is_none() {
                 continue;
             }
             if let Some(host) = host {
-                wanted.extend(of_host(host));
-                let way = by(&hop(host, family), self.network.encrypted);
+                wanted.extend(host_state(host));
+                let way = next_hop(&gateway_for(host, family), self.network.encrypted);
                 wanted.paths.insert(EntryKey::TaskRoute(addr), way);
-                self.answer(&mut wanted, addr);
+                self.add_proxy_neighbour(&mut wanted, addr);
             }
             // Senders that would receive packets from their own address, and so need source NAT: a
             // task that calls its own service, and a host whose task is reached through another
@@ -230,14 +233,15 @@ impl<'a> Served<'a> {
                 }
                 _ => Vec::new(),
             };
-            for itself in itself.iter().filter(|own| Family::of(own) == family) {
+            for itself in itself.iter().filter(|own| Family::from_addr(own) == family) {
                 let pair = format!("{itself} . {addr}");
-                wanted.rules.put(family.table(), "returning", pair);
+                wanted.rules.add_to_set(family.table(), "returning", pair);
             }
             if self.network.ingress && is_here {
                 for port in ports_of(self.group, task) {
-                    let target = format!("{addr} . {} . {}", number(port), port.target_port);
-                    wanted.rules.put(family.table(), "targets", target);
+                    let target =
+                        format!("{addr} . {} . {}", protocol_number(port), port.target_port);
+                    wanted.rules.add_to_set(family.table(), "targets", target);
                 }
             }
         }
@@ -246,11 +250,11 @@ impl<'a> Served<'a> {
 
     /// Adds a proxy neighbour entry on the network's bridge for an IPv6 address that is not on its
     /// link. For IPv4 the bridge's proxy ARP does so by itself.
-    fn answer(&self, wanted: &mut KernelState, addr: IpAddr) {
+    fn add_proxy_neighbour(&self, wanted: &mut KernelState, addr: IpAddr) {
         if let IpAddr::V6(addr) = addr
             && !self.network.ingress
         {
-            let bridge = bridge_of(&self.network.id);
+            let bridge = bridge_name(&self.network.id);
             wanted.paths.insert(EntryKey::ProxyNeighbour(addr), bridge);
         }
     }
@@ -258,7 +262,7 @@ impl<'a> Served<'a> {
 
 /// Task behind a published port whose connections pass through the agent's proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Announced {
+pub struct ProxyBackend {
     /// Task that takes new connections.
     pub target: Target,
     /// Version of the PROXY protocol that passes the client's address to the task; 0: none.
@@ -266,4 +270,4 @@ pub struct Announced {
 }
 
 /// Proxied published ports: whether their clients are sticky, and the tasks behind them.
-pub type Announcing = BTreeMap<u16, (bool, Vec<Announced>)>;
+pub type ProxiedPorts = BTreeMap<u16, (bool, Vec<ProxyBackend>)>;

@@ -18,12 +18,14 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use skep_proto::v1::{Endpoint, Peer};
 
-use crate::network::plan::chains::Here;
+use crate::network::plan::chains::LocalHost;
 use crate::network::plan::family::Family;
-use crate::network::plan::items::{Served, of_host, of_network, refusal};
-use crate::network::plan::nftables::{Ruleset, Table, differing};
-use crate::network::plan::routes::{Entries, EntryKey, MARKS, MARKS_MASK, by, is_sealed};
-use crate::network::plan::tunnel_addr::{hop, mac_of};
+use crate::network::plan::items::{ServiceView, host_state, network_state, unsupported_reason};
+use crate::network::plan::nftables::{Ruleset, Table, count_differing};
+use crate::network::plan::routes::{
+    Entries, EntryKey, MARKS, MARKS_MASK, is_encrypted_route, next_hop,
+};
+use crate::network::plan::tunnel_addr::{gateway_for, mac_of};
 use crate::network::tables::{Key, Tables};
 
 /// UDP port of the tunnel when the leader names none.
@@ -47,7 +49,7 @@ impl KernelState {
 
     /// Removes the FDB and neighbour entries of the hosts that `known` selects by their MACs in the
     /// tunnel.
-    fn without_hosts(&mut self, known: impl Fn(&str) -> bool) {
+    fn remove_hosts(&mut self, known: impl Fn(&str) -> bool) {
         self.paths.retain(|place, value| match place {
             EntryKey::FdbEntry(mac) => !known(mac),
             EntryKey::Neighbour(_) => !known(value),
@@ -63,12 +65,12 @@ impl KernelState {
     }
 
     /// Returns the number of entries that differ from `other`.
-    pub fn distance(&self, other: &Self) -> usize {
-        self.rules.distance(&other.rules) + differing(&self.paths, &other.paths)
+    pub fn count_differences(&self, other: &Self) -> usize {
+        self.rules.count_differences(&other.rules) + count_differing(&self.paths, &other.paths)
     }
 
     /// Returns the addresses of the tasks that this kernel state has entries for.
-    pub fn tasks(&self) -> BTreeSet<IpAddr> {
+    pub fn task_addrs(&self) -> BTreeSet<IpAddr> {
         let routed = self.paths.keys().filter_map(|place| match place {
             EntryKey::TaskRoute(addr) => Some(*addr),
             _ => None,
@@ -77,7 +79,7 @@ impl KernelState {
         let first = |(target, _): (&str, _)| target.split(" . ").next()?.parse().ok();
         let in_all = |set| {
             let tables = Family::ALL.into_iter().map(Family::table);
-            tables.flat_map(move |table| self.rules.of(table, set))
+            tables.flat_map(move |table| self.rules.elements_of(table, set))
         };
         let here = in_all("returning").filter_map(last);
         let published = in_all("targets").filter_map(first);
@@ -92,8 +94,8 @@ pub struct Marks(BTreeMap<String, u32>);
 
 impl Marks {
     /// Restores the firewall marks from the rules found in the kernel.
-    pub fn found(rules: &Ruleset) -> Self {
-        let found = rules.of(Table::Ip, "peers");
+    pub fn from_ruleset(rules: &Ruleset) -> Self {
+        let found = rules.elements_of(Table::Ip, "peers");
         Self(
             found
                 .filter_map(|(mac, mark)| Some((mac.to_owned(), mark.parse().ok()?)))
@@ -106,7 +108,7 @@ impl Marks {
         self.0.is_empty()
     }
 
-    fn of(&mut self, mac: &str) -> u32 {
+    fn get_or_assign(&mut self, mac: &str) -> u32 {
         if let Some(mark) = self.0.get(mac) {
             return *mark;
         }
@@ -151,10 +153,10 @@ impl Planner {
     }
 
     /// Returns this host's own address and tunnel settings, from the network tables.
-    pub fn here(&self, tables: &Tables) -> Here {
+    pub fn local_host(&self, tables: &Tables) -> LocalHost {
         let port = u16::try_from(tables.data_path_port).unwrap_or(0);
         let mut networks = tables.networks.values();
-        Here {
+        LocalHost {
             seals_ingress: networks.any(|n| n.ingress && n.encrypted),
             addr: tables
                 .peers
@@ -170,12 +172,12 @@ impl Planner {
         let mut faults: Vec<String> = tables
             .networks
             .values()
-            .filter_map(|n| refusal(n))
+            .filter_map(|n| unsupported_reason(n))
             .collect();
         let Some(peer) = tables.peers.get(&self.node_id) else {
             return faults;
         };
-        let Some(here) = self.here(tables).addr else {
+        let Some(here) = self.local_host(tables).addr else {
             faults.push(format!(
                 "the swarm knows this host as {}, but multi-host networks need an IP address: \
                  join with --advertise-addr",
@@ -186,7 +188,8 @@ impl Planner {
         // All packets of the tunnel are of one family.
         let others = tables.peers.values();
         let mut others = others.filter_map(|peer| peer.addr.parse::<IpAddr>().ok());
-        if let Some(other) = others.find(|addr| Family::of(addr) != Family::of(&here)) {
+        if let Some(other) = others.find(|addr| Family::from_addr(addr) != Family::from_addr(&here))
+        {
             faults.push(format!(
                 "the swarm knows this host as {here} and another as {other}, but networks only \
                  connect hosts in the same address family: join with --data-path-addr"
@@ -196,7 +199,7 @@ impl Planner {
     }
 
     /// Returns the complete desired kernel state of the host.
-    pub fn all(&mut self, tables: &Tables) -> KernelState {
+    pub fn full_state(&mut self, tables: &Tables) -> KernelState {
         let nothing = Tables::default();
         self.changes(&nothing, tables).1
     }
@@ -206,12 +209,12 @@ impl Planner {
     /// full reconciliation finds those.
     pub fn changes(&mut self, before: &Tables, after: &Tables) -> (KernelState, KernelState) {
         let (mut old, mut new) = (KernelState::default(), KernelState::default());
-        let (was_here, here) = (self.here(before), self.here(after));
+        let (was_here, here) = (self.local_host(before), self.local_host(after));
         if before.revision == 0 || was_here != here {
             if before.revision != 0 {
-                old.rules.extend(chains::base(&was_here));
+                old.rules.extend(chains::base_chains(&was_here));
             }
-            new.rules.extend(chains::base(&here));
+            new.rules.extend(chains::base_chains(&here));
             for family in here.families() {
                 new.paths
                     .insert(EntryKey::UnencryptedRule(family), String::new());
@@ -224,19 +227,29 @@ impl Planner {
         let mut keys = BTreeSet::<&Key>::new();
         for (id, was, is) in differences(&before.networks, &after.networks) {
             // Entries of services and tasks depend on the network's subnet.
-            keys.extend(before.of(id).chain(after.of(id)).map(|(key, _)| key));
-            old.extend(was.map(|n| of_network(n)).unwrap_or_default());
-            new.extend(is.map(|n| of_network(n)).unwrap_or_default());
+            keys.extend(
+                before
+                    .services_on(id)
+                    .chain(after.services_on(id))
+                    .map(|(key, _)| key),
+            );
+            old.extend(was.map(|n| network_state(n)).unwrap_or_default());
+            new.extend(is.map(|n| network_state(n)).unwrap_or_default());
         }
         let changed = differences(&before.backends, &after.backends);
         keys.extend(changed.into_iter().map(|(key, ..)| key));
         for key in keys {
-            let (was, is) = (Served::of(before, key), Served::of(after, key));
+            let (was, is) = (
+                ServiceView::from_tables(before, key),
+                ServiceView::from_tables(after, key),
+            );
             for (all, served) in [(&mut old, &was), (&mut new, &is)] {
-                let service = served.as_ref().map(|served| served.service(&self.node_id));
+                let service = served
+                    .as_ref()
+                    .map(|served| served.service_state(&self.node_id));
                 all.extend(service.unwrap_or_default());
             }
-            let (left, came) = self.of_tasks(was.as_ref(), is.as_ref());
+            let (left, came) = self.task_changes(was.as_ref(), is.as_ref());
             old.extend(left);
             new.extend(came);
         }
@@ -244,23 +257,28 @@ impl Planner {
             // A host that rejoined as another node has the same address under both ids.
             let stays = |was: &Peer| after.peers.values().any(|peer| peer.addr == was.addr);
             let was = was.filter(|peer| !stays(peer));
-            old.extend(was.map(|p| self.of_peer(p, &was_here)).unwrap_or_default());
-            new.extend(is.map(|p| self.of_peer(p, &here)).unwrap_or_default());
+            old.extend(
+                was.map(|p| self.peer_state(p, &was_here))
+                    .unwrap_or_default(),
+            );
+            new.extend(is.map(|p| self.peer_state(p, &here)).unwrap_or_default());
         }
         if before.revision == 0 {
             self.hosts.clear();
         }
-        old.without_hosts(|_| true);
-        new.without_hosts(|addr| self.hosts.contains(addr));
+        old.remove_hosts(|_| true);
+        new.remove_hosts(|addr| self.hosts.contains(addr));
         let neighbours = new.paths.iter().filter_map(|(place, mac)| match place {
             EntryKey::Neighbour(_) => Some(mac.clone()),
             _ => None,
         });
         self.hosts.extend(neighbours);
-        let under = here.addr.map(|own| Family::of(&own));
+        let under = here.addr.map(|own| Family::from_addr(&own));
         new.paths.retain(|place, value| match place {
             // The tunnel cannot reach hosts of the other family, which is among the faults.
-            EntryKey::FdbEntry(_) => value.parse().ok().map(|addr| Family::of(&addr)) == under,
+            EntryKey::FdbEntry(_) => {
+                value.parse().ok().map(|addr| Family::from_addr(&addr)) == under
+            }
             EntryKey::Neighbour(IpAddr::V6(_)) => here.ipv6,
             _ => true,
         });
@@ -269,17 +287,17 @@ impl Planner {
             new.rules.retain(Table::Ip6, "internal", |_| false);
         }
         if !self.seals {
-            old.paths.retain(|_, way| !is_sealed(way));
-            new.paths.retain(|_, way| !is_sealed(way));
+            old.paths.retain(|_, way| !is_encrypted_route(way));
+            new.paths.retain(|_, way| !is_encrypted_route(way));
         }
         (old, new)
     }
 
     /// Returns the old and new kernel state for changed tasks; for all if network or ports changed.
-    fn of_tasks(
+    fn task_changes(
         &self,
-        was: Option<&Served<'_>>,
-        is: Option<&Served<'_>>,
+        was: Option<&ServiceView<'_>>,
+        is: Option<&ServiceView<'_>>,
     ) -> (KernelState, KernelState) {
         let none = OrdMap::new();
         let before = was.map_or(&none, |served| &served.group.tasks);
@@ -288,11 +306,14 @@ impl Planner {
         let mut put = |left: Option<&Arc<Endpoint>>, came: Option<&Arc<Endpoint>>| {
             for (all, served, task) in [(&mut old, was, left), (&mut new, is, came)] {
                 if let (Some(served), Some(task)) = (served, task) {
-                    all.extend(served.task(task, &self.node_id));
+                    all.extend(served.task_state(task, &self.node_id));
                 }
             }
         };
-        if was.zip(is).is_some_and(|(was, is)| was.leads_as(is)) {
+        if was
+            .zip(is)
+            .is_some_and(|(was, is)| was.has_same_task_rules(is))
+        {
             for (_, left, came) in differences(before, after) {
                 put(left, came);
             }
@@ -303,29 +324,29 @@ impl Planner {
         (old, new)
     }
 
-    fn of_peer(&mut self, peer: &Peer, here: &Here) -> KernelState {
+    fn peer_state(&mut self, peer: &Peer, here: &LocalHost) -> KernelState {
         let mut wanted = KernelState::default();
         let Ok(addr) = peer.addr.parse::<IpAddr>() else {
             return wanted;
         };
         let Some(own) = here.addr.filter(|own| *own != addr) else {
-            let table = Family::of(&addr).table();
-            wanted.rules.put(table, "hosts", addr.to_string());
+            let table = Family::from_addr(&addr).table();
+            wanted.rules.add_to_set(table, "hosts", addr.to_string());
             return wanted;
         };
-        if Family::of(&own) != Family::of(&addr) {
+        if Family::from_addr(&own) != Family::from_addr(&addr) {
             return wanted;
         }
         let mac = mac_of(addr);
-        let mark = self.marks.of(&mac);
-        wanted.extend(of_host(addr));
+        let mark = self.marks.get_or_assign(&mac);
+        wanted.extend(host_state(addr));
         for family in here.families() {
             let rules = &mut wanted.rules;
-            rules.map(family.table(), "peers", mac.clone(), mark.to_string());
+            rules.add_to_map(family.table(), "peers", mac.clone(), mark.to_string());
             wanted.paths.extend([
                 (
                     EntryKey::MarkRoute(family, mark),
-                    by(&hop(addr, family), here.seals_ingress),
+                    next_hop(&gateway_for(addr, family), here.seals_ingress),
                 ),
                 (EntryKey::MarkRule(family, mark), String::new()),
             ]);

@@ -99,11 +99,11 @@ pub struct Chain {
 impl Chain {
     /// Creates an nftables chain that is reached from other chains.
     pub fn new(rules: Vec<String>) -> Self {
-        Self::on("", rules)
+        Self::with_hook("", rules)
     }
 
     /// Creates a base chain on `hook`, such as `type filter hook input priority 0;`.
-    pub fn on(hook: &'static str, rules: Vec<String>) -> Self {
+    pub fn with_hook(hook: &'static str, rules: Vec<String>) -> Self {
         let print = match rules.len() {
             0 => String::new(),
             count => format!("{count}-{}", short_digest(&rules.join("\n"))),
@@ -137,12 +137,12 @@ pub struct Ruleset {
 
 impl Ruleset {
     /// Adds a key to an nftables set.
-    pub fn put(&mut self, table: Table, set: &'static str, key: impl Into<String>) {
-        self.map(table, set, key, "");
+    pub fn add_to_set(&mut self, table: Table, set: &'static str, key: impl Into<String>) {
+        self.add_to_map(table, set, key, "");
     }
 
     /// Adds a key and its value to an nftables map.
-    pub fn map(
+    pub fn add_to_map(
         &mut self,
         table: Table,
         map: &'static str,
@@ -154,25 +154,29 @@ impl Ruleset {
     }
 
     /// Adds an nftables chain.
-    pub fn chain(&mut self, table: Table, name: impl Into<String>, chain: Chain) {
+    pub fn add_chain(&mut self, table: Table, name: impl Into<String>, chain: Chain) {
         self.chains.insert((table, name.into()), chain);
     }
 
     /// Returns the keys of an nftables set or map, with their values.
-    pub fn of(&self, table: Table, set: &'static str) -> impl Iterator<Item = (&str, &str)> {
+    pub fn elements_of(
+        &self,
+        table: Table,
+        set: &'static str,
+    ) -> impl Iterator<Item = (&str, &str)> {
         let keys = self.sets.get(&(table, set)).into_iter().flatten();
         keys.map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
     /// Returns the keys of an nftables set or map that `before` lacks.
-    pub fn added<'a>(
+    pub fn added_keys<'a>(
         &'a self,
         before: &'a Self,
         table: Table,
         set: &'static str,
     ) -> impl Iterator<Item = &'a str> {
         let had = before.sets.get(&(table, set));
-        let keys = self.of(table, set).map(|(key, _)| key);
+        let keys = self.elements_of(table, set).map(|(key, _)| key);
         keys.filter(move |key| had.is_none_or(|had| !had.contains_key(*key)))
     }
 
@@ -192,18 +196,18 @@ impl Ruleset {
     }
 
     /// Returns the number of keys and chains that differ from `other`.
-    pub fn distance(&self, other: &Self) -> usize {
+    pub fn count_differences(&self, other: &Self) -> usize {
         let places: BTreeSet<_> = self.sets.keys().chain(other.sets.keys()).collect();
         let sets = places.into_iter().map(|place| {
             let of = |all: &'_ Self| all.sets.get(place).cloned().unwrap_or_default();
-            differing(&of(self), &of(other))
+            count_differing(&of(self), &of(other))
         });
-        sets.sum::<usize>() + differing(&self.chains, &other.chains)
+        sets.sum::<usize>() + count_differing(&self.chains, &other.chains)
     }
 
     /// Returns the script that turns tables that hold `self` into ones that hold `want`; empty
     /// when there is nothing to do. What neither of them names stays as it is.
-    pub fn script(&self, want: &Self) -> String {
+    pub fn diff_script(&self, want: &Self) -> String {
         let mut script = Script::default();
         for (place, chain) in &want.chains {
             match self.chains.get(place) {
@@ -238,27 +242,27 @@ impl Ruleset {
 
     /// Returns the script that recreates the tables with all of `self`, whatever they hold. Tables
     /// without a chain are left out, because a kernel need not know their family.
-    pub fn anew(&self) -> String {
+    pub fn recreate_script(&self) -> String {
         let mut script = Script::default();
         let has_chains = |table: &Table| self.chains.keys().any(|(of, _)| of == table);
         for table in Table::ALL.into_iter().filter(has_chains) {
             let family = table.family();
-            script.0.push_str(&remove(table));
+            script.0.push_str(&removal_script(table));
             script.line(format_args!("add table {family} skep"));
             script.line(format_args!("add chain {family} skep {LAYOUT}"));
             for (name, definition) in table.sets() {
-                let kind = kind(&definition);
+                let kind = set_or_map(&definition);
                 script.line(format_args!(
                     "add {kind} {family} skep {name} {{ {definition} }}"
                 ));
             }
         }
-        script.0 + &Self::default().script(self)
+        script.0 + &Self::default().diff_script(self)
     }
 
     /// Parses the output of `nft -jp list table` for one of our tables. `None` when it was created
     /// with other sets than the current ones.
-    pub fn read(table: Table, listed: &Value) -> Option<Self> {
+    pub fn parse(table: Table, listed: &Value) -> Option<Self> {
         let mut found = Self::default();
         let mut is_current = false;
         let objects = listed.get("nftables")?.as_array()?;
@@ -267,13 +271,13 @@ impl Ruleset {
             let name = object.get("name").and_then(Value::as_str);
             match (kind.as_str(), name) {
                 ("chain", Some(LAYOUT)) => is_current = true,
-                ("chain", Some(name)) => found.chain(table, name, Chain::default()),
+                ("chain", Some(name)) => found.add_chain(table, name, Chain::default()),
                 ("set" | "map", Some(name)) => {
                     let (set, _) = table.sets().find(|(set, _)| *set == name)?;
                     let elements = object.get("elem").and_then(Value::as_array);
                     for element in elements.into_iter().flatten() {
-                        let (key, value) = element_of(element)?;
-                        found.map(table, set, key, value);
+                        let (key, value) = parse_element(element)?;
+                        found.add_to_map(table, set, key, value);
                     }
                 }
                 ("rule", _) => {
@@ -292,33 +296,36 @@ impl Ruleset {
             let is_whole = first.starts_with(&format!("{}-", rules.len()))
                 && rules.iter().all(|comment| *comment == first);
             chain.print = if is_whole || rules.is_empty() {
-first
-} else {
-"changed".to_owned()
-};
+                first
+            } else {
+                "changed".to_owned()
+            };
         }
         is_current.then_some(found)
     }
 }
 
 /// Returns the number of keys that are in one map only, or have different values.
-pub fn differing<K: Ord, V: PartialEq>(these: &BTreeMap<K, V>, those: &BTreeMap<K, V>) -> usize {
+pub fn count_differing<K: Ord, V: PartialEq>(
+    these: &BTreeMap<K, V>,
+    those: &BTreeMap<K, V>,
+) -> usize {
     let others = these.iter().filter(|(k, v)| those.get(k) != Some(v));
     others.count() + those.keys().filter(|k| !these.contains_key(k)).count()
 }
 
 /// Returns the script that removes a table of ours. Adding the table first makes it idempotent.
-pub fn remove(table: Table) -> String {
+pub fn removal_script(table: Table) -> String {
     let family = table.family();
     format!("add table {family} skep\ndelete table {family} skep\n")
 }
 
-fn kind(definition: &str) -> &'static str {
+fn set_or_map(definition: &str) -> &'static str {
     if definition.contains(" : ") {
-"map"
-} else {
-"set"
-}
+        "map"
+    } else {
+        "set"
+    }
 }
 
 /// Script for `nft -f`, with one command per line.
@@ -376,14 +383,14 @@ impl Script {
 }
 
 /// Returns an nftables element's key and value as we write them; the value is empty in sets.
-fn element_of(element: &Value) -> Option<(String, String)> {
+fn parse_element(element: &Value) -> Option<(String, String)> {
     match element.as_array().map(Vec::as_slice) {
-        Some([key, value]) => Some((text_of(key)?, text_of(value)?)),
-        _ => Some((text_of(element)?, String::new())),
+        Some([key, value]) => Some((value_text(key)?, value_text(value)?)),
+        _ => Some((value_text(element)?, String::new())),
     }
 }
 
-fn text_of(value: &Value) -> Option<String> {
+fn value_text(value: &Value) -> Option<String> {
     if let Some(text) = value.as_str() {
         return Some(text.to_owned());
     }
@@ -394,15 +401,15 @@ fn text_of(value: &Value) -> Option<String> {
     match kind.as_str() {
         "prefix" => Some(format!(
             "{}/{}",
-            text_of(inner.get("addr")?)?,
+            value_text(inner.get("addr")?)?,
             inner.get("len")?
         )),
         "concat" => {
-            let parts: Option<Vec<String>> = inner.as_array()?.iter().map(text_of).collect();
+            let parts: Option<Vec<String>> = inner.as_array()?.iter().map(value_text).collect();
             Some(parts?.join(" . "))
         }
-        "goto" => Some(format!("goto {}", text_of(inner.get("target")?)?)),
-        "elem" => text_of(inner.get("val")?),
+        "goto" => Some(format!("goto {}", value_text(inner.get("target")?)?)),
+        "elem" => value_text(inner.get("val")?),
         // We did not write this element, so it differs from every wanted one.
         _ => Some(inner.to_string()),
     }

@@ -4,13 +4,17 @@ use super::*;
 
 fn some() -> Ruleset {
     let mut rules = Ruleset::default();
-    rules.put(Table::Ip, "subnets", "10.0.1.0/24");
-    rules.map(Table::Ip, "services", "10.0.1.2", "goto service_10.0.1.2");
-    rules.map(Table::Ip, "published", "6 . 8080", "goto port_6_8080");
+    rules.add_to_set(Table::Ip, "subnets", "10.0.1.0/24");
+    rules.add_to_map(Table::Ip, "services", "10.0.1.2", "goto service_10.0.1.2");
+    rules.add_to_map(Table::Ip, "published", "6 . 8080", "goto port_6_8080");
     let hook = "type filter hook forward priority 0;";
-    rules.chain(Table::Ip, "passing", Chain::on(hook, vec!["accept".into()]));
+    rules.add_chain(
+        Table::Ip,
+        "passing",
+        Chain::with_hook(hook, vec!["accept".into()]),
+    );
     for name in ["service_10.0.1.2", "port_6_8080"] {
-        rules.chain(
+        rules.add_chain(
             Table::Ip,
             name,
             Chain::new(vec!["return".into(), "drop".into()]),
@@ -21,20 +25,20 @@ fn some() -> Ruleset {
 
 #[test]
 fn equal_ones_need_no_script() {
-    assert_eq!(some().script(&some()), "");
-    assert_eq!(some().distance(&some()), 0);
+    assert_eq!(some().diff_script(&some()), "");
+    assert_eq!(some().count_differences(&some()), 0);
 }
 
 #[test]
 fn one_chain_more_or_less_touches_nothing_else() {
     let mut more = some();
-    more.map(Table::Ip, "published", "17 . 53", "goto port_17_53");
-    more.chain(Table::Ip, "port_17_53", Chain::new(vec!["accept".into()]));
+    more.add_to_map(Table::Ip, "published", "17 . 53", "goto port_17_53");
+    more.add_chain(Table::Ip, "port_17_53", Chain::new(vec!["accept".into()]));
     let print = more.chains[&(Table::Ip, "port_17_53".to_owned())]
         .print
         .clone();
     assert_eq!(
-        some().script(&more),
+        some().diff_script(&more),
         format!(
             "add chain ip skep port_17_53\n\
              add rule ip skep port_17_53 accept comment \"{print}\"\n\
@@ -42,19 +46,19 @@ fn one_chain_more_or_less_touches_nothing_else() {
         )
     );
     assert_eq!(
-        more.script(&some()),
+        more.diff_script(&some()),
         "delete element ip skep published { 17 . 53 }\n\
          flush chain ip skep port_17_53\n\
          delete chain ip skep port_17_53\n"
     );
-    assert_eq!(more.distance(&some()), 2);
+    assert_eq!(more.count_differences(&some()), 2);
 }
 
 #[test]
 fn a_chain_changes_as_a_whole() {
     let mut other = some();
-    other.chain(Table::Ip, "port_6_8080", Chain::new(vec!["drop".into()]));
-    let script = some().script(&other);
+    other.add_chain(Table::Ip, "port_6_8080", Chain::new(vec!["drop".into()]));
+    let script = some().diff_script(&other);
     let lines: Vec<&str> = script.lines().collect();
     assert_eq!(lines[0], "flush chain ip skep port_6_8080");
     assert!(lines[1].starts_with("add rule ip skep port_6_8080 drop comment"));
@@ -90,9 +94,9 @@ fn listed(comments: &[&str]) -> Value {
 #[test]
 fn what_is_listed_is_what_was_written() {
     let print = &some().chains[&(Table::Ip, "port_6_8080".to_owned())].print;
-    let found = Ruleset::read(Table::Ip, &listed(&[print, print])).unwrap();
-    assert_eq!(some().script(&found), "");
-    assert_eq!(found.script(&some()), "");
+    let found = Ruleset::parse(Table::Ip, &listed(&[print, print])).unwrap();
+    assert_eq!(some().diff_script(&found), "");
+    assert_eq!(found.diff_script(&some()), "");
 }
 
 #[test]
@@ -108,8 +112,8 @@ fn a_chain_that_somebody_touched_is_made_anew() {
         &[print, ""],
         &["", print],
     ] {
-        let found = Ruleset::read(Table::Ip, &listed(comments)).unwrap();
-        let script = found.script(&some());
+        let found = Ruleset::parse(Table::Ip, &listed(comments)).unwrap();
+        let script = found.diff_script(&some());
         let lines: Vec<&str> = script.lines().collect();
         assert_eq!(lines[0], "flush chain ip skep port_6_8080", "{comments:?}");
         assert_eq!(lines.len(), 3, "{comments:?}");
@@ -121,9 +125,9 @@ fn tables_of_another_version_are_none() {
     let mut listed = listed(&[]);
     let objects = listed["nftables"].as_array_mut().unwrap();
     objects.retain(|object| object.pointer("/chain/name") != Some(&json!(LAYOUT)));
-    assert_eq!(Ruleset::read(Table::Ip, &listed), None);
+    assert_eq!(Ruleset::parse(Table::Ip, &listed), None);
     objects_push(&mut listed, json!({"set": {"name": "unheard_of"}}));
-    assert_eq!(Ruleset::read(Table::Ip, &listed), None);
+    assert_eq!(Ruleset::parse(Table::Ip, &listed), None);
 }
 
 fn objects_push(listed: &mut Value, object: Value) {

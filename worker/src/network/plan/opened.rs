@@ -16,13 +16,13 @@ use crate::network::plan::service::TCP;
 
 /// Published ports, except those of TCP, and virtual addresses that have become a service's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Opened {
+pub struct OpenedDestinations {
     /// Destinations for which ports are published, by IP protocol and port.
     ports: BTreeMap<(u8, u16), BTreeSet<IpNet>>,
     virtual_addrs: BTreeSet<IpAddr>,
 }
 
-impl Opened {
+impl OpenedDestinations {
     /// Adds the ports and addresses that `after` leads to a service and `before` does not.
     pub fn add(&mut self, before: &Ruleset, after: &Ruleset) {
         for family in Family::ALL {
@@ -32,13 +32,13 @@ impl Opened {
                 Family::V6 => Ipv6Net::default().into(),
             };
             let maps = ["published", "bound", "arrived"].into_iter();
-            let keys = maps.flat_map(|map| after.added(before, table, map));
-            for (port, to) in keys.filter_map(|key| parse(key, all)) {
+            let keys = maps.flat_map(|map| after.added_keys(before, table, map));
+            for (port, to) in keys.filter_map(|key| parse_port_key(key, all)) {
                 self.ports.entry(port).or_default().insert(to);
             }
             // Once an address is in this set, packets to it are refused or translated. Neither
             // leaves an untranslated connection, so later changes of its tasks do not matter.
-            let addrs = after.added(before, table, "virtual");
+            let addrs = after.added_keys(before, table, "virtual");
             let addrs = addrs.filter_map(|addr| addr.parse::<IpAddr>().ok());
             self.virtual_addrs.extend(addrs);
         }
@@ -51,7 +51,12 @@ impl Opened {
 
     /// Whether a new connection to `server` would reach a service through what was opened. `own`
     /// are this host's addresses: it forwards connections to the same port of others.
-    pub fn leads(&self, protocol: u8, server: SocketAddr, own: &BTreeSet<IpAddr>) -> bool {
+    pub fn reaches_service(
+        &self,
+        protocol: u8,
+        server: SocketAddr,
+        own: &BTreeSet<IpAddr>,
+    ) -> bool {
         let to = server.ip();
         if protocol == TCP {
             return false;
@@ -66,7 +71,7 @@ impl Opened {
 
 /// Parses the key of a published port: its IP protocol, its number, and the destinations for which
 /// it is published, which are `all` if it is bound to no address. `None` for TCP.
-fn parse(key: &str, all: IpNet) -> Option<((u8, u16), IpNet)> {
+fn parse_port_key(key: &str, all: IpNet) -> Option<((u8, u16), IpNet)> {
     let mut parts = key.rsplit(" . ");
     let port = parts.next()?.parse().ok()?;
     let protocol: u8 = parts.next()?.parse().ok()?;
@@ -87,13 +92,13 @@ mod tests {
     fn rules(elements: &[(Table, &'static str, &str)]) -> Ruleset {
         let mut rules = Ruleset::default();
         for (table, set, key) in elements {
-            rules.map(*table, set, *key, "goto there");
+            rules.add_to_map(*table, set, *key, "goto there");
         }
         rules
     }
 
-    fn opened(before: &Ruleset, after: &Ruleset) -> Opened {
-        let mut opened = Opened::default();
+    fn opened(before: &Ruleset, after: &Ruleset) -> OpenedDestinations {
+        let mut opened = OpenedDestinations::default();
         opened.add(before, after);
         opened
     }
@@ -105,15 +110,15 @@ mod tests {
             (Table::Ip, "virtual", "10.0.1.2"),
         ]);
         let mut after = before.clone();
-        after.map(Table::Ip, "published", "6 . 80", "goto web");
-        after.map(Table::Ip, "published", "17 . 53", "goto another");
-        after.map(Table::Ip, "services", "10.0.1.2", "goto service");
+        after.add_to_map(Table::Ip, "published", "6 . 80", "goto web");
+        after.add_to_map(Table::Ip, "published", "17 . 53", "goto another");
+        after.add_to_map(Table::Ip, "services", "10.0.1.2", "goto service");
         assert!(opened(&before, &after).is_empty());
         assert!(opened(&after, &Ruleset::default()).is_empty());
-        after.put(Table::Ip, "virtual", "10.0.1.4");
+        after.add_to_set(Table::Ip, "virtual", "10.0.1.4");
         let opened = opened(&before, &after);
         let leads = |protocol, server: &str| {
-            opened.leads(protocol, server.parse().unwrap(), &BTreeSet::new())
+            opened.reaches_service(protocol, server.parse().unwrap(), &BTreeSet::new())
         };
         assert!(leads(UDP, "10.0.1.4:9"));
         assert!(!leads(6, "10.0.1.4:9") && !leads(UDP, "10.0.1.2:9"));
@@ -131,7 +136,9 @@ mod tests {
         let opened = opened(&Ruleset::default(), &after);
         let own = ["192.0.2.7", "192.0.2.40", "2001:db8::7", "2001:db8::8"];
         let own = own.map(|addr| addr.parse().unwrap()).into();
-        let leads = |protocol, server: &str| opened.leads(protocol, server.parse().unwrap(), &own);
+        let leads = |protocol, server: &str| {
+            opened.reaches_service(protocol, server.parse().unwrap(), &own)
+        };
         for server in [
             "192.0.2.7:514",
             "192.0.2.40:514",

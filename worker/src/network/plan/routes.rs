@@ -51,13 +51,13 @@ pub enum EntryKey {
 }
 
 /// Returns a route's next hop with the tunnel device.
-pub fn by(hop: &str, encrypted: bool) -> String {
+pub fn next_hop(hop: &str, encrypted: bool) -> String {
     let tunnel = if encrypted { SEALED } else { TUNNEL };
     format!("{hop} dev {tunnel}")
 }
 
 /// Whether a route leads through the tunnel of encrypted networks.
-pub fn is_sealed(way: &str) -> bool {
+pub fn is_encrypted_route(way: &str) -> bool {
     way.ends_with(SEALED)
 }
 
@@ -74,8 +74,8 @@ impl EntryKey {
     fn family(&self) -> Family {
         match self {
             Self::FdbEntry(_) => Family::V4,
-            Self::Blackhole(subnet) | Self::Unreachable(subnet) => Family::of_subnet(subnet),
-            Self::Neighbour(addr) | Self::TaskRoute(addr) => Family::of(addr),
+            Self::Blackhole(subnet) | Self::Unreachable(subnet) => Family::from_subnet(subnet),
+            Self::Neighbour(addr) | Self::TaskRoute(addr) => Family::from_addr(addr),
             Self::MarkRoute(family, _) | Self::MarkRule(family, _) => *family,
             Self::UnmarkedRule(family)
             | Self::UnmarkedTarget(family)
@@ -96,22 +96,22 @@ enum Tool {
 }
 
 /// Returns the commands that add or replace the entries of `want` that `has` lacks.
-pub fn added(has: &Entries, want: &Entries) -> Lines {
+pub fn add_commands(has: &Entries, want: &Entries) -> CommandBatches {
     let new = want
         .iter()
         .filter(|(place, value)| has.get(*place) != Some(value));
-    Lines::from(new.map(|(place, value)| set(place, value)))
+    CommandBatches::from_commands(new.map(|(place, value)| set_command(place, value)))
 }
 
 /// Returns the commands that remove the entries of `has` that `want` lacks.
-pub fn removed(has: &Entries, want: &Entries) -> Lines {
+pub fn remove_commands(has: &Entries, want: &Entries) -> CommandBatches {
     let gone = has.iter().filter(|(place, _)| !want.contains_key(*place));
-    Lines::from(gone.map(remove))
+    CommandBatches::from_commands(gone.map(remove_command))
 }
 
 /// Batch commands by program, one per line.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Lines {
+pub struct CommandBatches {
     /// Commands for `ip -batch`.
     pub ip: String,
     /// Commands for `ip -6 -batch`.
@@ -120,8 +120,8 @@ pub struct Lines {
     pub bridge: String,
 }
 
-impl Lines {
-    fn from(all: impl Iterator<Item = (Tool, String)>) -> Self {
+impl CommandBatches {
+    fn from_commands(all: impl Iterator<Item = (Tool, String)>) -> Self {
         let mut lines = Self::default();
         for (tool, line) in all {
             let text = match tool {
@@ -148,7 +148,7 @@ const BARRED: u32 = MARKS;
 /// Metric of the [`EntryKey::Unreachable`] routes; any other route to the subnet has precedence.
 const KEPT_METRIC: u32 = 4_000_000;
 
-fn set(place: &EntryKey, value: &str) -> (Tool, String) {
+fn set_command(place: &EntryKey, value: &str) -> (Tool, String) {
     let line = match place {
         EntryKey::FdbEntry(mac) => {
             let line = format!("fdb replace {mac} dev {TUNNEL} dst {value} self permanent");
@@ -161,19 +161,19 @@ fn set(place: &EntryKey, value: &str) -> (Tool, String) {
             format!("route replace default via {value} onlink table {mark} proto {PROTOCOL}")
         }
         EntryKey::TaskRoute(addr) => {
-            let bits = Family::of(addr).bits();
+            let bits = Family::from_addr(addr).bits();
             format!("route replace {addr}/{bits} via {value} onlink proto {PROTOCOL}")
         }
         EntryKey::ProxyNeighbour(addr) => format!("neigh replace proxy {addr} dev {value}"),
         EntryKey::Blackhole(_) | EntryKey::Unreachable(_) => {
-            format!("route replace {}", dead_end(place))
+            format!("route replace {}", reject_route(place))
         }
-        _ => format!("rule add {}", rule(place)),
+        _ => format!("rule add {}", rule_spec(place)),
     };
     (Tool::Ip(place.family()), line)
 }
 
-fn remove((place, value): (&EntryKey, &String)) -> (Tool, String) {
+fn remove_command((place, value): (&EntryKey, &String)) -> (Tool, String) {
     let line = match place {
         EntryKey::FdbEntry(mac) => {
             return (Tool::Bridge, format!("fdb del {mac} dev {TUNNEL} self"));
@@ -183,19 +183,19 @@ fn remove((place, value): (&EntryKey, &String)) -> (Tool, String) {
             format!("route del default table {mark} proto {PROTOCOL}")
         }
         EntryKey::TaskRoute(addr) => {
-            let bits = Family::of(addr).bits();
+            let bits = Family::from_addr(addr).bits();
             format!("route del {addr}/{bits} proto {PROTOCOL}")
         }
         EntryKey::ProxyNeighbour(addr) => format!("neigh del proxy {addr} dev {value}"),
         EntryKey::Blackhole(_) | EntryKey::Unreachable(_) => {
-            format!("route del {}", dead_end(place))
+            format!("route del {}", reject_route(place))
         }
-        _ => format!("rule del {}", rule(place)),
+        _ => format!("rule del {}", rule_spec(place)),
     };
     (Tool::Ip(place.family()), line)
 }
 
-fn dead_end(place: &EntryKey) -> String {
+fn reject_route(place: &EntryKey) -> String {
     let what = match place {
         EntryKey::Blackhole(subnet) => format!("blackhole {subnet} table {BARRED}"),
         EntryKey::Unreachable(subnet) => format!("unreachable {subnet} metric {KEPT_METRIC}"),
@@ -204,7 +204,7 @@ fn dead_end(place: &EntryKey) -> String {
     format!("{what} proto {PROTOCOL}")
 }
 
-fn rule(place: &EntryKey) -> String {
+fn rule_spec(place: &EntryKey) -> String {
     let what = match place {
         EntryKey::UnencryptedRule(_) => format!("pref {GUARDED} iif {TUNNEL} lookup {BARRED}"),
         EntryKey::MarkRule(_, mark) => format!("pref {MARKED} fwmark {mark} lookup {mark}"),
@@ -218,7 +218,7 @@ fn rule(place: &EntryKey) -> String {
 
 /// Returns the queries for `ip -batch`, or with IPv6 for `ip -6 -batch`; `bridge fdb show dev
 /// skep0` lists the rest.
-pub fn questions(family: Family) -> String {
+pub fn query_commands(family: Family) -> String {
     let (first, last) = match family {
         // This query lists the routes and neighbours of both address families.
         Family::V4 => (
@@ -231,26 +231,26 @@ pub fn questions(family: Family) -> String {
 }
 
 /// Parses our entries from the tools' JSON rows; those of others are skipped.
-pub fn read(rows: &[Value], family: Family) -> Entries {
+pub fn parse_entries(rows: &[Value], family: Family) -> Entries {
     let found = rows.iter().filter_map(|row| {
-        let addr = text(row, "dst").and_then(|addr| addr.parse::<IpAddr>().ok());
-        let table = text(row, "table").map(str::parse::<u32>);
-        if let Some(mac) = text(row, "mac") {
+        let addr = str_field(row, "dst").and_then(|addr| addr.parse::<IpAddr>().ok());
+        let table = str_field(row, "table").map(str::parse::<u32>);
+        if let Some(mac) = str_field(row, "mac") {
             return Some((
                 EntryKey::FdbEntry(mac.to_owned()),
-                text(row, "dst")?.to_owned(),
+                str_field(row, "dst")?.to_owned(),
             ));
         }
-        if let Some(mac) = text(row, "lladdr") {
+        if let Some(mac) = str_field(row, "lladdr") {
             return Some((EntryKey::Neighbour(addr?), mac.to_owned()));
         }
         if row.get("proxy").is_some() {
-            let (Some(IpAddr::V6(addr)), bridge) = (addr, text(row, "dev")?) else {
+            let (Some(IpAddr::V6(addr)), bridge) = (addr, str_field(row, "dev")?) else {
                 return None;
             };
             return Some((EntryKey::ProxyNeighbour(addr), bridge.to_owned()));
         }
-        match (text(row, "type"), text(row, "dst")) {
+        match (str_field(row, "type"), str_field(row, "dst")) {
             (Some("blackhole"), Some(subnet)) => {
                 return Some((EntryKey::Blackhole(subnet.into()), String::new()));
             }
@@ -260,11 +260,13 @@ pub fn read(rows: &[Value], family: Family) -> Entries {
             _ => {}
         }
         let other = row.pointer("/via/host").and_then(Value::as_str);
-        let via = text(row, "gateway").map(str::to_owned);
+        let via = str_field(row, "gateway").map(str::to_owned);
         if let Some(via) = via.or_else(|| Some(format!("inet6 {}", other?))) {
             // The query for IPv4 lists the routes of both address families.
-            let family = via.parse::<IpAddr>().map_or(family, |via| Family::of(&via));
-            let via = format!("{via} dev {}", text(row, "dev").unwrap_or_default());
+            let family = via
+                .parse::<IpAddr>()
+                .map_or(family, |via| Family::from_addr(&via));
+            let via = format!("{via} dev {}", str_field(row, "dev").unwrap_or_default());
             // `ip` shows the main routing table by its name, or not at all.
             return match (table, addr) {
                 (Some(Ok(mark)), None) => Some((EntryKey::MarkRoute(family, mark), via)),
@@ -272,7 +274,7 @@ pub fn read(rows: &[Value], family: Family) -> Entries {
                 _ => None,
             };
         }
-        if text(row, "protocol") != Some(PROTOCOL) {
+        if str_field(row, "protocol") != Some(PROTOCOL) {
             return None;
         }
         let priority = row.get("priority").and_then(Value::as_u64);
@@ -287,7 +289,7 @@ pub fn read(rows: &[Value], family: Family) -> Entries {
     found.collect()
 }
 
-fn text<'a>(entry: &'a Value, key: &str) -> Option<&'a str> {
+fn str_field<'a>(entry: &'a Value, key: &str) -> Option<&'a str> {
     entry.get(key)?.as_str()
 }
 
@@ -311,19 +313,22 @@ mod tests {
             (EntryKey::FdbEntry(MAC.into()), PEER.into()),
             (EntryKey::Neighbour(addr(PEER)), MAC.into()),
             (EntryKey::Neighbour(addr(WITHIN)), MAC.into()),
-            (EntryKey::MarkRoute(family, MARKS + 1), by(PEER, false)),
+            (
+                EntryKey::MarkRoute(family, MARKS + 1),
+                next_hop(PEER, false),
+            ),
             (
                 EntryKey::MarkRoute(Family::V6, MARKS + 1),
-                by(WITHIN, false),
+                next_hop(WITHIN, false),
             ),
             (EntryKey::UnencryptedRule(Family::V4), String::new()),
             (EntryKey::Blackhole("10.0.2.0/24".into()), String::new()),
             (EntryKey::Unreachable("10.0.2.0/24".into()), String::new()),
-            (EntryKey::TaskRoute(addr("10.0.2.6")), by(PEER, true)),
+            (EntryKey::TaskRoute(addr("10.0.2.6")), next_hop(PEER, true)),
             (EntryKey::UnmarkedRule(family), String::new()),
             (EntryKey::MarkRule(family, MARKS + 1), String::new()),
             (EntryKey::UnmarkedTarget(family), String::new()),
-            (EntryKey::TaskRoute(addr("10.0.1.6")), by(PEER, false)),
+            (EntryKey::TaskRoute(addr("10.0.1.6")), next_hop(PEER, false)),
         ])
     }
 
@@ -331,18 +336,18 @@ mod tests {
     fn a_task_that_moves_is_one_line() {
         let task = EntryKey::TaskRoute(addr("10.0.1.6"));
         let mut want = all();
-        want.insert(task.clone(), by("10.78.0.12", false));
-        let moved = added(&all(), &want);
+        want.insert(task.clone(), next_hop("10.78.0.12", false));
+        let moved = add_commands(&all(), &want);
         assert_eq!(
             moved.ip,
             "route replace 10.0.1.6/32 via 10.78.0.12 dev skep0 onlink proto 94\n"
         );
         assert_eq!(moved.bridge, "");
-        assert_eq!(removed(&all(), &want), Lines::default());
+        assert_eq!(remove_commands(&all(), &want), CommandBatches::default());
         want.remove(&task);
-        let gone = removed(&all(), &want);
+        let gone = remove_commands(&all(), &want);
         assert_eq!(gone.ip, "route del 10.0.1.6/32 proto 94\n");
-        assert_eq!(added(&all(), &want), Lines::default());
+        assert_eq!(add_commands(&all(), &want), CommandBatches::default());
     }
 
     #[test]
@@ -358,8 +363,11 @@ mod tests {
             "route replace blackhole 10.0.2.0/24 table 1577058304 proto 94",
             "route replace unreachable 10.0.2.0/24 metric 4000000 proto 94",
         ];
-        assert_eq!(added(&Entries::new(), &want).ip, lines.join("\n") + "\n");
-        let gone = removed(&want, &Entries::new()).ip;
+        assert_eq!(
+            add_commands(&Entries::new(), &want).ip,
+            lines.join("\n") + "\n"
+        );
+        let gone = remove_commands(&want, &Entries::new()).ip;
         let undone = lines.map(|line| line.replacen("add", "del", 1).replacen("replace", "del", 1));
         assert_eq!(gone, undone.join("\n") + "\n");
         let subnet = "fd00:2::/64".to_owned();
@@ -368,7 +376,7 @@ mod tests {
             (EntryKey::Blackhole(subnet.clone()), String::new()),
             (EntryKey::Unreachable(subnet), String::new()),
         ]);
-        let ipv6 = added(&Entries::new(), &want);
+        let ipv6 = add_commands(&Entries::new(), &want);
         assert_eq!(ipv6.ip, "");
         let lines = lines.map(|line| line.replace("10.0.2.0/24", "fd00:2::/64"));
         assert_eq!(ipv6.ip6, lines.join("\n") + "\n");
@@ -401,22 +409,28 @@ mod tests {
             {"priority": 24002, "src": "all", "nop": null, "protocol": "94"},
             {"priority": 32766, "src": "all", "table": "main", "protocol": "kernel"}
         ]);
-        assert_eq!(read(listed.as_array().unwrap(), Family::V4), all());
+        assert_eq!(parse_entries(listed.as_array().unwrap(), Family::V4), all());
     }
 
     #[test]
     fn ipv6_has_the_same_and_answers_for_who_is_elsewhere() {
         let family = Family::V6;
         let want = Entries::from([
-            (EntryKey::MarkRoute(family, MARKS + 1), by(WITHIN, false)),
+            (
+                EntryKey::MarkRoute(family, MARKS + 1),
+                next_hop(WITHIN, false),
+            ),
             (EntryKey::UnmarkedRule(family), String::new()),
-            (EntryKey::TaskRoute(addr("fd00::6")), by(WITHIN, false)),
+            (
+                EntryKey::TaskRoute(addr("fd00::6")),
+                next_hop(WITHIN, false),
+            ),
             (
                 EntryKey::ProxyNeighbour("fd00::6".parse().unwrap()),
                 "skep-net".into(),
             ),
         ]);
-        let lines = added(&Entries::new(), &want);
+        let lines = add_commands(&Entries::new(), &want);
         let route = format!("route replace fd00::6/128 via {WITHIN} dev skep0 onlink proto 94\n");
         assert!(lines.ip6.contains(&route), "{lines:?}");
         assert!(
@@ -433,11 +447,11 @@ mod tests {
             {"dst": "fd00::6", "gateway": WITHIN, "dev": "skep0", "metric": 1024},
             {"dst": "fd00::6", "dev": "skep-net", "proxy": null}
         ]);
-        assert_eq!(read(listed.as_array().unwrap(), family), want);
+        assert_eq!(parse_entries(listed.as_array().unwrap(), family), want);
         // The route leads to an IPv4 task on a host that has an IPv6 address.
         let row = json!({"dst": "10.0.1.6", "dev": "skep0",
             "via": {"family": "inet6", "host": WITHIN}});
-        let found = read(&[row], Family::V4);
+        let found = parse_entries(&[row], Family::V4);
         let want = Entries::from([(
             EntryKey::TaskRoute(addr("10.0.1.6")),
             format!("inet6 {WITHIN} dev skep0"),

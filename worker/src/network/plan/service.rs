@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use skep_proto::v1::{Endpoint, PortConfig, PortProtocol};
 
 use crate::network::hold::log;
-use crate::network::plan::balance::{Target, shift, translate};
+use crate::network::plan::balance::{Target, dnat_statement, port_offset_map};
 use crate::network::plan::chains::ANNOUNCER_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Chain, Ruleset, short_digest};
@@ -27,10 +27,10 @@ const ID_BYTES_MAX: usize = 60;
 const BEGINS: &str = "tcp flags & (fin|syn|rst|ack) != syn return";
 
 /// Returns the tasks that take new connections from the host `node_id`.
-fn ready<'a>(group: &'a Group, family: Family, node_id: &str) -> Vec<(&'a Endpoint, IpAddr)> {
+fn ready_tasks<'a>(group: &'a Group, family: Family, node_id: &str) -> Vec<(&'a Endpoint, IpAddr)> {
     let ready = group.tasks.values().filter(|task| task.ready);
     let mut ready: Vec<(&Endpoint, IpAddr)> = ready
-        .filter_map(|task| Some((&**task, family.first_of(&task.addrs)?)))
+        .filter_map(|task| Some((&**task, family.first_addr(&task.addrs)?)))
         .collect();
     let is_here = |(task, _): &(&Endpoint, IpAddr)| task.node_id == node_id;
     if group.service.local_first && ready.iter().any(is_here) {
@@ -40,7 +40,7 @@ fn ready<'a>(group: &'a Group, family: Family, node_id: &str) -> Vec<(&'a Endpoi
 }
 
 /// Returns a task as the target of connections; see [`Target::port`].
-pub fn target((task, addr): &(&Endpoint, IpAddr), port: Option<u16>) -> Target {
+pub fn to_target((task, addr): &(&Endpoint, IpAddr), port: Option<u16>) -> Target {
     Target {
         task_id: task.task_id.clone(),
         addr: *addr,
@@ -51,14 +51,14 @@ pub fn target((task, addr): &(&Endpoint, IpAddr), port: Option<u16>) -> Target {
 /// Returns the published ports of a task.
 pub fn ports_of<'a>(group: &'a Group, task: &'a Endpoint) -> &'a [PortConfig] {
     if task.ports.is_empty() {
-&group.service.ports
-} else {
-&task.ports
-}
+        &group.service.ports
+    } else {
+        &task.ports
+    }
 }
 
 /// Returns the number of a port's IP protocol.
-pub fn number(port: &PortConfig) -> u32 {
+pub fn protocol_number(port: &PortConfig) -> u32 {
     match port.protocol() {
         PortProtocol::Tcp => TCP.into(),
         PortProtocol::Udp => 17,
@@ -68,24 +68,37 @@ pub fn number(port: &PortConfig) -> u32 {
 
 /// Load-balances the service's virtual address over its tasks, for clients on its own network.
 /// Some of its ports may lead to another port of the tasks.
-pub fn serve(rules: &mut Ruleset, group: &Group, addr: IpAddr, subnet: &str, node_id: &str) {
-    let family = Family::of(&addr);
-    let (table, ip) = (family.table(), family.word());
+pub fn balance_virtual_addr(
+    rules: &mut Ruleset,
+    group: &Group,
+    addr: IpAddr,
+    subnet: &str,
+    node_id: &str,
+) {
+    let family = Family::from_addr(&addr);
+    let (table, ip) = (family.table(), family.keyword());
     let sticky = group.service.sticky;
-    rules.put(table, "virtual", addr.to_string());
-    let ready = ready(group, family, node_id);
-    let mut targets: Vec<Target> = ready.iter().map(|task| target(task, None)).collect();
-    let held = || Some(format!("meta l4proto {{ 6, 17 }} {}", held(group)?));
-    let Some(others) = translate(None, &targets, sticky).or_else(held) else {
+    rules.add_to_set(table, "virtual", addr.to_string());
+    let ready = ready_tasks(group, family, node_id);
+    let mut targets: Vec<Target> = ready.iter().map(|task| to_target(task, None)).collect();
+    let held = || {
+        Some(format!(
+            "meta l4proto {{ 6, 17 }} {}",
+            hold_statement(group)?
+        ))
+    };
+    let Some(others) = dnat_statement(None, &targets, sticky).or_else(held) else {
         return;
     };
     let name = format!("service_{}", addr.to_string().replace(':', "_"));
-    rules.map(table, "services", addr.to_string(), format!("goto {name}"));
+    rules.add_to_map(table, "services", addr.to_string(), format!("goto {name}"));
     // Ports of the address, by the protocol and the port of the tasks to which they lead.
     let mut translated = BTreeMap::<(u32, u16), Vec<String>>::new();
     for port in &group.service.ports {
         if let Ok(target_port) = u16::try_from(port.target_port) {
-            let ports = translated.entry((number(port), target_port)).or_default();
+            let ports = translated
+                .entry((protocol_number(port), target_port))
+                .or_default();
             ports.push(port.published_port.to_string());
         }
     }
@@ -98,16 +111,16 @@ pub fn serve(rules: &mut Ruleset, group: &Group, addr: IpAddr, subnet: &str, nod
             [one] => one.clone(),
             _ => format!("{{ {} }}", ports.join(", ")),
         };
-        let rule = translate(Some(protocol), &targets, sticky);
+        let rule = dnat_statement(Some(protocol), &targets, sticky);
         chain.extend(rule.map(|rule| format!("th dport {ports} {rule}")));
     }
     chain.push(others);
-    rules.chain(table, name, Chain::new(chain));
+    rules.add_chain(table, name, Chain::new(chain));
 }
 
 /// Returns the nftables statement that holds new connections while no task of the service is ready;
 /// `None` if they are refused.
-fn held(group: &Group) -> Option<String> {
+fn hold_statement(group: &Group) -> Option<String> {
     let key = group.service.key.as_ref()?;
     let is_id =
         |id: &str| id.len() <= ID_BYTES_MAX && id.chars().all(|c| c.is_ascii_alphanumeric());
@@ -119,24 +132,24 @@ fn held(group: &Group) -> Option<String> {
 }
 
 /// Tasks that publish the same ports: these ports, and the tasks with their addresses.
-pub type Alike<'a> = (&'a [PortConfig], Vec<(&'a Endpoint, IpAddr)>);
+pub type PortGroup<'a> = (&'a [PortConfig], Vec<(&'a Endpoint, IpAddr)>);
 
 /// Destination of published ports.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Way {
+struct PortDestination {
     /// Whether the agent's proxy takes the connections, because a task expects the PROXY protocol.
     is_announced: bool,
-    /// Indexes of [`Alike`] tasks, and the port that these listen on; `None`: the published one plus
+    /// Indexes of [`PortGroup`] tasks, and the port that these listen on; `None`: the published one plus
     /// `offset`.
     to: Vec<(usize, Option<u16>)>,
     /// Difference between the ports of the tasks and the published ones.
     offset: i64,
 }
 
-impl Way {
+impl PortDestination {
     /// Returns the same destination of the published `port` by an offset; `None` if the tasks listen on
     /// different ports, because a map of targets has a port for all of them or for none.
-    fn by_offset(&self, port: u32) -> Option<Self> {
+    fn to_offset(&self, port: u32) -> Option<Self> {
         let target_port = self.to.first()?.1?;
         let is_one = self.to.iter().all(|(_, to)| *to == Some(target_port));
         is_one.then(|| Self {
@@ -153,27 +166,27 @@ impl Way {
 const ALIKE_MIN: usize = 4;
 
 /// Published port, and the host addresses or the interface that it is for; empty: all.
-type Published<'a> = (u32, &'a str);
+type BoundPort<'a> = (u32, &'a str);
 
 /// Load-balances the service's published ports over its tasks, on any host.
-pub fn publish(rules: &mut Ruleset, group: &Group, family: Family, node_id: &str) {
-    let alike = alike(group, family, node_id);
-    let held = held(group);
-    for ((protocol, way), ports) in ways(group, &alike, held.is_some()) {
+pub fn balance_published_ports(rules: &mut Ruleset, group: &Group, family: Family, node_id: &str) {
+    let alike = group_by_ports(group, family, node_id);
+    let held = hold_statement(group);
+    for ((protocol, way), ports) in ports_by_destination(group, &alike, held.is_some()) {
         let translation = if way.is_announced {
             format!("meta l4proto {protocol} redirect to :{ANNOUNCER_PORT}")
         } else {
             let to = way.to.iter();
             let to = to.filter_map(|(index, port)| Some((&alike.get(*index)?.1, *port)));
             let targets: Vec<Target> = to
-                .flat_map(|(tasks, port)| tasks.iter().map(move |task| target(task, port)))
+                .flat_map(|(tasks, port)| tasks.iter().map(move |task| to_target(task, port)))
                 .collect();
             match (
-                translate(Some(protocol), &targets, group.service.sticky),
+                dnat_statement(Some(protocol), &targets, group.service.sticky),
                 &held,
             ) {
                 (Some(translation), _) => {
-                    translation + &shift(ports.iter().map(|(port, _)| *port), way.offset)
+                    translation + &port_offset_map(ports.iter().map(|(port, _)| *port), way.offset)
                 }
                 (None, Some(held)) => format!("meta l4proto {protocol} {held}"),
                 (None, None) => continue,
@@ -182,20 +195,20 @@ pub fn publish(rules: &mut Ruleset, group: &Group, family: Family, node_id: &str
         let begins = (protocol == u32::from(TCP)).then(|| BEGINS.to_owned());
         let chain = Chain::new(begins.into_iter().chain([translation]).collect());
         let together = if ports.len() < ALIKE_MIN {
-1
-} else {
-ports.len()
-};
+            1
+        } else {
+            ports.len()
+        };
         for ports in ports.chunks(together) {
-            lead(rules, family, (protocol, ports), chain.clone());
+            route_ports(rules, family, (protocol, ports), chain.clone());
         }
     }
 }
 
 /// Returns the tasks that take new connections from the host `node_id`, by the ports that they publish.
-pub fn alike<'a>(group: &'a Group, family: Family, node_id: &str) -> Vec<Alike<'a>> {
-    let mut alike: Vec<Alike<'_>> = Vec::new();
-    for task in ready(group, family, node_id) {
+pub fn group_by_ports<'a>(group: &'a Group, family: Family, node_id: &str) -> Vec<PortGroup<'a>> {
+    let mut alike: Vec<PortGroup<'_>> = Vec::new();
+    for task in ready_tasks(group, family, node_id) {
         let ports = ports_of(group, task.0);
         let mut known = alike.iter_mut();
         // Most tasks have the list of the service itself, which need not be compared.
@@ -208,13 +221,19 @@ pub fn alike<'a>(group: &'a Group, family: Family, node_id: &str) -> Vec<Alike<'
 }
 
 /// Returns the published ports by protocol and destination, in ascending order.
-fn ways<'a>(
+fn ports_by_destination<'a>(
     group: &'a Group,
-    alike: &[Alike<'a>],
+    alike: &[PortGroup<'a>],
     is_held: bool,
-) -> BTreeMap<(u32, Way), Vec<Published<'a>>> {
-    let at = |port: &'a PortConfig| (number(port), port.published_port, port.bind.as_str());
-    let mut published = BTreeMap::<(u32, u32, &str), Way>::new();
+) -> BTreeMap<(u32, PortDestination), Vec<BoundPort<'a>>> {
+    let at = |port: &'a PortConfig| {
+        (
+            protocol_number(port),
+            port.published_port,
+            port.bind.as_str(),
+        )
+    };
+    let mut published = BTreeMap::<(u32, u32, &str), PortDestination>::new();
     for (index, (ports, _)) in alike.iter().enumerate() {
         for port in *ports {
             if let Ok(target_port) = u16::try_from(port.target_port) {
@@ -227,15 +246,15 @@ fn ways<'a>(
     for port in group.service.ports.iter().filter(|_| is_held) {
         published.entry(at(port)).or_default();
     }
-    let mut in_range = BTreeMap::<(u32, Way), usize>::new();
+    let mut in_range = BTreeMap::<(u32, PortDestination), usize>::new();
     for ((protocol, port, _), way) in &published {
-        if let Some(way) = way.by_offset(*port) {
+        if let Some(way) = way.to_offset(*port) {
             *in_range.entry((*protocol, way)).or_default() += 1;
         }
     }
     let mut ways = BTreeMap::<_, Vec<_>>::new();
     for ((protocol, port, bind), way) in published {
-        let by_offset = way.by_offset(port).map(|way| (protocol, way));
+        let by_offset = way.to_offset(port).map(|way| (protocol, way));
         let by_offset = by_offset.filter(|key| {
             key.1.offset == 0 || in_range.get(key).is_some_and(|ports| *ports >= ALIKE_MIN)
         });
@@ -247,38 +266,38 @@ fn ways<'a>(
 
 /// Sends connections to these published ports to `chain`. It has the name of the first of them,
 /// which no other service has.
-fn lead(
+fn route_ports(
     rules: &mut Ruleset,
     family: Family,
-    (protocol, ports): (u32, &[Published<'_>]),
+    (protocol, ports): (u32, &[BoundPort<'_>]),
     chain: Chain,
 ) {
     let places = ports
         .iter()
-        .filter_map(|port| place(family, protocol, *port));
+        .filter_map(|port| port_map_entry(family, protocol, *port));
     let places: Vec<_> = places.collect();
     let Some((_, _, shared)) = places.first() else {
         return;
     };
     let table = family.table();
-    rules.chain(table, shared, chain);
+    rules.add_chain(table, shared, chain);
     for (map, key, own) in &places {
         // Elements of `bound` keep their values: Linux before 6.9 may free the wrong element of a map
         // with intervals if a transaction that replaces one fails.
         let name = if *map == "bound" { own } else { shared };
         if name != shared {
-            rules.chain(table, name, Chain::new(vec![format!("goto {shared}")]));
+            rules.add_chain(table, name, Chain::new(vec![format!("goto {shared}")]));
         }
-        rules.map(table, map, key, format!("goto {name}"));
+        rules.add_to_map(table, map, key, format!("goto {name}"));
     }
 }
 
 /// Returns the nftables map for a published port, its key there, and the name of its own chain;
 /// `None` if it is for addresses of the other family.
-fn place(
+fn port_map_entry(
     family: Family,
     protocol: u32,
-    (port, bind): Published<'_>,
+    (port, bind): BoundPort<'_>,
 ) -> Option<(&'static str, String, String)> {
     let (key, name) = (
         format!("{protocol} . {port}"),
@@ -290,7 +309,7 @@ fn place(
     // Name of an interface, an address, or a subnet.
     let addr = bind.parse::<IpNet>().map(|net| net.addr()).or(bind.parse());
     let map = match addr {
-        Ok(addr) if Family::of(&addr) != family => return None,
+        Ok(addr) if Family::from_addr(&addr) != family => return None,
         Ok(_) => "bound",
         Err(_) => "arrived",
     };

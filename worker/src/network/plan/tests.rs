@@ -96,7 +96,7 @@ fn told() -> NetworkTables {
 
 fn tables(told: NetworkTables) -> Tables {
     let mut tables = Tables::default();
-    tables.tell(told).unwrap();
+    tables.apply_change(told).unwrap();
     tables
 }
 
@@ -104,21 +104,21 @@ fn tables(told: NetworkTables) -> Tables {
 fn change(told_before: NetworkTables, word: NetworkTables) -> (String, String) {
     let before = tables(told_before);
     let mut after = before.clone();
-    after.tell(word).unwrap();
+    after.apply_change(word).unwrap();
     let mut planner = planner();
-    planner.all(&before);
+    planner.full_state(&before);
     let (old, new) = planner.changes(&before, &after);
     let lines = [
-        crate::network::plan::routes::added(&old.paths, &new.paths),
-        crate::network::plan::routes::removed(&old.paths, &new.paths),
+        crate::network::plan::routes::add_commands(&old.paths, &new.paths),
+        crate::network::plan::routes::remove_commands(&old.paths, &new.paths),
     ];
     // The incremental change leads to the same kernel state as a complete plan.
-    let (mut whole, all) = (planner.all(&before), planner.all(&after));
-    assert_eq!(whole.distance(&all), old.distance(&new));
+    let (mut whole, all) = (planner.full_state(&before), planner.full_state(&after));
+    assert_eq!(whole.count_differences(&all), old.count_differences(&new));
     whole.extend(new.clone());
-    assert!(all.tasks().is_subset(&whole.tasks()));
+    assert!(all.task_addrs().is_subset(&whole.task_addrs()));
     let ip = lines.map(|lines| lines.ip + &lines.ip6).concat();
-    (old.rules.script(&new.rules), ip)
+    (old.rules.diff_script(&new.rules), ip)
 }
 
 #[test]
@@ -129,14 +129,14 @@ fn tasks_of_a_former_node_at_this_hosts_address_get_no_route() {
         (former.node_addr, former.ready) = (HERE.into(), false);
         backends.endpoints.push(former);
     }
-    let with = planner().all(&tables(reinstalled));
-    assert_eq!(with, planner().all(&tables(told())));
+    let with = planner().full_state(&tables(reinstalled));
+    assert_eq!(with, planner().full_state(&tables(told())));
 }
 
 #[test]
 fn a_service_leads_to_its_tasks_from_its_own_network() {
-    let all = planner().all(&tables(told()));
-    let script = all.rules.anew();
+    let all = planner().full_state(&tables(told()));
+    let script = all.rules.recreate_script();
     for rule in [
         "service_10.0.1.2 ip saddr != 10.0.1.0/24 return",
         "service_10.0.1.2 dnat to numgen inc mod 2 map { 0 : 10.0.1.5, 1 : 10.0.1.6 }",
@@ -164,7 +164,10 @@ fn a_port_of_a_virtual_address_may_lead_to_another_one() {
     }];
     let mut told = told();
     told.backends = vec![translated];
-    let script = planner().all(&tables(told.clone())).rules.anew();
+    let script = planner()
+        .full_state(&tables(told.clone()))
+        .rules
+        .recreate_script();
     let at = |rule: &str| {
         script
             .find(rule)
@@ -178,9 +181,9 @@ fn a_port_of_a_virtual_address_may_lead_to_another_one() {
     told.backends = vec![web()];
     assert!(
         !planner()
-            .all(&tables(told))
+            .full_state(&tables(told))
             .rules
-            .anew()
+            .recreate_script()
             .contains("th dport 80")
     );
 }
@@ -258,7 +261,10 @@ fn connections_are_held_while_a_service_is_to_have_no_task() {
             task.ready = false;
         }
     }
-    let script = planner().all(&tables(idle.clone())).rules.anew();
+    let script = planner()
+        .full_state(&tables(idle.clone()))
+        .rules
+        .recreate_script();
     for rule in [
         "service_10.0.1.2 ip saddr != 10.0.1.0/24 return",
         "service_10.0.1.2 meta l4proto { 6, 17 } log prefix \"net/web\" group 24791",
@@ -286,7 +292,7 @@ fn a_service_without_ready_tasks_says_so() {
     none.endpoints.clear();
     let mut told = told();
     told.backends = vec![none];
-    let script = planner().all(&tables(told)).rules.anew();
+    let script = planner().full_state(&tables(told)).rules.recreate_script();
     assert!(script.contains("virtual { 10.0.1.2 }") && !script.contains("service_"));
 }
 
@@ -300,7 +306,7 @@ fn old_and_new_tasks_may_listen_on_different_ports() {
     }];
     let mut told = told();
     told.backends = vec![both];
-    let script = planner().all(&tables(told)).rules.anew();
+    let script = planner().full_state(&tables(told)).rules.recreate_script();
     assert!(
         script.contains("0 : 10.0.0.5 . 80, 1 : 10.0.0.6 . 81"),
         "{script}"
@@ -318,7 +324,7 @@ fn a_port_may_be_for_some_addresses_only() {
     bound.ports = vec![with("192.0.2.7"), with("198.51.100.0/24"), with("eth1")];
     let mut told = told();
     told.backends = vec![bound];
-    let script = planner().all(&tables(told)).rules.anew();
+    let script = planner().full_state(&tables(told)).rules.recreate_script();
     for key in [
         "192.0.2.7 . 6 . 8080 : ",
         "198.51.100.0/24 . 6 . 8080 : ",
@@ -349,7 +355,7 @@ fn a_host_that_came_back_as_another_node_is_still_reached() {
 #[test]
 fn marks_stay_with_their_hosts() {
     let mut planner = planner();
-    let before = planner.all(&tables(told()));
+    let before = planner.full_state(&tables(told()));
     let mut more = told();
     more.peers.push(Peer {
         node_id: "a-new-one".into(),
@@ -357,12 +363,12 @@ fn marks_stay_with_their_hosts() {
         ..Peer::default()
     });
     let mut restarted = Planner {
-        marks: Marks::found(&before.rules),
+        marks: Marks::from_ruleset(&before.rules),
         ..Planner::new("here")
     };
-    let after = restarted.all(&tables(more));
+    let after = restarted.full_state(&tables(more));
     let mark = |wanted: &KernelState, mac: &str| {
-        let mut all = wanted.rules.of(Table::Ip, "peers");
+        let mut all = wanted.rules.elements_of(Table::Ip, "peers");
         all.find(|(key, _)| *key == mac)
             .map(|(_, mark)| mark.to_owned())
     };
@@ -388,7 +394,7 @@ fn what_is_encrypted_has_one_way_or_none() {
             .filter(|(place, _)| matches!(place, EntryKey::TaskRoute(_) | EntryKey::MarkRoute(..)));
         ways.map(|(_, way)| way.clone()).collect()
     };
-    let closed = planner.all(&tables);
+    let closed = planner.full_state(&tables);
     assert_eq!(ways(&closed), [""; 0]);
     for subnet in ["10.0.0.0/24", "10.0.1.0/24"] {
         for place in [
@@ -399,13 +405,13 @@ fn what_is_encrypted_has_one_way_or_none() {
         }
     }
     planner.seals = true;
-    let open = planner.all(&tables);
+    let open = planner.full_state(&tables);
     let ways = ways(&open);
     assert!(
         ways.len() > 3 && ways.iter().all(|way| way.ends_with("dev skep1")),
         "{ways:?}"
     );
-    let script = open.rules.anew();
+    let script = open.rules.recreate_script();
     for rule in [
         "iifname \"skep0\" drop",
         "iifname \"skep1\" ip saddr 10.0.1.0/24 accept",
@@ -418,7 +424,7 @@ fn what_is_encrypted_has_one_way_or_none() {
 #[test]
 fn what_cannot_be_carried_is_refused_in_words() {
     let mut six = network("six", "fd00::/64");
-    assert!(refusal(&six).unwrap().contains("IPv4"));
+    assert!(unsupported_reason(&six).unwrap().contains("IPv4"));
     six.subnets.push(Subnet {
         subnet: "10.0.3.9/24".into(),
         ..Subnet::default()
@@ -461,8 +467,8 @@ fn told_with_ipv6() -> NetworkTables {
 
 #[test]
 fn ipv6_leads_to_the_same_tasks() {
-    let all = planner().all(&tables(told_with_ipv6()));
-    let script = all.rules.anew();
+    let all = planner().full_state(&tables(told_with_ipv6()));
+    let script = all.rules.recreate_script();
     for rule in [
         "service_fd00_1__2 ip6 saddr != fd00:1::/64 return",
         "service_fd00_1__2 dnat to numgen inc mod 2 map { 0 : fd00:1::5, 1 : fd00:1::6 }",
@@ -498,7 +504,7 @@ fn ipv6_leads_to_the_same_tasks() {
         None,
         "it answers itself"
     );
-    assert!(all.tasks().contains(&IpAddr::from(six("fd00:1::6"))));
+    assert!(all.task_addrs().contains(&IpAddr::from(six("fd00:1::6"))));
 }
 
 #[test]
@@ -507,9 +513,9 @@ fn a_kernel_without_ipv6_is_told_nothing_of_it() {
         ipv6: false,
         ..planner()
     };
-    let all = planner.all(&tables(told()));
-    assert!(!all.rules.anew().contains("ip6"));
-    let lines = crate::network::plan::routes::added(&Entries::new(), &all.paths);
+    let all = planner.full_state(&tables(told()));
+    assert!(!all.rules.recreate_script().contains("ip6"));
+    let lines = crate::network::plan::routes::add_commands(&Entries::new(), &all.paths);
     assert_eq!(lines.ip6, "");
 }
 
@@ -528,7 +534,7 @@ fn hosts_may_be_found_by_ipv6() {
         }
         .into();
     }
-    let all = planner().all(&tables(told.clone()));
+    let all = planner().full_state(&tables(told.clone()));
     let mac = mac_of(there.parse().unwrap());
     let path = |place: &EntryKey| all.paths.get(place).map(String::as_str);
     assert_eq!(path(&EntryKey::FdbEntry(mac)), Some(there));

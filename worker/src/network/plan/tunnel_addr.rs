@@ -21,7 +21,7 @@ pub fn mac_of(host: IpAddr) -> String {
             format!("02:5e:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
         }
         IpAddr::V6(addr) => {
-            let number = short(addr);
+            let number = short_hash(addr);
             let [.., a, b, c, d, e] = number.to_be_bytes();
             format!("06:{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}")
         }
@@ -30,18 +30,18 @@ pub fn mac_of(host: IpAddr) -> String {
 
 /// Returns a host's address within the tunnel: the next hop to its tasks, and the source address
 /// that they see for clients whose own address would not route back.
-pub fn within(host: IpAddr, family: Family) -> IpAddr {
+pub fn inner_addr(host: IpAddr, family: Family) -> IpAddr {
     match (host, family) {
         (IpAddr::V4(_), Family::V4) => host,
         (IpAddr::V4(addr), Family::V6) => {
             Ipv6Addr::from(WITHIN | u128::from(u32::from(addr))).into()
         }
         (IpAddr::V6(addr), Family::V6) => {
-            Ipv6Addr::from(WITHIN | (1 << 64) | u128::from(short(addr))).into()
+            Ipv6Addr::from(WITHIN | (1 << 64) | u128::from(short_hash(addr))).into()
         }
         (IpAddr::V6(addr), Family::V4) => {
             // The address is in the reserved range 240.0.0.0/4.
-            let [.., a, b, c, d] = short(addr).to_be_bytes();
+            let [.., a, b, c, d] = short_hash(addr).to_be_bytes();
             Ipv4Addr::new(240 | (a & 7), b, c, d).into()
         }
     }
@@ -49,28 +49,28 @@ pub fn within(host: IpAddr, family: Family) -> IpAddr {
 
 /// Returns the neighbour addresses of a host within the tunnel. A host that is reached by IPv6 has
 /// one for both families.
-pub fn ends(host: IpAddr) -> impl Iterator<Item = IpAddr> {
-    let ends = Family::ALL.map(|family| within(host, family));
+pub fn neighbour_addrs(host: IpAddr) -> impl Iterator<Item = IpAddr> {
+    let ends = Family::ALL.map(|family| inner_addr(host, family));
     ends.into_iter()
         .filter(move |end| host.is_ipv4() || end.is_ipv6())
 }
 
 /// Returns the source address of a host's own packets through the tunnel: its own IPv4 address, or
 /// its IPv6 address within the tunnel, because IPv6 packets need a route there.
-pub fn speaks_as(host: IpAddr) -> IpAddr {
-    within(host, Family::of(&host))
+pub fn source_addr(host: IpAddr) -> IpAddr {
+    inner_addr(host, Family::from_addr(&host))
 }
 
 /// Returns a host as the next hop of a route; one of IPv4 may lead through an IPv6 neighbour.
-pub fn hop(host: IpAddr, family: Family) -> String {
+pub fn gateway_for(host: IpAddr, family: Family) -> String {
     match (host, family) {
-        (IpAddr::V6(_), Family::V4) => format!("inet6 {}", within(host, Family::V6)),
-        _ => within(host, family).to_string(),
+        (IpAddr::V6(_), Family::V4) => format!("inet6 {}", inner_addr(host, Family::V6)),
+        _ => inner_addr(host, family).to_string(),
     }
 }
 
 /// Returns a 40-bit hash of an address, in practice unique within a swarm.
-fn short(addr: Ipv6Addr) -> u64 {
+fn short_hash(addr: Ipv6Addr) -> u64 {
     let digest = digest(&SHA256, &addr.octets());
     let bytes = digest.as_ref().iter().take(5);
     bytes.fold(0, |short, byte| (short << 8) | u64::from(*byte))
@@ -84,21 +84,21 @@ mod tests {
     fn a_host_is_told_from_its_address_whichever_family_that_has() {
         let host: IpAddr = "10.78.0.11".parse().unwrap();
         assert_eq!(mac_of(host), "02:5e:0a:4e:00:0b");
-        assert_eq!(hop(host, Family::V4), "10.78.0.11");
-        assert_eq!(hop(host, Family::V6), "fd73:6b65:7000::a4e:b");
-        assert_eq!(speaks_as(host), host);
+        assert_eq!(gateway_for(host, Family::V4), "10.78.0.11");
+        assert_eq!(gateway_for(host, Family::V6), "fd73:6b65:7000::a4e:b");
+        assert_eq!(source_addr(host), host);
         let one: IpAddr = "2001:db8::1".parse().unwrap();
         let other: IpAddr = "2001:db8::2".parse().unwrap();
         assert!(mac_of(one).starts_with("06:") && mac_of(one) != mac_of(other));
         let prefix = SUBNET_WITHIN.trim_end_matches(":/48");
-        assert!(speaks_as(one).to_string().starts_with(prefix));
+        assert!(source_addr(one).to_string().starts_with(prefix));
         assert_eq!(
-            hop(one, Family::V4),
-            format!("inet6 {}", hop(one, Family::V6))
+            gateway_for(one, Family::V4),
+            format!("inet6 {}", gateway_for(one, Family::V6))
         );
         for family in Family::ALL {
-            assert_eq!(Family::of(&within(one, family)), family);
-            assert_ne!(within(one, family), within(other, family));
+            assert_eq!(Family::from_addr(&inner_addr(one, family)), family);
+            assert_ne!(inner_addr(one, family), inner_addr(other, family));
         }
     }
 }

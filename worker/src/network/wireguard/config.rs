@@ -13,7 +13,7 @@ use ring::digest::{SHA256, digest};
 use skep_proto::v1::{Encryption, Peer};
 
 use super::keys::Key;
-use crate::network::plan::chains::Here;
+use crate::network::plan::chains::LocalHost;
 use crate::network::plan::family::Family;
 
 /// Overhead of a packet in WireGuard, with its UDP and IP headers, by the family between hosts.
@@ -23,7 +23,7 @@ pub const TUNNEL_BYTES: u32 = 70;
 
 /// WireGuard peer: the host that has a public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct End {
+pub struct PeerConfig {
     /// Address and UDP port at which the host receives WireGuard packets.
     pub endpoint: SocketAddr,
     /// Only address that the peer may have on the WireGuard device (`AllowedIPs`).
@@ -38,7 +38,7 @@ pub struct Config {
     /// This host's addresses on the WireGuard device: the one in use, then its successor.
     pub own: Vec<Ipv6Addr>,
     /// Peers by public key. A host has two keys while it changes them.
-    pub peers: BTreeMap<Key, End>,
+    pub peers: BTreeMap<Key, PeerConfig>,
     /// Address of each other host on the WireGuard device, by the host's own address.
     pub hosts: BTreeMap<IpAddr, Ipv6Addr>,
 }
@@ -46,10 +46,10 @@ pub struct Config {
 impl Config {
     /// Derives the configuration of the host `node_id`, with its tunnel settings `here` and public
     /// keys `own`.
-    pub fn of(
+    pub fn from_peers(
         peers: &OrdMap<String, Arc<Peer>>,
         node_id: &str,
-        here: &Here,
+        here: &LocalHost,
         own: &Encryption,
     ) -> Self {
         let mut config = Self {
@@ -73,7 +73,7 @@ impl Config {
                 let addr = address_of(&key);
                 config.hosts.entry(host).or_insert(addr);
                 let endpoint = SocketAddr::from((host, config.port));
-                let end = End { endpoint, addr };
+                let end = PeerConfig { endpoint, addr };
                 config.peers.entry(key).or_insert(end);
             }
         }
@@ -81,10 +81,10 @@ impl Config {
     }
 
     /// Returns the `wg addconf` lines for the peers that `these` selects.
-    pub fn lines(&self, these: impl Fn(&Key, &End) -> bool) -> String {
+    pub fn peer_sections(&self, these: impl Fn(&Key, &PeerConfig) -> bool) -> String {
         let mut lines = String::new();
         for (key, end) in self.peers.iter().filter(|(key, end)| these(key, end)) {
-            let (key, End { endpoint, addr }) = (STANDARD.encode(key), end);
+            let (key, PeerConfig { endpoint, addr }) = (STANDARD.encode(key), end);
             let _ = writeln!(
                 lines,
                 "[Peer]\nPublicKey = {key}\nEndpoint = {endpoint}\nAllowedIPs = {addr}/128"
@@ -134,16 +134,16 @@ mod tests {
     }
 
     fn config(peers: impl IntoIterator<Item = (String, Arc<Peer>)>) -> Config {
-        let here = Here {
+        let here = LocalHost {
             addr: Some([10, 78, 0, 10].into()),
             port: 4789,
-            ..Here::default()
+            ..LocalHost::default()
         };
         let own = Encryption {
             key: vec![1; 32],
             ..Encryption::default()
         };
-        Config::of(&peers.into_iter().collect(), "here", &here, &own)
+        Config::from_peers(&peers.into_iter().collect(), "here", &here, &own)
     }
 
     #[test]
@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(config.hosts, [(host, address_of(&[2; 32]))].into());
         let keys: Vec<&Key> = config.peers.keys().collect();
         assert_eq!(keys, [&[2; 32], &[3; 32]]);
-        let lines = config.lines(|key, _| *key == [3; 32]);
+        let lines = config.peer_sections(|key, _| *key == [3; 32]);
         let addr = address_of(&[3; 32]);
         assert!(addr.is_unicast_link_local(), "{addr}");
         let key = STANDARD.encode([3; 32]);

@@ -14,11 +14,13 @@ use super::config::{Config, DEVICE_BYTES, TUNNEL_BYTES};
 use super::keys::{Key, Keys};
 use crate::network::kernel::firewall;
 use crate::network::kernel::ipv6::MTU_MIN;
-use crate::network::kernel::{MTU_DEFAULT, is_up, output, rows_of, run, settings, text};
-use crate::network::plan::chains::{Here, TUNNEL_ID};
+use crate::network::kernel::{
+    MTU_DEFAULT, apply_sysctls, is_up, parse_json_rows, run, run_for_output, str_field,
+};
+use crate::network::plan::chains::{LocalHost, TUNNEL_ID};
 use crate::network::plan::family::Family;
 use crate::network::plan::routes::SEALED;
-use crate::network::plan::tunnel_addr::{ends, mac_of};
+use crate::network::plan::tunnel_addr::{mac_of, neighbour_addrs};
 
 /// Name of the WireGuard device.
 const DEVICE: &str = "skepwg";
@@ -31,45 +33,45 @@ const SOCKET: &str = "/var/run/wireguard/skepwg.sock";
 
 /// Current state of the WireGuard device, and of the tunnel on it.
 #[derive(Default)]
-struct Found {
+struct DeviceState {
     device: Option<Value>,
     tunnel: Option<Value>,
     /// MTU of the device that has this host's address.
     room: Option<u32>,
     /// State that `wg` reports; `None`: there is no WireGuard device.
-    wireguard: Option<Spoken>,
+    wireguard: Option<WgDump>,
     frames: BTreeMap<String, String>,
     neighbours: BTreeMap<String, String>,
 }
 
 #[derive(Default)]
-struct Spoken {
+struct WgDump {
     public: String,
     port: String,
     /// Allowed addresses by the peer's public key.
     peers: BTreeMap<String, String>,
 }
 
-impl Found {
-    async fn now(here: IpAddr) -> Result<Self, String> {
+impl DeviceState {
+    async fn read(here: IpAddr) -> Result<Self, String> {
         let questions = format!(
             "addr show dev {DEVICE}\naddr show dev {SEALED}\naddr show to {here}\n\
              neigh show dev {SEALED} nud permanent\n"
         );
         let (rows, frames, dump) = tokio::join!(
-            output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
+            run_for_output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
             run("bridge", &["-j", "fdb", "show", "dev", SEALED], ""),
             run("wg", &["show", DEVICE, "dump"], ""),
         );
         let mut found = Self {
-            wireguard: dump.ok().as_deref().and_then(Spoken::read),
+            wireguard: dump.ok().as_deref().and_then(WgDump::parse),
             ..Self::default()
         };
-        let mut rows = rows_of(&rows?.stdout);
-        rows.extend(rows_of(frames.unwrap_or_default().as_bytes()));
+        let mut rows = parse_json_rows(&rows?.stdout);
+        rows.extend(parse_json_rows(frames.unwrap_or_default().as_bytes()));
         for row in rows {
-            let word = |key| text(&row, key).unwrap_or_default().to_owned();
-            match text(&row, "ifname") {
+            let word = |key| str_field(&row, key).unwrap_or_default().to_owned();
+            match str_field(&row, "ifname") {
                 Some(DEVICE) => found.device = Some(row),
                 Some(SEALED) => found.tunnel = Some(row),
                 Some(_) => {
@@ -94,12 +96,12 @@ impl Found {
         let infos = self.device.as_ref().and_then(|d| d.get("addr_info"));
         let infos = infos.and_then(Value::as_array).into_iter().flatten();
         infos
-            .filter_map(|info| text(info, "local")?.parse().ok())
+            .filter_map(|info| str_field(info, "local")?.parse().ok())
             .collect()
     }
 
     /// Returns the `ip` commands that bring the encrypted tunnel to its desired state.
-    fn tunnel(&self, here: IpAddr, port: u16, own: Ipv6Addr, mtu: u32) -> String {
+    fn tunnel_commands(&self, here: IpAddr, port: u16, own: Ipv6Addr, mtu: u32) -> String {
         let ends = format!("local {own} dev {DEVICE}");
         let mac = mac_of(here);
         let set = format!("link set dev {SEALED} address {mac} mtu {mtu} up\n");
@@ -112,17 +114,17 @@ impl Found {
         let number = |of: &Value, key| of.get(key).and_then(Value::as_u64);
         if number(&data, "id") != Some(SEALED_ID.into())
             || number(&data, "port") != Some(port.into())
-            || text(&data, "link") != Some(DEVICE)
+            || str_field(&data, "link") != Some(DEVICE)
         {
-            let without = Self::default().tunnel(here, port, own, mtu);
+            let without = Self::default().tunnel_commands(here, port, own, mtu);
             return format!("link del dev {SEALED}\n{without}");
         }
         let mut lines = String::new();
-        if text(&data, "local6") != Some(&own.to_string()) {
+        if str_field(&data, "local6") != Some(&own.to_string()) {
             lines = format!("link set dev {SEALED} type vxlan {ends}\n");
         }
         let is_set = number(link, "mtu") == Some(mtu.into())
-            && text(link, "address") == Some(&mac)
+            && str_field(link, "address") == Some(&mac)
             && is_up(link);
         if !is_set {
             lines.push_str(&set);
@@ -131,9 +133,9 @@ impl Found {
     }
 }
 
-impl Spoken {
+impl WgDump {
     /// Parses `wg show … dump`: the device, then a line for each peer.
-    fn read(dump: &str) -> Option<Self> {
+    fn parse(dump: &str) -> Option<Self> {
         let mut lines = dump.lines().map(|line| line.split('\t'));
         let mut device = lines.next()?;
         let peers = lines.filter_map(|mut peer| {
@@ -151,19 +153,19 @@ impl Spoken {
 /// Configures device and tunnel as `want` says; `before`: what they were last configured from.
 /// Make-before-break: new entries exist before traffic uses them, and old ones until none does.
 /// Returns whether the tunnel was recreated, so that no route leads through it yet.
-pub async fn settle(
+pub async fn configure(
     want: &Config,
     before: Option<&Config>,
     keys: &Keys,
-    here: &Here,
+    here: &LocalHost,
 ) -> Result<bool, String> {
     let (Some(addr), Some(own)) = (here.addr, want.own.first()) else {
         return Err("the managers do not know this host's address".to_owned());
     };
-    let mut found = Found::now(addr).await?;
+    let mut found = DeviceState::read(addr).await?;
     if !found.is_usable() {
-        make(found.device.is_some()).await?;
-        found = Found::now(addr).await?;
+        recreate_device(found.device.is_some()).await?;
+        found = DeviceState::read(addr).await?;
     }
     let Some(wireguard) = found.wireguard.as_ref().filter(|_| found.is_usable()) else {
         return Err(format!("wg cannot query {DEVICE}"));
@@ -171,7 +173,7 @@ pub async fn settle(
     let room = found.room.unwrap_or(MTU_DEFAULT);
     let around = DEVICE_BYTES
         .into_iter()
-        .find(|(of, _)| *of == Family::of(&addr));
+        .find(|(of, _)| *of == Family::from_addr(&addr));
     let mtu = room.saturating_sub(around.map_or(0, |(_, bytes)| bytes));
 
     let mut lines = String::new();
@@ -184,7 +186,7 @@ pub async fn settle(
     for addr in want.own.iter().filter(|addr| !addresses.contains(addr)) {
         lines.push_str(&format!("addr add {addr}/64 dev {DEVICE} nodad\n"));
     }
-    ip(&lines).await?;
+    run_ip_batch(&lines).await?;
 
     let mut lines = String::new();
     if let Some((public, interface)) = keys.interface() {
@@ -193,7 +195,7 @@ pub async fn settle(
             lines = format!("{interface}ListenPort = {}\n", want.port);
         }
     }
-    lines.push_str(&want.lines(|key, end| {
+    lines.push_str(&want.peer_sections(|key, end| {
         let known = before.and_then(|config| config.peers.get(key));
         let allowed = wireguard.peers.get(&STANDARD.encode(key));
         known != Some(end) || allowed != Some(&format!("{}/128", end.addr))
@@ -203,14 +205,14 @@ pub async fn settle(
     }
 
     let tunnel_mtu = mtu.saturating_sub(TUNNEL_BYTES).max(MTU_MIN);
-    let lines = found.tunnel(addr, here.port, *own, tunnel_mtu);
+    let lines = found.tunnel_commands(addr, here.port, *own, tunnel_mtu);
     let is_new = lines.contains("link add");
-    ip(&lines).await?;
-    settings(SEALED, false)?;
+    run_ip_batch(&lines).await?;
+    apply_sysctls(SEALED, false)?;
     if is_new {
-        firewall::admit_to_zones().await?;
+        firewall::add_to_firewalld_zone().await?;
     }
-    meet(want, &found).await?;
+    sync_neighbours(want, &found).await?;
 
     let is_gone = |key: &&String| {
         let key = STANDARD
@@ -230,12 +232,12 @@ pub async fn settle(
     let lines: Vec<String> = old
         .map(|addr| format!("addr del {addr}/64 dev {DEVICE}\n"))
         .collect();
-    ip(&lines.concat()).await?;
+    run_ip_batch(&lines.concat()).await?;
     Ok(is_new)
 }
 
 /// Updates the encrypted tunnel's FDB and neighbour entries of all hosts.
-async fn meet(want: &Config, found: &Found) -> Result<(), String> {
+async fn sync_neighbours(want: &Config, found: &DeviceState) -> Result<(), String> {
     let (mut frames, mut neighbours) = (String::new(), String::new());
     let (mut macs, mut met) = (Vec::new(), BTreeSet::new());
     for (host, addr) in &want.hosts {
@@ -245,7 +247,7 @@ async fn meet(want: &Config, found: &Found) -> Result<(), String> {
                 "fdb replace {mac} dev {SEALED} dst {addr} via {DEVICE} self permanent\n"
             ));
         }
-        for end in ends(*host).map(|end| end.to_string()) {
+        for end in neighbour_addrs(*host).map(|end| end.to_string()) {
             if found.neighbours.get(&end) != Some(&mac) {
                 neighbours.push_str(&format!(
                     "neigh replace {end} lladdr {mac} dev {SEALED} nud permanent\n"
@@ -264,18 +266,18 @@ async fn meet(want: &Config, found: &Found) -> Result<(), String> {
     if !frames.is_empty() {
         run("bridge", &["-force", "-batch", "-"], &frames).await?;
     }
-    ip(&neighbours).await
+    run_ip_batch(&neighbours).await
 }
 
 /// Recreates the WireGuard device: in the kernel, or else by a userspace process.
-async fn make(is_there: bool) -> Result<(), String> {
+async fn recreate_device(is_there: bool) -> Result<(), String> {
     if is_there {
         run("ip", &["link", "del", "dev", DEVICE], "").await?;
     }
     let add = ["link", "add", DEVICE, "type", "wireguard"];
     if run("ip", &add, "").await.is_err() {
         // The process detaches once the device exists, and outlives the agent.
-        beside_the_kernel(DEVICE).await?;
+        run_wireguard_go(DEVICE).await?;
     }
     for (name, value) in [("disable_ipv6", "0"), ("addr_gen_mode", "1")] {
         let path = Path::new("/proc/sys/net/ipv6/conf").join(DEVICE).join(name);
@@ -285,19 +287,19 @@ async fn make(is_there: bool) -> Result<(), String> {
     Ok(())
 }
 
-async fn beside_the_kernel(arg: &str) -> Result<(), String> {
+async fn run_wireguard_go(arg: &str) -> Result<(), String> {
     let ran = run("wireguard-go", &[arg], "").await;
     ran.map(drop)
         .map_err(|why| format!("the kernel has no WireGuard support, and {why}"))
 }
 
 /// Connects to the userspace WireGuard process; `None`: the device is the kernel's.
-pub async fn process() -> Option<UnixStream> {
+pub async fn connect_userspace() -> Option<UnixStream> {
     UnixStream::connect(SOCKET).await.ok()
 }
 
 /// Checks whether this host supports WireGuard; the error says what it lacks.
-pub async fn probe() -> Result<(), String> {
+pub async fn check_support() -> Result<(), String> {
     if !Path::new("/proc/net/if_inet6").exists() {
         return Err("IPv6 is disabled in the kernel (ipv6.disable=1)".to_owned());
     }
@@ -308,12 +310,12 @@ pub async fn probe() -> Result<(), String> {
             .await
             .map(drop);
     }
-    beside_the_kernel("--version").await?;
+    run_wireguard_go("--version").await?;
     if Path::new("/dev/net/tun").exists() {
-Ok(())
-} else {
-Err("/dev/net/tun not found on this host: load the tun module".to_owned())
-}
+        Ok(())
+    } else {
+        Err("/dev/net/tun not found on this host: load the tun module".to_owned())
+    }
 }
 
 /// Removes the WireGuard device and its tunnel, if they exist.
@@ -326,7 +328,7 @@ pub async fn remove() -> Result<(), String> {
     Ok(())
 }
 
-async fn ip(lines: &str) -> Result<(), String> {
+async fn run_ip_batch(lines: &str) -> Result<(), String> {
     if lines.is_empty() {
         return Ok(());
     }
@@ -343,36 +345,36 @@ mod tests {
     fn what_wireguard_says_is_read() {
         let dump = "private\tpublic\t4790\toff\n\
                     one\t(none)\t10.78.0.2:4790\tfe80::6/128\t0\t0\t0\toff\n";
-        let spoken = Spoken::read(dump).unwrap();
+        let spoken = WgDump::parse(dump).unwrap();
         assert_eq!(
             (spoken.public.as_str(), spoken.port.as_str()),
             ("public", "4790")
         );
         let peers: Vec<_> = spoken.peers.into_iter().collect();
         assert_eq!(peers, [("one".to_owned(), "fe80::6/128".to_owned())]);
-        assert!(Spoken::read("").is_none());
+        assert!(WgDump::parse("").is_none());
     }
 
     #[test]
     fn a_tunnel_changes_its_address_and_is_made_anew_for_anything_else() {
         let here = IpAddr::from([10, 78, 0, 10]);
         let [one, two] = ["fe80::1", "fe80::2"].map(|addr| addr.parse().unwrap());
-        let found = |link: &str| Found {
+        let found = |link: &str| DeviceState {
             tunnel: Some(json!({
                 "ifname": SEALED, "mtu": 1370, "flags": ["UP"], "address": mac_of(here),
                 "linkinfo": {"info_data":
                     {"id": SEALED_ID, "port": 4789, "link": link, "local6": "fe80::1"}},
             })),
-            ..Found::default()
+            ..DeviceState::default()
         };
-        assert_eq!(found(DEVICE).tunnel(here, 4789, one, 1370), "");
+        assert_eq!(found(DEVICE).tunnel_commands(here, 4789, one, 1370), "");
         assert_eq!(
-            found(DEVICE).tunnel(here, 4789, two, 1370),
+            found(DEVICE).tunnel_commands(here, 4789, two, 1370),
             "link set dev skep1 type vxlan local fe80::2 dev skepwg\n"
         );
         for lines in [
-            found("eth0").tunnel(here, 4789, one, 1370),
-            found(DEVICE).tunnel(here, 4800, one, 1370),
+            found("eth0").tunnel_commands(here, 4789, one, 1370),
+            found(DEVICE).tunnel_commands(here, 4800, one, 1370),
         ] {
             assert!(
                 lines.starts_with("link del dev skep1\nlink add skep1"),

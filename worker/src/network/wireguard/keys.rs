@@ -26,7 +26,7 @@ pub type Key = [u8; 32];
 
 /// WireGuard key pair, with a digest of the certificate that it belongs to.
 #[derive(Clone, PartialEq, Eq)]
-struct Pair {
+struct WgKeyPair {
     private: Key,
     public: Key,
     certificate: String,
@@ -37,7 +37,7 @@ pub struct Keys {
     path: PathBuf,
     credentials: Credentials,
     /// Key pair in use, then its successor, if there is one.
-    pairs: Vec<Pair>,
+    pairs: Vec<WgKeyPair>,
     /// Time at which managers were first seen to announce the successor.
     told_at: Option<Instant>,
 }
@@ -54,7 +54,7 @@ impl Keys {
     pub fn open(folder: &Path, credentials: Credentials) -> Self {
         let path = folder.join(FILE);
         let pairs = match std::fs::read_to_string(&path) {
-            Ok(text) => text.lines().map_while(Pair::read).collect(),
+            Ok(text) => text.lines().map_while(WgKeyPair::parse).collect(),
             Err(_) => Vec::new(),
         };
         Self {
@@ -66,8 +66,12 @@ impl Keys {
     }
 
     /// Returns the WireGuard public keys, for other hosts.
-    pub fn told(&self) -> Encryption {
-        let public = |n| self.pairs.get(n).map(|pair: &Pair| pair.public.to_vec());
+    pub fn public_keys(&self) -> Encryption {
+        let public = |n| {
+            self.pairs
+                .get(n)
+                .map(|pair: &WgKeyPair| pair.public.to_vec())
+        };
         Encryption {
             key: public(0).unwrap_or_default(),
             next_key: public(1).unwrap_or_default(),
@@ -90,10 +94,10 @@ impl Keys {
     pub async fn renew(&mut self, told: Option<&Encryption>, now: Instant) -> Result<(), String> {
         let certificate = short_digest(&String::from_utf8_lossy(&self.credentials.cert_pem()));
         match self.pairs.as_slice() {
-            [] => self.keep(vec![Pair::make(certificate).await?]),
+            [] => self.save_pairs(vec![WgKeyPair::generate(certificate).await?]),
             [used] if used.certificate != certificate => {
-                let next = Pair::make(certificate).await?;
-                self.keep(vec![used.clone(), next])
+                let next = WgKeyPair::generate(certificate).await?;
+                self.save_pairs(vec![used.clone(), next])
             }
             [_, next, ..] if told.is_some_and(|told| told.next_key == next.public) => {
                 let since = *self.told_at.get_or_insert(now);
@@ -101,7 +105,7 @@ impl Keys {
                     return Ok(());
                 }
                 tracing::info!("rotated this host's WireGuard key");
-                self.keep(vec![next.clone()])
+                self.save_pairs(vec![next.clone()])
             }
             _ => {
                 self.told_at = None;
@@ -110,8 +114,8 @@ impl Keys {
         }
     }
 
-    fn keep(&mut self, pairs: Vec<Pair>) -> Result<(), String> {
-        let text: String = pairs.iter().map(Pair::line).collect();
+    fn save_pairs(&mut self, pairs: Vec<WgKeyPair>) -> Result<(), String> {
+        let text: String = pairs.iter().map(WgKeyPair::to_line).collect();
         replace(&self.path, text.as_bytes(), KEY_MODE).map_err(|error| error.to_string())?;
         self.pairs = pairs;
         self.told_at = None;
@@ -120,24 +124,24 @@ impl Keys {
 }
 
 /// Deletes the WireGuard keys from a worker's folder, because the host has left its swarm.
-pub fn forget(folder: &Path) {
+pub fn delete_keys(folder: &Path) {
     let _ = std::fs::remove_file(folder.join(FILE));
 }
 
-impl Pair {
-    async fn make(certificate: String) -> Result<Self, String> {
+impl WgKeyPair {
+    async fn generate(certificate: String) -> Result<Self, String> {
         let private = run("wg", &["genkey"], "").await?;
         let public = run("wg", &["pubkey"], &private).await?;
         let line = format!("{} {} {certificate}", private.trim(), public.trim());
-        Self::read(&line).ok_or_else(|| "wg did not generate a valid key".to_owned())
+        Self::parse(&line).ok_or_else(|| "wg did not generate a valid key".to_owned())
     }
 
-    fn line(&self) -> String {
+    fn to_line(&self) -> String {
         let (private, public) = (STANDARD.encode(self.private), STANDARD.encode(self.public));
         format!("{private} {public} {}\n", self.certificate)
     }
 
-    fn read(line: &str) -> Option<Self> {
+    fn parse(line: &str) -> Option<Self> {
         let mut words = line.split(' ');
         let mut key = || Key::try_from(STANDARD.decode(words.next()?).ok()?).ok();
         Some(Self {
@@ -155,8 +159,8 @@ mod tests {
     use super::*;
     use crate::identity::files::tests::sample;
 
-    fn pair(byte: u8, certificate: &str) -> Pair {
-        Pair {
+    fn pair(byte: u8, certificate: &str) -> WgKeyPair {
+        WgKeyPair {
             private: [byte; 32],
             public: [byte + 1; 32],
             certificate: certificate.into(),
@@ -168,31 +172,32 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let credentials = sample("n1").credentials().unwrap();
         let mut keys = Keys::open(dir.path(), credentials.clone());
-        assert_eq!(keys.told(), Encryption::default());
-        keys.keep(vec![pair(1, "old"), pair(3, "new")]).unwrap();
-        let told = keys.told();
+        assert_eq!(keys.public_keys(), Encryption::default());
+        keys.save_pairs(vec![pair(1, "old"), pair(3, "new")])
+            .unwrap();
+        let told = keys.public_keys();
         assert_eq!((told.key[0], told.next_key[0]), (2, 4));
 
         let start = Instant::now();
         keys.renew(None, start).await.unwrap();
         keys.renew(None, start + OVERLAP).await.unwrap();
-        assert_eq!(keys.told(), told, "nobody was told");
+        assert_eq!(keys.public_keys(), told, "nobody was told");
         let heard = start + OVERLAP * 2;
         keys.renew(Some(&told), heard).await.unwrap();
         let soon = heard + OVERLAP / 2;
         keys.renew(Some(&told), soon).await.unwrap();
-        assert_eq!(keys.told(), told, "not all may have it");
+        assert_eq!(keys.public_keys(), told, "not all may have it");
         keys.renew(Some(&told), heard + OVERLAP).await.unwrap();
-        let now = keys.told();
+        let now = keys.public_keys();
         assert_eq!((now.key[0], now.next_key.len()), (4, 0));
 
         let again = Keys::open(dir.path(), credentials);
-        assert_eq!(again.told(), now);
+        assert_eq!(again.public_keys(), now);
         assert!(!format!("{again:?}").contains(&STANDARD.encode([3; 32])));
         let file = dir.path().join(FILE);
         let mode = std::fs::metadata(&file).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        forget(dir.path());
+        delete_keys(dir.path());
         assert!(!file.exists());
     }
 }

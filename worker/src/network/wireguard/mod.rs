@@ -19,10 +19,10 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 
 pub use device::remove;
-pub use keys::{Keys, forget};
+pub use keys::{Keys, delete_keys};
 
 use self::config::Config;
-use crate::network::plan::chains::Here;
+use crate::network::plan::chains::LocalHost;
 use crate::network::tables::Tables;
 
 /// Difference between the MTUs of unencrypted and encrypted networks, in bytes. Where hosts reach
@@ -31,7 +31,7 @@ pub const BYTES: u32 =
     config::DEVICE_BYTES[0].1 + config::TUNNEL_BYTES - crate::network::kernel::TUNNEL_BYTES[0].1;
 
 /// Returns the reason why this host cannot join an encrypted network; `None` if it can.
-pub fn refusal(network: &HostNetwork, encryption: &Encryption) -> Option<String> {
+pub fn unsupported_reason(network: &HostNetwork, encryption: &Encryption) -> Option<String> {
     let why = &encryption.error;
     (network.encrypted && !why.is_empty()).then(|| {
         let name = &network.name;
@@ -45,7 +45,7 @@ pub struct Wireguard {
     keys: Option<Keys>,
     /// Public keys that this host announces, or the reason why it cannot encrypt.
     said: watch::Sender<Option<Encryption>>,
-    applied: Option<Applied>,
+    applied: Option<AppliedConfig>,
     /// Connection to the userspace WireGuard process, where the kernel has no WireGuard; it closes
     /// when the process ends.
     life: Option<UnixStream>,
@@ -54,9 +54,9 @@ pub struct Wireguard {
 }
 
 /// Input from which the WireGuard device was last configured.
-struct Applied {
+struct AppliedConfig {
     peers: OrdMap<String, Arc<Peer>>,
-    here: Here,
+    here: LocalHost,
     config: Config,
 }
 
@@ -79,7 +79,7 @@ impl Wireguard {
     }
 
     /// Waits until the userspace WireGuard process ends; forever if there is none.
-    pub async fn ended(&self) {
+    pub async fn wait_for_exit(&self) {
         match &self.life {
             // The process sends nothing unasked, so its socket becomes readable only at its end.
             Some(life) => drop(life.readable().await),
@@ -89,7 +89,7 @@ impl Wireguard {
 
     /// Configures the tunnel as the network tables say; without `look` only if they have changed.
     /// Returns whether routes through it may be gone.
-    pub async fn follow(&mut self, tables: &Tables, here: &Here, look: bool) -> bool {
+    pub async fn reconcile(&mut self, tables: &Tables, here: &LocalHost, look: bool) -> bool {
         if self.keys.is_none() {
             return false;
         }
@@ -105,8 +105,8 @@ impl Wireguard {
         }
         let was_up = self.is_up();
         let done = match self.renew_keys(tables).await {
-            Ok(()) if is_wanted => self.settle(tables, here).await,
-            Ok(()) => self.rest().await,
+            Ok(()) if is_wanted => self.configure(tables, here).await,
+            Ok(()) => self.tear_down().await,
             Err(why) => Err(why),
         };
         let is_new = *done.as_ref().unwrap_or(&true);
@@ -116,7 +116,7 @@ impl Wireguard {
         }
         let told = self.keys.as_ref().map(|keys| Encryption {
             error: done.err().unwrap_or_default(),
-            ..keys.told()
+            ..keys.public_keys()
         });
         self.said.send_if_modified(|said| {
             let is_new = *said != told;
@@ -142,19 +142,19 @@ impl Wireguard {
         }
     }
 
-    async fn settle(&mut self, tables: &Tables, here: &Here) -> Result<bool, String> {
+    async fn configure(&mut self, tables: &Tables, here: &LocalHost) -> Result<bool, String> {
         let Some(keys) = &self.keys else {
             return Ok(false);
         };
-        let config = Config::of(&tables.peers, &self.node_id, here, &keys.told());
+        let config = Config::from_peers(&tables.peers, &self.node_id, here, &keys.public_keys());
         let before = self.applied.as_ref().map(|applied| &applied.config);
-        let is_new = device::settle(&config, before, keys, here).await?;
+        let is_new = device::configure(&config, before, keys, here).await?;
         let is_alive = |life: &UnixStream| life.try_read(&mut [0]).is_err();
         if !self.life.as_ref().is_some_and(is_alive) {
-            self.life = device::process().await;
+            self.life = device::connect_userspace().await;
         }
         self.is_able = true;
-        self.applied = Some(Applied {
+        self.applied = Some(AppliedConfig {
             peers: tables.peers.clone(),
             here: here.clone(),
             config,
@@ -164,12 +164,12 @@ impl Wireguard {
 
     /// Removes device and tunnel, as no network is encrypted; still checks whether this host
     /// supports them.
-    async fn rest(&mut self) -> Result<bool, String> {
+    async fn tear_down(&mut self) -> Result<bool, String> {
         self.applied = None;
         self.life = None;
         device::remove().await?;
         if !self.is_able {
-            device::probe().await?;
+            device::check_support().await?;
             self.is_able = true;
         }
         Ok(false)

@@ -18,12 +18,12 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Mode and group of a volume's folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Access {
+pub struct VolumeAccess {
     mode: u32,
     group: Option<u32>,
 }
 
-impl Access {
+impl VolumeAccess {
     /// Parses a label such as `0777` or `2775:999`.
     fn parse(label: &str) -> Option<Self> {
         let (mode, group) = match label.split_once(':') {
@@ -45,11 +45,11 @@ impl Access {
 }
 
 /// Returns the volumes of a new container whose label asks for access.
-pub fn wanted(body: &ContainerCreateBody) -> Vec<(String, Access)> {
+pub fn requested_access(body: &ContainerCreateBody) -> Vec<(String, VolumeAccess)> {
     let mounts = body.host_config.iter().flat_map(|host| &host.mounts);
     let wanted = mounts.flatten().filter_map(|mount| {
         let labels = mount.volume_options.as_ref()?.labels.as_ref()?;
-        let access = Access::parse(labels.get(ACCESS_LABEL)?)?;
+        let access = VolumeAccess::parse(labels.get(ACCESS_LABEL)?)?;
         Some((mount.source.clone()?, access))
     });
     wanted.collect()
@@ -57,10 +57,10 @@ pub fn wanted(body: &ContainerCreateBody) -> Vec<(String, Access)> {
 
 /// Gives access to the volumes, which exist as soon as their container does. Returns what could not be
 /// done.
-pub async fn grant(client: &Client, volumes: Vec<(String, Access)>) -> Vec<String> {
+pub async fn grant(client: &Client, volumes: Vec<(String, VolumeAccess)>) -> Vec<String> {
     let mut notes = Vec::new();
     for (name, access) in volumes {
-        if let Err(error) = one(client, &name, access).await {
+        if let Err(error) = grant_one(client, &name, access).await {
             notes.push(format!(
                 "new volume {name} is writable only by root: {error}"
             ));
@@ -69,7 +69,7 @@ pub async fn grant(client: &Client, volumes: Vec<(String, Access)>) -> Vec<Strin
     notes
 }
 
-async fn one(client: &Client, name: &str, access: Access) -> Result<()> {
+async fn grant_one(client: &Client, name: &str, access: VolumeAccess) -> Result<()> {
     let ask = |docker: bollard::Docker| async move { docker.inspect_volume(name).await };
     let volume = client.call(ASK_TIMEOUT, ask).await?;
     // Other drivers have rights of their own, and options may lead to a folder of the host.
@@ -89,11 +89,11 @@ mod tests {
 
     #[test]
     fn a_label_has_a_mode_and_maybe_a_group() {
-        let access = |mode, group| Some(Access { mode, group });
-        assert_eq!(Access::parse("0777"), access(0o777, None));
-        assert_eq!(Access::parse("2775:999"), access(0o2775, Some(999)));
+        let access = |mode, group| Some(VolumeAccess { mode, group });
+        assert_eq!(VolumeAccess::parse("0777"), access(0o777, None));
+        assert_eq!(VolumeAccess::parse("2775:999"), access(0o2775, Some(999)));
         for wrong in ["", "true", "999", "10000", "0777:", "0777:x", "-1"] {
-            assert_eq!(Access::parse(wrong), None, "{wrong}");
+            assert_eq!(VolumeAccess::parse(wrong), None, "{wrong}");
         }
     }
 
@@ -101,7 +101,7 @@ mod tests {
     fn only_an_empty_folder_is_changed() {
         let folder = tempfile::tempdir().unwrap();
         let mode = || fs::metadata(folder.path()).unwrap().mode() & 0o7777;
-        let access = |label| Access::parse(label).unwrap();
+        let access = |label| VolumeAccess::parse(label).unwrap();
         access("0777").grant(folder.path()).unwrap();
         assert_eq!(mode(), 0o777);
         fs::write(folder.path().join("data"), "").unwrap();

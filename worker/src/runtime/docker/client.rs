@@ -75,7 +75,7 @@ impl Client {
     pub async fn docker(&self) -> Result<Docker> {
         // The timeout includes the lock: while the engine is silent, callers would otherwise wait for
         // the timeouts of all those before them.
-        self.in_time(self.connect_timeout, async {
+        self.with_timeout(self.connect_timeout, async {
             let mut kept = self.docker.lock().await;
             let path = direct_path(self.path());
             if let Some((_, docker)) = kept.as_ref().filter(|(known, _)| *known == path) {
@@ -86,9 +86,9 @@ impl Client {
                 HEAD_TIMEOUT_S,
                 API_DEFAULT_VERSION,
             )
-            .map_err(|e| self.error(e))?;
+            .map_err(|e| self.convert_error(e))?;
             let docker = docker.negotiate_version().await;
-            let docker = docker.map_err(|e| self.error(e))?;
+            let docker = docker.map_err(|e| self.convert_error(e))?;
             *kept = Some((path, docker.clone()));
             Ok(docker)
         })
@@ -97,27 +97,27 @@ impl Client {
 
     /// Returns the engine's settings, which are read once per connection.
     pub(crate) async fn settings(&self) -> Result<Arc<Settings>> {
-        self.in_time(ASK_TIMEOUT, async {
+        self.with_timeout(ASK_TIMEOUT, async {
             let mut kept = self.settings.lock().await;
             if let Some(settings) = kept.as_ref() {
                 return Ok(settings.clone());
             }
             let info = self.docker().await?.info().await;
-            let settings = Settings::from(info.map_err(|e| self.error(e))?);
+            let settings = Settings::from(info.map_err(|e| self.convert_error(e))?);
             Ok(kept.insert(Arc::new(settings)).clone())
         })
         .await
     }
 
     /// Waits for an answer of the engine, for `deadline` at most.
-    pub(super) async fn in_time<T>(
+    pub(super) async fn with_timeout<T>(
         &self,
         deadline: Duration,
         answer: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         match tokio::time::timeout(deadline, answer).await {
             Ok(answer) => answer,
-            Err(_) => Err(self.silent(deadline)),
+            Err(_) => Err(self.timeout_error(deadline)),
         }
     }
 
@@ -135,13 +135,13 @@ impl Client {
         Fut: Future<Output = Result<T, bollard::errors::Error>>,
     {
         let docker = self.docker().await?;
-        self.in_time(deadline, async {
-            call(docker).await.map_err(|e| self.error(e))
+        self.with_timeout(deadline, async {
+            call(docker).await.map_err(|e| self.convert_error(e))
         })
         .await
     }
 
-    fn silent(&self, deadline: Duration) -> RuntimeError {
+    fn timeout_error(&self, deadline: Duration) -> RuntimeError {
         RuntimeError::Unavailable(format!(
             "the {} is not responding (waited {} s)",
             self.name(),
@@ -150,13 +150,13 @@ impl Client {
     }
 
     /// Converts an engine's error to its meaning for a task.
-    pub fn error(&self, error: bollard::errors::Error) -> RuntimeError {
+    pub fn convert_error(&self, error: bollard::errors::Error) -> RuntimeError {
         use bollard::errors::Error;
         match error {
             Error::DockerResponseServerError {
                 status_code,
                 message,
-            } => self.answer(status_code, message.trim().to_owned()),
+            } => self.status_error(status_code, message.trim().to_owned()),
             Error::SocketNotFoundError(_) => RuntimeError::Unavailable(format!(
                 "cannot find the {}: start it, or specify its socket",
                 self.name()
@@ -170,12 +170,12 @@ impl Client {
             other => RuntimeError::Unavailable(format!(
                 "request to the {} failed: {}",
                 self.name(),
-                innermost(&other)
+                root_cause(&other)
             )),
         }
     }
 
-    pub(super) fn answer(&self, status: u16, message: String) -> RuntimeError {
+    pub(super) fn status_error(&self, status: u16, message: String) -> RuntimeError {
         match status {
             404 if message.contains("No such image") || message.contains("no such image") => {
                 RuntimeError::NoSuchImage(message)
@@ -200,7 +200,7 @@ impl Client {
     }
 }
 
-fn innermost(error: &dyn std::error::Error) -> String {
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -234,7 +234,7 @@ mod tests {
             (400, "invalid mount config", "refused"),
         ];
         for (status, message, kind) in kinds {
-            let got = match client.answer(status, message.to_owned()) {
+            let got = match client.status_error(status, message.to_owned()) {
                 RuntimeError::NoSuchImage(_) => "image",
                 RuntimeError::NotFound(_) => "missing",
                 RuntimeError::Conflict(_) => "conflict",

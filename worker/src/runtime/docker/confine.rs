@@ -64,7 +64,7 @@ pub fn devices(engine: Engine<'_>, container: &ContainerSpec) -> Result<Devices>
     let is_path = |device: &&Device| device.source.starts_with('/');
     let (paths, names): (Vec<_>, Vec<_>) = container.devices.iter().partition(is_path);
     if let Some(name) = names.first() {
-        engine.must_know(API_1_44, &format!("device {}", name.source))?;
+        engine.require(API_1_44, &format!("device {}", name.source))?;
     }
     let or = |given: &str, other: &str| {
         let text = if given.is_empty() { other } else { given };

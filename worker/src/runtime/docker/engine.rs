@@ -4,30 +4,30 @@ use crate::runtime::{Result, RuntimeError};
 
 /// Version of the engine's API, and the Docker release that introduced it.
 #[derive(Debug, Clone, Copy)]
-pub struct Since {
+pub struct MinVersion {
     api: (usize, usize),
     release: &'static str,
 }
 
 /// API version with start intervals of health checks, recursive read-only mounts, and CDI devices.
-pub const API_1_44: Since = Since {
+pub const API_1_44: MinVersion = MinVersion {
     api: (1, 44),
     release: "25.0",
 };
 /// API version that can create missing bind sources.
-pub const API_1_42: Since = Since {
+pub const API_1_42: MinVersion = MinVersion {
     api: (1, 42),
     release: "23.0",
 };
 /// API version that can mount a volume's subfolder.
-pub const API_1_45: Since = Since {
+pub const API_1_45: MinVersion = MinVersion {
     api: (1, 45),
     release: "26.0",
 };
 
 /// Whether an engine with this API version provides devices by their CDI names. Where that is
 /// disabled, the engine reports no folders with CDI specs.
-pub fn gives_cdi(api: (usize, usize), spec_dirs: Option<&[String]>) -> bool {
+pub fn supports_cdi(api: (usize, usize), spec_dirs: Option<&[String]>) -> bool {
     api >= API_1_44.api && spec_dirs.is_some_and(|dirs| !dirs.is_empty())
 }
 
@@ -44,20 +44,20 @@ pub struct Engine<'a> {
 
 impl Engine<'_> {
     /// Whether the engine supports the features of `since`.
-    pub fn knows(self, since: Since) -> bool {
+    pub fn supports(self, since: MinVersion) -> bool {
         self.api >= since.api
     }
 
     /// Returns an error if the engine does not support `what`, because it would silently ignore it.
-    pub fn must_know(self, since: Since, what: &str) -> Result<()> {
-        if self.knows(since) {
+    pub fn require(self, since: MinVersion, what: &str) -> Result<()> {
+        if self.supports(since) {
             return Ok(());
         }
-        Err(RuntimeError::Refused(self.unknown(since, what)))
+        Err(RuntimeError::Refused(self.unsupported_message(since, what)))
     }
 
     /// Returns the error message that `what` needs a newer Docker Engine.
-    pub fn unknown(self, since: Since, what: &str) -> String {
+    pub fn unsupported_message(self, since: MinVersion, what: &str) -> String {
         format!(
             "{what} needs Docker Engine {} (API {}.{}); the one on {} speaks API {}.{}",
             since.release, since.api.0, since.api.1, self.hostname, self.api.0, self.api.1
@@ -72,9 +72,9 @@ mod tests {
     #[test]
     fn devices_come_by_their_cdi_names_where_the_engine_says_so() {
         let dirs = ["/etc/cdi".to_owned()];
-        assert!(gives_cdi((1, 44), Some(&dirs)));
-        assert!(!gives_cdi((1, 48), Some(&[])), "it is switched off");
-        assert!(!gives_cdi((1, 48), None));
-        assert!(!gives_cdi((1, 41), Some(&dirs)));
+        assert!(supports_cdi((1, 44), Some(&dirs)));
+        assert!(!supports_cdi((1, 48), Some(&[])), "it is switched off");
+        assert!(!supports_cdi((1, 48), None));
+        assert!(!supports_cdi((1, 41), Some(&dirs)));
     }
 }

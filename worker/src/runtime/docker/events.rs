@@ -6,7 +6,7 @@ use super::view;
 use crate::runtime::Event;
 
 /// Converts an event; `None` if its container belongs to no task.
-pub fn touched(event: EventMessage) -> Option<Event> {
+pub fn convert_event(event: EventMessage) -> Option<Event> {
     let actor = event.actor?;
     let mut attributes = actor.attributes?;
     let task_id = view::task_of(&mut attributes)?;
@@ -34,7 +34,7 @@ mod tests {
         let attributes = labels
             .into_iter()
             .filter_map(|(key, value)| Some((key.to_owned(), value?.to_owned())));
-        touched(EventMessage {
+        convert_event(EventMessage {
             action: Some(action.to_owned()),
             actor: Some(EventActor {
                 id: Some("c".to_owned()),

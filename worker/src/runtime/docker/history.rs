@@ -10,7 +10,7 @@ use skep_proto::v1::TaskState;
 
 use super::{ASK_TIMEOUT, DockerRuntime, LABEL_CLUSTER, LABEL_TASK, ephemeral};
 use crate::runtime::{Result, Runtime};
-use crate::task::Board;
+use crate::task::StatusBoard;
 
 impl DockerRuntime {
     /// Removes the containers that mount a volume, provided that all belong to ended tasks.
@@ -43,7 +43,7 @@ impl DockerRuntime {
 
 /// Whether the container is a stopped one of Skep that no task is going to start. A task that the
 /// board lacks was removed, or belonged to this host as an earlier node.
-fn is_history(container: &ContainerSummary, board: &Board) -> bool {
+fn is_history(container: &ContainerSummary, board: &StatusBoard) -> bool {
     let is_stopped = matches!(
         container.state,
         Some(State::CREATED | State::EXITED | State::DEAD)
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn only_stopped_containers_of_ended_tasks_are_history() {
-        let board = Board::default();
+        let board = StatusBoard::default();
         for (id, state) in [("ready", TaskState::Ready), ("ended", TaskState::Failed)] {
             let mut status = TaskStatus::default();
             status.set_state(state);

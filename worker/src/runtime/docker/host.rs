@@ -4,10 +4,10 @@ use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use nix::sys::signal::{self, Signal};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 
 use crate::runtime::{Phase, View};
 
@@ -70,10 +70,7 @@ impl Host {
 
     /// Returns the bytes that the engine can still write, including those reserved for root.
     pub async fn free_bytes(&self) -> Option<u64> {
-        let root = self
-            .root
-            .lock()
-            .clone()?;
+        let root = self.root.lock().clone()?;
         let measure = tokio::task::spawn_blocking(move || statvfs(root.as_str()));
         let measured = tokio::time::timeout(MEASURE_TIMEOUT, measure).await;
         let disk = measured.ok()?.ok()?.ok().filter(|disk| disk.blocks() > 0)?;

@@ -14,7 +14,7 @@ use super::client::Client;
 use crate::runtime::{Line, LogOptions, Result};
 
 /// Reads the log lines of `container` that `options` select.
-pub async fn lines(
+pub async fn read_logs(
     client: &std::sync::Arc<Client>,
     container: &str,
     options: LogOptions,
@@ -37,14 +37,14 @@ pub async fn lines(
         )
         .build();
     let (client, container) = (client.clone(), container.to_owned());
-    let stream = async_lines(docker, container, asked).filter_map(move |output| {
+    let stream = owned_log_stream(docker, container, asked).filter_map(move |output| {
         let line = match output {
             // The engine filters log lines by whole seconds only.
-            Ok(output) => Some(Ok(line(output, options.details))).filter(|l| match l {
+            Ok(output) => Some(Ok(parse_line(output, options.details))).filter(|l| match l {
                 Ok(line) => line.at_ns == 0 || line.at_ns >= options.since_ns,
                 Err(_) => true,
             }),
-            Err(error) => Some(Err(client.error(error))),
+            Err(error) => Some(Err(client.convert_error(error))),
         };
         std::future::ready(line)
     });
@@ -52,7 +52,7 @@ pub async fn lines(
 }
 
 /// Returns the engine's log stream, which owns its client and borrows nothing.
-fn async_lines(
+fn owned_log_stream(
     docker: bollard::Docker,
     container: String,
     options: bollard::query_parameters::LogsOptions,
@@ -70,7 +70,7 @@ fn with_details(mut request: bollard::BollardRequest) -> bollard::BollardRequest
     request
 }
 
-fn line(output: LogOutput, with_details: bool) -> Line {
+fn parse_line(output: LogOutput, with_details: bool) -> Line {
     let (stream, message) = match output {
         LogOutput::StdErr { message } => (LogStream::Stderr, message),
         LogOutput::StdOut { message }
@@ -79,10 +79,10 @@ fn line(output: LogOutput, with_details: bool) -> Line {
     };
     let (at_ns, data) = split_time(message);
     let (details, data) = if with_details {
-split_details(data)
-} else {
-(BTreeMap::new(), data)
-};
+        split_details(data)
+    } else {
+        (BTreeMap::new(), data)
+    };
     Line {
         stream,
         at_ns,

@@ -24,7 +24,7 @@ type Port = (PortProtocol, u16);
 
 /// Returns the ports of a task that are published on every host; none: only clients on its networks
 /// connect to it.
-pub fn ports(assignment: &Assignment) -> Vec<Port> {
+pub fn published_ports(assignment: &Assignment) -> Vec<Port> {
     let ports = assignment.endpoint.iter().flat_map(|all| &all.ports);
     let reached = ports
         .filter(|port| port.protocol() != PortProtocol::Sctp && port.mode() == PortMode::Ingress);
@@ -35,11 +35,11 @@ pub fn ports(assignment: &Assignment) -> Vec<Port> {
 
 /// Waits until the network namespace of the process `pid` has a listening socket for each of
 /// `ports`, or any if `ports` is empty. Also returns when the process has gone.
-pub async fn until_ready(pid: i64, ports: &[Port]) {
+pub async fn wait_until_listening(pid: i64, ports: &[Port]) {
     let lists = PathBuf::from(format!("/proc/{pid}/net"));
     let mut first = None;
     while lists.exists() {
-        let open = listening(&lists);
+        let open = listening_ports(&lists);
         let is_open = |port: &Port| open.contains(port);
         let is_any = ports.iter().any(is_open) || (ports.is_empty() && !open.is_empty());
         if is_any && ports.iter().all(is_open) {
@@ -53,17 +53,17 @@ pub async fn until_ready(pid: i64, ports: &[Port]) {
 }
 
 /// Returns the ports with listening sockets, except those on loopback addresses.
-fn listening(lists: &Path) -> Vec<Port> {
+fn listening_ports(lists: &Path) -> Vec<Port> {
     let all = LISTS.iter().flat_map(|(name, protocol, state)| {
         // Without IPv6, the kernel's lists of its sockets do not exist.
         let list = std::fs::read_to_string(lists.join(name)).unwrap_or_default();
-        let ports = parse(&list, state).into_iter();
+        let ports = parse_socket_table(&list, state).into_iter();
         ports.map(|port| (*protocol, port))
     });
     all.collect()
 }
 
-fn parse(list: &str, state: &str) -> Vec<u16> {
+fn parse_socket_table(list: &str, state: &str) -> Vec<u16> {
     let port = |line: &str| {
         let mut columns = line.split_whitespace().skip(1);
         let (addr, port) = columns.next()?.split_once(':')?;
@@ -88,14 +88,14 @@ mod tests {
    2: 0500000A:1F90 0700000A:C350 01 00000000:00000000 00:00000000
    3: 0500000A:1F91 00000000:0000 0A 00000000:00000000 00:00000000
 ";
-        assert_eq!(parse(list, "0A"), [80, 0x1f91]);
+        assert_eq!(parse_socket_table(list, "0A"), [80, 0x1f91]);
         let list =
             "  sl  local_address                         remote_address                        st
    0: 00000000000000000000000000000000:01BB 00000000000000000000000000000000:0000 0A 0
    1: 00000000000000000000000001000000:0050 00000000000000000000000000000000:0000 0A 0
 ";
-        assert_eq!(parse(list, "0A"), [443]);
-        assert!(parse("", "0A").is_empty());
+        assert_eq!(parse_socket_table(list, "0A"), [443]);
+        assert!(parse_socket_table("", "0A").is_empty());
     }
 
     #[tokio::test]
@@ -105,12 +105,12 @@ mod tests {
         let own = i64::from(std::process::id());
         let ports = [(PortProtocol::Tcp, port)];
         let wait = async |timeout: u64| {
-            let ready = until_ready(own, &ports);
+            let ready = wait_until_listening(own, &ports);
             tokio::time::timeout(Duration::from_millis(timeout), ready).await
         };
         assert!(wait(10_000).await.is_ok());
         drop(server);
         assert!(wait(50).await.is_err());
-        until_ready(-1, &ports).await;
+        wait_until_listening(-1, &ports).await;
     }
 }

@@ -3,7 +3,9 @@
 mod access;
 pub(crate) mod client;
 mod confine;
+mod connectivity;
 mod engine;
+mod engine_restart;
 pub(crate) mod ephemeral;
 mod events;
 mod history;
@@ -11,13 +13,12 @@ mod host;
 mod lines;
 mod listen;
 mod mounts;
-mod named;
-mod outlived;
+mod named_volumes;
 mod pin;
-mod plain;
 mod port;
 mod probe;
 mod pull;
+mod raw_api;
 mod reach;
 mod resolver;
 mod settings;
@@ -25,7 +26,6 @@ pub mod socket;
 mod spec;
 mod subpath;
 mod view;
-mod ways;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -46,12 +46,12 @@ use tokio_stream::wrappers::BroadcastStream;
 
 pub(crate) use self::client::Client;
 use self::engine::Engine;
-use self::events::touched;
+use self::events::convert_event;
 use self::host::Host;
 use self::pin::Pins;
 use self::probe::Probes;
 use self::pull::Pulls;
-pub(crate) use self::pull::credentials as registry_credentials;
+pub(crate) use self::pull::parse_credentials as registry_credentials;
 pub(crate) use self::spec::{LABEL_CLUSTER, LABEL_NODE, LABEL_TASK};
 pub(crate) use self::subpath::visible_target;
 use super::reached::Contact;
@@ -62,8 +62,8 @@ use super::{
     Result, Runtime, RuntimeError, View, container_name,
 };
 use crate::network::{Bridges, Joined, Networks};
-use crate::task::Board;
-use crate::volumes::Peers;
+use crate::task::StatusBoard;
+use crate::volumes::VolumePeers;
 
 /// Timeout for a query to the engine.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -92,14 +92,14 @@ pub struct DockerRuntime {
     /// Other nodes, which are asked for images before registries.
     images: Option<Arc<Images>>,
     /// Other nodes, to which volumes move.
-    peers: Option<Arc<Peers>>,
+    peers: Option<Arc<VolumePeers>>,
     /// Limits concurrent creates, starts and removes of containers.
     acts: Semaphore,
     stops: Semaphore,
     /// Health checks that are made from outside the containers.
     probes: Probes,
     /// Statuses of this node's tasks; `None`: unknown.
-    board: Option<Arc<Board>>,
+    board: Option<Arc<StatusBoard>>,
     pins: Pins,
     /// Socket that tasks get in place of the engine's; `None`: they get the engine's.
     pub(crate) task_socket: Option<PathBuf>,
@@ -131,7 +131,7 @@ impl DockerRuntime {
 
     /// Connects containers to the swarm's networks, as bridges of this engine.
     #[must_use]
-    pub(crate) fn on_networks(mut self, networks: Arc<Networks>) -> (Self, Arc<Bridges>) {
+    pub(crate) fn with_networks(mut self, networks: Arc<Networks>) -> (Self, Arc<Bridges>) {
         let bridges = Bridges::new(self.client.clone(), networks, self.owner.clone());
         let bridges = Arc::new(bridges);
         self.bridges = Some(bridges.clone());
@@ -139,17 +139,17 @@ impl DockerRuntime {
     }
 
     /// Returns the networks that a task's container joins; none: the engine's default one.
-    async fn joined(&self, assignment: &Assignment) -> Result<Vec<Joined>> {
+    async fn networks_for(&self, assignment: &Assignment) -> Result<Vec<Joined>> {
         let mut joined = match &self.bridges {
-            Some(bridges) => bridges.of(assignment).await?,
+            Some(bridges) => bridges.prepare_for_task(assignment).await?,
             None => Vec::new(),
         };
-        joined.extend(spec::own_networks(assignment));
+        joined.extend(spec::engine_networks(assignment));
         Ok(joined)
     }
 
     /// Sets the Docker configuration whose registry credentials are the fallback for pulls.
-    pub(crate) fn fall_back_on(&mut self, config: Option<PathBuf>) {
+    pub(crate) fn set_fallback_auth(&mut self, config: Option<PathBuf>) {
         self.pulls = Pulls::new(config);
     }
 
@@ -159,17 +159,17 @@ impl DockerRuntime {
     }
 
     /// Sets the source of images from other nodes, which is asked before registries.
-    pub(crate) fn get_images_from(&mut self, images: Arc<Images>) {
+    pub(crate) fn set_image_source(&mut self, images: Arc<Images>) {
         self.images = Some(images);
     }
 
     /// Lets volumes move to and from other nodes.
-    pub(crate) fn move_volumes_by(&mut self, peers: Arc<Peers>) {
+    pub(crate) fn set_volume_peers(&mut self, peers: Arc<VolumePeers>) {
         self.peers = Some(peers);
     }
 
     /// Lets the containers of ended tasks be removed with a volume that they mount.
-    pub(crate) fn know_tasks_by(&mut self, board: Arc<Board>) {
+    pub(crate) fn set_status_board(&mut self, board: Arc<StatusBoard>) {
         self.board = Some(board);
     }
 
@@ -189,11 +189,11 @@ const SOURCE_MISSING: &str = "bind source path does not exist: ";
 
 impl DockerRuntime {
     /// Refuses an image from a registry if the service is pinned to another one.
-    async fn must_be_meant(&self, container: &ContainerSpec) -> Result<()> {
+    async fn check_pinned_image(&self, container: &ContainerSpec) -> Result<()> {
         let (name, id) = (&container.image, &container.image_id);
         let is_meant = match &self.images {
-            Some(images) => images.has(container).await?,
-            None => id.is_empty() || images::holds(&self.client, id).await?,
+            Some(images) => images.has_image(container).await?,
+            None => id.is_empty() || images::engine_has_image(&self.client, id).await?,
         };
         if is_meant {
             return Ok(());
@@ -206,7 +206,7 @@ impl DockerRuntime {
     }
 
     /// Adds the node and a remedy to the error of a missing bind source.
-    fn missing_source(&self, error: RuntimeError) -> RuntimeError {
+    fn explain_missing_source(&self, error: RuntimeError) -> RuntimeError {
         let RuntimeError::Refused(message) = &error else {
             return error;
         };
@@ -222,7 +222,7 @@ impl DockerRuntime {
 }
 
 /// Waits until the limit on concurrent engine operations allows another one.
-async fn turn(semaphore: &Semaphore) -> Result<tokio::sync::SemaphorePermit<'_>> {
+async fn acquire_permit(semaphore: &Semaphore) -> Result<tokio::sync::SemaphorePermit<'_>> {
     semaphore
         .acquire()
         .await
@@ -265,7 +265,7 @@ impl Runtime for DockerRuntime {
         let discovered = info.discovered_devices.into_iter().flatten();
         let cdi = discovered.filter(|d| d.source.as_deref() == Some("cdi"));
         Ok(EngineFacts {
-            cdi: engine::gives_cdi(api, info.cdi_spec_dirs.as_deref()),
+            cdi: engine::supports_cdi(api, info.cdi_spec_dirs.as_deref()),
             nvidia: info.runtimes.is_some_and(|r| r.contains_key("nvidia")),
             engine: EngineDescription {
                 cdi_devices: cdi.filter_map(|device| device.id).collect(),
@@ -299,7 +299,7 @@ impl Runtime for DockerRuntime {
                 docker.list_containers(Some(options)).await
             })
             .await?;
-        Ok(found.into_iter().filter_map(view::listed).collect())
+        Ok(found.into_iter().filter_map(view::from_summary).collect())
     }
 
     async fn inspect(&self, container: &str) -> Result<Option<View>> {
@@ -318,15 +318,16 @@ impl Runtime for DockerRuntime {
                 let labels = inspected.config.as_ref().and_then(|c| c.labels.as_ref());
                 let check = labels.and_then(|labels| labels.get(probe::LABEL_CHECK).cloned());
                 let is_paused = state.and_then(|s| s.paused) == Some(true);
-                let mut seen = view::view(inspected);
+                let mut seen = view::from_inspected(inspected);
                 if let Some(view) = &mut seen {
                     self.host.observe(view);
-                    self.probes.add_to(view, check.as_deref(), is_paused);
+                    self.probes.apply_to_view(view, check.as_deref(), is_paused);
                 }
                 if let Some(view) = seen.as_mut().filter(|v| v.phase == Phase::Exited) {
                     let finished_at = finished_at.as_deref();
                     view.with_engine =
-                        outlived::by_engine(&self.client, finished_at, ASK_TIMEOUT).await;
+                        engine_restart::has_restarted_since(&self.client, finished_at, ASK_TIMEOUT)
+                            .await;
                 }
                 Ok(seen)
             }
@@ -346,11 +347,11 @@ impl Runtime for DockerRuntime {
             .ok_or_else(|| RuntimeError::Refused("the task does not specify an image".into()))?;
         if let Some(images) = &self.images {
             match images
-                .bring(&assignment.task_id, container, &progress)
+                .fetch_from_peers(&assignment.task_id, container, &progress)
                 .await
             {
                 Ok(true) => {
-                    images.came(&container.image).await;
+                    images.track_image(&container.image).await;
                     return Ok(());
                 }
                 Ok(false) => {}
@@ -372,16 +373,16 @@ impl Runtime for DockerRuntime {
                 progress,
             )
             .await?;
-        self.must_be_meant(container).await?;
+        self.check_pinned_image(container).await?;
         if let Some(images) = &self.images {
-            images.came(&container.image).await;
+            images.track_image(&container.image).await;
         }
         Ok(())
     }
 
     fn resolv_conf(&self, assignment: &Assignment) -> Option<String> {
         let config = resolver::Config::with_ndots(assignment)?;
-        (!resolver::is_mounted(assignment)).then(|| config.file())
+        (!resolver::is_mounted(assignment)).then(|| config.to_resolv_conf())
     }
 
     async fn create(&self, assignment: &Assignment, files: &[FileMount]) -> Result<Created> {
@@ -398,13 +399,13 @@ impl Runtime for DockerRuntime {
         if let Some(swarm) = &self.task_socket {
             socket::EngineSocket::new(self.client.path()).replace(&mut body, swarm);
         }
-        let expected = named::prepare(&self.client, assignment, &mut body).await?;
+        let expected = named_volumes::prepare(&self.client, assignment, &mut body).await?;
         let settings = self.client.settings().await?;
         settings.mount_files(&mut body, files)?;
         if let Some(config) = resolver::Config::with_ndots(assignment) {
             config.hide_ndots(&mut body);
         }
-        spec::join(&mut body, &self.joined(assignment).await?);
+        spec::set_first_network(&mut body, &self.networks_for(assignment).await?);
         if let (Some(images), Some(container)) = (
             &self.images,
             assignment.spec.as_ref().and_then(|s| s.container.as_ref()),
@@ -416,16 +417,17 @@ impl Runtime for DockerRuntime {
         let options = CreateContainerOptionsBuilder::default()
             .name(&container_name(assignment))
             .build();
-        let accesses = access::wanted(&body);
-        let turn = turn(&self.acts).await?;
+        let accesses = access::requested_access(&body);
+        let turn = acquire_permit(&self.acts).await?;
         let _placeholders = subpath::prepare(&self.client, engine, assignment, &mut body).await?;
         let create = |docker: bollard::Docker| async move {
             docker.create_container(Some(options), body).await
         };
         let created = self.client.call(ACT_TIMEOUT, create).await;
-        let created = created.map_err(|error| self.missing_source(error))?;
+        let created = created.map_err(|error| self.explain_missing_source(error))?;
         drop(turn);
-        self.confirm(&created.id, assignment, expected).await?;
+        self.verify_volumes(&created.id, assignment, expected)
+            .await?;
         notes.extend(created.warnings);
         notes.extend(access::grant(&self.client, accesses).await);
         Ok(Created {
@@ -439,13 +441,13 @@ impl Runtime for DockerRuntime {
         let bridges = bridges.filter(|_| !assignment.addresses.is_empty());
         if let Some(bridges) = bridges {
             // Old engines accept only one network at creation, so the others follow here.
-            let further = self.joined(assignment).await?.into_iter().skip(1);
+            let further = self.networks_for(assignment).await?.into_iter().skip(1);
             bridges.join(id, further.collect()).await?;
         }
         self.pin_subpaths(id, assignment).await?;
         let give_up_at = Instant::now() + LET_GO_TIMEOUT;
         loop {
-            let _turn = turn(&self.acts).await?;
+            let _turn = acquire_permit(&self.acts).await?;
             let start = |docker: bollard::Docker| async move {
                 let options = None::<StartContainerOptions>;
                 docker.start_container(id, options).await
@@ -471,8 +473,8 @@ impl Runtime for DockerRuntime {
             return;
         };
         if let Ok(Some(view)) = self.inspect(container).await {
-            let ports = listen::ports(assignment);
-            let listening = listen::until_ready(view.pid, &ports);
+            let ports = listen::published_ports(assignment);
+            let listening = listen::wait_until_listening(view.pid, &ports);
             let _ = tokio::time::timeout(limit, listening).await;
         }
     }
@@ -483,7 +485,7 @@ impl Runtime for DockerRuntime {
             .t(i32::try_from(grace_s).unwrap_or(i32::MAX))
             .build();
         let deadline = Duration::from_secs(grace_s.unsigned_abs()) + STOP_TIMEOUT_EXTRA;
-        let _turn = turn(&self.stops).await?;
+        let _turn = acquire_permit(&self.stops).await?;
         self.client
             .call(deadline, |docker| async move {
                 docker.stop_container(id, Some(options)).await
@@ -496,7 +498,7 @@ impl Runtime for DockerRuntime {
             .force(true)
             .v(true)
             .build();
-        let _turn = turn(&self.acts).await?;
+        let _turn = acquire_permit(&self.acts).await?;
         let answer = self
             .client
             .call(ACT_TIMEOUT, |docker| async move {
@@ -540,7 +542,7 @@ impl Runtime for DockerRuntime {
         let events = docker
             .events(Some(options))
             .take_while(|event| std::future::ready(event.is_ok()))
-            .filter_map(|event| std::future::ready(event.ok().and_then(touched)));
+            .filter_map(|event| std::future::ready(event.ok().and_then(convert_event)));
         let changes = BroadcastStream::new(self.probes.changes());
         let probed = changes.filter_map(|id| std::future::ready(id.ok().map(Event::Touched)));
         // Ends with the engine's events.
@@ -556,20 +558,20 @@ impl Runtime for DockerRuntime {
         container: &str,
         options: LogOptions,
     ) -> Result<BoxStream<'static, Result<Line>>> {
-        lines::lines(&self.client, container, options).await
+        lines::read_logs(&self.client, container, options).await
     }
 
     async fn reach(&self, container: &str, what: What) -> Result<Contact> {
-        reach::reach(&self.client, container, what).await
+        reach::open_connection(&self.client, container, what).await
     }
 
     async fn volumes(&self, what: What) -> Result<Contact> {
         match &what {
-            What::Engine(_) => return reach::engine(&self.client).await,
+            What::Engine(_) => return reach::connect_engine(&self.client).await,
             What::RemoveVolume(asked) => self.clear_history(&asked.name).await?,
             _ => {}
         }
-        crate::volumes::reach(&self.client, self.peers.as_deref(), what).await
+        crate::volumes::handle_request(&self.client, self.peers.as_deref(), what).await
     }
 
     fn is_alive(&self, id: &str, pid: i64) -> Option<bool> {

@@ -25,27 +25,30 @@ pub struct Mounts {
 }
 
 /// Converts the container's mounts to the formats that this engine supports.
-pub fn mounts(
+pub fn convert_mounts(
     context: Context<'_>,
     engine: Engine<'_>,
     container: &ContainerSpec,
 ) -> Result<Mounts> {
     let mut all = Mounts::default();
     for (index, spec) in container.mounts.iter().enumerate() {
-        let one = Place::of(context, index, spec)?;
+        let one = MountPaths::expand(context, index, spec)?;
         let options = format!("mounts[{index}]");
         match spec.r#type() {
-            MountType::Bind if spec.create_mountpoint && !engine.knows(API_1_42) => {
-                all.binds.push(one.old_bind(&options, engine, spec)?);
+            MountType::Bind if spec.create_mountpoint && !engine.supports(API_1_42) => {
+                all.binds
+                    .push(one.into_legacy_bind(&options, engine, spec)?);
             }
-            MountType::Bind => all.mounts.push(one.bind(&options, engine, spec)?),
+            MountType::Bind => all.mounts.push(one.into_bind(&options, engine, spec)?),
             MountType::Volume => {
-                let mount = one.volume(context, &options, spec)?;
+                let mount = one.into_volume(context, &options, spec)?;
                 all.mounts.push(mount);
             }
-            MountType::Tmpfs if spec.tmpfs_options.is_empty() => all.mounts.push(one.tmpfs(spec)),
+            MountType::Tmpfs if spec.tmpfs_options.is_empty() => {
+                all.mounts.push(one.into_tmpfs(spec))
+            }
             MountType::Tmpfs => {
-                all.tmpfs.insert(one.target, tmpfs_words(spec));
+                all.tmpfs.insert(one.target, tmpfs_option_string(spec));
             }
         }
     }
@@ -60,20 +63,20 @@ pub fn subpaths(
     let all = container.mounts.iter().enumerate();
     all.filter(|(_, spec)| !spec.volume_subpath.is_empty())
         .map(|(index, spec)| {
-            let Place { source, target } = Place::of(context, index, spec)?;
+            let MountPaths { source, target } = MountPaths::expand(context, index, spec)?;
             Ok((source, spec.volume_subpath.clone(), target))
         })
         .collect()
 }
 
 /// Source and target of a mount, with templates expanded.
-struct Place {
+struct MountPaths {
     source: String,
     target: String,
 }
 
-impl Place {
-    fn of(context: Context<'_>, index: usize, spec: &MountSpec) -> Result<Self> {
+impl MountPaths {
+    fn expand(context: Context<'_>, index: usize, spec: &MountSpec) -> Result<Self> {
         let source = expand(context, &format!("mounts[{index}].source"), &spec.source)?;
         let target = expand(context, &format!("mounts[{index}].target"), &spec.target)?;
         let refused = |what: String| Err(RuntimeError::Refused(format!("mounts[{index}]: {what}")));
@@ -96,7 +99,7 @@ impl Place {
         }
     }
 
-    fn mount(self, kind: EngineMount, spec: &MountSpec) -> Mount {
+    fn into_mount(self, kind: EngineMount, spec: &MountSpec) -> Mount {
         Mount {
             target: Some(self.target),
             source: (!self.source.is_empty()).then_some(self.source),
@@ -107,18 +110,18 @@ impl Place {
         }
     }
 
-    fn bind(self, at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<Mount> {
+    fn into_bind(self, at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<Mount> {
         for (set, words) in [
             (spec.read_only_non_recursive, "bind-recursive=writable"),
             (spec.read_only_force_recursive, "bind-recursive=readonly"),
         ] {
             if set {
-                engine.must_know(API_1_44, &format!("{at}: {words}"))?;
+                engine.require(API_1_44, &format!("{at}: {words}"))?;
             }
         }
         let some = |set: bool| set.then_some(true);
         let options = MountBindOptions {
-            propagation: propagation(&spec.propagation),
+            propagation: parse_propagation(&spec.propagation),
             non_recursive: some(spec.non_recursive),
             create_mountpoint: some(spec.create_mountpoint),
             read_only_non_recursive: some(spec.read_only_non_recursive),
@@ -126,20 +129,20 @@ impl Place {
         };
         Ok(Mount {
             bind_options: (options != MountBindOptions::default()).then_some(options),
-            ..self.mount(EngineMount::BIND, spec)
+            ..self.into_mount(EngineMount::BIND, spec)
         })
     }
 
-    fn old_bind(self, at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<String> {
+    fn into_legacy_bind(self, at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<String> {
         if spec.non_recursive || self.source.contains(':') || self.target.contains(':') {
-            engine.must_know(API_1_42, &format!("{at}: bind-create-src"))?;
+            engine.require(API_1_42, &format!("{at}: bind-create-src"))?;
         }
         for (set, words) in [
             (spec.read_only_non_recursive, "bind-recursive=writable"),
             (spec.read_only_force_recursive, "bind-recursive=readonly"),
         ] {
             if set {
-                engine.must_know(API_1_44, &format!("{at}: {words}"))?;
+                engine.require(API_1_44, &format!("{at}: {words}"))?;
             }
         }
         let mut bind = format!("{}:{}", self.source, self.target);
@@ -155,7 +158,7 @@ impl Place {
         Ok(bind)
     }
 
-    fn volume(self, context: Context<'_>, at: &str, spec: &MountSpec) -> Result<Mount> {
+    fn into_volume(self, context: Context<'_>, at: &str, spec: &MountSpec) -> Result<Mount> {
         let filled = |what: &str, values: &std::collections::BTreeMap<String, String>| {
             let mut all = HashMap::new();
             for (key, value) in values {
@@ -176,11 +179,11 @@ impl Place {
         };
         Ok(Mount {
             volume_options: (options != MountVolumeOptions::default()).then_some(options),
-            ..self.mount(EngineMount::VOLUME, spec)
+            ..self.into_mount(EngineMount::VOLUME, spec)
         })
     }
 
-    fn tmpfs(self, spec: &MountSpec) -> Mount {
+    fn into_tmpfs(self, spec: &MountSpec) -> Mount {
         let options = spec.tmpfs_size_bytes != 0 || spec.tmpfs_mode != 0;
         Mount {
             tmpfs_options: options.then(|| MountTmpfsOptions {
@@ -188,12 +191,12 @@ impl Place {
                 mode: (spec.tmpfs_mode != 0).then_some(i64::from(spec.tmpfs_mode)),
                 options: None,
             }),
-            ..self.mount(EngineMount::TMPFS, spec)
+            ..self.into_mount(EngineMount::TMPFS, spec)
         }
     }
 }
 
-fn tmpfs_words(spec: &MountSpec) -> String {
+fn tmpfs_option_string(spec: &MountSpec) -> String {
     let mut words = Vec::new();
     if spec.read_only {
         words.push("ro".to_owned());
@@ -208,7 +211,7 @@ fn tmpfs_words(spec: &MountSpec) -> String {
     words.join(",")
 }
 
-fn propagation(word: &str) -> Option<Propagation> {
+fn parse_propagation(word: &str) -> Option<Propagation> {
     match word {
         "private" => Some(Propagation::PRIVATE),
         "rprivate" => Some(Propagation::RPRIVATE),

@@ -46,9 +46,9 @@ pub fn open(root: &Path, path: &str) -> io::Result<OwnedFd> {
             return Err(io::Error::other("the path escapes the volume"));
         }
         walked.push(part);
-        create(&here, part, &model)?;
+        create_dir_like(&here, part, &model)?;
         here = openat(&here, part, HANDLE | OFlags::NOFOLLOW, Mode::empty())?;
-        if kind(&here)? == FileType::Symlink {
+        if file_type(&here)? == FileType::Symlink {
             let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
             here = openat2(&root, &walked, HANDLE, Mode::empty(), inside).map_err(|error| {
                 let why = match error {
@@ -60,18 +60,18 @@ pub fn open(root: &Path, path: &str) -> io::Result<OwnedFd> {
             })?;
         }
     }
-    match kind(&here)? {
+    match file_type(&here)? {
         FileType::Directory | FileType::RegularFile => Ok(here),
         _ => Err(io::Error::other("not a directory or regular file")),
     }
 }
 
-fn kind(file: &OwnedFd) -> io::Result<FileType> {
+fn file_type(file: &OwnedFd) -> io::Result<FileType> {
     Ok(FileType::from_raw_mode(fstat(file)?.st_mode))
 }
 
 /// Creates a folder with the mode and owner of `model`, unless the name exists.
-fn create(parent: &OwnedFd, name: &str, model: &Stat) -> io::Result<()> {
+fn create_dir_like(parent: &OwnedFd, name: &str, model: &Stat) -> io::Result<()> {
     let mode = Mode::from_raw_mode(model.st_mode);
     match mkdirat(parent, name, mode) {
         Err(Errno::EXIST) => return Ok(()),
@@ -92,7 +92,7 @@ pub fn mount(file: OwnedFd, pin: &Path) -> io::Result<()> {
     let (tmpfs, options) = (Some("tmpfs"), Some("mode=0711,size=4k"));
     nix::mount::mount(tmpfs, folder, tmpfs, MsFlags::empty(), options)?;
     let bind = || {
-        match kind(&file)? {
+        match file_type(&file)? {
             FileType::Directory => fs::create_dir(pin)?,
             _ => drop(File::create(pin)?),
         }
@@ -140,7 +140,7 @@ pub struct Pins {
 
 impl Pins {
     /// Records that a pin was added.
-    pub fn added(&self) {
+    pub fn mark_added(&self) {
         self.are_none.store(false, Ordering::SeqCst);
     }
 
@@ -151,11 +151,11 @@ impl Pins {
         }
         // Read before the containers, because a container is older than its pins.
         let table = fs::read("/proc/self/mounts").unwrap_or_default();
-        let folders = mounted(&String::from_utf8_lossy(&table));
+        let folders = parse_pin_mounts(&String::from_utf8_lossy(&table));
         if folders.is_empty() {
             return;
         }
-        self.added();
+        self.mark_added();
         let options = ListContainersOptionsBuilder::default().all(true).build();
         let list =
             |docker: bollard::Docker| async move { docker.list_containers(Some(options)).await };
@@ -182,7 +182,7 @@ impl Pins {
 }
 
 /// Returns the tmpfs folders of the pins in a mount table.
-fn mounted(table: &str) -> Vec<PathBuf> {
+fn parse_pin_mounts(table: &str) -> Vec<PathBuf> {
     let points = table.lines().filter_map(|line| line.split(' ').nth(1));
     let points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));
     let is_pin = |point: &PathBuf| point.parent().is_some_and(|pins| pins.ends_with(PINS));
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(made.ino(), fstat(&opened).unwrap().st_ino);
         fs::write(root.path().join("a/file"), "").unwrap();
         let file = open(root.path(), "a/file").unwrap();
-        assert_eq!(kind(&file).unwrap(), FileType::RegularFile);
+        assert_eq!(file_type(&file).unwrap(), FileType::RegularFile);
         assert!(open(root.path(), "a/file/below").is_err());
     }
 
@@ -235,6 +235,6 @@ mod tests {
 tmpfs /my\\040disk/v/.skep-pins/db.1.t.0 tmpfs rw 0 0
 /dev/vda /my\\040disk/v/.skep-pins/db.1.t.0/pin ext4 rw 0 0";
         let folder = Path::new("/my disk/v/.skep-pins/db.1.t.0");
-        assert_eq!(mounted(table), [folder]);
+        assert_eq!(parse_pin_mounts(table), [folder]);
     }
 }

@@ -29,7 +29,9 @@ pub async fn connect(pid: i64, port: u16) -> Result<tokio::net::TcpStream> {
             stream.set_nonblocking(true)?;
             tokio::net::TcpStream::from_std(stream)
         });
-    stream.map_err(|error| RuntimeError::Refused(format!("cannot connect to container port {port}: {error}")))
+    stream.map_err(|error| {
+        RuntimeError::Refused(format!("cannot connect to container port {port}: {error}"))
+    })
 }
 
 fn dial(pid: i64, port: u16) -> io::Result<TcpStream> {

@@ -49,7 +49,7 @@ pub struct Check {
 
 impl Check {
     /// Returns the check of a spec; `None` if it is a command that the engine runs.
-    pub fn of(check: &HealthCheck) -> Option<Self> {
+    pub fn from_spec(check: &HealthCheck) -> Option<Self> {
         let words: Vec<&str> = check.test.iter().map(String::as_str).collect();
         let (port, path) = match words.as_slice() {
             ["HTTP", port, path] => (port, *path),
@@ -73,14 +73,14 @@ impl Check {
     }
 
     /// Makes the check once. An error says what was wrong.
-    async fn once(&self, pid: i64) -> Result<(), String> {
-        let timeout = nanos(self.timeout_ns);
+    async fn run_once(&self, pid: i64) -> Result<(), String> {
+        let timeout = duration_from_ns(self.timeout_ns);
         let checked = async {
             let stream = port::connect(pid, self.port).await;
             let stream = stream.map_err(|error| error.to_string())?;
             match self.path.as_str() {
                 "" => Ok(()),
-                path => request(stream, self.port, path).await,
+                path => http_get(stream, self.port, path).await,
             }
         };
         let checked = tokio::time::timeout(timeout, checked).await;
@@ -88,12 +88,12 @@ impl Check {
     }
 }
 
-fn nanos(ns: i64) -> Duration {
+fn duration_from_ns(ns: i64) -> Duration {
     Duration::from_nanos(ns.max(0).unsigned_abs())
 }
 
 /// Requests a path, and fails on an error status.
-async fn request(stream: TcpStream, port: u16, path: &str) -> Result<(), String> {
+async fn http_get(stream: TcpStream, port: u16, path: &str) -> Result<(), String> {
     let what = format!("GET {path} on port {port}");
     let broken = |error: std::io::Error| format!("{what}: {error}");
     let mut stream = BufReader::new(stream);
@@ -122,18 +122,18 @@ async fn request(stream: TcpStream, port: u16, path: &str) -> Result<(), String>
 
 /// Results of a container's checks so far.
 #[derive(Debug, Default)]
-struct Record {
+struct CheckHistory {
     has_passed: bool,
     /// Consecutive failures since it passed.
     failures: i64,
 }
 
-impl Record {
+impl CheckHistory {
     /// Adds a result. Until the first success, time decides, because the checks are more frequent
     /// then.
     fn add(&mut self, check: &Check, has_passed: bool, age: Duration) -> Health {
         let patience = check.interval_ns.saturating_mul(check.retries);
-        let patience = nanos(check.start_period_ns.saturating_add(patience));
+        let patience = duration_from_ns(check.start_period_ns.saturating_add(patience));
         self.failures = if has_passed { 0 } else { self.failures + 1 };
         self.has_passed |= has_passed;
         match self.has_passed {
@@ -143,23 +143,23 @@ impl Record {
         }
     }
 
-    fn pause(&self, check: &Check, age: Duration) -> Duration {
-        let interval = nanos(check.interval_ns);
+    fn next_delay(&self, check: &Check, age: Duration) -> Duration {
+        let interval = duration_from_ns(check.interval_ns);
         if self.has_passed {
-interval
-} else {
-interval.min((age / 4).clamp(FIRST_PAUSES.0, FIRST_PAUSES.1))
-}
+            interval
+        } else {
+            interval.min((age / 4).clamp(FIRST_PAUSES.0, FIRST_PAUSES.1))
+        }
     }
 }
 
 /// Newest result with the output of a failure.
-type Latest = Arc<Mutex<(Health, String)>>;
+type LatestResult = Arc<Mutex<(Health, String)>>;
 
 #[derive(Debug)]
 struct Probe {
     pid: i64,
-    latest: Latest,
+    latest: LatestResult,
     work: AbortOnDropHandle<()>,
 }
 
@@ -187,7 +187,7 @@ impl Probes {
 
     /// Adds the result of the check in `label` to the view of its container. Begins the check if
     /// the container runs, and ends it if it has exited.
-    pub fn add_to(&self, view: &mut View, label: Option<&str>, is_paused: bool) {
+    pub fn apply_to_view(&self, view: &mut View, label: Option<&str>, is_paused: bool) {
         let Some(check) = label.and_then(|label| serde_json::from_str::<Check>(label).ok()) else {
             return;
         };
@@ -200,8 +200,8 @@ impl Probes {
         let known = running.get(&view.id).filter(|probe| probe.pid == view.pid);
         let latest = known.map(|probe| probe.latest.clone());
         let latest = latest.unwrap_or_else(|| {
-            let latest = Latest::new(Mutex::new((Health::Starting, String::new())));
-            let work = repeat(
+            let latest = LatestResult::new(Mutex::new((Health::Starting, String::new())));
+            let work = run_checks(
                 check,
                 view.pid,
                 latest.clone(),
@@ -226,17 +226,17 @@ impl Probes {
 }
 
 /// Checks a container until its process has ended.
-async fn repeat(
+async fn run_checks(
     check: Check,
     pid: i64,
-    latest: Latest,
+    latest: LatestResult,
     task_id: String,
     changes: broadcast::Sender<String>,
 ) {
     let process = format!("/proc/{pid}");
-    let (start, mut record) = (Instant::now(), Record::default());
+    let (start, mut record) = (Instant::now(), CheckHistory::default());
     while Path::new(&process).exists() {
-        let result = check.once(pid).await;
+        let result = check.run_once(pid).await;
         let health = record.add(&check, result.is_ok(), start.elapsed());
         let now = (health, result.err().unwrap_or_default());
         let old = {
@@ -248,7 +248,7 @@ async fn repeat(
             // Without a subscriber, the containers are inspected once there is one.
             let _ = changes.send(task_id.clone());
         }
-        tokio::time::sleep(record.pause(&check, start.elapsed())).await;
+        tokio::time::sleep(record.next_delay(&check, start.elapsed())).await;
     }
 }
 
@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     fn check(test: &[&str]) -> Option<Check> {
-        Check::of(&HealthCheck {
+        Check::from_spec(&HealthCheck {
             test: test.iter().map(|&word| word.to_owned()).collect(),
             interval_ns: 10_000_000_000,
             start_period_ns: 5_000_000_000,
@@ -286,14 +286,16 @@ mod tests {
     fn a_container_has_time_to_start_and_then_a_few_failures() {
         let check = check(&["TCP", "80"]).unwrap();
         let at = Duration::from_secs;
-        let mut record = Record::default();
+        let mut record = CheckHistory::default();
         assert_eq!(record.add(&check, false, at(1)), Health::Starting);
         assert_eq!(record.add(&check, false, at(34)), Health::Starting);
         assert_eq!(record.add(&check, false, at(35)), Health::Unhealthy);
-        let mut record = Record::default();
-        assert!(record.pause(&check, at(0)) < at(1) && record.pause(&check, at(9)) == at(1));
+        let mut record = CheckHistory::default();
+        assert!(
+            record.next_delay(&check, at(0)) < at(1) && record.next_delay(&check, at(9)) == at(1)
+        );
         assert_eq!(record.add(&check, true, at(2)), Health::Healthy);
-        assert_eq!(record.pause(&check, at(2)), at(10));
+        assert_eq!(record.next_delay(&check, at(2)), at(10));
         assert_eq!(record.add(&check, false, at(99)), Health::Healthy);
         assert_eq!(record.add(&check, false, at(99)), Health::Healthy);
         assert_eq!(record.add(&check, false, at(99)), Health::Unhealthy);
@@ -312,7 +314,7 @@ mod tests {
         };
         let ask = async {
             let stream = TcpStream::connect(addr).await.unwrap();
-            request(stream, 80, "/ready?x=1").await
+            http_get(stream, 80, "/ready?x=1").await
         };
         tokio::join!(serve, ask).1
     }

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE, URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
 use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use skep_proto::registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -61,7 +61,7 @@ impl Pulls {
         auth: &str,
         progress: Progress,
     ) -> Result<()> {
-        let credentials = credentials(auth)?;
+        let credentials = parse_credentials(auth)?;
         let mut state = self.join(client, image, auth, credentials);
         loop {
             let now = state.borrow_and_update().clone();
@@ -85,9 +85,7 @@ impl Pulls {
         credentials: Option<DockerCredentials>,
     ) -> watch::Receiver<State> {
         let key = (image.to_owned(), auth.to_owned());
-        let mut under_way = self
-            .under_way
-            .lock();
+        let mut under_way = self.under_way.lock();
         if let Some(sender) = under_way.get(&key) {
             return sender.subscribe();
         }
@@ -119,9 +117,7 @@ impl Pulls {
 
     /// Forgets a pull and returns `true`; with `if_unwanted`, only if nobody waits for it.
     fn forget(&self, key: &Key, if_unwanted: bool) -> bool {
-        let mut under_way = self
-            .under_way
-            .lock();
+        let mut under_way = self.under_way.lock();
         let wanted = under_way.get(key).is_some_and(|s| s.receiver_count() > 0);
         if if_unwanted && wanted {
             return false;
@@ -140,7 +136,7 @@ async fn pull(
     own: Option<&Path>,
     state: &watch::Sender<State>,
 ) -> Result<()> {
-    let first = run(client, image, credentials, state).await;
+    let first = pull_once(client, image, credentials, state).await;
     let (Err(RuntimeError::Refused(why)), Some(path)) = (&first, own) else {
         return first;
     };
@@ -148,7 +144,9 @@ async fn pull(
         return first;
     }
     match registry::credentials_for(path, image).await {
-        Ok(Some(header)) => run(client, image, self::credentials(&header)?, state).await,
+        Ok(Some(header)) => {
+            pull_once(client, image, self::parse_credentials(&header)?, state).await
+        }
         Ok(None) => first,
         Err(error) => Err(RuntimeError::Refused(format!(
             "{why}; this host's own credentials cannot be used either: {error}"
@@ -173,7 +171,7 @@ fn is_denied(why: &str) -> bool {
     DENIED.iter().any(|sign| why.contains(sign))
 }
 
-async fn run(
+async fn pull_once(
     client: &Client,
     image: &str,
     credentials: Option<DockerCredentials>,
@@ -192,14 +190,14 @@ async fn run(
     };
     let end = Instant::now() + PULL_MAX;
     let mut stream = std::pin::pin!(docker.create_image(Some(options), None, credentials));
-    let mut layers = Layers::default();
+    let mut layers = LayerProgress::default();
     let mut moved_at = Instant::now();
     loop {
-        let wait = if layers.wait_for_others() {
-end
-} else {
-(moved_at + STALL_MAX).min(end)
-};
+        let wait = if layers.is_queued() {
+            end
+        } else {
+            (moved_at + STALL_MAX).min(end)
+        };
         match tokio::time::timeout_at(wait, stream.next()).await {
             Ok(None) => return Ok(()),
             Ok(Some(Ok(info))) => {
@@ -207,7 +205,7 @@ end
                     moved_at = Instant::now();
                 }
                 let text = match layers.percent() {
-                    _ if layers.wait_for_others() => {
+                    _ if layers.is_queued() => {
                         format!("pulling {image}: waiting for the engine's other downloads")
                     }
                     Some(percent) => format!("pulling {image}: {percent} %"),
@@ -222,16 +220,13 @@ end
                 });
             }
             Ok(Some(Err(error))) => {
-                return Err(match client.error(error) {
+                return Err(match client.convert_error(error) {
                     RuntimeError::Unavailable(why) => RuntimeError::Unavailable(why),
                     other => failed(other.to_string()),
                 });
             }
             Err(_) if Instant::now() >= end => {
-                return Err(failed(format!(
-                    "timed out after {} s",
-                    PULL_MAX.as_secs()
-                )));
+                return Err(failed(format!("timed out after {} s", PULL_MAX.as_secs())));
             }
             Err(_) => {
                 return Err(failed(format!(
@@ -278,14 +273,14 @@ fn with_tag(image: &str) -> String {
 
 /// Progress of the layers of an image pull.
 #[derive(Debug, Default)]
-struct Layers {
+struct LayerProgress {
     /// The engine's status text by layer id.
     states: HashMap<String, String>,
     /// Downloaded and total bytes by layer id.
     bytes: HashMap<String, (i64, i64)>,
 }
 
-impl Layers {
+impl LayerProgress {
     /// Applies the engine's next message about a pull; returns whether it shows progress.
     fn add(&mut self, info: CreateImageInfo) -> bool {
         let (Some(id), Some(status)) = (info.id, info.status) else {
@@ -316,7 +311,7 @@ impl Layers {
 
     /// Returns whether every missing layer waits for one of the engine's download slots, which
     /// are taken by other pulls.
-    fn wait_for_others(&self) -> bool {
+    fn is_queued(&self) -> bool {
         let is_any = |state: &str| self.states.values().any(|s| s == state);
         // A layer that is about to start takes up one of the engine's concurrent downloads.
         let moves = ["Pulling fs layer", "Downloading", "Extracting"];
@@ -325,7 +320,7 @@ impl Layers {
 }
 
 /// Parses the registry credentials of a service.
-pub(crate) fn credentials(auth: &str) -> Result<Option<DockerCredentials>> {
+pub(crate) fn parse_credentials(auth: &str) -> Result<Option<DockerCredentials>> {
     if auth.is_empty() {
         return Ok(None);
     }
@@ -382,7 +377,7 @@ mod tests {
             }))
             .unwrap()
         };
-        let mut layers = Layers::default();
+        let mut layers = LayerProgress::default();
         assert_eq!(layers.percent(), None);
         assert!(layers.add(part("a", 50, 100)));
         assert_eq!(layers.percent(), Some(50));
@@ -393,14 +388,14 @@ mod tests {
 
     #[test]
     fn a_pull_may_wait_for_the_engines_other_downloads() {
-        let mut layers = Layers::default();
+        let mut layers = LayerProgress::default();
         let mut then = |id: &str, status: &str| {
             layers.add(CreateImageInfo {
                 id: Some(id.to_owned()),
                 status: Some(status.to_owned()),
                 ..CreateImageInfo::default()
             });
-            layers.wait_for_others()
+            layers.is_queued()
         };
         assert!(!then("a", "Pulling fs layer"));
         assert!(then("a", "Waiting"));
@@ -435,11 +430,11 @@ mod tests {
     fn credentials_are_read_in_either_alphabet_and_refused_with_a_remedy() {
         let json = r#"{"username":"u?","password":"p>"}"#;
         for auth in [STANDARD.encode(json), URL_SAFE.encode(json)] {
-            let read = credentials(&auth).unwrap().unwrap();
+            let read = parse_credentials(&auth).unwrap().unwrap();
             assert_eq!(read.username.as_deref(), Some("u?"));
         }
-        assert_eq!(credentials("").unwrap(), None);
-        let error = credentials("!!").unwrap_err().to_string();
+        assert_eq!(parse_credentials("").unwrap(), None);
+        let error = parse_credentials("!!").unwrap_err().to_string();
         assert!(error.contains("--with-registry-auth"), "{error}");
     }
 }

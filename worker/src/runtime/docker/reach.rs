@@ -15,7 +15,7 @@ use skep_proto::v1::{ExecCommand, TerminalSize};
 use tokio::io::{AsyncRead, AsyncWrite, duplex, split};
 
 use super::client::Client;
-use super::{plain, port, ways};
+use super::{connectivity, port, raw_api};
 use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
 
@@ -28,17 +28,17 @@ const FILE_BUFFER_BYTES: usize = 64 << 10;
 const PATH_STAT: &str = "x-docker-container-path-stat";
 
 /// Opens the connection that `what` describes into a container.
-pub async fn reach(client: &Arc<Client>, container: &str, what: What) -> Result<Contact> {
+pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) -> Result<Contact> {
     match what {
-        What::Exec(exec) => command(client, container, exec).await,
-        What::Attach(attach) => streams(client, container, attach.stdin).await,
+        What::Exec(exec) => exec_command(client, container, exec).await,
+        What::Attach(attach) => attach_streams(client, container, attach.stdin).await,
         What::ReadFiles(files) if files.stat => {
-            let target = archive(container, &files.path);
+            let target = archive_url(container, &files.path);
             let answer = client.request(Method::HEAD, &target);
             let answer = match answer.await {
                 Ok(answer) => answer,
                 // The path does not exist, so the answer is empty.
-                Err(RuntimeError::Refused(_)) => return Ok(Contact::of_output(stream::empty())),
+                Err(RuntimeError::Refused(_)) => return Ok(Contact::from_output(stream::empty())),
                 Err(error) => return Err(error),
             };
             let stat = answer.headers().get(PATH_STAT);
@@ -48,14 +48,14 @@ pub async fn reach(client: &Arc<Client>, container: &str, what: What) -> Result<
                 stderr: false,
                 data,
             };
-            Ok(Contact::of_output(stream::iter([Ok(piece)])))
+            Ok(Contact::from_output(stream::iter([Ok(piece)])))
         }
-        What::ReadFiles(files) => get(client, &archive(container, &files.path)).await,
+        What::ReadFiles(files) => get(client, &archive_url(container, &files.path)).await,
         What::WriteFiles(files) => Ok(unpack(client, container, &files.path)),
         What::Processes(processes) => {
             let arguments = match processes.arguments.as_str() {
                 "" => String::new(),
-                arguments => format!("?ps_args={}", plain::escaped(arguments)),
+                arguments => format!("?ps_args={}", raw_api::escape_query(arguments)),
             };
             get(client, &format!("/containers/{container}/top{arguments}")).await
         }
@@ -72,28 +72,27 @@ pub async fn reach(client: &Arc<Client>, container: &str, what: What) -> Result<
                 stderr: false,
                 data: lines.into(),
             };
-            Ok(Contact::of_output(stream::iter([Ok(piece)]).boxed()))
+            Ok(Contact::from_output(stream::iter([Ok(piece)]).boxed()))
         }
         What::Port(port) => {
             let number = u16::try_from(port.number).ok().filter(|port| *port > 0);
-            let number = number.ok_or_else(|| {
-                RuntimeError::Refused(format!("invalid port {}", port.number))
-            })?;
+            let number = number
+                .ok_or_else(|| RuntimeError::Refused(format!("invalid port {}", port.number)))?;
             let pid = pid(client, container).await?;
             let stream = port::connect(pid, number).await?;
             let (from, to) = stream.into_split();
             Ok(Contact {
                 input: Box::new(to),
-                ..Contact::of_output(plain::raw(from))
+                ..Contact::from_output(raw_api::raw_output(from))
             })
         }
         What::Ways(ways) => {
-            let tried = ways::tried(pid(client, container).await?, ways.ways).await?;
+            let tried = connectivity::check_paths(pid(client, container).await?, ways.ways).await?;
             let piece = Piece {
                 stderr: false,
                 data: tried.encode_to_vec().into(),
             };
-            Ok(Contact::of_output(stream::iter([Ok(piece)])))
+            Ok(Contact::from_output(stream::iter([Ok(piece)])))
         }
         What::Engine(_)
         | What::ListVolumes(_)
@@ -110,41 +109,44 @@ pub async fn reach(client: &Arc<Client>, container: &str, what: What) -> Result<
 }
 
 /// Connects to the engine's socket.
-pub async fn engine(client: &Client) -> Result<Contact> {
+pub async fn connect_engine(client: &Client) -> Result<Contact> {
     let (from, to) = client.connect().await?.into_split();
     Ok(Contact {
         input: Box::new(to),
-        ..Contact::of_output(plain::raw(from))
+        ..Contact::from_output(raw_api::raw_output(from))
     })
 }
 
-fn archive(container: &str, path: &str) -> String {
+fn archive_url(container: &str, path: &str) -> String {
     format!(
         "/containers/{container}/archive?path={}",
-        plain::escaped(path)
+        raw_api::escape_query(path)
     )
 }
 
 async fn get(client: &Client, target: &str) -> Result<Contact> {
     let answer = client.request(Method::GET, target).await?;
-    Ok(Contact::of_output(plain::pieces(answer.into_body())))
+    Ok(Contact::from_output(raw_api::stream_body(
+        answer.into_body(),
+    )))
 }
 
 /// Unpacks the tar archive that the client sends into the folder `path`.
 fn unpack(client: &Arc<Client>, container: &str, path: &str) -> Contact {
     let (near, far) = duplex(FILE_BUFFER_BYTES);
-    let target = format!("{}&noOverwriteDirNonDir=true", archive(container, path));
+    let target = format!("{}&noOverwriteDirNonDir=true", archive_url(container, path));
     let client = client.clone();
     // The engine returns no data, only success or an error.
-    let done = stream::once(async move { client.upload(&target, plain::piped(far)).await });
+    let done =
+        stream::once(async move { client.upload(&target, raw_api::body_from_reader(far)).await });
     let output = done.filter_map(|answer| async { answer.err().map(Err) });
     Contact {
         input: Box::new(near),
-        ..Contact::of_output(output)
+        ..Contact::from_output(output)
     }
 }
 
-async fn command(client: &Arc<Client>, container: &str, exec: ExecCommand) -> Result<Contact> {
+async fn exec_command(client: &Arc<Client>, container: &str, exec: ExecCommand) -> Result<Contact> {
     let tty = exec.tty;
     let wanted = json!({
         "AttachStdin": exec.stdin,
@@ -158,31 +160,33 @@ async fn command(client: &Arc<Client>, container: &str, exec: ExecCommand) -> Re
         "Privileged": exec.privileged,
     });
     let target = format!("/containers/{container}/exec");
-    let made = client.ask(Method::POST, &target, Some(wanted)).await?;
+    let made = client
+        .request_json(Method::POST, &target, Some(wanted))
+        .await?;
     let id = made.get("Id").and_then(Value::as_str).unwrap_or_default();
     let start = json!({ "Detach": false, "Tty": tty });
     let line = client.upgrade(&format!("/exec/{id}/start"), start).await?;
     let (from, to) = split(TokioIo::new(line));
-    let resize = resizing(client, format!("/exec/{id}/resize"));
+    let resize = terminal_resizer(client, format!("/exec/{id}/resize"));
     if let Some(size) = exec.size {
         resize(size).await;
     }
     let (client, id) = (client.clone(), id.to_owned());
     Ok(Contact {
         tty,
-        input: input(exec.stdin, to),
-        output: output(tty, from),
+        input: input_writer(exec.stdin, to),
+        output: output_stream(tty, from),
         resize,
-        exit: Box::pin(async move { exit_of(&client, &id).await }),
+        exit: Box::pin(async move { exec_exit_code(&client, &id).await }),
     })
 }
 
 /// Returns the exit code of a command whose output has ended.
-async fn exit_of(client: &Client, id: &str) -> Result<i32> {
+async fn exec_exit_code(client: &Client, id: &str) -> Result<i32> {
     let target = format!("/exec/{id}/json");
     let ended = async {
         loop {
-            let state = client.ask(Method::GET, &target, None).await?;
+            let state = client.request_json(Method::GET, &target, None).await?;
             let code = state.get("ExitCode").and_then(Value::as_i64);
             let running = state.get("Running").and_then(Value::as_bool);
             if let (Some(code), Some(false)) = (code, running) {
@@ -197,7 +201,7 @@ async fn exit_of(client: &Client, id: &str) -> Result<i32> {
         .unwrap_or(Ok(0))
 }
 
-async fn streams(client: &Arc<Client>, container: &str, stdin: bool) -> Result<Contact> {
+async fn attach_streams(client: &Arc<Client>, container: &str, stdin: bool) -> Result<Contact> {
     let state = inspect(client, container).await?;
     let is = |field: &str| state.pointer(field).and_then(Value::as_bool) == Some(true);
     let tty = is("/Config/Tty");
@@ -213,12 +217,12 @@ async fn streams(client: &Arc<Client>, container: &str, stdin: bool) -> Result<C
         u8::from(stdin)
     );
     let (from, to) = split(TokioIo::new(client.upgrade(&target, json!({})).await?));
-    let resize = resizing(client, format!("/containers/{container}/resize"));
+    let resize = terminal_resizer(client, format!("/containers/{container}/resize"));
     let (client, container) = (client.clone(), container.to_owned());
     Ok(Contact {
         tty,
-        input: input(stdin, to),
-        output: output(tty, from),
+        input: input_writer(stdin, to),
+        output: output_stream(tty, from),
         resize,
         exit: Box::pin(async move {
             let state = inspect(&client, &container).await?;
@@ -230,7 +234,7 @@ async fn streams(client: &Arc<Client>, container: &str, stdin: bool) -> Result<C
 
 async fn inspect(client: &Client, container: &str) -> Result<Value> {
     let target = format!("/containers/{container}/json");
-    client.ask(Method::GET, &target, None).await
+    client.request_json(Method::GET, &target, None).await
 }
 
 /// Returns the pid of the container's main process, for access to its network namespace.
@@ -242,21 +246,21 @@ async fn pid(client: &Client, container: &str) -> Result<i64> {
 
 /// Returns the writer for the client's input. If none is wanted, the write half is still kept
 /// open, since the engine would take the connection for closed.
-fn input(
+fn input_writer(
     wanted: bool,
     to: impl AsyncWrite + Send + Unpin + 'static,
 ) -> Box<dyn AsyncWrite + Send + Unpin> {
     if wanted {
         Box::new(to)
     } else {
-        Box::new(Deaf(to))
+        Box::new(DiscardInput(to))
     }
 }
 
 /// Connection that discards all input, and stays open.
-struct Deaf<T>(#[allow(dead_code, reason = "held to keep the connection open")] T);
+struct DiscardInput<T>(#[allow(dead_code, reason = "held to keep the connection open")] T);
 
-impl<T: Unpin> AsyncWrite for Deaf<T> {
+impl<T: Unpin> AsyncWrite for DiscardInput<T> {
     fn poll_write(
         self: std::pin::Pin<&mut Self>,
         _: &mut std::task::Context<'_>,
@@ -280,29 +284,29 @@ impl<T: Unpin> AsyncWrite for Deaf<T> {
     }
 }
 
-fn output(
+fn output_stream(
     tty: bool,
     from: impl AsyncRead + Send + Unpin + 'static,
 ) -> BoxStream<'static, Result<Piece>> {
     if tty {
-plain::raw(from)
-} else {
-plain::framed(from)
-}
+        raw_api::raw_output(from)
+    } else {
+        raw_api::multiplexed_output(from)
+    }
 }
 
-type Resize =
+type ResizeFn =
     Box<dyn Fn(TerminalSize) -> futures_util::future::BoxFuture<'static, ()> + Send + Sync>;
 
 /// Returns a function that resizes a terminal. If the resize fails, the terminal keeps its
 /// size.
-fn resizing(client: &Arc<Client>, target: String) -> Resize {
+fn terminal_resizer(client: &Arc<Client>, target: String) -> ResizeFn {
     let client = client.clone();
     Box::new(move |size| {
         let client = client.clone();
         let target = format!("{target}?h={}&w={}", size.rows, size.columns);
         Box::pin(async move {
-            if let Err(error) = client.ask(Method::POST, &target, None).await {
+            if let Err(error) = client.request_json(Method::POST, &target, None).await {
                 tracing::debug!(%error, "cannot resize a terminal");
             }
         })

@@ -59,7 +59,7 @@ impl Config {
     }
 
     /// Returns the content of the task's resolv.conf.
-    pub fn file(&self) -> String {
+    pub fn to_resolv_conf(&self) -> String {
         let search = match self.search.as_slice() {
             [] => String::new(),
             domains => format!("search {}\n", domains.join(" ")),
@@ -116,7 +116,7 @@ mod tests {
     fn the_hosts_settings_reach_the_task_and_ndots_does_not_reach_the_engine() {
         let config = Config::merge(HOST, None);
         assert_eq!(
-            config.file(),
+            config.to_resolv_conf(),
             "nameserver 127.0.0.11\nsearch a.lan b.lan\noptions ndots:5 edns0\n"
         );
         assert_eq!(engine_options(config), ["edns0"]);
@@ -130,7 +130,10 @@ mod tests {
             ..DnsConfig::default()
         };
         let config = Config::merge(HOST, Some(&own));
-        assert_eq!(config.file(), "nameserver 127.0.0.11\noptions ndots:0\n");
+        assert_eq!(
+            config.to_resolv_conf(),
+            "nameserver 127.0.0.11\noptions ndots:0\n"
+        );
         assert_eq!(engine_options(config), [NEUTRAL]);
     }
 }

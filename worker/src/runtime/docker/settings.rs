@@ -62,7 +62,7 @@ impl Settings {
         let may_write = host.readonly_rootfs != Some(true);
         for FileMount { source, target } in files {
             if let Some(root) = self.remapped_root {
-                remap(Path::new(source), root).map_err(|error| {
+                remap_owner(Path::new(source), root).map_err(|error| {
                     RuntimeError::Refused(format!(
                         "cannot chown {target} to the engine's --userns-remap user: {error}"
                     ))
@@ -100,7 +100,7 @@ impl Settings {
         if !self.logs_to_json || log.typ.is_some() || has_limit(log) {
             return Ok(None);
         }
-        let sample = || sample_has_limit(client, node_id, body.image.clone());
+        let sample = || has_default_log_limit(client, node_id, body.image.clone());
         match self.limits_logs.get_or_try_init(sample).await {
             Ok(true) => {}
             Ok(false) => {
@@ -118,7 +118,7 @@ impl Settings {
 
 /// Shifts a file's owner into the engine's range of ids, and lets its root reach the file. The task's
 /// folder stays closed to all other users.
-fn remap(file: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
+fn remap_owner(file: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     let found = fs::metadata(file)?;
     let shifted = uid
         .checked_add(found.uid())
@@ -138,7 +138,11 @@ fn has_limit(log: &HostConfigLogConfig) -> bool {
 
 /// Whether the engine gives a new container a limit for its logs. Its API shows the default options
 /// nowhere else.
-async fn sample_has_limit(client: &Client, node_id: &str, image: Option<String>) -> Result<bool> {
+async fn has_default_log_limit(
+    client: &Client,
+    node_id: &str,
+    image: Option<String>,
+) -> Result<bool> {
     let name = format!("{SAMPLE}.{node_id}");
     let name = name.as_str();
     let remove = || {

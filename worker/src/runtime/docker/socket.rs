@@ -14,7 +14,7 @@ pub const DEFAULT_PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"
 pub const KEEP_ENGINE: (&str, &str) = ("io.skep.docker-socket", "engine");
 
 /// Returns the metadata of the socket that `path` leads to; `None` if there is none.
-pub fn socket_at(path: &Path) -> Option<Metadata> {
+pub fn socket_metadata(path: &Path) -> Option<Metadata> {
     let found = fs::metadata(path).ok();
     found.filter(|file| file.file_type().is_socket())
 }
@@ -50,8 +50,8 @@ impl EngineSocket {
         if !is_known && source.extension().is_none_or(|end| end != "sock") {
             return false;
         }
-        match socket_at(&direct_path(source)) {
-            Some(found) => socket_at(&direct_path(&self.engine))
+        match socket_metadata(&direct_path(source)) {
+            Some(found) => socket_metadata(&direct_path(&self.engine))
                 .is_some_and(|engine| is_same_file(&found, &engine)),
             None => is_known,
         }
@@ -67,7 +67,9 @@ impl EngineSocket {
             return None;
         }
         let inside = self.paths.iter().find(|path| {
-            path.parent() == Some(source) && socket_at(path).is_some() && self.is_named_by(path)
+            path.parent() == Some(source)
+                && socket_metadata(path).is_some()
+                && self.is_named_by(path)
         });
         Some(target.join(inside?.file_name()?))
     }
@@ -91,10 +93,10 @@ impl EngineSocket {
                 return None;
             }
             Some(if keeps_engine {
-direct_path(&self.engine).display().to_string()
-} else {
-swarm.display().to_string()
-})
+                direct_path(&self.engine).display().to_string()
+            } else {
+                swarm.display().to_string()
+            })
         };
         for mount in host.mounts.iter_mut().flatten() {
             let options = mount.bind_options.as_ref();

@@ -15,7 +15,7 @@ use skep_proto::v1::{
 
 use super::confine::{devices, memory_and_swap, security_options};
 use super::engine::{API_1_44, Engine};
-use super::mounts::mounts;
+use super::mounts::convert_mounts;
 use super::probe::{Check, LABEL_CHECK};
 use crate::generic;
 use crate::network::Joined;
@@ -60,31 +60,34 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
         .and_then(|s| s.resources.as_ref())
         .and_then(|r| r.limits.as_ref());
     let log = spec.and_then(|s| s.log_driver.as_ref());
-    let (exposed, bindings) = ports(assignment.endpoint.as_ref());
+    let (exposed, bindings) = convert_ports(assignment.endpoint.as_ref());
 
     let mut notes = Vec::new();
-    let mounted = mounts(context, engine, container)?;
+    let mounted = convert_mounts(context, engine, container)?;
     let devices = devices(engine, container)?;
     let host = HostConfig {
         mounts: Some(mounted.mounts),
         binds: (!mounted.binds.is_empty()).then_some(mounted.binds),
         tmpfs: (!mounted.tmpfs.is_empty()).then_some(mounted.tmpfs),
         devices: devices.mapped,
-        device_requests: together(devices.requested, gpus(engine, assignment)?),
+        device_requests: merge_device_requests(
+            devices.requested,
+            gpu_requests(engine, assignment)?,
+        ),
         log_config: log.map(|driver| HostConfigLogConfig {
-            typ: given(&driver.name),
+            typ: non_empty(&driver.name),
             config: Some(driver.options.clone().into_iter().collect()),
         }),
         port_bindings: bindings,
         ..host_config(container, limits)?
     };
     let body = ContainerCreateBody {
-        hostname: given(&template::hostname(
+        hostname: non_empty(&template::hostname(
             context,
             &container.hostname,
             &mut notes,
         )?),
-        user: given(&container.user),
+        user: non_empty(&container.user),
         exposed_ports: exposed,
         tty: Some(container.tty),
         open_stdin: Some(container.open_stdin),
@@ -92,20 +95,20 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
         env: Some(
             [
                 environment(context, &container.env)?,
-                generic::environment(&assignment.generic),
+                generic::env_vars(&assignment.generic),
             ]
             .concat(),
         ),
-        cmd: list(&container.args),
-        entrypoint: list(&container.command),
+        cmd: non_empty_list(&container.args),
+        entrypoint: non_empty_list(&container.command),
         healthcheck: container
             .health
             .as_ref()
-            .map(|check| health(check, engine, &mut notes)),
+            .map(|check| health_config(check, engine, &mut notes)),
         image: Some(container.image.clone()),
-        working_dir: given(&container.dir),
+        working_dir: non_empty(&container.dir),
         labels: Some(labels(assignment, owner, container)),
-        stop_signal: given(&container.stop_signal),
+        stop_signal: non_empty(&container.stop_signal),
         stop_timeout: container.stop_grace_period_ns.map(grace_s),
         host_config: Some(host),
         ..ContainerCreateBody::default()
@@ -115,7 +118,7 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
 
 /// Returns the engine's own networks that a task requests, and the container whose network
 /// namespace a sidecar joins.
-pub fn own_networks(assignment: &Assignment) -> impl Iterator<Item = Joined> {
+pub fn engine_networks(assignment: &Assignment) -> impl Iterator<Item = Joined> {
     let spec = assignment.spec.iter();
     let asked = spec.flat_map(|spec| &spec.networks);
     let own = asked.filter(|a| {
@@ -130,7 +133,7 @@ pub fn own_networks(assignment: &Assignment) -> impl Iterator<Item = Joined> {
 }
 
 /// Connects the container to the first of its networks; it joins the others before it starts.
-pub fn join(body: &mut ContainerCreateBody, joined: &[Joined]) {
+pub fn set_first_network(body: &mut ContainerCreateBody, joined: &[Joined]) {
     let Some(Joined {
         network,
         settings,
@@ -166,11 +169,11 @@ pub fn grace_s(grace_ns: i64) -> i64 {
     grace_ns.max(0).saturating_add(999_999_999) / 1_000_000_000
 }
 
-fn given(text: &str) -> Option<String> {
+fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-fn list(items: &[String]) -> Option<Vec<String>> {
+fn non_empty_list(items: &[String]) -> Option<Vec<String>> {
     (!items.is_empty()).then(|| items.to_vec())
 }
 
@@ -196,7 +199,7 @@ fn labels(
         ("io.skep.task", short_name(assignment)),
     ];
     labels.extend(ours.map(|(key, value)| (key.to_owned(), value)));
-    if let Some(check) = container.health.as_ref().and_then(Check::of) {
+    if let Some(check) = container.health.as_ref().and_then(Check::from_spec) {
         labels.insert(LABEL_CHECK.to_owned(), check.label());
     }
     if !companion.is_empty() {
@@ -218,7 +221,7 @@ fn environment(context: Context<'_>, env: &[String]) -> Result<Vec<String>> {
         .collect()
 }
 
-fn together(
+fn merge_device_requests(
     one: Option<Vec<DeviceRequest>>,
     other: Option<Vec<DeviceRequest>>,
 ) -> Option<Vec<DeviceRequest>> {
@@ -227,7 +230,7 @@ fn together(
 }
 
 /// Returns the engine's device requests for the GPUs assigned to the task.
-fn gpus(engine: Engine<'_>, assignment: &Assignment) -> Result<Option<Vec<DeviceRequest>>> {
+fn gpu_requests(engine: Engine<'_>, assignment: &Assignment) -> Result<Option<Vec<DeviceRequest>>> {
     if assignment.spec.as_ref().is_none_or(|s| s.gpus.is_none()) {
         return Ok(None);
     }
@@ -242,7 +245,7 @@ fn gpus(engine: Engine<'_>, assignment: &Assignment) -> Result<Option<Vec<Device
     };
     let mut requests = Vec::new();
     if let Some(name) = cdi.first() {
-        engine.must_know(API_1_44, &format!("GPU {name}"))?;
+        engine.require(API_1_44, &format!("GPU {name}"))?;
         requests.push(request("cdi", cdi));
     }
     if !numbers.is_empty() {
@@ -251,8 +254,8 @@ fn gpus(engine: Engine<'_>, assignment: &Assignment) -> Result<Option<Vec<Device
     Ok((!requests.is_empty()).then_some(requests))
 }
 
-fn health(check: &HealthCheck, engine: Engine<'_>, notes: &mut Vec<String>) -> HealthConfig {
-    if Check::of(check).is_some() {
+fn health_config(check: &HealthCheck, engine: Engine<'_>, notes: &mut Vec<String>) -> HealthConfig {
+    if Check::from_spec(check).is_some() {
         // Made from outside, so the image's own check is switched off.
         return HealthConfig {
             test: Some(vec!["NONE".to_owned()]),
@@ -262,12 +265,12 @@ fn health(check: &HealthCheck, engine: Engine<'_>, notes: &mut Vec<String>) -> H
     let some = |ns: i64| (ns != 0).then_some(ns);
     let mut start_interval = some(check.start_interval_ns);
     // Without a start interval the health checks still run, only less often at first.
-    if start_interval.is_some() && !engine.knows(API_1_44) {
+    if start_interval.is_some() && !engine.supports(API_1_44) {
         start_interval = None;
-        notes.push(engine.unknown(API_1_44, "health-start-interval"));
+        notes.push(engine.unsupported_message(API_1_44, "health-start-interval"));
     }
     HealthConfig {
-        test: list(&check.test),
+        test: non_empty_list(&check.test),
         interval: some(check.interval_ns),
         timeout: some(check.timeout_ns),
         retries: some(check.retries),
@@ -291,13 +294,13 @@ fn host_config(container: &ContainerSpec, limits: Option<&ResourceLimits>) -> Re
         pids_limit: limits.and_then(|l| some(l.pids)),
         init: container.init,
         readonly_rootfs: Some(container.read_only),
-        group_add: list(&container.groups),
-        cap_add: list(&container.cap_add),
-        cap_drop: list(&container.cap_drop),
-        dns: dns.and_then(|d| list(&d.nameservers)),
-        dns_search: dns.and_then(|d| list(&d.search)),
-        dns_options: dns.and_then(|d| list(&d.options)),
-        extra_hosts: Some(hosts(&container.hosts)?),
+        group_add: non_empty_list(&container.groups),
+        cap_add: non_empty_list(&container.cap_add),
+        cap_drop: non_empty_list(&container.cap_drop),
+        dns: dns.and_then(|d| non_empty_list(&d.nameservers)),
+        dns_search: dns.and_then(|d| non_empty_list(&d.search)),
+        dns_options: dns.and_then(|d| non_empty_list(&d.options)),
+        extra_hosts: Some(convert_hosts(&container.hosts)?),
         sysctls: (!container.sysctls.is_empty())
             .then(|| container.sysctls.clone().into_iter().collect()),
         ulimits: (!container.ulimits.is_empty()).then(|| {
@@ -313,7 +316,7 @@ fn host_config(container: &ContainerSpec, limits: Option<&ResourceLimits>) -> Re
 }
 
 /// Converts `IP name…` lines to the engine's `name:IP`; only the first name is used.
-fn hosts(lines: &[String]) -> Result<Vec<String>> {
+fn convert_hosts(lines: &[String]) -> Result<Vec<String>> {
     lines
         .iter()
         .map(|line| {
@@ -329,7 +332,7 @@ fn hosts(lines: &[String]) -> Result<Vec<String>> {
 }
 
 /// Returns the exposed ports and their bindings. The engine publishes only ports in host mode.
-fn ports(endpoint: Option<&EndpointSpec>) -> (Option<Vec<String>>, Option<PortMap>) {
+fn convert_ports(endpoint: Option<&EndpointSpec>) -> (Option<Vec<String>>, Option<PortMap>) {
     let mut exposed = Vec::new();
     let mut bindings = PortMap::new();
     for port in host_ports(endpoint) {

@@ -15,7 +15,7 @@ use skep_proto::v1::Assignment;
 
 use super::engine::{API_1_45, Engine};
 use super::pin::{self, Placeholder};
-use super::{ACT_TIMEOUT, ASK_TIMEOUT, Client, DockerRuntime, access, mounts, named};
+use super::{ACT_TIMEOUT, ASK_TIMEOUT, Client, DockerRuntime, access, mounts, named_volumes};
 use crate::runtime::template::Context;
 use crate::runtime::{Result, RuntimeError, container_name};
 use crate::volumes::engine;
@@ -57,7 +57,12 @@ struct Subpath {
 
 impl Subpath {
     /// `None` if the volume is mounted only while a container uses it.
-    fn of(volume: &Volume, path: &str, assignment: &Assignment, index: usize) -> Option<Self> {
+    fn for_volume(
+        volume: &Volume,
+        path: &str,
+        assignment: &Assignment,
+        index: usize,
+    ) -> Option<Self> {
         let is_plain = volume.driver == "local" && volume.options.is_empty();
         let root = PathBuf::from(&volume.mountpoint);
         let name = format!("{}.{index}", container_name(assignment));
@@ -83,9 +88,9 @@ impl Subpath {
 }
 
 /// Returns the volume's name and the path inside it, if the mount has one.
-fn wanted(mount: &Mount) -> Option<(&str, &str)> {
+fn requested_subpath(mount: &Mount) -> Option<(&str, &str)> {
     let path = mount.volume_options.as_ref()?.subpath.as_deref()?;
-    Some((named::name(mount)?, path))
+    Some((named_volumes::volume_name(mount)?, path))
 }
 
 /// Creates the volumes and folders that a new container mounts, and rewrites these mounts for an old
@@ -97,17 +102,17 @@ pub async fn prepare(
     body: &mut ContainerCreateBody,
 ) -> Result<Vec<Placeholder>> {
     let mut placeholders = Vec::new();
-    let accesses = access::wanted(body);
+    let accesses = access::requested_access(body);
     let host = body.host_config.get_or_insert_default();
     let mounts = host.mounts.clone().unwrap_or_default();
     for (index, mount) in mounts.iter().enumerate() {
-        let Some((name, path)) = wanted(mount) else {
+        let Some((name, path)) = requested_subpath(mount) else {
             continue;
         };
-        let volume = create(client, mount).await?;
-        let Some(subpath) = Subpath::of(&volume, path, assignment, index) else {
+        let volume = create_volume(client, mount).await?;
+        let Some(subpath) = Subpath::for_volume(&volume, path, assignment, index) else {
             let what = format!("volume-subpath of {name}, which has a driver or options,");
-            engine.must_know(API_1_45, &what)?;
+            engine.require(API_1_45, &what)?;
             continue;
         };
         // First, because the folder inherits from the volume's root.
@@ -116,10 +121,10 @@ pub async fn prepare(
         if let Some(why) = access::grant(client, own).await.pop() {
             return Err(RuntimeError::Refused(why));
         }
-        if engine.knows(API_1_45) {
+        if engine.supports(API_1_45) {
             subpath.open(|_, _| Ok(())).await?;
         } else {
-            bind(host, index, &subpath.pin);
+            bind_to_pin(host, index, &subpath.pin);
             placeholders.push(subpath.open(|_, pin| Placeholder::new(pin)).await?);
         }
     }
@@ -127,7 +132,7 @@ pub async fn prepare(
 }
 
 /// Creates a mount's volume as the engine would with the container; succeeds if it exists.
-async fn create(client: &Client, mount: &Mount) -> Result<Volume> {
+async fn create_volume(client: &Client, mount: &Mount) -> Result<Volume> {
     let name = mount.source.as_deref().unwrap_or_default();
     if let Some(volume) = engine::inspect(client, name).await? {
         return Ok(volume);
@@ -146,7 +151,7 @@ async fn create(client: &Client, mount: &Mount) -> Result<Volume> {
 }
 
 /// Replaces a mount by a bind mount of its pin, and adds the whole volume at a masked path.
-fn bind(host: &mut HostConfig, index: usize, pin: &Path) {
+fn bind_to_pin(host: &mut HostConfig, index: usize, pin: &Path) {
     let mounts = host.mounts.get_or_insert_default();
     let Some(mount) = mounts.get_mut(index) else {
         return;
@@ -198,14 +203,15 @@ impl DockerRuntime {
             let index = created.iter().position(is_it);
             let volume = engine::inspect(&self.client, &name).await?;
             let found = volume.zip(index);
-            let found = found.and_then(|(v, index)| Subpath::of(&v, &path, assignment, index));
+            let found =
+                found.and_then(|(v, index)| Subpath::for_volume(&v, &path, assignment, index));
             let Some(subpath) = found else {
                 continue;
             };
             let is_bound = |mount: &Mount| mount.source.as_deref() == subpath.pin.to_str();
             if created.iter().any(is_bound) {
                 let pinned = subpath.open(pin::mount).await;
-                self.pins.added();
+                self.pins.mark_added();
                 pinned?;
             } else {
                 subpath.open(|_, _| Ok(())).await?;
@@ -235,13 +241,16 @@ mod tests {
             mounts: Some(vec![mount]),
             ..HostConfig::default()
         };
-        bind(&mut host, 0, Path::new("/pin"));
+        bind_to_pin(&mut host, 0, Path::new("/pin"));
         let [bound, whole] = &host.mounts.unwrap()[..] else {
             panic!("two mounts");
         };
         assert_eq!(bound.source.as_deref(), Some("/pin"));
         assert_eq!(bound.volume_options, None);
-        assert_eq!((named::name(whole), wanted(whole)), (Some("data"), None));
+        assert_eq!(
+            (named_volumes::volume_name(whole), requested_subpath(whole)),
+            (Some("data"), None)
+        );
         let hidden = whole.target.as_deref().unwrap();
         assert_eq!(hidden, "/.skep/0/var/lib/db");
         assert_eq!(visible_target(hidden), "/var/lib/db");

@@ -17,7 +17,7 @@ use crate::runtime::{Health, Listed, Phase, View};
 const HEALTH_OUTPUT_BYTES_MAX: usize = 512;
 
 /// Converts an inspected container; `None` if it is being removed.
-pub fn view(inspected: ContainerInspectResponse) -> Option<View> {
+pub fn from_inspected(inspected: ContainerInspectResponse) -> Option<View> {
     let state = inspected.state.unwrap_or_default();
     let phase = phase(&state)?;
     let mut labels = inspected.config.and_then(|c| c.labels).unwrap_or_default();
@@ -47,7 +47,7 @@ pub fn view(inspected: ContainerInspectResponse) -> Option<View> {
 }
 
 /// Converts a listed container; `None` if it is being removed or belongs to no task.
-pub fn listed(summary: ContainerSummary) -> Option<Listed> {
+pub fn from_summary(summary: ContainerSummary) -> Option<Listed> {
     use ContainerSummaryStateEnum as S;
     let phase = match summary.state? {
         S::EMPTY | S::REMOVING => return None,
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn an_unhealthy_container_shows_its_last_failed_probe() {
-        let view = view(inspected(
+        let view = from_inspected(inspected(
             r#"{"Id":"c","Config":{"Labels":{"com.docker.swarm.task.id":"t"}},
                 "State":{"Status":"running","Pid":9,"Health":{"Status":"unhealthy","Log":[
                   {"ExitCode":1,"Output":"old"},{"ExitCode":1,"Output":" connection refused\n"},
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_companion_is_told_from_the_main_container_by_its_label() {
-        let view = view(inspected(
+        let view = from_inspected(inspected(
             r#"{"Id":"c","State":{"Status":"running"},"Config":{"Labels":{
                 "com.docker.swarm.task.id":"t","io.skep.companion":"proxy"}}}"#,
         ));
@@ -177,8 +177,11 @@ mod tests {
 
     #[test]
     fn a_container_on_its_way_out_is_none() {
-        assert_eq!(view(inspected(r#"{"State":{"Status":"removing"}}"#)), None);
-        let dead = view(inspected(r#"{"State":{"Status":"dead"}}"#)).unwrap();
+        assert_eq!(
+            from_inspected(inspected(r#"{"State":{"Status":"removing"}}"#)),
+            None
+        );
+        let dead = from_inspected(inspected(r#"{"State":{"Status":"dead"}}"#)).unwrap();
         assert_eq!(dead.phase, Phase::Exited, "its removal is tried again");
     }
 }

@@ -5,7 +5,7 @@
 //! interval, so that registries are asked evenly. Every digest is tried once: what was tried is in
 //! the World, in a service's [`FollowedImage`].
 //!
-//! Invariant: pure. The leader keeps the times of the next look-ups in [`Tags`]; a new leader starts
+//! Invariant: pure. The leader keeps the times of the next look-ups in [`LookupSchedule`]; a new leader starts
 //! with none, and spreads them anew.
 
 mod notes;
@@ -25,6 +25,7 @@ use super::scaling::is_updating;
 use crate::state::service::registry;
 use crate::state::{Nanos, World};
 
+pub use crate::compat::planner_follow_image::*;
 pub(super) use notes::notes;
 
 /// Reasons with which an operator takes an update back.
@@ -57,7 +58,7 @@ impl fmt::Debug for Tag {
 
 /// A tag that is due for a look-up.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Inquiry {
+pub struct TagLookup {
     /// The tag to look up.
     pub tag: Tag,
     /// Digests that would change nothing, so that nothing else about them has to be known.
@@ -66,7 +67,7 @@ pub struct Inquiry {
 
 /// Result of a look-up.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Answer {
+pub enum LookupResult {
     /// The image that the tag refers to.
     Found(ResolvedImage),
     /// Reason why the tag could not be looked up, for operators.
@@ -78,15 +79,15 @@ pub enum Answer {
 
 /// Next look-up of a tag.
 #[derive(Debug)]
-struct Turn {
+struct NextLookup {
     interval_ns: Nanos,
     at: Nanos,
 }
 
 /// Times of the next look-ups, by a monotonic clock.
 #[derive(Debug, Default)]
-pub struct Tags {
-    turns: BTreeMap<Tag, Turn>,
+pub struct LookupSchedule {
+    turns: BTreeMap<Tag, NextLookup>,
     /// Registries that limit how often they are asked, and until when they are left alone.
     limited: BTreeMap<String, Nanos>,
     has_begun: bool,
@@ -96,10 +97,10 @@ pub struct Tags {
     next_at: Nanos,
 }
 
-impl Tags {
+impl LookupSchedule {
     /// Returns the tags to look up now, and schedules their next turns. A tag that services begin to
     /// follow is due at once; all tags that a new leader finds wait for their turns.
-    pub fn due(&mut self, world: &World, now: Nanos) -> Vec<Inquiry> {
+    pub fn due(&mut self, world: &World, now: Nanos) -> Vec<TagLookup> {
         if self.has_begun && self.seen == world.version() && now < self.next_at {
             return Vec::new();
         }
@@ -110,7 +111,7 @@ impl Tags {
                 continue;
             };
             let interval_ns = service.spec.as_ref().map_or(0, |spec| spec.follow_image_ns);
-            let known: BTreeSet<String> = settled(service).map(str::to_owned).collect();
+            let known: BTreeSet<String> = skipped_digests(service).map(str::to_owned).collect();
             followed
                 .entry(tag)
                 .and_modify(|(shortest, of_all)| {
@@ -124,20 +125,20 @@ impl Tags {
         let is_new_leader = !std::mem::replace(&mut self.has_begun, true);
         let mut due = Vec::new();
         for (tag, (interval_ns, known)) in followed {
-            let turn = self.turns.entry(tag.clone()).or_insert_with(|| Turn {
+            let turn = self.turns.entry(tag.clone()).or_insert_with(|| NextLookup {
                 interval_ns,
                 at: if is_new_leader {
-next_turn(&tag, interval_ns, now)
-} else {
-now
-},
+                    next_lookup_at(&tag, interval_ns, now)
+                } else {
+                    now
+                },
             });
             if turn.interval_ns != interval_ns {
                 turn.interval_ns = interval_ns;
-                turn.at = next_turn(&tag, interval_ns, now);
+                turn.at = next_lookup_at(&tag, interval_ns, now);
             }
             if turn.at <= now && !self.limited.contains_key(registry(&tag.image)) {
-                due.push((turn.at, Inquiry { tag, known }));
+                due.push((turn.at, TagLookup { tag, known }));
             }
         }
         due.sort_by_key(|(at, _)| *at);
@@ -146,7 +147,7 @@ now
             if let Some(turn) = self.turns.get_mut(&inquiry.tag) {
                 // Half an interval at least, because the first look-up was at any time.
                 let after = now.saturating_add(turn.interval_ns / 2);
-                turn.at = next_turn(&inquiry.tag, turn.interval_ns, after);
+                turn.at = next_lookup_at(&inquiry.tag, turn.interval_ns, after);
             }
         }
         let turns = self.turns.iter().map(|(tag, turn)| {
@@ -159,20 +160,20 @@ now
 
     /// Returns the writes that follow from an answer: updates of the services that have not tried the
     /// digest, and records of a registry that stopped or began to answer. None if nothing changed.
-    pub fn answered(
+    pub fn handle_result(
         &mut self,
         world: &World,
         tag: &Tag,
-        answer: &Answer,
+        answer: &LookupResult,
         now: Nanos,
     ) -> Vec<FollowImage> {
-        if let Answer::Limited(_, wait_ns) = answer {
+        if let LookupResult::Limited(_, wait_ns) = answer {
             let wait_ns = wait_ns.unwrap_or(LIMITED_NS).clamp(0, LIMITED_NS_MAX);
             let until = now.saturating_add(wait_ns);
             self.limited.insert(registry(&tag.image).to_owned(), until);
         }
         if let Some(turn) = self.turns.get_mut(tag)
-            && !matches!(answer, Answer::Found(_))
+            && !matches!(answer, LookupResult::Found(_))
         {
             turn.at = turn.at.min(now.saturating_add(RETRY_NS));
             self.next_at = self.next_at.min(turn.at);
@@ -180,13 +181,13 @@ now
         let services = world.services();
         let services = services.filter(|service| followed_by(service).as_ref() == Some(tag));
         services
-            .filter_map(|service| write(service, answer))
+            .filter_map(|service| write_for_result(service, answer))
             .collect()
     }
 }
 
 /// Returns a tag's next turn after a time. Turns of tags are spread evenly over the interval.
-fn next_turn(tag: &Tag, interval_ns: Nanos, after: Nanos) -> Nanos {
+fn next_lookup_at(tag: &Tag, interval_ns: Nanos, after: Nanos) -> Nanos {
     let interval_ns = interval_ns.max(1);
     let mut hasher = FxHasher::default();
     tag.hash(&mut hasher);
@@ -211,32 +212,36 @@ pub fn followed_by(service: &Service) -> Option<Tag> {
 
 /// Returns the digests to which the service is not updated: the one that it runs, and the last one
 /// that was tried.
-fn settled(service: &Service) -> impl Iterator<Item = &str> {
+fn skipped_digests(service: &Service) -> impl Iterator<Item = &str> {
     let tried = service.followed_image.as_ref().map(|last| &*last.digest);
     let tried = tried.filter(|digest| !digest.is_empty());
-    current(service).into_iter().chain(tried)
+    current_digest(service).into_iter().chain(tried)
 }
 
 /// Returns the digest of the service's present image, if it is pinned to one.
-fn current(service: &Service) -> Option<&str> {
+fn current_digest(service: &Service) -> Option<&str> {
     let container = service.spec.as_ref()?.container()?;
     digest(&container.image)
 }
 
-fn write(service: &Service, answer: &Answer) -> Option<FollowImage> {
+fn write_for_result(service: &Service, answer: &LookupResult) -> Option<FollowImage> {
     let empty = FollowedImage::default();
     let last = service.followed_image.as_ref().unwrap_or(&empty);
     let (found, error) = match answer {
-        Answer::Found(found) => {
+        LookupResult::Found(found) => {
             let digest = digest(&found.pinned)?;
-            let is_new = !settled(service).any(|settled| settled == digest);
+            let is_new = !skipped_digests(service).any(|settled| settled == digest);
             if !is_new && last.error.is_empty() {
                 return None;
             }
             (is_new.then(|| found.clone()), String::new())
         }
-        Answer::Failed(why) | Answer::Limited(why, _) if is_same(why, &last.error) => return None,
-        Answer::Failed(why) | Answer::Limited(why, _) => (None, why.clone()),
+        LookupResult::Failed(why) | LookupResult::Limited(why, _)
+            if is_same_error(why, &last.error) =>
+        {
+            return None;
+        }
+        LookupResult::Failed(why) | LookupResult::Limited(why, _) => (None, why.clone()),
     };
     let container = service.spec.as_ref()?.container()?;
     Some(FollowImage {
@@ -248,7 +253,7 @@ fn write(service: &Service, answer: &Answer) -> Option<FollowImage> {
 }
 
 /// Whether two errors differ in numbers at most, such as the port of a connection.
-fn is_same(one: &str, other: &str) -> bool {
+fn is_same_error(one: &str, other: &str) -> bool {
     let words = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
     words(one) == words(other)
 }
@@ -263,8 +268,8 @@ pub fn has_caused_update(service: &Service) -> bool {
 /// Records that the service goes back from an image of the tag that it follows, whoever updated it to
 /// that image: otherwise following would bring it again at once. Called before the service's spec
 /// changes.
-pub fn taken_back(service: &mut Service, why: &str, now: Nanos) {
-    let Some(digest) = left_behind(service).map(str::to_owned) else {
+pub fn record_rollback(service: &mut Service, why: &str, now: Nanos) {
+    let Some(digest) = digest_lost_by_rollback(service).map(str::to_owned) else {
         return;
     };
     let is_followed = has_caused_update(service);
@@ -279,7 +284,7 @@ pub fn taken_back(service: &mut Service, why: &str, now: Nanos) {
 
 /// Returns the digest that the service loses by going back to its previous spec, if that follows the
 /// same tag.
-fn left_behind(service: &Service) -> Option<&str> {
+fn digest_lost_by_rollback(service: &Service) -> Option<&str> {
     let previous = service.previous_spec.as_ref();
     let previous = previous.filter(|spec| spec.follow_image_ns > 0)?;
     let (from, to) = (service.spec.as_ref()?.container()?, previous.container()?);
@@ -290,11 +295,11 @@ fn left_behind(service: &Service) -> Option<&str> {
 
 /// Returns what an operator's update keeps of the last image that was tried. One that the service has
 /// left stays away, unless it failed by itself and the tasks now have other settings.
-pub(crate) fn kept(before: &Service, after: &Service) -> Option<FollowedImage> {
+pub(crate) fn retained_image(before: &Service, after: &Service) -> Option<FollowedImage> {
     let tag = |service: &Service| followed_tag(service.spec.as_ref()?.container()?);
     let last = before.followed_image.as_ref()?;
     let is_followed = after.spec.as_ref()?.follow_image_ns > 0 && tag(before) == tag(after);
-    let is_digest = |service| current(service) == Some(last.digest.as_str());
+    let is_digest = |service| current_digest(service) == Some(last.digest.as_str());
     let is_brought_back = is_digest(after) && !is_digest(before);
     let may_run_now = has_failed(last) && before.template_version != after.template_version;
     let is_kept = is_followed && !last.digest.is_empty() && !is_brought_back && !may_run_now;

@@ -3,8 +3,8 @@
 use skep_proto::image::followed_tag;
 use skep_proto::v1::{Service, update_status::State};
 
-use super::{current, has_failed};
-use crate::planner::explain::span;
+use super::{current_digest, has_failed};
+use crate::planner::explain::format_duration;
 use crate::state::Nanos;
 
 /// Length of a shortened digest: `sha256:` and 12 digits, as engines shorten ids.
@@ -25,13 +25,13 @@ pub fn notes(service: &Service, now: Nanos) -> Vec<String> {
             service.name()
         )];
     };
-    let every = span(spec.follow_image_ns);
+    let every = format_duration(spec.follow_image_ns);
     let mut notes = vec![format!(
         "follows {tag}: its registry is polled every {every}"
     )];
     let last = service.followed_image.clone().unwrap_or_default();
     if !last.error.is_empty() {
-        let since = span(now.saturating_sub(last.error_at_ns));
+        let since = format_duration(now.saturating_sub(last.error_at_ns));
         notes.push(format!(
             "lookups of {tag} have been failing for {since}: {}; the current image is kept, and \
              the lookup will be retried",
@@ -41,9 +41,9 @@ pub fn notes(service: &Service, now: Nanos) -> Vec<String> {
     if last.digest.is_empty() {
         return notes;
     }
-    let ago = span(now.saturating_sub(last.at_ns));
+    let ago = format_duration(now.saturating_sub(last.at_ns));
     let digest = last.digest.get(..DIGEST_LEN).unwrap_or(&last.digest);
-    if current(service) == Some(last.digest.as_str()) {
+    if current_digest(service) == Some(last.digest.as_str()) {
         notes.push(format!("{tag} moved to {digest} {ago} ago"));
         return notes;
     }
@@ -59,10 +59,10 @@ pub fn notes(service: &Service, now: Nanos) -> Vec<String> {
         _ => format!("{tag} moved to {digest} {ago} ago, which was rolled back{why}"),
     };
     let or = if has_failed(&last) {
-" or the tasks' settings change"
-} else {
-""
-};
+        " or the tasks' settings change"
+    } else {
+        ""
+    };
     notes.push(format!(
         "{what}: that image will not be retried until the tag moves again{or}; skep service \
          update --image {tag} {} installs it",

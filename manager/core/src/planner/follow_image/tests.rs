@@ -26,17 +26,17 @@ fn follows(spec: &mut ServiceSpec, name: &str) {
 /// Returns a swarm whose service `web` follows a tag, and runs its first digest.
 fn running(with: impl FnOnce(&mut ServiceSpec)) -> Lab {
     let mut lab = Lab::new(2);
-    lab.service("web", 2, |spec| {
+    lab.add_service("web", 2, |spec| {
         follows(spec, "web");
         policy(spec).delay_ns = Some(0);
         with(spec);
     });
-    lab.obey();
+    lab.run_workers();
     lab
 }
 
-fn found(number: u8) -> Answer {
-    Answer::Found(ResolvedImage {
+fn found(number: u8) -> LookupResult {
+    LookupResult::Found(ResolvedImage {
         pinned: format!("r.io/web:1@{}", digest_of(number)),
         ..ResolvedImage::default()
     })
@@ -47,12 +47,12 @@ fn tag(lab: &Lab) -> Tag {
 }
 
 /// Carries out what follows from an answer, and returns how many writes that were.
-fn answer(lab: &mut Lab, answer: &Answer) -> usize {
+fn answer(lab: &mut Lab, answer: &LookupResult) -> usize {
     let tag = Tag {
         image: "r.io/web:1".to_owned(),
         registry_auth: String::new(),
     };
-    let writes = Tags::default().answered(&lab.world, &tag, answer, lab.now);
+    let writes = LookupSchedule::default().handle_result(&lab.world, &tag, answer, lab.now);
     let count = writes.len();
     for write in writes {
         lab.ok(Verb::FollowImage(write));
@@ -64,14 +64,14 @@ fn answer(lab: &mut Lab, answer: &Answer) -> usize {
 /// Lets an update or a rollback come to its end.
 fn settle(lab: &mut Lab) {
     for _ in 0..4 {
-        lab.obey();
-        lab.pass(5 * SECOND);
+        lab.run_workers();
+        lab.advance_time(5 * SECOND);
     }
 }
 
 fn image(lab: &Lab) -> String {
     let service = lab.world.service("web").unwrap();
-    current(service).unwrap().to_owned()
+    current_digest(service).unwrap().to_owned()
 }
 
 fn state(lab: &Lab) -> Option<State> {
@@ -95,7 +95,7 @@ fn many_tags_are_looked_up_in_turns() {
         follows(&mut spec, &name);
         lab.put(service(&name, spec, 1));
     }
-    let mut tags = Tags::default();
+    let mut tags = LookupSchedule::default();
     let mut asked = BTreeMap::<Tag, usize>::new();
     let mut minutes = vec![0; 20];
     for second in (0..1_200).step_by(2) {
@@ -117,7 +117,7 @@ fn many_tags_are_looked_up_in_turns() {
 #[test]
 fn services_with_the_same_tag_share_a_look_up() {
     let mut lab = running(|_| {});
-    let mut tags = Tags::default();
+    let mut tags = LookupSchedule::default();
     assert!(
         tags.due(&lab.world, lab.now).is_empty(),
         "a new leader waits"
@@ -125,7 +125,7 @@ fn services_with_the_same_tag_share_a_look_up() {
     let now = lab.now + INTERVAL;
     assert_eq!(tags.due(&lab.world, now).len(), 1);
     for (name, auth) in [("twin", ""), ("other", "e30=")] {
-        lab.service(name, 1, |spec| {
+        lab.add_service(name, 1, |spec| {
             follows(spec, "web");
             let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
             container.registry_auth = auth.to_owned();
@@ -135,7 +135,7 @@ fn services_with_the_same_tag_share_a_look_up() {
     assert_eq!(due.len(), 1, "{due:?}");
     assert_eq!(due[0].tag.registry_auth, "e30=", "a new one is due at once");
     assert_eq!(due[0].known, [digest_of(1)].into());
-    let writes = tags.answered(&lab.world, &tag(&lab), &found(2), now);
+    let writes = tags.handle_result(&lab.world, &tag(&lab), &found(2), now);
     let names: BTreeSet<_> = writes.iter().map(|write| write.service.as_str()).collect();
     assert_eq!(names, ["twin", "web"].into());
 }
@@ -153,7 +153,7 @@ fn a_new_digest_rolls_the_service_by_its_own_settings() {
     assert_eq!(state(&lab), Some(State::Updating));
     assert_eq!(image(&lab), digest_of(2));
     let version = lab.world.service("web").unwrap().template_version;
-    let live = lab.live("web");
+    let live = lab.live_tasks("web");
     let new = live.iter().filter(|task| task.template_version == version);
     assert_eq!(new.count(), 1, "one at a time");
     assert_eq!(answer(&mut lab, &found(3)), 0, "an update is under way");
@@ -175,8 +175,8 @@ fn an_image_that_fails_is_taken_back_and_not_tried_again() {
             });
         });
         answer(&mut lab, &found(2));
-        lab.obey();
-        lab.report(&lab.live("web")[0].clone(), TaskState::Failed);
+        lab.run_workers();
+        lab.report(&lab.live_tasks("web")[0].clone(), TaskState::Failed);
         lab.decide();
         assert_eq!(state(&lab), Some(State::RollbackStarted), "{action:?}");
         assert_eq!(image(&lab), digest_of(1));
@@ -244,8 +244,8 @@ fn an_operator_takes_an_image_back_for_good() {
         });
     });
     answer(&mut lab, &found(2));
-    lab.obey();
-    lab.pass(5 * SECOND);
+    lab.run_workers();
+    lab.advance_time(5 * SECOND);
     assert_eq!(state(&lab), Some(State::Canary));
     assert_eq!(answer(&mut lab, &found(3)), 0, "canaries are left alone");
     lab.ok(Verb::SteerUpdate(SteerUpdate {
@@ -295,8 +295,8 @@ fn an_image_that_an_operator_brought_and_took_back_is_not_followed() {
         lab.ok(update(&service, Some(spec)));
         lab.decide();
         if fails {
-            lab.obey();
-            lab.report(&lab.live("web")[0].clone(), TaskState::Failed);
+            lab.run_workers();
+            lab.report(&lab.live_tasks("web")[0].clone(), TaskState::Failed);
             lab.decide();
         } else {
             settle(&mut lab);
@@ -342,12 +342,12 @@ fn an_update_by_hand_is_paused_as_before() {
     answer(&mut lab, &found(2));
     settle(&mut lab);
     assert_eq!(state(&lab), Some(State::Completed));
-    lab.change("web", true, |spec| {
+    lab.update_spec("web", true, |spec| {
         spec.task.as_mut().unwrap().force_update += 1;
     });
-    lab.obey();
+    lab.run_workers();
     let version = lab.world.service("web").unwrap().template_version;
-    let live = lab.live("web");
+    let live = lab.live_tasks("web");
     let new = live.iter().find(|task| task.template_version == version);
     lab.report(new.unwrap(), TaskState::Failed);
     lab.decide();
@@ -358,7 +358,7 @@ fn an_update_by_hand_is_paused_as_before() {
 #[test]
 fn a_registry_that_does_not_answer_is_recorded_once() {
     let mut lab = running(|_| {});
-    let lost = |port| Answer::Failed(format!("127.0.0.1:{port} refused"));
+    let lost = |port| LookupResult::Failed(format!("127.0.0.1:{port} refused"));
     assert_eq!(answer(&mut lab, &lost(40_001)), 1);
     assert_eq!(answer(&mut lab, &lost(40_002)), 0, "the same error");
     assert!(
@@ -375,16 +375,17 @@ fn a_registry_that_does_not_answer_is_recorded_once() {
 #[test]
 fn a_rate_limit_holds_for_all_images_of_a_registry() {
     let mut lab = running(|_| {});
-    let mut tags = Tags::default();
+    let mut tags = LookupSchedule::default();
     tags.due(&lab.world, lab.now);
     let now = lab.now + INTERVAL;
     assert_eq!(tags.due(&lab.world, now).len(), 1);
-    let limited = Answer::Limited("too many requests".to_owned(), Some(2 * INTERVAL));
+    let limited = LookupResult::Limited("too many requests".to_owned(), Some(2 * INTERVAL));
     assert_eq!(
-        tags.answered(&lab.world, &tag(&lab), &limited, now).len(),
+        tags.handle_result(&lab.world, &tag(&lab), &limited, now)
+            .len(),
         1
     );
-    lab.service("other", 1, |spec| follows(spec, "other"));
+    lab.add_service("other", 1, |spec| follows(spec, "other"));
     assert!(tags.due(&lab.world, now + INTERVAL).is_empty());
     let next_at = tags.next_at;
     assert_eq!(next_at, now + 2 * INTERVAL, "nothing is read before");
@@ -396,7 +397,11 @@ fn a_stopped_service_follows_nothing() {
     let mut lab = running(|_| {});
     lab.set_stopped("web", true);
     assert_eq!(answer(&mut lab, &found(2)), 0);
-    assert!(Tags::default().due(&lab.world, lab.now).is_empty());
+    assert!(
+        LookupSchedule::default()
+            .due(&lab.world, lab.now)
+            .is_empty()
+    );
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, RestartHistory, Service, TaskState};
 
-use super::dirty::Wake;
+use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::orchestrate::slot_key;
 use super::slot::NewTask;
@@ -19,19 +19,19 @@ use super::{Because, Planner, Reason};
 use crate::state::service::job;
 
 pub(super) use notes::{headline, notes};
-pub(super) use tally::Jobs;
-use tally::Tally;
+use tally::RunTally;
+pub(super) use tally::RunsByJob;
 
 /// Task counts of one job run.
 #[derive(Debug, Clone, Copy, Default)]
-struct Count {
+struct RunCounts {
     live: u64,
     completed: u64,
     failed: u64,
 }
 
-impl Count {
-    fn of(tally: Option<&Tally>) -> Self {
+impl RunCounts {
+    fn from_tally(tally: Option<&RunTally>) -> Self {
         let count = |of: usize| u64::try_from(of).unwrap_or(u64::MAX);
         tally.map_or_else(Self::default, |t| Self {
             live: count(t.live.len()),
@@ -41,7 +41,7 @@ impl Count {
     }
 
     /// Returns how many tasks of a replicated job can be created now.
-    fn room(self, service: &Service) -> u64 {
+    fn creatable_tasks(self, service: &Service) -> u64 {
         let Some(spec) = &service.spec else { return 0 };
         let made = self.live + self.completed + self.failed;
         let rest = spec.total_completions().saturating_sub(made);
@@ -61,18 +61,18 @@ impl Planner {
         if self.fire_schedule(draft, service) {
             return;
         }
-        for iteration in job::active(service) {
+        for iteration in job::active_runs(service) {
             if draft.is_full() {
                 self.dirty.services.insert(service.id().to_owned());
                 return;
             }
             let runs = self.jobs.get(service.id());
-            let count = Count::of(runs.and_then(|r| r.run(iteration)));
-            let room = count.room(service);
+            let count = RunCounts::from_tally(runs.and_then(|r| r.run(iteration)));
+            let room = count.creatable_tasks(service);
             if room > 0 {
                 self.fill_run(draft, service, iteration, room);
             } else {
-                self.conclude(draft, service.id(), iteration, count);
+                self.record_run_outcome(draft, service.id(), iteration, count);
             }
         }
     }
@@ -86,10 +86,14 @@ impl Planner {
                 service: service.name().to_owned(),
                 iteration: changed.job_status.map_or(0, |j| j.iteration),
                 what: match fired {
-                    job::Fired::Began => "started on schedule",
-                    job::Fired::Replaced => "started on schedule, replacing the previous run",
-                    job::Fired::Skipped => "is still active: skipping the scheduled run",
-                    job::Fired::Missed => "was the last: the runs scheduled since then were missed",
+                    job::TriggerOutcome::Began => "started on schedule",
+                    job::TriggerOutcome::Replaced => {
+                        "started on schedule, replacing the previous run"
+                    }
+                    job::TriggerOutcome::Skipped => "is still active: skipping the scheduled run",
+                    job::TriggerOutcome::Missed => {
+                        "was the last: the runs scheduled since then were missed"
+                    }
                 },
             });
             let applied = draft.put_service(changed);
@@ -99,7 +103,7 @@ impl Planner {
         let next = service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns);
         if next > 0 && !service.is_stopped() {
             self.dirty
-                .wake(next, Wake::Service(service.id().to_owned()));
+                .set_timer(next, TimerTarget::Service(service.id().to_owned()));
         }
         false
     }
@@ -112,7 +116,7 @@ impl Planner {
         let total = service.spec.as_ref().map_or(0, |s| s.total_completions());
         let runs = self.jobs.get(service.id());
         let tally = runs.and_then(|r| r.run(iteration));
-        let free = (tally.map_or(1, Tally::first_free)..=total)
+        let free = (tally.map_or(1, RunTally::first_free)..=total)
             .map(|slot| slot_key(service.id(), slot))
             .filter(|key| tally.is_none_or(|t| t.is_free(key)))
             .take(usize::try_from(room).unwrap_or(usize::MAX));
@@ -128,12 +132,18 @@ impl Planner {
                 restarts: RestartHistory::default(),
                 because: Because::Run(iteration),
             };
-            self.create_of_run(draft, service, &key, new, iteration);
+            self.create_task_in_run(draft, service, &key, new, iteration);
         }
     }
 
     /// Records that a job run has ended, or that it continues after all.
-    fn conclude(&mut self, draft: &mut Draft, service_id: &str, iteration: u64, count: Count) {
+    fn record_run_outcome(
+        &mut self,
+        draft: &mut Draft,
+        service_id: &str,
+        iteration: u64,
+        count: RunCounts,
+    ) {
         let Some(service) = draft.service(service_id) else {
             return;
         };
@@ -168,7 +178,7 @@ impl Planner {
         for run in runs.filter(|r| r.iteration == iteration) {
             *run = new;
         }
-        job::trim(&mut service);
+        job::trim_history(&mut service);
         let applied = draft.put_service(service);
         self.observe(&applied);
     }

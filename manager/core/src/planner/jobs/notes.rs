@@ -4,8 +4,8 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Service, Task, TaskState};
 
-use super::slot::may_follow;
-use crate::planner::explain::{count, span};
+use super::slot::may_retry;
+use crate::planner::explain::{count, format_duration};
 use crate::state::service::job;
 use crate::state::{Nanos, World};
 
@@ -34,13 +34,13 @@ pub(in crate::planner) fn notes(world: &World, service: &Service, now: Nanos) ->
     let mut notes = Vec::new();
     let status = service.schedule_status.clone().unwrap_or_default();
     for run in status.runs.iter().filter(|r| r.ended_at_ns == 0) {
-        let since = span(now.saturating_sub(run.started_at_ns));
+        let since = format_duration(now.saturating_sub(run.started_at_ns));
         notes.push(format!("run {} has been active for {since}", run.iteration));
     }
     if let Some(run) = status.runs.iter().rfind(|r| r.ended_at_ns != 0) {
-        notes.push(outcome(run, now));
+        notes.push(describe_run(run, now));
     }
-    notes.extend(given_up(world, service, now));
+    notes.extend(permanent_failure_note(world, service, now));
     let Some(schedule) = service.spec.as_ref().and_then(|s| s.schedule.as_ref()) else {
         return notes;
     };
@@ -55,10 +55,13 @@ pub(in crate::planner) fn notes(world: &World, service: &Service, now: Nanos) ->
             schedule.cron,
             service.name()
         ),
-        0 => format!("its schedule ({} {zone}) has no upcoming runs", schedule.cron),
+        0 => format!(
+            "its schedule ({} {zone}) has no upcoming runs",
+            schedule.cron
+        ),
         at => format!(
             "runs again in {} ({} {zone})",
-            span(at.saturating_sub(now)),
+            format_duration(at.saturating_sub(now)),
             schedule.cron
         ),
     });
@@ -77,9 +80,9 @@ pub(in crate::planner) fn notes(world: &World, service: &Service, now: Nanos) ->
     notes
 }
 
-fn outcome(run: &JobRun, now: Nanos) -> String {
-    let ago = span(now.saturating_sub(run.ended_at_ns));
-    let took = span(run.ended_at_ns.saturating_sub(run.started_at_ns));
+fn describe_run(run: &JobRun, now: Nanos) -> String {
+    let ago = format_duration(now.saturating_sub(run.ended_at_ns));
+    let took = format_duration(run.ended_at_ns.saturating_sub(run.started_at_ns));
     let number = run.iteration;
     if run.succeeded {
         return format!(
@@ -97,12 +100,12 @@ fn outcome(run: &JobRun, now: Nanos) -> String {
 }
 
 /// Returns a note on a failed task of the newest run that is not retried, with its error.
-fn given_up(world: &World, service: &Service, now: Nanos) -> Option<String> {
+fn permanent_failure_note(world: &World, service: &Service, now: Nanos) -> Option<String> {
     let iteration = service.job_status.as_ref()?.iteration;
     let failed = |t: &&std::sync::Arc<Task>| {
         t.job_iteration == iteration
             && matches!(t.state(), TaskState::Failed | TaskState::Rejected)
-            && !may_follow(service, t, now)
+            && !may_retry(service, t, now)
     };
     let task = world.tasks_of_service(service.id()).find(failed)?;
     job::run(service, iteration)?;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{RestartCondition, RestartHistory, RestartPolicy, Service, Task, TaskState};
 
-use super::tally::Standing;
+use super::tally::SlotRunState;
 use crate::planner::draft::Draft;
-use crate::planner::orchestrate::takes_part;
-use crate::planner::reap::{history_limit_of, is_over};
+use crate::planner::orchestrate::is_eligible_node;
+use crate::planner::reap::{history_limit_of, is_finished};
 use crate::planner::restart;
-use crate::planner::slot::{NewTask, ended_by_itself};
+use crate::planner::slot::{NewTask, ended_on_its_own};
 use crate::planner::{Because, Planner};
 use crate::state::service::job;
 use crate::state::{Nanos, SlotKey};
@@ -27,14 +27,14 @@ fn policy(service: &Service) -> RestartPolicy {
 
 /// Whether the restart policy allows another task after `last` in its run.
 /// A task that was lost with its node does not count against any limit.
-pub(super) fn may_follow(service: &Service, last: &Task, now: Nanos) -> bool {
-    !ended_by_itself(last) || restart::may_follow(&policy(service), last, now)
+pub(super) fn may_retry(service: &Service, last: &Task, now: Nanos) -> bool {
+    !ended_on_its_own(last) || restart::may_restart(&policy(service), last, now)
 }
 
 /// Returns the slot's task records by job run, oldest first, without those that are to be removed.
-fn by_run(draft: &Draft, key: &SlotKey) -> BTreeMap<u64, Vec<Arc<Task>>> {
+fn records_by_run(draft: &Draft, key: &SlotKey) -> BTreeMap<u64, Vec<Arc<Task>>> {
     let mut runs: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
-    for task in draft.records(key) {
+    for task in draft.slot_records(key) {
         if task.desired() != TaskState::Remove {
             runs.entry(task.job_iteration).or_default().push(task);
         }
@@ -48,25 +48,25 @@ fn is_complete(tasks: &[Arc<Task>]) -> bool {
 
 impl Planner {
     /// Evaluates one slot of a job.
-    pub(in crate::planner) fn job_slot(
+    pub(in crate::planner) fn reconcile_job_slot(
         &mut self,
         draft: &mut Draft,
         service: &Arc<Service>,
         key: &SlotKey,
     ) {
-        let active = job::active(service);
-        for (iteration, tasks) in by_run(draft, key) {
+        let active = job::active_runs(service);
+        for (iteration, tasks) in records_by_run(draft, key) {
             let goes_on = active.contains(&iteration) && !is_complete(&tasks);
             for task in tasks.iter().filter(|t| t.wants_to_run()) {
                 self.end_job_task(draft, service, task, goes_on);
             }
         }
         for iteration in &active {
-            self.follow_in_run(draft, service, key, *iteration);
+            self.create_next_job_task(draft, service, key, *iteration);
         }
-        self.promote(draft, key);
+        self.start_prepared_task(draft, key);
         self.reap_job(draft, service, key);
-        self.note_standing(draft, service, &active, key);
+        self.update_run_states(draft, service, &active, key);
     }
 
     /// Stops a job's task that ended, lost its node, or belongs to a finished run.
@@ -83,33 +83,35 @@ impl Planner {
                 (false, true) => (TaskState::Shutdown, Because::RunOver),
                 (false, false) => (TaskState::Remove, Because::RunOver),
             };
-            self.stop(draft, task, desired, because);
+            self.stop_task(draft, task, desired, because);
             return;
         }
         if task.state() < TaskState::Assigned && task.template_version != service.template_version {
             // The task has not begun, and the new task template may not need what it waits for.
-            self.stop(draft, task, TaskState::Remove, Because::Update);
+            self.stop_task(draft, task, TaskState::Remove, Because::Update);
             return;
         }
         let node = draft.world.node(&task.node_id).cloned();
         let unfit = self.dirty.unfit.remove(task.id());
-        if let Some(because) = restart::lost(task, node.as_deref(), service, unfit) {
-            self.stop(draft, task, TaskState::Shutdown, because);
+        if let Some(because) = restart::loss_reason(task, node.as_deref(), service, unfit) {
+            self.stop_task(draft, task, TaskState::Shutdown, because);
         }
     }
 
     /// Creates the slot's next task in a job run, if the run needs one.
-    fn follow_in_run(
+    fn create_next_job_task(
         &mut self,
         draft: &mut Draft,
         service: &Arc<Service>,
         key: &SlotKey,
         iteration: u64,
     ) {
-        let tasks = by_run(draft, key).remove(&iteration).unwrap_or_default();
+        let tasks = records_by_run(draft, key)
+            .remove(&iteration)
+            .unwrap_or_default();
         let here = || {
             let node = draft.world.node(&key.node_id);
-            key.slot != 0 || node.is_some_and(|n| takes_part(&draft.world, service, n))
+            key.slot != 0 || node.is_some_and(|n| is_eligible_node(&draft.world, service, n))
         };
         if is_complete(&tasks)
             || tasks.iter().any(|t| t.is_live())
@@ -129,12 +131,12 @@ impl Planner {
             // For a replicated job, `fill_run` decides in which slots a job run begins.
             None if key.slot != 0 => return,
             None => {}
-            Some(last) if !may_follow(service, last, draft.now) => return,
+            Some(last) if !may_retry(service, last, draft.now) => return,
             Some(last) => {
-                let by_itself = ended_by_itself(last);
-                let ran_ns = self.ran_ns(last);
+                let by_itself = ended_on_its_own(last);
+                let ran_ns = self.run_time_ns(last);
                 let (start_at_ns, restarts) =
-                    restart::successor(&policy(service), last, by_itself, ran_ns, draft.now);
+                    restart::plan_restart(&policy(service), last, by_itself, ran_ns, draft.now);
                 new.desired = TaskState::Ready;
                 new.start_at_ns = start_at_ns;
                 new.restarts = restarts;
@@ -143,20 +145,20 @@ impl Planner {
                 }
             }
         }
-        self.create_of_run(draft, service, key, new, iteration);
+        self.create_task_in_run(draft, service, key, new, iteration);
     }
 
     /// Deletes task records that neither a job run's result nor the history of attempts needs.
     fn reap_job(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
         let mut kept: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
-        for task in draft.records(key) {
+        for task in draft.slot_records(key) {
             let never_placed = !task.wants_to_run() && task.state() < TaskState::Assigned;
             let node_gone = !task.node_id.is_empty() && draft.world.node(&task.node_id).is_none();
-            let removed = task.desired() == TaskState::Remove && (is_over(&task) || node_gone);
+            let removed = task.desired() == TaskState::Remove && (is_finished(&task) || node_gone);
             let slot_gone = key.slot == 0 && node_gone;
-            let run_gone = is_over(&task) && job::run(service, task.job_iteration).is_none();
+            let run_gone = is_finished(&task) && job::run(service, task.job_iteration).is_none();
             if never_placed || removed || slot_gone || run_gone {
-                self.forget(draft, &task);
+                self.delete_record(draft, &task);
             } else {
                 kept.entry(task.job_iteration).or_default().push(task);
             }
@@ -169,8 +171,8 @@ impl Planner {
             for task in tasks {
                 // Without the record of the completed task, the slot would run again.
                 let needed = task.state() == TaskState::Complete;
-                if excess > 0 && is_over(&task) && !task.wants_to_run() && !needed {
-                    self.forget(draft, &task);
+                if excess > 0 && is_finished(&task) && !task.wants_to_run() && !needed {
+                    self.delete_record(draft, &task);
                     excess -= 1;
                 }
             }
@@ -178,7 +180,7 @@ impl Planner {
     }
 
     /// Updates the state of the slot in each run of the job.
-    fn note_standing(
+    fn update_run_states(
         &mut self,
         draft: &mut Draft,
         service: &Service,
@@ -188,24 +190,24 @@ impl Planner {
         let standing = |iteration: &u64, tasks: &[Arc<Task>]| {
             let last = tasks.last();
             if is_complete(tasks) {
-                Standing::Completed
+                SlotRunState::Completed
             } else if tasks.iter().any(|t| t.is_live()) {
-                Standing::Live
+                SlotRunState::Live
             } else if last.is_some_and(|t| {
-                ended_by_itself(t)
-                    && (!active.contains(iteration) || !may_follow(service, t, draft.now))
+                ended_on_its_own(t)
+                    && (!active.contains(iteration) || !may_retry(service, t, draft.now))
             }) {
-                Standing::Failed
+                SlotRunState::Failed
             } else {
-                Standing::Gone
+                SlotRunState::Gone
             }
         };
-        let standings = by_run(draft, key)
+        let standings = records_by_run(draft, key)
             .iter()
             .map(|(iteration, tasks)| (*iteration, standing(iteration, tasks)))
             .collect();
         let runs = self.jobs.entry(service.id().to_owned()).or_default();
-        if runs.set(key, standings) {
+        if runs.set_slot_states(key, standings) {
             self.dirty.services.insert(service.id().to_owned());
         }
     }

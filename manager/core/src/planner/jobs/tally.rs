@@ -7,7 +7,7 @@ use crate::state::SlotKey;
 
 /// State of a slot in one job run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::planner) enum Standing {
+pub(in crate::planner) enum SlotRunState {
     /// The slot has a task that runs, or that is meant to run.
     Live,
     /// A task of the slot exited with 0.
@@ -20,38 +20,38 @@ pub(in crate::planner) enum Standing {
 
 /// Slots of one job run, by state.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct Tally {
+pub(in crate::planner) struct RunTally {
     pub live: BTreeSet<SlotKey>,
     pub completed: BTreeSet<SlotKey>,
     pub failed: BTreeSet<SlotKey>,
     gone: BTreeSet<SlotKey>,
 }
 
-impl Tally {
-    fn of(&mut self, standing: Standing) -> &mut BTreeSet<SlotKey> {
+impl RunTally {
+    fn slots_in_state(&mut self, standing: SlotRunState) -> &mut BTreeSet<SlotKey> {
         match standing {
-            Standing::Live => &mut self.live,
-            Standing::Completed => &mut self.completed,
-            Standing::Failed => &mut self.failed,
-            Standing::Gone => &mut self.gone,
+            SlotRunState::Live => &mut self.live,
+            SlotRunState::Completed => &mut self.completed,
+            SlotRunState::Failed => &mut self.failed,
+            SlotRunState::Gone => &mut self.gone,
         }
     }
 
     /// Each slot with a task record of this job run is in one of these.
-    fn sets(&self) -> [&BTreeSet<SlotKey>; 4] {
+    fn all_slot_sets(&self) -> [&BTreeSet<SlotKey>; 4] {
         [&self.live, &self.completed, &self.failed, &self.gone]
     }
 
     /// Whether the slot has no task record of this job run.
     pub fn is_free(&self, key: &SlotKey) -> bool {
-        self.sets().iter().all(|set| !set.contains(key))
+        self.all_slot_sets().iter().all(|set| !set.contains(key))
     }
 
     /// Returns a slot of a replicated job before which none is free. Slots are used from the first
     /// one on, so that hardly ever one is free before the last one used.
     pub fn first_free(&self) -> u64 {
-        let used: usize = self.sets().iter().map(|set| set.len()).sum();
-        let last = self.sets().into_iter().filter_map(BTreeSet::last);
+        let used: usize = self.all_slot_sets().iter().map(|set| set.len()).sum();
+        let last = self.all_slot_sets().into_iter().filter_map(BTreeSet::last);
         let last = last.map(|key| key.slot).max().unwrap_or(0);
         if u64::try_from(used) == Ok(last) {
             last + 1
@@ -61,29 +61,29 @@ impl Tally {
     }
 
     fn is_empty(&self) -> bool {
-        self.sets().iter().all(|set| set.is_empty())
+        self.all_slot_sets().iter().all(|set| set.is_empty())
     }
 }
 
 /// State of all slots in all runs of one job.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct Runs {
-    slots: BTreeMap<SlotKey, BTreeMap<u64, Standing>>,
-    runs: BTreeMap<u64, Tally>,
+pub(in crate::planner) struct JobRuns {
+    slots: BTreeMap<SlotKey, BTreeMap<u64, SlotRunState>>,
+    runs: BTreeMap<u64, RunTally>,
 }
 
 /// Runs of all jobs, by service id.
-pub(in crate::planner) type Jobs = BTreeMap<String, Runs>;
+pub(in crate::planner) type RunsByJob = BTreeMap<String, JobRuns>;
 
-impl Runs {
+impl JobRuns {
     /// Sets the state of a slot in each job run. Returns whether anything changed.
-    pub fn set(&mut self, key: &SlotKey, new: BTreeMap<u64, Standing>) -> bool {
+    pub fn set_slot_states(&mut self, key: &SlotKey, new: BTreeMap<u64, SlotRunState>) -> bool {
         let old = self.slots.remove(key).unwrap_or_default();
         let same = old == new;
         if !same {
             for (iteration, standing) in old {
                 if let Some(tally) = self.runs.get_mut(&iteration) {
-                    tally.of(standing).remove(key);
+                    tally.slots_in_state(standing).remove(key);
                     if tally.is_empty() {
                         self.runs.remove(&iteration);
                     }
@@ -91,7 +91,7 @@ impl Runs {
             }
             for (iteration, standing) in &new {
                 let tally = self.runs.entry(*iteration).or_default();
-                tally.of(*standing).insert(key.clone());
+                tally.slots_in_state(*standing).insert(key.clone());
             }
         }
         if !new.is_empty() {
@@ -100,7 +100,7 @@ impl Runs {
         !same
     }
 
-    pub fn run(&self, iteration: u64) -> Option<&Tally> {
+    pub fn run(&self, iteration: u64) -> Option<&RunTally> {
         self.runs.get(&iteration)
     }
 }
@@ -112,19 +112,19 @@ mod tests {
 
     #[test]
     fn the_search_for_a_free_slot_begins_behind_those_in_use() {
-        let mut runs = Runs::default();
-        let mut first = |slot: u64, standing: Option<Standing>| {
+        let mut runs = JobRuns::default();
+        let mut first = |slot: u64, standing: Option<SlotRunState>| {
             let new = standing.map(|standing| (1, standing));
-            runs.set(&slot_key("mail", slot), new.into_iter().collect());
-            runs.run(1).map(Tally::first_free)
+            runs.set_slot_states(&slot_key("mail", slot), new.into_iter().collect());
+            runs.run(1).map(RunTally::first_free)
         };
-        assert_eq!(first(1, Some(Standing::Live)), Some(2));
-        assert_eq!(first(2, Some(Standing::Failed)), Some(3));
-        assert_eq!(first(3, Some(Standing::Gone)), Some(4));
-        assert_eq!(first(1, Some(Standing::Completed)), Some(4));
-        assert_eq!(first(5, Some(Standing::Live)), Some(1), "4 is free");
-        assert_eq!(first(4, Some(Standing::Live)), Some(6));
+        assert_eq!(first(1, Some(SlotRunState::Live)), Some(2));
+        assert_eq!(first(2, Some(SlotRunState::Failed)), Some(3));
+        assert_eq!(first(3, Some(SlotRunState::Gone)), Some(4));
+        assert_eq!(first(1, Some(SlotRunState::Completed)), Some(4));
+        assert_eq!(first(5, Some(SlotRunState::Live)), Some(1), "4 is free");
+        assert_eq!(first(4, Some(SlotRunState::Live)), Some(6));
         assert_eq!(first(2, None), Some(1), "its record is gone");
-        assert_eq!(first(2, Some(Standing::Live)), Some(6));
+        assert_eq!(first(2, Some(SlotRunState::Live)), Some(6));
     }
 }

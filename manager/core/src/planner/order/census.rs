@@ -8,12 +8,12 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
-use crate::planner::slot::{counted_from, was_wanted};
+use crate::planner::slot::{epoch_start, is_in_current_epoch};
 use crate::state::{Nanos, World};
 
 /// Contribution of one task to the counts of its service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Mark {
+struct TaskContribution {
     live: bool,
     started: bool,
     running: bool,
@@ -24,12 +24,12 @@ struct Mark {
     waiting: bool,
 }
 
-impl Mark {
-    fn of(service: Option<&Service>, task: &Task) -> Self {
+impl TaskContribution {
+    fn for_task(service: Option<&Service>, task: &Task) -> Self {
         let state = task.state();
         let live = task.is_live();
         let kept = match service {
-            Some(service) => was_wanted(service, task),
+            Some(service) => is_in_current_epoch(service, task),
             None => task.desired() != TaskState::Remove,
         };
         Self {
@@ -43,14 +43,14 @@ impl Mark {
     }
 }
 
-fn life(service: Option<&Arc<Service>>) -> (bool, i64) {
-    service.map_or((false, 0), |s| (s.is_stopped(), counted_from(s)))
+fn service_epoch(service: Option<&Arc<Service>>) -> (bool, i64) {
+    service.map_or((false, 0), |s| (s.is_stopped(), epoch_start(s)))
 }
 
 /// Task counts of one service.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Census {
-    marks: BTreeMap<String, Mark>,
+pub(super) struct TaskCensus {
+    marks: BTreeMap<String, TaskContribution>,
     /// Whether the service was stopped when it was counted, and from when its records count.
     life: (bool, i64),
     pub live: usize,
@@ -63,12 +63,12 @@ pub(super) struct Census {
     by_age: BTreeSet<(Nanos, String)>,
 }
 
-impl Census {
+impl TaskCensus {
     /// Counts all existing tasks of a service.
     pub fn new(world: &World, service_id: &str) -> Self {
         let service = world.service(service_id);
         let mut census = Self {
-            life: life(service),
+            life: service_epoch(service),
             ..Self::default()
         };
         for task in world.tasks_of_service(service_id) {
@@ -78,15 +78,15 @@ impl Census {
     }
 
     /// Whether the counts are out of date, because the service was stopped, started or put to sleep since.
-    pub fn is_over(&self, world: &World, service_id: &str) -> bool {
-        self.life != life(world.service(service_id))
+    pub fn is_stale(&self, world: &World, service_id: &str) -> bool {
+        self.life != service_epoch(world.service(service_id))
     }
 
     /// Updates the counts for a task; `None` when its record was deleted. Returns whether they
     /// changed.
     pub fn sync(&mut self, service: Option<&Arc<Service>>, id: &str, task: Option<&Task>) -> bool {
-        let new = task.map(|task| Mark::of(service.map(|s| &**s), task));
-        self.wait(id, task.filter(|_| new.is_some_and(|n| n.waiting)));
+        let new = task.map(|task| TaskContribution::for_task(service.map(|s| &**s), task));
+        self.set_waiting(id, task.filter(|_| new.is_some_and(|n| n.waiting)));
         let old = match new {
             Some(new) => self.marks.insert(id.to_owned(), new),
             None => self.marks.remove(id),
@@ -94,27 +94,27 @@ impl Census {
         if old == new {
             return false;
         }
-        self.count(old.unwrap_or_default(), false);
-        self.count(new.unwrap_or_default(), true);
+        self.adjust_counts(old.unwrap_or_default(), false);
+        self.adjust_counts(new.unwrap_or_default(), true);
         true
     }
 
     /// Returns the ids of all waiting tasks.
-    pub fn waiting(&self) -> impl Iterator<Item = &String> {
+    pub fn waiting_tasks(&self) -> impl Iterator<Item = &String> {
         self.waiting.keys()
     }
 
-    pub fn waits(&self, id: &str) -> bool {
+    pub fn is_waiting(&self, id: &str) -> bool {
         self.waiting.contains_key(id)
     }
 
     /// Returns the task that has waited longest, and since when.
-    pub fn oldest(&self) -> Option<&(Nanos, String)> {
+    pub fn oldest_waiting(&self) -> Option<&(Nanos, String)> {
         self.by_age.first()
     }
 
     /// Records that `task` waits, or with `None` that it no longer does.
-    fn wait(&mut self, id: &str, task: Option<&Task>) {
+    fn set_waiting(&mut self, id: &str, task: Option<&Task>) {
         // A task without a status has not begun to wait, so it sorts last.
         let since = |t: &Task| t.status.as_ref().map_or(Nanos::MAX, |s| s.applied_at_ns);
         let since = task.map(since);
@@ -133,7 +133,7 @@ impl Census {
         }
     }
 
-    fn count(&mut self, mark: Mark, more: bool) {
+    fn adjust_counts(&mut self, mark: TaskContribution, more: bool) {
         let add = |of: &mut usize, counts: bool| {
             if counts && more {
                 *of += 1;

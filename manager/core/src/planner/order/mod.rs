@@ -12,11 +12,11 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Condition, Dependency, Service, Task, TaskPatch, TaskState, TaskStatus};
 
-use super::dirty::Wake;
+use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::{Planner, Reason};
 use crate::state::{Nanos, World};
-use census::Census;
+use census::TaskCensus;
 
 /// Prefix of the status message of a task that waits for dependencies.
 pub(super) const WAITING: &str = "waiting for ";
@@ -30,7 +30,7 @@ pub(super) fn has_timed_out(task: &Task) -> bool {
 
 /// Gate of a service that depends on others. While it is closed, the service's tasks get no node.
 #[derive(Debug, Default)]
-struct Gate {
+struct DependencyGate {
     /// Names of the dependencies, in lower case.
     on: BTreeSet<String>,
     open: bool,
@@ -42,12 +42,12 @@ struct Gate {
 
 /// Dependencies between services, and the gates that enforce them.
 #[derive(Debug, Default)]
-pub(super) struct Order {
-    gates: BTreeMap<String, Gate>,
+pub(super) struct StartOrder {
+    gates: BTreeMap<String, DependencyGate>,
     /// Ids of the services that depend on a service, by its name.
     waiters: BTreeMap<String, BTreeSet<String>>,
     /// Task counts of services with dependencies, and of these dependencies.
-    census: BTreeMap<String, Census>,
+    census: BTreeMap<String, TaskCensus>,
     /// Lower-case names of the services in `census`.
     names: BTreeMap<String, String>,
     /// Service of each task counted in `census`.
@@ -59,10 +59,10 @@ pub(super) struct Order {
     pub looks: usize,
 }
 
-impl Order {
+impl StartOrder {
     /// Handles a service that was created, changed or removed. Returns the tasks
     /// that need not wait any more, because the service has no dependencies left.
-    pub fn service(&mut self, world: &World, service_id: &str) -> BTreeSet<String> {
+    pub fn handle_service_change(&mut self, world: &World, service_id: &str) -> BTreeSet<String> {
         let mut freed = BTreeSet::new();
         let service = world.service(service_id);
         let name = service.map(|s| s.name().to_lowercase());
@@ -75,14 +75,14 @@ impl Order {
         if self.gates.get(service_id).is_some_and(|g| g.on != on) {
             self.forget_gate(service_id);
             let census = self.census.get(service_id).filter(|_| on.is_empty());
-            freed.extend(census.into_iter().flat_map(|c| c.waiting().cloned()));
+            freed.extend(census.into_iter().flat_map(|c| c.waiting_tasks().cloned()));
         }
         if !on.is_empty() {
             for name in &on {
                 let waiters = self.waiters.entry(name.clone()).or_default();
                 waiters.insert(service_id.to_owned());
                 if let Some(service) = world.service_named(name) {
-                    self.count(world, service.id(), name);
+                    self.ensure_census(world, service.id(), name);
                 }
             }
             let gate = self.gates.entry(service_id.to_owned()).or_default();
@@ -92,31 +92,31 @@ impl Order {
         match name {
             Some(name) => {
                 if self.gates.contains_key(service_id) || self.waiters.contains_key(&name) {
-                    self.count(world, service_id, &name);
+                    self.ensure_census(world, service_id, &name);
                 } else {
                     self.census.remove(service_id);
                     self.names.remove(service_id);
                 }
-                self.tell(&name);
+                self.mark_dependents(&name);
             }
             None => {
                 self.census.remove(service_id);
                 if let Some(name) = self.names.remove(service_id) {
-                    self.tell(&name);
+                    self.mark_dependents(&name);
                 }
             }
         }
         freed
     }
 
-    fn count(&mut self, world: &World, service_id: &str, name: &str) {
+    fn ensure_census(&mut self, world: &World, service_id: &str, name: &str) {
         if let Some(census) = self.census.get(service_id)
-            && census.is_over(world, service_id)
+            && census.is_stale(world, service_id)
         {
             self.census.remove(service_id);
         }
         if !self.census.contains_key(service_id) {
-            let census = Census::new(world, service_id);
+            let census = TaskCensus::new(world, service_id);
             let ids = world.tasks_of_service(service_id).map(|t| t.id());
             self.homes
                 .extend(ids.map(|id| (id.to_owned(), service_id.to_owned())));
@@ -141,7 +141,7 @@ impl Order {
     }
 
     /// Marks the services that depend on the one with this name, to be checked again.
-    fn tell(&mut self, name: &str) {
+    fn mark_dependents(&mut self, name: &str) {
         if let Some(waiters) = self.waiters.get(name) {
             self.dirty.extend(waiters.iter().cloned());
         }
@@ -169,16 +169,16 @@ impl Order {
             return false;
         };
         if waits {
-gate.unheard.insert(task_id.to_owned())
-} else {
-gate.unheard.remove(task_id)
-};
+            gate.unheard.insert(task_id.to_owned())
+        } else {
+            gate.unheard.remove(task_id)
+        };
         waits && !gate.open
     }
 
     /// Returns the waiting tasks of `service_id` that may not have
     /// the message `told` yet, and whether the message is new.
-    fn listeners(&mut self, service_id: &str, open: bool, told: &str) -> (Vec<String>, bool) {
+    fn tasks_to_notify(&mut self, service_id: &str, open: bool, told: &str) -> (Vec<String>, bool) {
         let (Some(gate), Some(census)) =
             (self.gates.get_mut(service_id), self.census.get(service_id))
         else {
@@ -189,10 +189,13 @@ gate.unheard.remove(task_id)
         gate.open = open;
         let unheard = std::mem::take(&mut gate.unheard);
         let listeners: Vec<String> = if news {
-census.waiting().cloned().collect()
-} else {
-unheard.into_iter().filter(|id| census.waits(id)).collect()
-};
+            census.waiting_tasks().cloned().collect()
+        } else {
+            unheard
+                .into_iter()
+                .filter(|id| census.is_waiting(id))
+                .collect()
+        };
         #[cfg(test)]
         {
             self.looks += listeners.len();
@@ -208,7 +211,7 @@ unheard.into_iter().filter(|id| census.waits(id)).collect()
         let task = world.task(task_id).map(|t| &**t);
         if census.sync(world.service(service_id), task_id, task) {
             if let Some(name) = self.names.get(service_id).cloned() {
-                self.tell(&name);
+                self.mark_dependents(&name);
             }
             if self.gates.contains_key(service_id) {
                 self.dirty.insert(service_id.to_owned());
@@ -219,12 +222,12 @@ unheard.into_iter().filter(|id| census.waits(id)).collect()
     /// Marks the services that depend on a job, because they may wait for its runs, not its tasks.
     pub fn job_changed(&mut self, service_id: &str) {
         if let Some(name) = self.names.get(service_id).cloned() {
-            self.tell(&name);
+            self.mark_dependents(&name);
         }
     }
 
     /// Marks a service with a task whose dependency timeout may be over.
-    pub fn woken(&mut self, service_id: &str) {
+    pub fn mark_timeout_due(&mut self, service_id: &str) {
         if self.gates.contains_key(service_id) {
             self.dirty.insert(service_id.to_owned());
         }
@@ -241,7 +244,7 @@ unheard.into_iter().filter(|id| census.waits(id)).collect()
     }
 }
 
-fn is_met(service: &Service, census: &Census, condition: Condition) -> bool {
+fn is_met(service: &Service, census: &TaskCensus, condition: Condition) -> bool {
     let runs = service.schedule_status.as_ref().map(|s| s.runs.as_slice());
     let last = runs
         .unwrap_or_default()
@@ -264,7 +267,7 @@ fn is_met(service: &Service, census: &Census, condition: Condition) -> bool {
 }
 
 /// Formats the message of a waiting task: `waiting for db (healthy), migrate (completed)`.
-fn message(unmet: &[&Dependency]) -> String {
+fn waiting_message(unmet: &[&Dependency]) -> String {
     let what: Vec<String> = unmet
         .iter()
         .map(|d| format!("{} ({})", d.service, d.condition().word()))
@@ -274,7 +277,7 @@ fn message(unmet: &[&Dependency]) -> String {
 
 /// Returns the status message of a task that waits for
 /// its service's dependencies; `None` when it does not.
-pub fn waits_for(task: &Task) -> Option<&str> {
+pub fn dependency_wait_message(task: &Task) -> Option<&str> {
     let message = task.status.as_ref().map_or("", |s| s.message.as_str());
     (task.state() < TaskState::Assigned && message.starts_with(WAITING)).then_some(message)
 }
@@ -286,16 +289,16 @@ pub fn is_awaited(world: &World, service: &Service) -> bool {
         .services()
         .filter(|other| other.spec.iter().flat_map(|s| &s.depends_on).any(names_it))
         .flat_map(|other| world.tasks_of_service(other.id()))
-        .any(|task| task.is_live() && waits_for(task).is_some())
+        .any(|task| task.is_live() && dependency_wait_message(task).is_some())
 }
 
 impl Planner {
     /// Checks the dependencies of one marked service; returns `false` when none is left.
-    pub(super) fn gate(&mut self, draft: &mut Draft) -> bool {
+    pub(super) fn check_next_gate(&mut self, draft: &mut Draft) -> bool {
         let Some(id) = self.order.dirty.pop_first() else {
             return false;
         };
-        self.dirty.let_sleep(&Wake::Gate(id.clone()));
+        self.dirty.cancel_timer(&TimerTarget::Gate(id.clone()));
         let Some(service) = draft.service(&id) else {
             return true;
         };
@@ -310,10 +313,10 @@ impl Planner {
         let told = if open {
             PENDING.to_owned()
         } else {
-            message(&unmet)
+            waiting_message(&unmet)
         };
         let was_open = self.order.gates.get(&id).is_some_and(|g| g.open);
-        let (listeners, news) = self.order.listeners(&id, open, &told);
+        let (listeners, news) = self.order.tasks_to_notify(&id, open, &told);
         if was_open != open {
             let woken = listeners.iter().map(|id| id.as_str().into());
             self.dirty.tasks.extend(woken);
@@ -326,17 +329,17 @@ impl Planner {
             let said = task.status.as_ref().map_or("", |s| s.message.as_str());
             if said != told && (!open || said.starts_with(WAITING)) {
                 heard += 1;
-                self.say_waiting(draft, &task, &told);
+                self.set_waiting_message(draft, &task, &told);
                 self.order.recount(&draft.world, &id, &task_id);
             }
         }
         if !open {
-            self.give_up_waiting(draft, &id, &unmet);
+            self.fail_timed_out_tasks(draft, &id, &unmet);
             if self
                 .order
                 .census
                 .get(&id)
-                .and_then(Census::oldest)
+                .and_then(TaskCensus::oldest_waiting)
                 .is_some()
             {
                 for dependency in &unmet {
@@ -355,19 +358,20 @@ impl Planner {
     }
 
     /// Updates the start order after a service was created, changed or removed.
-    pub(super) fn reorder(&mut self, draft: &mut Draft, service_id: &str) {
-        self.dirty.let_sleep(&Wake::Gate(service_id.to_owned()));
-        for id in self.order.service(&draft.world, service_id) {
+    pub(super) fn update_start_order(&mut self, draft: &mut Draft, service_id: &str) {
+        self.dirty
+            .cancel_timer(&TimerTarget::Gate(service_id.to_owned()));
+        for id in self.order.handle_service_change(&draft.world, service_id) {
             if let Some(task) = draft.world.task(&id).cloned()
-                && waits_for(&task).is_some()
+                && dependency_wait_message(&task).is_some()
             {
-                self.say_waiting(draft, &task, PENDING);
+                self.set_waiting_message(draft, &task, PENDING);
             }
             self.dirty.tasks.insert(id.as_str().into());
         }
     }
 
-    fn say_waiting(&mut self, draft: &mut Draft, task: &Task, message: &str) {
+    fn set_waiting_message(&mut self, draft: &mut Draft, task: &Task, message: &str) {
         let mut status = task.status.clone().unwrap_or_default();
         // The dependency timeout counts from the time at which the task began to wait.
         if !status.message.starts_with(WAITING) {
@@ -375,7 +379,7 @@ impl Planner {
             status.applied_at_ns = draft.now;
         }
         status.message = message.to_owned();
-        let applied = draft.patch(TaskPatch {
+        let applied = draft.patch_task(TaskPatch {
             id: task.id().to_owned(),
             status: Some(status),
             ..TaskPatch::default()
@@ -384,7 +388,7 @@ impl Planner {
     }
 
     /// Fails the tasks whose dependency timeout is over.
-    fn give_up_waiting(&mut self, draft: &mut Draft, service_id: &str, unmet: &[&Dependency]) {
+    fn fail_timed_out_tasks(&mut self, draft: &mut Draft, service_id: &str, unmet: &[&Dependency]) {
         let limits = unmet.iter().filter(|d| d.timeout_ns > 0);
         let Some(first) = limits.min_by_key(|d| d.timeout_ns) else {
             return;
@@ -396,16 +400,21 @@ impl Planner {
             first.timeout_ns / 1_000_000_000
         );
         loop {
-            let oldest = self.order.census.get(service_id).and_then(Census::oldest);
+            let oldest = self
+                .order
+                .census
+                .get(service_id)
+                .and_then(TaskCensus::oldest_waiting);
             let Some((since, task_id)) = oldest.cloned() else {
                 return;
             };
             let at: Nanos = since.saturating_add(first.timeout_ns);
             if at > draft.now {
-                self.dirty.wake(at, Wake::Gate(service_id.to_owned()));
+                self.dirty
+                    .set_timer(at, TimerTarget::Gate(service_id.to_owned()));
                 return;
             }
-            let applied = draft.patch(TaskPatch {
+            let applied = draft.patch_task(TaskPatch {
                 id: task_id.clone(),
                 status: Some(TaskStatus {
                     state: TaskState::Failed.into(),

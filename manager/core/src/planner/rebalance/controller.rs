@@ -7,13 +7,13 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Rebalance, Service};
 
+use super::{is_uneven, mark, moves};
 use crate::planner::Planner;
-use crate::planner::dirty::Wake;
+use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
 use crate::planner::update;
 use crate::state::cluster::REBALANCE_COOL_DOWN_NS_DEFAULT;
 use crate::state::{Nanos, World};
-use super::{is_uneven, mark, moves};
 
 /// Returns the rebalancing settings, if automatic rebalancing is turned on.
 pub(in crate::planner) fn config(cluster: Option<&Cluster>) -> Option<Rebalance> {
@@ -35,7 +35,7 @@ fn last_change(world: &World, service: &Service) -> Nanos {
 
 impl Planner {
     /// Marks every service's tasks as possibly unevenly spread, after a node came, went or changed.
-    pub(in crate::planner) fn nodes_changed(&mut self, draft: &Draft) {
+    pub(in crate::planner) fn mark_all_for_rebalance(&mut self, draft: &Draft) {
         if config(draft.world.cluster().map(AsRef::as_ref)).is_some() {
             let ids = || draft.world.services().map(|s| s.id().to_owned());
             self.uneven.extend(ids());
@@ -45,7 +45,7 @@ impl Planner {
 
     /// Retries services whose moves found no node with room, after
     /// resources were freed. Returns whether there were any such services.
-    pub(in crate::planner) fn room_freed(&mut self) -> bool {
+    pub(in crate::planner) fn retry_blocked_rebalances(&mut self) -> bool {
         let crowded = std::mem::take(&mut self.crowded);
         let any = !crowded.is_empty();
         self.dirty.services.extend(crowded);
@@ -53,7 +53,7 @@ impl Planner {
     }
 
     /// Rebalances a service whose tasks may be unevenly spread, once its cool-down is over.
-    pub(in crate::planner) fn even_out(&mut self, draft: &mut Draft, service: &Service) {
+    pub(in crate::planner) fn rebalance_service(&mut self, draft: &mut Draft, service: &Service) {
         if !self.uneven.contains(service.id()) {
             return;
         }
@@ -66,7 +66,7 @@ impl Planner {
         let settled = self.fleets.get(&service.id().into()).is_some_and(|fleet| {
             fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
         });
-        let updating = update::began(service).is_some() || update::is_paused(service);
+        let updating = update::started_at(service).is_some() || update::is_paused(service);
         if !settled || updating {
             return;
         }
@@ -81,7 +81,7 @@ impl Planner {
         let due = last_change(&draft.world, service).saturating_add(cool_down);
         if due > draft.now {
             let id = service.id().to_owned();
-            self.dirty.wake(due, Wake::Service(id));
+            self.dirty.set_timer(due, TimerTarget::Service(id));
             return;
         }
         let found = moves(&draft.world, service, config.max_moves.max(1), draft.now);
@@ -89,7 +89,7 @@ impl Planner {
             self.crowded.insert(service.id().to_owned());
         }
         for one in found {
-            let applied = draft.patch(mark(service, &one, draft.now));
+            let applied = draft.patch_task(mark(service, &one, draft.now));
             self.observe(&applied);
         }
     }

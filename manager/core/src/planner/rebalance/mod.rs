@@ -5,7 +5,7 @@
 //! node, the mark is cleared.
 
 mod controller;
-mod seats;
+mod imbalance;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use skep_proto::v1::{
     Availability, Node, NodeState, PlacementStrategy, Service, Task, TaskPatch, TaskState, Verdict,
 };
 
-use super::addresses::wants_within;
-use super::depart::leaves;
-use super::schedule::filter::Wants;
-use super::schedule::{Usage, name_of};
+use super::addresses::requirements_with_encryption;
+use super::depart::reason_to_leave;
+use super::schedule::filter::Requirements;
+use super::schedule::{Usage, display_name};
 use super::update;
 use crate::state::service::has_local_data;
 use crate::state::{Nanos, SlotKey, World};
 
 pub(super) use controller::config;
-use seats::{Seat, pair};
+use imbalance::{NodeLoad, most_uneven_pair};
 
 /// Maximum moves per request, so that they fit into one log entry.
 pub const MOVES_MAX: u64 = 1_000;
@@ -65,7 +65,7 @@ pub fn obstacle(world: &World, service: &Service) -> Option<String> {
         "it is packed onto few nodes on purpose (placement strategy binpack)"
     } else if spec.containers().any(has_local_data) {
         "its tasks have bind mounts or local volumes, whose data would not move with them"
-    } else if update::began(service).is_some() || update::is_paused(service) {
+    } else if update::started_at(service).is_some() || update::is_paused(service) {
         "it has an update in progress or paused"
     } else {
         return None;
@@ -84,15 +84,15 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
     } else {
         most.min(MOVES_MAX)
     };
-    let wants = wants_within(world, service, service.template_version);
-    let mut floor = Floor::new(world, service, &wants);
+    let wants = requirements_with_encryption(world, service, service.template_version);
+    let mut floor = Distribution::new(world, service, &wants);
     // Planned moves take resources, too, so they are applied to a copy of the replicated state.
     let mut copy = world.clone();
     let mut usage = Usage::default();
     let mut known: BTreeSet<String> = BTreeSet::new();
     let mut found = Vec::new();
     while u64::try_from(found.len()).unwrap_or(u64::MAX) < most {
-        let Some((from, to)) = pair(&floor.seats) else {
+        let Some((from, to)) = most_uneven_pair(&floor.seats) else {
             break;
         };
         let node = |i: usize| floor.nodes.get(i).cloned();
@@ -104,24 +104,27 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
                 usage.sync(&task.id().into(), Some(&**task), now);
             }
         }
-        if wants.fit(&target, usage.of(target.id())).is_err() {
+        if wants
+            .check_fit(&target, usage.for_node(target.id()))
+            .is_err()
+        {
             if let Some(seat) = floor.seats.get_mut(to) {
                 seat.open = false;
             }
             continue;
         }
         let counts = floor.counts(from, to);
-        let Some(task) = floor.take(from, to) else {
+        let Some(task) = floor.move_newest_task(from, to) else {
             break;
         };
         found.push(Move {
             task: task.id().to_owned(),
             name: task.short_name(),
-            from: name_of(&source),
-            to: name_of(&target),
+            from: display_name(&source),
+            to: display_name(&target),
             counts,
         });
-        let planned = planned(&task, &target, &wants, found.len());
+        let planned = task_on_target(&task, &target, &wants, found.len());
         let id = planned.id().to_owned();
         copy.apply(&skep_proto::v1::Transaction {
             at_ns: now,
@@ -158,12 +161,13 @@ pub fn mark(service: &Service, one: &Move, now: Nanos) -> TaskPatch {
 
 /// Whether tasks would be placed elsewhere today, regardless of free resources.
 fn is_uneven(world: &World, service: &Service) -> bool {
-    let wants = Wants::new(service, service.template_version);
-    obstacle(world, service).is_none() && pair(&Floor::new(world, service, &wants).seats).is_some()
+    let wants = Requirements::new(service, service.template_version);
+    obstacle(world, service).is_none()
+        && most_uneven_pair(&Distribution::new(world, service, &wants).seats).is_some()
 }
 
 /// Returns `task` as it would be on `target`.
-fn planned(task: &Task, target: &Node, wants: &Wants, number: usize) -> Task {
+fn task_on_target(task: &Task, target: &Node, wants: &Requirements, number: usize) -> Task {
     let mut planned = task.clone();
     planned.meta.get_or_insert_default().id = format!("planned{number}");
     planned.node_id = target.id().to_owned();
@@ -173,15 +177,15 @@ fn planned(task: &Task, target: &Node, wants: &Wants, number: usize) -> Task {
 }
 
 /// Nodes that a service may run on, and its tasks on each.
-struct Floor {
+struct Distribution {
     nodes: Vec<Arc<Node>>,
-    seats: Vec<Seat>,
+    seats: Vec<NodeLoad>,
     /// Movable tasks on each node, the newest last.
     movable: Vec<Vec<Arc<Task>>>,
 }
 
-impl Floor {
-    fn new(world: &World, service: &Service, wants: &Wants) -> Self {
+impl Distribution {
+    fn new(world: &World, service: &Service, wants: &Requirements) -> Self {
         let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
         let spread_over = task
             .and_then(|t| t.placement.as_ref())
@@ -191,28 +195,31 @@ impl Floor {
             node.state() == NodeState::Ready
                 && node.availability() == Availability::Active
                 && node.engine_error().is_none()
-                && wants.suits(node).is_ok()
+                && wants.check_constraints(node).is_ok()
         };
         let nodes: Vec<Arc<Node>> = world.nodes().filter(takes).cloned().collect();
-        let mut seats: Vec<Seat> = nodes
+        let mut seats: Vec<NodeLoad> = nodes
             .iter()
-            .map(|node| Seat {
-                groups: spread_over.iter().map(|over| label(node, over)).collect(),
+            .map(|node| NodeLoad {
+                groups: spread_over
+                    .iter()
+                    .map(|over| label_value(node, over))
+                    .collect(),
                 open: true,
-                ..Seat::default()
+                ..NodeLoad::default()
             })
             .collect();
         let places: std::collections::BTreeMap<&str, usize> =
             nodes.iter().enumerate().map(|(i, n)| (n.id(), i)).collect();
         let mut movable: Vec<Vec<Arc<Task>>> = vec![Vec::new(); nodes.len()];
         for task in world.tasks_of_service(service.id()) {
-            if !task.is_live() || leaves(world, service, task).is_some() {
+            if !task.is_live() || reason_to_leave(world, service, task).is_some() {
                 continue;
             }
             let Some(place) = places.get(task.node_id.as_str()) else {
                 continue;
             };
-            let mut others = world.tasks_in_slot(&SlotKey::of(task));
+            let mut others = world.tasks_in_slot(&SlotKey::for_task(task));
             let alone = !others.any(|t| t.id() != task.id() && t.is_live());
             if let Some(seat) = seats.get_mut(*place) {
                 seat.count += 1;
@@ -244,7 +251,7 @@ impl Floor {
     }
 
     /// Moves the newest task of a node to another one.
-    fn take(&mut self, from: usize, to: usize) -> Option<Arc<Task>> {
+    fn move_newest_task(&mut self, from: usize, to: usize) -> Option<Arc<Task>> {
         let task = self.movable.get_mut(from)?.pop()?;
         let seat = self.seats.get_mut(from)?;
         seat.count = seat.count.saturating_sub(1);
@@ -255,7 +262,7 @@ impl Floor {
 }
 
 /// Returns the value of `node.labels.x` or `engine.labels.x`; empty where there is none.
-fn label(node: &Node, over: &str) -> String {
+fn label_value(node: &Node, over: &str) -> String {
     let of_engine = || {
         let name = over.strip_prefix("engine.labels.")?;
         let engine = node.description.as_ref()?.engine.as_ref()?;

@@ -4,7 +4,7 @@
 use skep_proto::v1::Scaling;
 
 use super::Figures;
-use crate::planner::explain::span;
+use crate::planner::explain::format_duration;
 use crate::state::Nanos;
 use crate::state::service::scaling::{SCALE_IDLE_NS_DEFAULT, SCALE_WAKE_TIMEOUT_NS_DEFAULT};
 
@@ -14,7 +14,7 @@ const CLOSING_NS_MAX: Nanos = 150_000_000_000;
 
 /// Result of all hosts' counts of the connections to a service, in monotonic time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Evidence {
+pub struct ConnectionEvidence {
     /// Time of the newest count that found the service in use; 0 if none did.
     pub used_at: Nanos,
     /// Time of the oldest of the hosts' newest counts; 0 if one has not counted yet.
@@ -25,7 +25,7 @@ pub struct Evidence {
 
 /// Next step for a service that is closing.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Closing {
+pub enum ClosingStep {
     /// Not every host has counted yet.
     Wait,
     /// The service is used after all, or that cannot be ruled out.
@@ -36,25 +36,25 @@ pub enum Closing {
 
 /// Progress of a service towards zero.
 #[derive(Debug, Default)]
-pub struct Idle {
+pub struct IdleTracker {
     /// Start of the period in which nobody has used the service, if there is one.
     since: Option<Nanos>,
     /// Newest evidence; without any, the figures are taken to be current.
-    pub evidence: Option<Evidence>,
-    closed: Option<Closed>,
+    pub evidence: Option<ConnectionEvidence>,
+    closed: Option<ClosingState>,
 }
 
 #[derive(Debug)]
-struct Closed {
+struct ClosingState {
     at: Nanos,
     /// Start of the idle period that led to it.
     idle_since: Nanos,
     cause: String,
 }
 
-impl Idle {
+impl IdleTracker {
     /// Returns why the service may be closed; `None` while it may be in use, or has no task.
-    pub fn cause(
+    pub fn idle_reason(
         &mut self,
         rule: &Scaling,
         figures: &Figures,
@@ -82,12 +82,12 @@ impl Idle {
             limit_ns = limit_ns.max(timeout_ns.unwrap_or(SCALE_WAKE_TIMEOUT_NS_DEFAULT));
         }
         let is_over = counted_at.saturating_sub(since) >= limit_ns;
-        is_over.then(|| format!("nobody has connected for {}", span(limit_ns)))
+        is_over.then(|| format!("nobody has connected for {}", format_duration(limit_ns)))
     }
 
     /// Records that the service is being closed. If it is reopened, a new idle period begins.
-    pub fn close(&mut self, cause: String, at: Nanos) {
-        self.closed = self.since.take().map(|idle_since| Closed {
+    pub fn begin_closing(&mut self, cause: String, at: Nanos) {
+        self.closed = self.since.take().map(|idle_since| ClosingState {
             at,
             idle_since,
             cause,
@@ -95,17 +95,17 @@ impl Idle {
     }
 
     /// Returns the next step for a service that is closing.
-    pub fn confirm(&self, at: Nanos) -> Closing {
+    pub fn next_closing_step(&self, at: Nanos) -> ClosingStep {
         // Another leader has closed it.
         let (Some(closed), Some(evidence)) = (&self.closed, self.evidence) else {
-            return Closing::Reopen;
+            return ClosingStep::Reopen;
         };
         if evidence.used_at > closed.idle_since || at.saturating_sub(closed.at) > CLOSING_NS_MAX {
-            Closing::Reopen
+            ClosingStep::Reopen
         } else if evidence.counted_at >= closed.at && !evidence.is_forwarded {
-            Closing::Sleep(closed.cause.clone())
+            ClosingStep::Sleep(closed.cause.clone())
         } else {
-            Closing::Wait
+            ClosingStep::Wait
         }
     }
 }

@@ -47,30 +47,30 @@ pub struct Proposal {
 }
 
 /// Returns the highest proposal; `None` if no metric is known.
-pub fn proposal(
+pub fn highest_proposal(
     rule: &Scaling,
     spec: &ServiceSpec,
     figures: &Figures,
     current: u64,
 ) -> Option<Proposal> {
     let spec = spec.task.as_ref();
-    let cpu = by_use("CPU", rule.cpu_percent, figures, current, |task| {
-        part(task.nano_cpus?, cpu_base(spec))
+    let cpu = propose_by_usage("CPU", rule.cpu_percent, figures, current, |task| {
+        usage_ratio(task.nano_cpus?, cpu_base(spec))
     });
-    let memory = by_use("memory", rule.memory_percent, figures, current, |task| {
-        part(task.memory_bytes?, memory_base(spec)?)
+    let memory = propose_by_usage("memory", rule.memory_percent, figures, current, |task| {
+        usage_ratio(task.memory_bytes?, memory_base(spec)?)
     });
     let connections = figures.connections.filter(|_| rule.connections > 0);
     let connections = connections.map(|open| {
-        let target = count(rule.connections);
+        let target = u64_to_f64(rule.connections);
         let what = format!("{open:.0} connections are open, target {target} per task");
-        by_total(open, target, current, what)
+        propose_by_total(open, target, current, what)
     });
     let prometheus = rule.prometheus.as_ref().zip(figures.prometheus);
     let prometheus = prometheus.map(|(measure, total)| {
         let target = measure.per_task;
         let what = format!("Prometheus reports {total}, target {target} per task");
-        by_total(total, target, current, what)
+        propose_by_total(total, target, current, what)
     });
     let is_missing = (rule.cpu_percent > 0 && cpu.is_none())
         || (rule.memory_percent > 0 && memory.is_none())
@@ -97,7 +97,7 @@ pub fn proposal(
 }
 
 /// Proposes replicas by the tasks' average use, as a share of their reservation or limit.
-fn by_use(
+fn propose_by_usage(
     name: &str,
     target_percent: u32,
     figures: &Figures,
@@ -116,27 +116,27 @@ fn by_use(
         return None;
     }
     let sum: f64 = known.iter().sum();
-    let average = sum / size(known.len());
+    let average = sum / usize_to_f64(known.len());
     let cause = format!(
         "{name} usage is {:.0}%, target {target_percent}%",
         average * 100.0
     );
     let ratio = average / target;
-    let replicas = if is_close(ratio) {
+    let replicas = if is_within_tolerance(ratio) {
         current
     } else if ratio > 1.0 {
         // Tasks without measurements count as idle, because they may take more load.
         let all = known.len() + missing + coming;
-        let wanted = up(sum / target);
-        if is_close(sum / size(all) / target) {
+        let wanted = round_up(sum / target);
+        if is_within_tolerance(sum / usize_to_f64(all) / target) {
             current
         } else {
             wanted.max(current)
         }
     } else {
         // Tasks without measurements count as busy, with use at the target.
-        let wanted = up((sum + size(missing) * target) / target);
-        wanted.saturating_add(count_of(coming)).min(current)
+        let wanted = round_up((sum + usize_to_f64(missing) * target) / target);
+        wanted.saturating_add(usize_to_u64(coming)).min(current)
     };
     Some(Proposal {
         replicas,
@@ -146,45 +146,45 @@ fn by_use(
 }
 
 /// Proposes replicas by a total for the whole service, such as its connections.
-fn by_total(total: f64, target: f64, current: u64, cause: String) -> Proposal {
-    let wanted = up(total / target);
-    let is_same = current > 0 && is_close(total / target / count(current));
+fn propose_by_total(total: f64, target: f64, current: u64, cause: String) -> Proposal {
+    let wanted = round_up(total / target);
+    let is_same = current > 0 && is_within_tolerance(total / target / u64_to_f64(current));
     Proposal {
         replicas: if is_same { current } else { wanted },
         cause,
-        is_full: total >= target * count(current) * FULL_RATIO,
+        is_full: total >= target * u64_to_f64(current) * FULL_RATIO,
     }
 }
 
-fn is_close(ratio: f64) -> bool {
+fn is_within_tolerance(ratio: f64) -> bool {
     (ratio - 1.0).abs() <= TOLERANCE
 }
 
-fn part(used: i64, base: i64) -> Option<f64> {
-    (base > 0).then(|| float(used.max(0)) / float(base))
+fn usage_ratio(used: i64, base: i64) -> Option<f64> {
+    (base > 0).then(|| i64_to_f64(used.max(0)) / i64_to_f64(base))
 }
 
 /// Rounds up, ignoring a floating-point error just above a whole number.
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-fn up(replicas: f64) -> u64 {
+fn round_up(replicas: f64) -> u64 {
     // `as` saturates, and turns NaN into 0.
     (replicas - 1e-9).ceil() as u64
 }
 
 #[allow(clippy::cast_precision_loss)]
-fn float(value: i64) -> f64 {
+fn i64_to_f64(value: i64) -> f64 {
     value as f64
 }
 
 #[allow(clippy::cast_precision_loss)]
-fn count(value: u64) -> f64 {
+fn u64_to_f64(value: u64) -> f64 {
     value as f64
 }
 
-fn size(value: usize) -> f64 {
-    count(count_of(value))
+fn usize_to_f64(value: usize) -> f64 {
+    u64_to_f64(usize_to_u64(value))
 }
 
-fn count_of(value: usize) -> u64 {
+fn usize_to_u64(value: usize) -> u64 {
     u64::try_from(value).unwrap_or(u64::MAX)
 }

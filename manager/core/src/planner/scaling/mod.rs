@@ -14,24 +14,24 @@
 //! keeps a [`Scaler`] for each service; a new leader starts with an empty one, and removes no
 //! replicas before a whole window has passed.
 
+mod damping;
 mod idle;
 mod measure;
 mod peaks;
 #[cfg(test)]
 mod tests;
-mod turns;
 mod window;
 
 use skep_proto::v1::{Service, update_status::State};
 
 use crate::state::Nanos;
 use crate::state::service::scaling::SCALE_WINDOW_NS_DEFAULT;
-use idle::Idle;
-pub use idle::{Closing, Evidence};
+use damping::FlapDamper;
+use idle::IdleTracker;
+pub use idle::{ClosingStep, ConnectionEvidence};
 use measure::Proposal;
 pub use measure::{Figures, TaskFigures};
-use turns::Turns;
-use window::Window;
+use window::StabilisationWindow;
 
 /// Maximum replicas that one decision adds to a small service; a larger one may double.
 const STEP_MIN: u64 = 4;
@@ -48,24 +48,24 @@ pub struct Change {
 /// State of a service's scaling between two decisions.
 #[derive(Debug, Default)]
 pub struct Scaler {
-    window: Window,
-    turns: Turns,
-    idle: Idle,
+    window: StabilisationWindow,
+    turns: FlapDamper,
+    idle: IdleTracker,
 }
 
 impl Scaler {
     /// Takes the hosts' newest counts of connections. A service is idle only as far as they reach.
-    pub fn observe(&mut self, evidence: Evidence) {
+    pub fn observe(&mut self, evidence: ConnectionEvidence) {
         self.idle.evidence = Some(evidence);
     }
 
     /// Decides on a service that was closed because [`Scaler::decide`] asked for no replicas.
-    pub fn confirm(&self, service: &Service, at: Nanos) -> Closing {
+    pub fn confirm_closing(&self, service: &Service, at: Nanos) -> ClosingStep {
         if is_updating(service) {
-Closing::Reopen
-} else {
-self.idle.confirm(at)
-}
+            ClosingStep::Reopen
+        } else {
+            self.idle.next_closing_step(at)
+        }
     }
 
     /// Decides on the number of replicas. `at` is a monotonic time, unaffected by clock changes;
@@ -80,19 +80,19 @@ self.idle.confirm(at)
         let spec = service.spec.as_ref()?;
         let rule = spec.scaling.as_ref().filter(|_| !spec.stopped)?;
         let current = spec.replicas();
-        let peak = peaks::minimum(rule, clock);
+        let peak = peaks::active_minimum(rule, clock);
         let min = peak
             .as_ref()
             .map_or(rule.min, |peak| peak.min.max(rule.min));
-        let idle = self.idle.cause(rule, figures, current, at);
+        let idle = self.idle.idle_reason(rule, figures, current, at);
         if let Some(cause) = idle.filter(|_| min == 0 && !is_updating(service)) {
-            self.idle.close(cause.clone(), at);
+            self.idle.begin_closing(cause.clone(), at);
             return Some(Change { replicas: 0, cause });
         }
         // Only the idle rule above may remove the last task.
         let min = min.max(current.min(1));
         let max = rule.max.max(min);
-        let asked = measure::proposal(rule, spec, figures, current);
+        let asked = measure::highest_proposal(rule, spec, figures, current);
         let asked_for = asked.as_ref().map_or(current, |p| p.replicas);
         self.window.push(at, asked_for.clamp(min, max));
         if !(min..=max).contains(&current) {
@@ -112,7 +112,7 @@ self.idle.confirm(at)
         } = asked?;
         let replicas = replicas.clamp(min, max);
         let window_ns = rule.window_ns.unwrap_or(SCALE_WINDOW_NS_DEFAULT);
-        self.turns.note(at, replicas > current, is_full);
+        self.turns.record_load(at, replicas > current, is_full);
         if replicas > current {
             // Tasks already wait for a node, so further ones would only wait, too.
             if figures.tasks.iter().any(|task| task.waits_for_node) {
@@ -123,17 +123,19 @@ self.idle.confirm(at)
             }
             let step = current.max(STEP_MIN);
             let replicas = replicas.min(current.saturating_add(step));
-            self.turns.changed(at, window_ns, true);
+            self.turns.record_change(at, window_ns, true);
             return Some(Change { replicas, cause });
         }
         if is_updating(service) || !self.turns.may_remove(at, window_ns) {
             return None;
         }
-        let replicas = self.window.highest(at, self.turns.kept_ns(window_ns))?;
+        let replicas = self
+            .window
+            .highest(at, self.turns.retention_ns(window_ns))?;
         if replicas >= current {
             return None;
         }
-        self.turns.changed(at, window_ns, false);
+        self.turns.record_change(at, window_ns, false);
         Some(Change { replicas, cause })
     }
 }

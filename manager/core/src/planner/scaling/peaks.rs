@@ -13,10 +13,10 @@ const STEP_NS: Nanos = 60 * 1_000_000_000;
 const SECOND_NS: Nanos = 1_000_000_000;
 
 /// Returns the scheduled minimum in force at `now`, which is the one that was due last.
-pub fn minimum(rule: &Scaling, now: Nanos) -> Option<&ScalePeak> {
+pub fn active_minimum(rule: &Scaling, now: Nanos) -> Option<&ScalePeak> {
     let begun = |peak: &ScalePeak| {
         let timetable = Timetable::parse(&peak.cron, &peak.timezone).ok()?;
-        last(|after| timetable.next(after), now)
+        last_due_time(|after| timetable.next(after), now)
     };
     let peaks = rule
         .peaks
@@ -27,7 +27,7 @@ pub fn minimum(rule: &Scaling, now: Nanos) -> Option<&ScalePeak> {
 
 /// Returns the last due time up to `now`, searching back over growing distances. `next` returns the
 /// first due time after another time.
-fn last(next: impl Fn(Nanos) -> Option<Nanos>, now: Nanos) -> Option<Nanos> {
+fn last_due_time(next: impl Fn(Nanos) -> Option<Nanos>, now: Nanos) -> Option<Nanos> {
     let due_after = |at| next(at).filter(|due| *due <= now);
     let (mut back, mut none_after) = (STEP_NS, now);
     loop {
@@ -91,7 +91,7 @@ mod tests {
                 steps.set(steps.get() + 1);
                 timetable.next(after)
             };
-            assert_eq!(last(next, now), expected, "{cron}");
+            assert_eq!(last_due_time(next, now), expected, "{cron}");
             assert!(steps.get() <= 40, "{cron}: {} steps", steps.get());
         }
     }

@@ -4,7 +4,7 @@ use skep_proto::v1::{
     Service, ServiceSpec, TaskSpec, UpdateStatus, service_spec::Mode,
 };
 
-use super::{Change, Closing, Evidence, Figures, Scaler, TaskFigures};
+use super::{Change, ClosingStep, ConnectionEvidence, Figures, Scaler, TaskFigures};
 use crate::state::Nanos;
 
 const SECOND: Nanos = 1_000_000_000;
@@ -224,8 +224,8 @@ fn the_last_task_goes_once_nobody_has_connected_for_the_idle_time() {
     assert_eq!(at(281, &load), None, "a connection that is only open");
 }
 
-fn evidence(used_s: i64, counted_s: i64) -> Evidence {
-    Evidence {
+fn evidence(used_s: i64, counted_s: i64) -> ConnectionEvidence {
+    ConnectionEvidence {
         used_at: used_s * SECOND,
         counted_at: counted_s * SECOND,
         is_forwarded: false,
@@ -233,7 +233,7 @@ fn evidence(used_s: i64, counted_s: i64) -> Evidence {
 }
 
 /// Whether the scaler closes a service whose figures show no connection.
-fn closes(scaler: &mut Scaler, evidence: Evidence, second: i64) -> bool {
+fn closes(scaler: &mut Scaler, evidence: ConnectionEvidence, second: i64) -> bool {
     let mut load = figures(&[50]);
     load.connections = Some(0.0);
     scaler.observe(evidence);
@@ -256,23 +256,27 @@ fn a_service_is_idle_only_as_far_as_every_host_has_counted() {
 fn a_closed_service_sleeps_only_if_no_host_finds_a_late_visitor() {
     let web = service(1, from_zero());
     let mut scaler = Scaler::default();
-    assert_eq!(scaler.confirm(&web, 0), Closing::Reopen, "a new leader");
+    assert_eq!(
+        scaler.confirm_closing(&web, 0),
+        ClosingStep::Reopen,
+        "a new leader"
+    );
     assert!(!closes(&mut scaler, evidence(5, 5), 10));
     assert!(closes(&mut scaler, evidence(5, 70), 72));
     let mut confirm = |evidence, second: i64| {
         scaler.observe(evidence);
-        scaler.confirm(&web, second * SECOND)
+        scaler.confirm_closing(&web, second * SECOND)
     };
-    assert_eq!(confirm(evidence(5, 71), 74), Closing::Wait);
-    let slow_host = Evidence {
+    assert_eq!(confirm(evidence(5, 71), 74), ClosingStep::Wait);
+    let slow_host = ConnectionEvidence {
         is_forwarded: true,
         ..evidence(5, 75)
     };
-    assert_eq!(confirm(slow_host, 76), Closing::Wait);
-    assert_eq!(confirm(slow_host, 300), Closing::Reopen);
-    assert_eq!(confirm(evidence(75, 75), 76), Closing::Reopen);
+    assert_eq!(confirm(slow_host, 76), ClosingStep::Wait);
+    assert_eq!(confirm(slow_host, 300), ClosingStep::Reopen);
+    assert_eq!(confirm(evidence(75, 75), 76), ClosingStep::Reopen);
     let cause = "nobody has connected for 60 s".to_owned();
-    assert_eq!(confirm(evidence(5, 75), 76), Closing::Sleep(cause));
+    assert_eq!(confirm(evidence(5, 75), 76), ClosingStep::Sleep(cause));
 }
 
 #[test]

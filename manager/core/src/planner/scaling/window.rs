@@ -7,12 +7,12 @@ use crate::state::Nanos;
 /// Recommendations that may still become the highest. Each is lower than the one
 /// before, so that the first is the highest, and a long window costs little memory.
 #[derive(Debug, Default)]
-pub struct Window {
+pub struct StabilisationWindow {
     since: Option<Nanos>,
     falling: VecDeque<(Nanos, u64)>,
 }
 
-impl Window {
+impl StabilisationWindow {
     /// Adds a recommendation.
     pub fn push(&mut self, at: Nanos, replicas: u64) {
         self.since.get_or_insert(at);

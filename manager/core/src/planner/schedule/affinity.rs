@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Affinity, Node, Service};
 
-use super::filter::Wants;
-use super::label::Label;
+use super::filter::Requirements;
+use super::label::TopologyLabel;
 use super::usage::Usage;
 use crate::state::World;
 
@@ -21,21 +21,21 @@ pub(in crate::planner) struct Affinities {
 
 /// Affinity rule with the current locations of the other service's tasks.
 #[derive(Debug, Clone)]
-pub(in crate::planner) struct Rule {
+pub(in crate::planner) struct AffinityRule {
     /// Rule as shown to users: `near db`, `away from web`, `away from web, as web asks`.
     pub text: String,
     pub about: String,
     pub away: bool,
     pub preferred: bool,
-    topology: Label,
+    topology: TopologyLabel,
     places: BTreeSet<String>,
     /// Whether the rule is about the service's own tasks.
     own: bool,
 }
 
-impl Rule {
+impl AffinityRule {
     pub fn is_met_by(&self, node: &Node) -> bool {
-        let place = self.topology.of(node);
+        let place = self.topology.value_on(node);
         let among = !place.is_empty() && self.places.contains(place);
         if self.away {
             return !among;
@@ -45,9 +45,9 @@ impl Rule {
     }
 
     /// Updates a rule about the service's own tasks after one was placed on `node`.
-    pub fn note_placed(&mut self, node: &Node) {
+    pub fn record_placement(&mut self, node: &Node) {
         if self.own {
-            self.places.insert(self.topology.of(node).to_owned());
+            self.places.insert(self.topology.value_on(node).to_owned());
         }
     }
 }
@@ -58,9 +58,13 @@ impl Affinities {
     /// the service was removed, those whose rules may have named it.
     pub(in crate::planner) fn sync(&mut self, world: &World, service_id: &str) -> BTreeSet<String> {
         let service = world.service(service_id);
-        let rules = service.map(|s| rules(s).to_vec()).unwrap_or_default();
+        let rules = service
+            .map(|s| service_affinities(s).to_vec())
+            .unwrap_or_default();
         let old = self.of.remove(service_id).unwrap_or_default();
-        let ended = old.iter().filter(|r| keeps_away(r) && !rules.contains(r));
+        let ended = old
+            .iter()
+            .filter(|r| is_mutual_anti_affinity(r) && !rules.contains(r));
         let mut freed: BTreeSet<String> = ended
             .filter_map(|rule| world.service_named(&rule.service))
             .map(|s| s.id().to_owned())
@@ -94,14 +98,14 @@ impl Affinities {
 
     /// Returns the services whose rules name this one,
     /// and those whose tasks its own rules keep away.
-    pub fn concerned(&self, world: &World, service_id: &str) -> Vec<String> {
+    pub fn affected_services(&self, world: &World, service_id: &str) -> Vec<String> {
         let Some(service) = world.service(service_id) else {
             return Vec::new();
         };
         let about = self.about.get(&service.name().to_lowercase());
         let mut ids: Vec<String> = about.into_iter().flatten().cloned().collect();
         let own = self.of.get(service_id).into_iter().flatten();
-        let others = own.filter(|rule| keeps_away(rule));
+        let others = own.filter(|rule| is_mutual_anti_affinity(rule));
         ids.extend(
             others
                 .filter_map(|rule| world.service_named(&rule.service))
@@ -111,25 +115,25 @@ impl Affinities {
     }
 
     /// Returns every rule that applies to tasks of the service, with current task locations.
-    pub fn rules(&self, world: &World, usage: &Usage, wants: &Wants) -> Vec<Rule> {
+    pub fn rules(&self, world: &World, usage: &Usage, wants: &Requirements) -> Vec<AffinityRule> {
         if self.of.is_empty() {
             return Vec::new();
         }
-        let places = |topology: &Label, service_id: &str| -> BTreeSet<String> {
+        let places = |topology: &TopologyLabel, service_id: &str| -> BTreeSet<String> {
             usage
                 .nodes_of(service_id)
                 .filter_map(|id| world.node(id))
-                .map(|node| topology.of(node).to_owned())
+                .map(|node| topology.value_on(node).to_owned())
                 .filter(|place| !place.is_empty())
                 .collect()
         };
         let mut rules = Vec::new();
         for rule in self.of.get(&wants.service_id).into_iter().flatten() {
             let target = world.service_named(&rule.service).map(|s| s.id());
-            let topology = Label::read(&rule.topology);
+            let topology = TopologyLabel::parse(&rule.topology);
             let how = if rule.away { "away from" } else { "near" };
-            rules.push(Rule {
-                text: format!("{how} {}{}", rule.service, at(&rule.topology)),
+            rules.push(AffinityRule {
+                text: format!("{how} {}{}", rule.service, topology_suffix(&rule.topology)),
                 about: rule.service.clone(),
                 away: rule.away,
                 preferred: rule.preferred,
@@ -149,15 +153,15 @@ impl Affinities {
             };
             for rule in self.of.get(id).into_iter().flatten() {
                 let about_us = rule.service.eq_ignore_ascii_case(&wants.service_name);
-                if !about_us || !keeps_away(rule) {
+                if !about_us || !is_mutual_anti_affinity(rule) {
                     continue;
                 }
-                let topology = Label::read(&rule.topology);
-                rules.push(Rule {
+                let topology = TopologyLabel::parse(&rule.topology);
+                rules.push(AffinityRule {
                     text: format!(
                         "away from {}{}, as {} requires",
                         other.name(),
-                        at(&rule.topology),
+                        topology_suffix(&rule.topology),
                         other.name()
                     ),
                     about: other.name().to_owned(),
@@ -174,12 +178,12 @@ impl Affinities {
 }
 
 /// Whether the rule also keeps the other service's tasks away from this one's.
-fn keeps_away(rule: &Affinity) -> bool {
+fn is_mutual_anti_affinity(rule: &Affinity) -> bool {
     rule.away && !rule.preferred
 }
 
 /// Returns the current rules of a service, which apply to tasks of every template.
-fn rules(service: &Service) -> &[Affinity] {
+fn service_affinities(service: &Service) -> &[Affinity] {
     let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let placement = task.and_then(|t| t.placement.as_ref());
     placement
@@ -187,9 +191,9 @@ fn rules(service: &Service) -> &[Affinity] {
         .unwrap_or_default()
 }
 
-fn at(topology: &str) -> String {
-    match Label::read(topology) {
-        Label::Host => String::new(),
+fn topology_suffix(topology: &str) -> String {
+    match TopologyLabel::parse(topology) {
+        TopologyLabel::Host => String::new(),
         _ => format!(" ({topology})"),
     }
 }

@@ -44,20 +44,25 @@ impl Constraint {
             (Some(eq), Some(ne)) if eq < ne => (eq, true),
             (_, Some(ne)) => (ne, false),
             (Some(eq), None) => (eq, true),
-            (None, None) => return Err(invalid("constraint expected one operator from ==, !=")),
+            (None, None) => {
+                return Err(invalid_constraint(
+                    "constraint expected one operator from ==, !=",
+                ));
+            }
         };
         let key_text = text.get(..at).unwrap_or_default().trim();
         let value = text.get(at + 2..).unwrap_or_default().trim();
-        if !is_key(key_text) {
-            return Err(invalid(format!("key '{key_text}' is invalid")));
+        if !is_valid_key(key_text) {
+            return Err(invalid_constraint(format!("key '{key_text}' is invalid")));
         }
-        if !is_value(value) {
-            return Err(invalid(format!("value '{value}' is invalid")));
+        if !is_valid_value(value) {
+            return Err(invalid_constraint(format!("value '{value}' is invalid")));
         }
-        let key = Key::parse(key_text)
-            .ok_or_else(|| invalid(format!("key '{key_text}' is not a node attribute")))?;
-        if key == Key::Ip && Network::parse(value).is_none() {
-            return Err(invalid(format!(
+        let key = Key::parse(key_text).ok_or_else(|| {
+            invalid_constraint(format!("key '{key_text}' is not a node attribute"))
+        })?;
+        if key == Key::Ip && IpNetwork::parse(value).is_none() {
+            return Err(invalid_constraint(format!(
                 "value '{value}' is invalid: node.ip must be an IP address or a CIDR"
             )));
         }
@@ -76,7 +81,7 @@ impl Constraint {
         let found = match &self.key {
             Key::Id => node.id() == self.value,
             Key::Hostname => same(node.hostname()),
-            Key::Ip => self.holds_ip(node.status.as_ref().map_or("", |s| s.addr.as_str())),
+            Key::Ip => self.matches_ip(node.status.as_ref().map_or("", |s| s.addr.as_str())),
             Key::Role => same(skep_proto::names::Words::word(node.role())),
             Key::Os => same(platform().map_or("", |p| p.os.as_str())),
             Key::Arch => {
@@ -105,10 +110,10 @@ impl Constraint {
         }
     }
 
-    fn holds_ip(&self, addr: &str) -> bool {
+    fn matches_ip(&self, addr: &str) -> bool {
         let host = addr.parse::<std::net::SocketAddr>().map(|s| s.ip());
         let ip = host.or_else(|_| addr.parse::<IpAddr>());
-        match (Network::parse(&self.value), ip) {
+        match (IpNetwork::parse(&self.value), ip) {
             (Some(network), Ok(ip)) => network.contains(ip),
             _ => false,
         }
@@ -153,28 +158,30 @@ pub fn normal_arch(arch: &str) -> String {
     }
 }
 
-fn invalid(message: impl Into<String>) -> Error {
-    Error::invalid("", message).hint(format!("use KEY==VALUE or KEY!=VALUE; valid keys are {KEYS}"))
+fn invalid_constraint(message: impl Into<String>) -> Error {
+    Error::invalid("", message).hint(format!(
+        "use KEY==VALUE or KEY!=VALUE; valid keys are {KEYS}"
+    ))
 }
 
-fn is_key(text: &str) -> bool {
+fn is_valid_key(text: &str) -> bool {
     let start = |c: char| c.is_ascii_alphabetic() || c == '_';
     let rest = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/');
     text.len() >= 2 && text.starts_with(start) && text.chars().all(rest)
 }
 
-fn is_value(text: &str) -> bool {
+fn is_valid_value(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || ":-_ .*()?+[]\\^$|/".contains(c);
     !text.is_empty() && text.chars().all(allowed)
 }
 
 /// IP network: address and prefix length.
-struct Network {
+struct IpNetwork {
     base: IpAddr,
     bits: u32,
 }
 
-impl Network {
+impl IpNetwork {
     fn parse(text: &str) -> Option<Self> {
         let (base, bits) = match text.split_once('/') {
             Some((base, bits)) => (base.parse().ok()?, bits.parse().ok()?),

@@ -11,16 +11,16 @@ use skep_proto::v1::{
     Resources, Service, TaskSpec,
 };
 
-use super::affinity::Rule;
+use super::affinity::AffinityRule;
 use super::constraint::{Constraint, normal_arch};
-use super::generic::{self, Short, Want};
-use super::usage::{HostPort, NodeUse, key};
+use super::generic::{self, GenericRequest, Shortfall};
+use super::usage::{HostPort, NodeUsage, host_port_key};
 use crate::state::Id;
 use crate::state::network::{attached_to, has_ingress_port};
 
 /// Requirements of a template's tasks on a node.
 #[derive(Debug, Clone, Default)]
-pub(in crate::planner) struct Wants {
+pub(in crate::planner) struct Requirements {
     pub service_id: String,
     pub service_name: String,
     pub template: u64,
@@ -32,7 +32,7 @@ pub(in crate::planner) struct Wants {
     pub max_replicas: u64,
     pub log_driver: String,
     pub volume_drivers: Vec<String>,
-    pub generic: Vec<Want>,
+    pub generic: Vec<GenericRequest>,
     /// Permissions that the node has to grant.
     pub needs: NodePermissions,
     /// Ids of the swarm's networks that the tasks are attached to.
@@ -47,14 +47,14 @@ pub(in crate::planner) struct Wants {
     /// Name of an encrypted network among `networks`; set by callers that have the state.
     pub encrypted: Option<String>,
     /// Affinity rules with current locations; set by callers that have the replicated state.
-    pub rules: Vec<Rule>,
+    pub rules: Vec<AffinityRule>,
     /// Whether a drained or paused node will do, because the task's data could not be moved off it.
     pub any_availability: bool,
 }
 
 /// Reason why one node cannot take the task. Equal reasons are counted together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::planner) enum Refused {
+pub(in crate::planner) enum RefusalReason {
     State(NodeState),
     Availability(Availability),
     /// The node's engine is stopped or hangs.
@@ -73,7 +73,7 @@ pub(in crate::planner) enum Refused {
         kind: &'static str,
         name: String,
     },
-    Generic(Short),
+    Generic(Shortfall),
     /// The node cannot use an encrypted network, for this reason.
     Encryption(String),
     /// Index of the affinity rule that the node does not meet.
@@ -91,7 +91,7 @@ pub(in crate::planner) enum Refused {
     StaleCopy(String),
 }
 
-impl Refused {
+impl RefusalReason {
     pub fn filter(&self) -> Filter {
         match self {
             Self::State(_) | Self::EngineUnavailable | Self::OutOfDisk => Filter::State,
@@ -118,7 +118,7 @@ fn placement(service: &Service) -> Option<&Placement> {
 
 /// Returns the user-chosen addresses of a service, by network. Like
 /// its placement settings, they apply to tasks of every template.
-fn chosen(service: &Service) -> BTreeMap<String, Vec<String>> {
+fn static_addresses_by_network(service: &Service) -> BTreeMap<String, Vec<String>> {
     let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let attachments = task.into_iter().flat_map(|t| &t.networks);
     let chosen = attachments.filter(|a| !a.addrs.is_empty());
@@ -128,16 +128,16 @@ fn chosen(service: &Service) -> BTreeMap<String, Vec<String>> {
 }
 
 /// Whether `node` meets the current constraints and platforms of a service.
-pub(crate) fn suits(service: &Service, node: &Node) -> bool {
-    let wants = Wants {
+pub(crate) fn meets_placement(service: &Service, node: &Node) -> bool {
+    let wants = Requirements {
         constraints: constraints(service),
         platforms: platforms(service),
-        ..Wants::default()
+        ..Requirements::default()
     };
-    wants.suits(node).is_ok()
+    wants.check_constraints(node).is_ok()
 }
 
-impl Wants {
+impl Requirements {
     /// Returns the requirements of `template`'s tasks, or of the newest template's if unknown.
     pub fn new(service: &Service, template: u64) -> Self {
         let task: Option<&TaskSpec> = service
@@ -152,19 +152,19 @@ impl Wants {
             template,
             constraints: constraints(service),
             platforms: platforms(service),
-            reserved: task.map(TaskSpec::reserved_by_all).unwrap_or_default(),
+            reserved: task.map(TaskSpec::total_reservations).unwrap_or_default(),
             host_ports: host_ports(service, template),
             max_replicas: placement.map_or(0, |p| p.max_replicas),
             log_driver: log_driver.map(|d| d.name.clone()).unwrap_or_default(),
             volume_drivers: task.map(volume_drivers).unwrap_or_default(),
-            generic: task.map(Want::of).unwrap_or_default(),
-            needs: task.map(needs).unwrap_or_default(),
+            generic: task.map(GenericRequest::from_spec).unwrap_or_default(),
+            needs: task.map(required_permissions).unwrap_or_default(),
             networks: task
                 .into_iter()
                 .flat_map(attached_to)
                 .map(str::to_owned)
                 .collect(),
-            chosen: chosen(service),
+            chosen: static_addresses_by_network(service),
             ingress: has_ingress_port(endpoint(service, template)),
             spread_over: placement.map(|p| p.spread_over.clone()).unwrap_or_default(),
             strategy: placement.map_or(PlacementStrategy::Unspecified, Placement::strategy),
@@ -176,31 +176,31 @@ impl Wants {
     }
 
     /// Whether `node` can take one more task with these requirements.
-    pub fn fit(&self, node: &Node, used: &NodeUse) -> Result<(), Refused> {
-        self.is_usable(node)?;
-        self.suits(node)?;
-        self.has_room(node, used)
+    pub fn check_fit(&self, node: &Node, used: &NodeUsage) -> Result<(), RefusalReason> {
+        self.check_schedulable(node)?;
+        self.check_constraints(node)?;
+        self.check_capacity(node, used)
     }
 
     /// Whether `node` accepts new tasks at all.
-    pub fn is_usable(&self, node: &Node) -> Result<(), Refused> {
+    pub fn check_schedulable(&self, node: &Node) -> Result<(), RefusalReason> {
         if node.state() != NodeState::Ready {
-            return Err(Refused::State(node.state()));
+            return Err(RefusalReason::State(node.state()));
         }
         if node.availability() != Availability::Active && !self.any_availability {
-            return Err(Refused::Availability(node.availability()));
+            return Err(RefusalReason::Availability(node.availability()));
         }
         match node.engine_error() {
             None => Ok(()),
-            Some(_) if node.is_engine_unavailable() => Err(Refused::EngineUnavailable),
-            Some(_) => Err(Refused::OutOfDisk),
+            Some(_) if node.is_engine_unavailable() => Err(RefusalReason::EngineUnavailable),
+            Some(_) => Err(RefusalReason::OutOfDisk),
         }
     }
 
     /// Whether `node`, which meets the constraints, has what one more task needs: permissions, free
     /// resources and ports, drivers, affinities.
-    pub fn has_room(&self, node: &Node, used: &NodeUse) -> Result<(), Refused> {
-        self.may_be_on(node)?;
+    pub fn check_capacity(&self, node: &Node, used: &NodeUsage) -> Result<(), RefusalReason> {
+        self.check_permissions(node)?;
         let capacity = node.capacity();
         let short = |wanted: i64, used: i64, has: i64| {
             if wanted == 0 {
@@ -216,38 +216,38 @@ impl Wants {
             capacity.memory_bytes,
         );
         if nano_cpus_short > 0 || memory_bytes_short > 0 {
-            return Err(Refused::Resources {
+            return Err(RefusalReason::Resources {
                 nano_cpus_short,
                 memory_bytes_short,
             });
         }
-        self.generic(node, used)?;
+        self.allocate_generic(node, used)?;
         if let Some(port) = self
             .host_ports
             .iter()
-            .map(key)
+            .map(host_port_key)
             .find(|p| used.ports.contains_key(p))
         {
-            return Err(Refused::HostPort(port));
+            return Err(RefusalReason::HostPort(port));
         }
         if self.max_replicas > 0 {
             let here = used.live_of.get(&Id::from(self.service_id.as_str()));
             let here = here.copied().unwrap_or(0);
             if u64::from(here) >= self.max_replicas {
-                return Err(Refused::MaxReplicas);
+                return Err(RefusalReason::MaxReplicas);
             }
         }
-        self.plugins(node)?;
-        self.encryption(node)?;
-        let required = |rule: &Rule| !rule.preferred && !rule.is_met_by(node);
+        self.check_plugins(node)?;
+        self.check_encryption(node)?;
+        let required = |rule: &AffinityRule| !rule.preferred && !rule.is_met_by(node);
         match self.rules.iter().position(required) {
-            Some(i) => Err(Refused::Affinity(i)),
+            Some(i) => Err(RefusalReason::Affinity(i)),
             None => Ok(()),
         }
     }
 
     /// Whether the operator grants the permissions that the tasks need on `node`.
-    pub fn may_be_on(&self, node: &Node) -> Result<(), Refused> {
+    pub fn check_permissions(&self, node: &Node) -> Result<(), RefusalReason> {
         let allowed = node.spec.as_ref().and_then(|s| s.allow).unwrap_or_default();
         for (needed, allowed, what) in [
             (self.needs.privileged, allowed.privileged, "privileged"),
@@ -255,45 +255,49 @@ impl Wants {
             (self.needs.gpus, allowed.gpus, "gpus"),
         ] {
             if needed && !allowed {
-                return Err(Refused::Permission(what));
+                return Err(RefusalReason::Permission(what));
             }
         }
         Ok(())
     }
 
     /// Returns the generic resources of `node` that a new task would get.
-    pub fn generic(&self, node: &Node, used: &NodeUse) -> Result<Vec<GenericResource>, Refused> {
-        generic::choose(&self.generic, node, &used.generic).map_err(Refused::Generic)
+    pub fn allocate_generic(
+        &self,
+        node: &Node,
+        used: &NodeUsage,
+    ) -> Result<Vec<GenericResource>, RefusalReason> {
+        generic::allocate_all(&self.generic, node, &used.generic).map_err(RefusalReason::Generic)
     }
 
     /// Returns how many preferred affinities `node` would not meet.
-    pub fn unmet_wishes(&self, node: &Node) -> usize {
-        let unmet = |rule: &&Rule| rule.preferred && !rule.is_met_by(node);
+    pub fn unmet_preferences(&self, node: &Node) -> usize {
+        let unmet = |rule: &&AffinityRule| rule.preferred && !rule.is_met_by(node);
         self.rules.iter().filter(unmet).count()
     }
 
     /// Updates the affinity rules after a task of the service was placed on `node`.
-    pub fn note_placed(&mut self, node: &Node) {
+    pub fn record_placement(&mut self, node: &Node) {
         for rule in &mut self.rules {
-            rule.note_placed(node);
+            rule.record_placement(node);
         }
     }
 
     /// Whether `node` meets the constraints and platforms,
     /// regardless of other tasks and of its state.
-    pub fn suits(&self, node: &Node) -> Result<(), Refused> {
+    pub fn check_constraints(&self, node: &Node) -> Result<(), RefusalReason> {
         for (i, constraint) in self.constraints.iter().enumerate() {
             if !constraint.as_ref().is_ok_and(|c| c.is_met_by(node)) {
-                return Err(Refused::Constraint(i));
+                return Err(RefusalReason::Constraint(i));
             }
         }
-        if !self.platforms.is_empty() && !self.platforms.iter().any(|p| is_platform(node, p)) {
-            return Err(Refused::Platform);
+        if !self.platforms.is_empty() && !self.platforms.iter().any(|p| matches_platform(node, p)) {
+            return Err(RefusalReason::Platform);
         }
         Ok(())
     }
 
-    fn encryption(&self, node: &Node) -> Result<(), Refused> {
+    fn check_encryption(&self, node: &Node) -> Result<(), RefusalReason> {
         if self.encrypted.is_none() {
             return Ok(());
         }
@@ -302,13 +306,15 @@ impl Wants {
             .as_ref()
             .and_then(|d| d.encryption.as_ref());
         match said {
-            Some(said) if !said.error.is_empty() => Err(Refused::Encryption(said.error.clone())),
+            Some(said) if !said.error.is_empty() => {
+                Err(RefusalReason::Encryption(said.error.clone()))
+            }
             Some(said) if !said.key.is_empty() => Ok(()),
-            _ => Err(Refused::Encryption(String::new())),
+            _ => Err(RefusalReason::Encryption(String::new())),
         }
     }
 
-    fn plugins(&self, node: &Node) -> Result<(), Refused> {
+    fn check_plugins(&self, node: &Node) -> Result<(), RefusalReason> {
         let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
         let plugins = engine.map(|e| e.plugins.as_slice()).unwrap_or_default();
         let missing = |kind: &'static str, name: &str| {
@@ -319,13 +325,13 @@ impl Wants {
         };
         let log = self.log_driver.as_str();
         if !log.is_empty() && log != "none" && missing("Log", log) {
-            return Err(Refused::Plugin {
+            return Err(RefusalReason::Plugin {
                 kind: "log",
                 name: log.to_owned(),
             });
         }
         match self.volume_drivers.iter().find(|d| missing("Volume", d)) {
-            Some(driver) => Err(Refused::Plugin {
+            Some(driver) => Err(RefusalReason::Plugin {
                 kind: "volume",
                 name: driver.clone(),
             }),
@@ -334,7 +340,7 @@ impl Wants {
     }
 
     /// Describes a refusal by one node, or by `many`, without names or amounts.
-    pub fn reason(&self, refused: &Refused, many: bool) -> String {
+    pub fn describe_refusal(&self, refused: &RefusalReason, many: bool) -> String {
         let pick = |one: &str, more: &str| {
             if many {
                 more.to_owned()
@@ -343,66 +349,69 @@ impl Wants {
             }
         };
         match refused {
-            Refused::State(NodeState::Down) => "down".to_owned(),
-            Refused::State(NodeState::Unknown) => "not connected yet".to_owned(),
-            Refused::State(state) => state.word().to_owned(),
-            Refused::Availability(Availability::Drain) => "drained".to_owned(),
-            Refused::Availability(Availability::Pause) => "paused".to_owned(),
-            Refused::Availability(other) => other.word().to_owned(),
-            Refused::EngineUnavailable => "with an unresponsive engine".to_owned(),
-            Refused::OutOfDisk => "out of disk space".to_owned(),
-            Refused::Constraint(i) => match self.constraints.get(*i) {
+            RefusalReason::State(NodeState::Down) => "down".to_owned(),
+            RefusalReason::State(NodeState::Unknown) => "not connected yet".to_owned(),
+            RefusalReason::State(state) => state.word().to_owned(),
+            RefusalReason::Availability(Availability::Drain) => "drained".to_owned(),
+            RefusalReason::Availability(Availability::Pause) => "paused".to_owned(),
+            RefusalReason::Availability(other) => other.word().to_owned(),
+            RefusalReason::EngineUnavailable => "with an unresponsive engine".to_owned(),
+            RefusalReason::OutOfDisk => "out of disk space".to_owned(),
+            RefusalReason::Constraint(i) => match self.constraints.get(*i) {
                 Some(Ok(constraint)) => format!("constraint {constraint} not met"),
                 Some(Err(text)) => format!("constraint {text} is invalid"),
                 None => "constraint not met".to_owned(),
             },
-            Refused::Platform => {
+            RefusalReason::Platform => {
                 let wanted: Vec<String> = self.platforms.iter().map(platform_name).collect();
                 format!("not {}", wanted.join(" or "))
             }
-            Refused::Resources {
+            RefusalReason::Resources {
                 nano_cpus_short,
                 memory_bytes_short,
             } => {
                 let mut of = Vec::new();
                 if *memory_bytes_short > 0 {
-                    of.push(format!("{} memory", bytes(self.reserved.memory_bytes)));
+                    of.push(format!(
+                        "{} memory",
+                        format_bytes(self.reserved.memory_bytes)
+                    ));
                 }
                 if *nano_cpus_short > 0 {
-                    of.push(format!("{} CPU", cpus(self.reserved.nano_cpus)));
+                    of.push(format!("{} CPU", format_cpus(self.reserved.nano_cpus)));
                 }
                 format!("short of {}", of.join(" and "))
             }
-            Refused::HostPort((protocol, port)) => format!(
+            RefusalReason::HostPort((protocol, port)) => format!(
                 "with host port {port}/{} in use",
                 PortProtocol::try_from(*protocol).map_or("tcp", Words::word)
             ),
-            Refused::MaxReplicas => format!(
+            RefusalReason::MaxReplicas => format!(
                 "{} max replicas per node ({})",
                 pick("has reached", "have reached"),
                 self.max_replicas
             ),
-            Refused::Plugin { kind, name } => format!("without {kind} driver {name}"),
-            Refused::Generic(short) => format!("short of {}", short.wanted),
-            Refused::Encryption(_) => format!(
+            RefusalReason::Plugin { kind, name } => format!("without {kind} driver {name}"),
+            RefusalReason::Generic(short) => format!("short of {}", short.wanted),
+            RefusalReason::Encryption(_) => format!(
                 "without WireGuard, which encrypted network {} requires",
                 self.encrypted.as_deref().unwrap_or_default()
             ),
-            Refused::Affinity(i) => match self.rules.get(*i) {
+            RefusalReason::Affinity(i) => match self.rules.get(*i) {
                 Some(rule) => format!("not {}", rule.text),
                 None => "ruled out by an affinity".to_owned(),
             },
-            Refused::Permission("privileged") => {
+            RefusalReason::Permission("privileged") => {
                 format!("{} not allow privileged tasks", pick("does", "do"))
             }
-            Refused::Permission(what) => {
+            RefusalReason::Permission(what) => {
                 format!("{} not allow tasks with {what}", pick("does", "do"))
             }
-            Refused::Kept => "reserved for a higher-priority task".to_owned(),
-            Refused::Volume { home, .. } => {
+            RefusalReason::Kept => "reserved for a higher-priority task".to_owned(),
+            RefusalReason::Volume { home, .. } => {
                 format!("without its volume, which is on node {home}")
             }
-            Refused::StaleCopy(volume) => format!("with an outdated copy of volume {volume}"),
+            RefusalReason::StaleCopy(volume) => format!("with an outdated copy of volume {volume}"),
         }
     }
 }
@@ -423,7 +432,7 @@ fn volume_drivers(task: &TaskSpec) -> Vec<String> {
 }
 
 /// Returns the permissions that tasks with this spec need on their host.
-fn needs(task: &TaskSpec) -> NodePermissions {
+fn required_permissions(task: &TaskSpec) -> NodePermissions {
     NodePermissions {
         privileged: task.containers().any(|c| c.privileged),
         devices: task.containers().any(|c| !c.devices.is_empty()),
@@ -466,7 +475,7 @@ fn constraints(service: &Service) -> Vec<Result<Constraint, String>> {
         .collect()
 }
 
-fn is_platform(node: &Node, wanted: &Platform) -> bool {
+fn matches_platform(node: &Node, wanted: &Platform) -> bool {
     let has = node.description.as_ref().and_then(|d| d.platform.as_ref());
     let (os, arch) = has.map_or(("", ""), |p| (p.os.as_str(), p.architecture.as_str()));
     (wanted.os.is_empty() || wanted.os.eq_ignore_ascii_case(os))
@@ -490,7 +499,7 @@ fn platform_name(platform: &Platform) -> String {
 }
 
 /// Formats an amount of memory: `512 MiB`, `1.5 GiB`.
-pub(super) fn bytes(bytes: i64) -> String {
+pub(super) fn format_bytes(bytes: i64) -> String {
     const UNITS: [&str; 4] = ["B", "KiB", "MiB", "GiB"];
     let mut unit = 0;
     let mut tenths = bytes.saturating_mul(10);
@@ -506,7 +515,7 @@ pub(super) fn bytes(bytes: i64) -> String {
 }
 
 /// Formats a number of CPUs: `0.5`, `2`.
-pub(super) fn cpus(nano_cpus: i64) -> String {
+pub(super) fn format_cpus(nano_cpus: i64) -> String {
     let thousandths = nano_cpus / 1_000_000;
     let text = format!("{}.{:03}", thousandths / 1000, thousandths % 1000);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
@@ -518,10 +527,10 @@ mod tests {
 
     #[test]
     fn amounts_are_written_as_people_write_them() {
-        assert_eq!(bytes(512 << 20), "512 MiB");
-        assert_eq!(bytes(3 << 29), "1.5 GiB");
-        assert_eq!(bytes(100), "100 B");
-        assert_eq!(cpus(500_000_000), "0.5");
-        assert_eq!(cpus(2_000_000_000), "2");
+        assert_eq!(format_bytes(512 << 20), "512 MiB");
+        assert_eq!(format_bytes(3 << 29), "1.5 GiB");
+        assert_eq!(format_bytes(100), "100 B");
+        assert_eq!(format_cpus(500_000_000), "0.5");
+        assert_eq!(format_cpus(2_000_000_000), "2");
     }
 }

@@ -8,7 +8,7 @@ use skep_proto::v1::{GenericResource, Node, TaskSpec};
 
 /// Requested amount of one kind of resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::planner) struct Want {
+pub(in crate::planner) struct GenericRequest {
     pub kind: String,
     pub amount: Amount,
 }
@@ -25,14 +25,14 @@ pub(in crate::planner) enum Amount {
 
 /// Resources of one kind that tasks hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::planner) struct Taken {
+pub(in crate::planner) struct HeldResources {
     pub count: i64,
     pub names: BTreeMap<String, u32>,
 }
 
 /// Shortfall of a node for a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::planner) struct Short {
+pub(in crate::planner) struct Shortfall {
     /// Request as shown to users: `2 gpu`, `gpu 0`, `all gpu`.
     pub wanted: String,
     pub kind: String,
@@ -40,7 +40,7 @@ pub(in crate::planner) struct Short {
 }
 
 /// Resources that tasks hold on a node, by kind.
-pub(in crate::planner) type TakenOf = BTreeMap<String, Taken>;
+pub(in crate::planner) type HeldByKind = BTreeMap<String, HeldResources>;
 
 /// Resources of one kind that a node has.
 #[derive(Debug, Default)]
@@ -49,9 +49,9 @@ struct Supply<'a> {
     names: BTreeSet<&'a str>,
 }
 
-impl Want {
+impl GenericRequest {
     /// Returns all generic resources that a task with this spec requests.
-    pub fn of(task: &TaskSpec) -> Vec<Self> {
+    pub fn from_spec(task: &TaskSpec) -> Vec<Self> {
         let mut wants: Vec<Self> = task
             .generic_resources
             .iter()
@@ -79,7 +79,7 @@ impl Want {
         wants
     }
 
-    fn text(&self) -> String {
+    fn describe(&self) -> String {
         match &self.amount {
             Amount::Count(count) => format!("{count} {}", self.kind),
             Amount::All => format!("all {}", self.kind),
@@ -88,16 +88,20 @@ impl Want {
         }
     }
 
-    fn short(&self, missing: i64) -> Short {
-        Short {
-            wanted: self.text(),
+    fn shortfall(&self, missing: i64) -> Shortfall {
+        Shortfall {
+            wanted: self.describe(),
             kind: self.kind.clone(),
             missing,
         }
     }
 
-    fn choose(&self, node: &Node, taken: Option<&Taken>) -> Result<GenericResource, Short> {
-        let supply = supply(node, &self.kind);
+    fn allocate(
+        &self,
+        node: &Node,
+        taken: Option<&HeldResources>,
+    ) -> Result<GenericResource, Shortfall> {
+        let supply = node_supply(node, &self.kind);
         let given = |count, names| GenericResource {
             kind: self.kind.clone(),
             count,
@@ -108,28 +112,30 @@ impl Want {
             let free = supply.count.saturating_sub(counted);
             return match &self.amount {
                 Amount::Count(count) if *count <= free => Ok(given(*count, Vec::new())),
-                Amount::Count(count) => Err(self.short(count - free.max(0))),
+                Amount::Count(count) => Err(self.shortfall(count - free.max(0))),
                 Amount::All if supply.count > 0 && counted == 0 => {
                     Ok(given(supply.count, Vec::new()))
                 }
-                Amount::All => Err(self.short(counted.max(1))),
-                Amount::These(ids, _) => Err(self.short(len(ids.len()))),
+                Amount::All => Err(self.shortfall(counted.max(1))),
+                Amount::These(ids, _) => Err(self.shortfall(usize_to_i64(ids.len()))),
             };
         }
         let is_free = |name: &&str| !taken.is_some_and(|t| t.names.contains_key(*name));
         let mut free: Vec<&str> = supply.names.iter().copied().filter(is_free).collect();
         // Some tasks hold a number of unnamed resources, from before the host had names for them.
-        free.truncate(free.len().saturating_sub(size(counted)));
+        free.truncate(free.len().saturating_sub(i64_to_usize(counted)));
         let names: Vec<&str> = match &self.amount {
             Amount::Count(count) => {
-                let count = size(*count);
+                let count = i64_to_usize(*count);
                 if free.len() < count {
-                    return Err(self.short(len(count - free.len())));
+                    return Err(self.shortfall(usize_to_i64(count - free.len())));
                 }
                 free.into_iter().take(count).collect()
             }
             Amount::All if free.len() == supply.names.len() => free,
-            Amount::All => return Err(self.short(len(supply.names.len() - free.len()))),
+            Amount::All => {
+                return Err(self.shortfall(usize_to_i64(supply.names.len() - free.len())));
+            }
             Amount::These(ids, more) => {
                 let mut chosen = Vec::new();
                 for id in ids {
@@ -140,10 +146,10 @@ impl Want {
                     }
                 }
                 free.retain(|name| !chosen.contains(name));
-                chosen.extend(free.into_iter().take(size(*more)));
-                let wanted = ids.len().saturating_add(size(*more));
+                chosen.extend(free.into_iter().take(i64_to_usize(*more)));
+                let wanted = ids.len().saturating_add(i64_to_usize(*more));
                 if chosen.len() < wanted {
-                    return Err(self.short(len(wanted - chosen.len())));
+                    return Err(self.shortfall(usize_to_i64(wanted - chosen.len())));
                 }
                 chosen
             }
@@ -153,19 +159,19 @@ impl Want {
 }
 
 /// Returns the resources of `node` that a task with these `wants` gets, or the first shortfall.
-pub(in crate::planner) fn choose(
-    wants: &[Want],
+pub(in crate::planner) fn allocate_all(
+    wants: &[GenericRequest],
     node: &Node,
-    taken: &TakenOf,
-) -> Result<Vec<GenericResource>, Short> {
+    taken: &HeldByKind,
+) -> Result<Vec<GenericResource>, Shortfall> {
     wants
         .iter()
-        .map(|want| want.choose(node, taken.get(&want.kind)))
+        .map(|want| want.allocate(node, taken.get(&want.kind)))
         .collect()
 }
 
 /// Adds the resources that a task holds to `taken`; with a negative `sign`, removes them.
-pub(in crate::planner) fn take(taken: &mut TakenOf, held: &[GenericResource], sign: i64) {
+pub(in crate::planner) fn adjust_held(taken: &mut HeldByKind, held: &[GenericResource], sign: i64) {
     for resource in held {
         let of_kind = taken.entry(resource.kind.clone()).or_default();
         of_kind.count = of_kind.count.saturating_add(sign * resource.count);
@@ -180,23 +186,23 @@ pub(in crate::planner) fn take(taken: &mut TakenOf, held: &[GenericResource], si
                 of_kind.names.remove(name);
             }
         }
-        if *of_kind == Taken::default() {
+        if *of_kind == HeldResources::default() {
             taken.remove(&resource.kind);
         }
     }
 }
 
 /// Whether a node still has the resources that a task holds, besides those in `taken`.
-pub(in crate::planner) fn still_there(
+pub(in crate::planner) fn is_still_available(
     held: &[GenericResource],
     node: &Node,
-    taken: &TakenOf,
+    taken: &HeldByKind,
 ) -> bool {
     held.iter().all(|resource| {
-        let supply = supply(node, &resource.kind);
+        let supply = node_supply(node, &resource.kind);
         let taken = taken.get(&resource.kind);
         let counted = taken.map_or(0, |t| t.count);
-        let has = supply.count.max(len(supply.names.len()));
+        let has = supply.count.max(usize_to_i64(supply.names.len()));
         counted.saturating_add(resource.count) <= has
             && resource.names.iter().all(|name| {
                 supply.names.contains(name.as_str())
@@ -205,7 +211,7 @@ pub(in crate::planner) fn still_there(
     })
 }
 
-fn supply<'a>(node: &'a Node, kind: &str) -> Supply<'a> {
+fn node_supply<'a>(node: &'a Node, kind: &str) -> Supply<'a> {
     let mut supply = Supply::default();
     let all = node.description.iter().flat_map(|d| &d.generic);
     for resource in all.filter(|g| g.kind == kind) {
@@ -217,11 +223,11 @@ fn supply<'a>(node: &'a Node, kind: &str) -> Supply<'a> {
     supply
 }
 
-fn len(count: usize) -> i64 {
+fn usize_to_i64(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-fn size(count: i64) -> usize {
+fn i64_to_usize(count: i64) -> usize {
     usize::try_from(count.max(0)).unwrap_or(usize::MAX)
 }
 
@@ -248,8 +254,8 @@ mod tests {
         }
     }
 
-    fn count(kind: &str, count: i64) -> Vec<Want> {
-        vec![Want {
+    fn count(kind: &str, count: i64) -> Vec<GenericRequest> {
+        vec![GenericRequest {
             kind: kind.into(),
             amount: Amount::Count(count),
         }]
@@ -258,20 +264,20 @@ mod tests {
     #[test]
     fn named_ones_are_given_by_name_and_only_once() {
         let node = node(&[("GPU", 0, &["b", "a", "c"])]);
-        let mut taken = TakenOf::new();
-        let first = choose(&count("GPU", 2), &node, &taken).unwrap();
+        let mut taken = HeldByKind::new();
+        let first = allocate_all(&count("GPU", 2), &node, &taken).unwrap();
         assert_eq!(first[0].names, ["a", "b"]);
-        take(&mut taken, &first, 1);
-        let short = choose(&count("GPU", 2), &node, &taken).unwrap_err();
+        adjust_held(&mut taken, &first, 1);
+        let short = allocate_all(&count("GPU", 2), &node, &taken).unwrap_err();
         assert_eq!((short.wanted.as_str(), short.missing), ("2 GPU", 1));
-        take(&mut taken, &first, -1);
-        assert_eq!(taken, TakenOf::new());
+        adjust_held(&mut taken, &first, -1);
+        assert_eq!(taken, HeldByKind::new());
     }
 
     #[test]
     fn a_task_may_say_which_ones_it_wants() {
         let node = node(&[("FPGA", 0, &["a", "b"])]);
-        let wants = Want::of(&TaskSpec {
+        let wants = GenericRequest::from_spec(&TaskSpec {
             generic_resources: vec![GenericResource {
                 kind: "FPGA".into(),
                 count: 0,
@@ -279,17 +285,17 @@ mod tests {
             }],
             ..TaskSpec::default()
         });
-        let mut taken = TakenOf::new();
-        let given = choose(&wants, &node, &taken).unwrap();
+        let mut taken = HeldByKind::new();
+        let given = allocate_all(&wants, &node, &taken).unwrap();
         assert_eq!(given[0].names, ["b"]);
-        take(&mut taken, &given, 1);
-        let short = choose(&wants, &node, &taken).unwrap_err();
+        adjust_held(&mut taken, &given, 1);
+        let short = allocate_all(&wants, &node, &taken).unwrap_err();
         assert_eq!((short.wanted.as_str(), short.missing), ("FPGA b", 1));
     }
 
     #[test]
     fn a_count_beside_names_asks_for_that_many_others() {
-        let wants = Want::of(&TaskSpec {
+        let wants = GenericRequest::from_spec(&TaskSpec {
             generic_resources: vec![GenericResource {
                 kind: "GPU".into(),
                 count: 1,
@@ -297,7 +303,8 @@ mod tests {
             }],
             ..TaskSpec::default()
         });
-        let on = |names: &[&str]| choose(&wants, &node(&[("GPU", 0, names)]), &TakenOf::new());
+        let on =
+            |names: &[&str]| allocate_all(&wants, &node(&[("GPU", 0, names)]), &HeldByKind::new());
         assert_eq!(on(&["a", "b", "c"]).unwrap()[0].names, ["a", "b"]);
         for names in [&["a"][..], &["b", "c"]] {
             let short = on(names).unwrap_err();
@@ -309,17 +316,21 @@ mod tests {
     #[test]
     fn discrete_ones_are_counted() {
         let node = node(&[("SSD", 3, &[])]);
-        let mut taken = TakenOf::new();
-        let two = choose(&count("SSD", 2), &node, &taken).unwrap();
+        let mut taken = HeldByKind::new();
+        let two = allocate_all(&count("SSD", 2), &node, &taken).unwrap();
         assert_eq!((two[0].count, two[0].names.len()), (2, 0));
-        take(&mut taken, &two, 1);
-        assert!(choose(&count("SSD", 1), &node, &taken).is_ok());
+        adjust_held(&mut taken, &two, 1);
+        assert!(allocate_all(&count("SSD", 1), &node, &taken).is_ok());
         assert_eq!(
-            choose(&count("SSD", 3), &node, &taken).unwrap_err().missing,
+            allocate_all(&count("SSD", 3), &node, &taken)
+                .unwrap_err()
+                .missing,
             2
         );
         assert_eq!(
-            choose(&count("ssd", 1), &node, &taken).unwrap_err().missing,
+            allocate_all(&count("ssd", 1), &node, &taken)
+                .unwrap_err()
+                .missing,
             1
         );
     }
@@ -328,7 +339,7 @@ mod tests {
     fn gpus_are_asked_for_by_number_all_or_by_id() {
         let node = node(&[("gpu", 0, &["nvidia.com/gpu=0", "nvidia.com/gpu=1"])]);
         let ask = |count, ids: &[&str]| {
-            Want::of(&TaskSpec {
+            GenericRequest::from_spec(&TaskSpec {
                 gpus: Some(GpuRequest {
                     count,
                     ids: ids.iter().map(|i| (*i).to_owned()).collect(),
@@ -336,23 +347,25 @@ mod tests {
                 ..TaskSpec::default()
             })
         };
-        let mut taken = TakenOf::new();
+        let mut taken = HeldByKind::new();
         let names = |got: Vec<GenericResource>| got[0].names.clone();
         assert_eq!(
-            names(choose(&ask(0, &["1"]), &node, &taken).unwrap()),
+            names(allocate_all(&ask(0, &["1"]), &node, &taken).unwrap()),
             ["nvidia.com/gpu=1"]
         );
         assert_eq!(
-            names(choose(&ask(-1, &[]), &node, &taken).unwrap()).len(),
+            names(allocate_all(&ask(-1, &[]), &node, &taken).unwrap()).len(),
             2
         );
-        let one = choose(&ask(1, &[]), &node, &taken).unwrap();
-        take(&mut taken, &one, 1);
+        let one = allocate_all(&ask(1, &[]), &node, &taken).unwrap();
+        adjust_held(&mut taken, &one, 1);
         assert_eq!(
-            choose(&ask(-1, &[]), &node, &taken).unwrap_err().wanted,
+            allocate_all(&ask(-1, &[]), &node, &taken)
+                .unwrap_err()
+                .wanted,
             "all gpu"
         );
-        let both = choose(&ask(0, &["0", "1"]), &node, &taken).unwrap_err();
+        let both = allocate_all(&ask(0, &["0", "1"]), &node, &taken).unwrap_err();
         assert_eq!((both.wanted.as_str(), both.missing), ("gpu 0, 1", 1));
     }
 
@@ -366,10 +379,10 @@ mod tests {
                 names: names.iter().map(|n| (*n).to_owned()).collect(),
             }]
         };
-        let none = TakenOf::new();
-        assert!(still_there(&held("GPU", 0, &["a"]), &node, &none));
-        assert!(!still_there(&held("GPU", 0, &["b"]), &node, &none));
-        assert!(still_there(&held("SSD", 1, &[]), &node, &none));
-        assert!(!still_there(&held("SSD", 2, &[]), &node, &none));
+        let none = HeldByKind::new();
+        assert!(is_still_available(&held("GPU", 0, &["a"]), &node, &none));
+        assert!(!is_still_available(&held("GPU", 0, &["b"]), &node, &none));
+        assert!(is_still_available(&held("SSD", 1, &[]), &node, &none));
+        assert!(!is_still_available(&held("SSD", 2, &[]), &node, &none));
     }
 }

@@ -5,7 +5,7 @@ use skep_proto::v1::Node;
 
 /// Topology label: nodes with the same value form one group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::planner) enum Label {
+pub(in crate::planner) enum TopologyLabel {
     /// Each node is a group of its own.
     Host,
     Node(String),
@@ -14,10 +14,10 @@ pub(in crate::planner) enum Label {
     Unknown,
 }
 
-impl Label {
+impl TopologyLabel {
     /// Parses `node.labels.zone` or `engine.labels.x`. Empty text,
     /// `node.hostname` and `node.id` make each node its own group.
-    pub fn read(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         let lower = text.to_ascii_lowercase();
         let name = |scope: &str| {
             lower
@@ -36,7 +36,7 @@ impl Label {
     }
 
     /// Returns the label's value on `node`; empty when it has none.
-    pub fn of<'a>(&self, node: &'a Node) -> &'a str {
+    pub fn value_on<'a>(&self, node: &'a Node) -> &'a str {
         let found = match self {
             Self::Host => return node.id(),
             Self::Node(name) => node.spec.as_ref().and_then(|s| s.labels.get(name)),

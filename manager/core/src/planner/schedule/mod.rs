@@ -27,20 +27,20 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service, Task, TaskPatch, TaskState, TaskStatus, Verdict};
 
-use super::chosen::held_back;
 use super::draft::Draft;
-use super::volumes::{self, Spot};
+use super::static_addresses::address_in_use_verdict;
+use super::volumes::{self, AllowedNodes};
 use super::{Planner, Reason};
 use crate::state::{Applied, Changed, Nanos, SlotKey};
 
 pub(super) use affinity::Affinities;
-use filter::{Refused, Wants};
-pub(super) use nodes::Nodes;
-pub(super) use preempt::Promises;
-use queue::Owner;
-pub(super) use queue::{Group, Queue};
+use filter::{RefusalReason, Requirements};
+pub(super) use nodes::NodeIndex;
+pub(super) use preempt::NodeReservations;
+use queue::ReservationOwner;
+pub(super) use queue::{PendingQueue, TaskGroup};
 pub(super) use usage::Usage;
-use verdict::Tally;
+use verdict::RefusalTally;
 
 /// Score of a node for a task; the lowest is best.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,50 +59,50 @@ struct Score {
 
 /// Cached requirements of one template's tasks, valid while the service is unchanged.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct CachedRequirements {
     service: Arc<Service>,
-    wants: Arc<Wants>,
+    wants: Arc<Requirements>,
 }
 
 impl Planner {
     /// Places waiting tasks that may fit by now. Returns whether it evaluated anything.
     pub(super) fn schedule(&mut self, draft: &mut Draft) -> bool {
-        self.review_promises(draft);
+        self.prune_reservations(draft);
         let changed = std::mem::take(&mut self.dirty.placing);
         let mut hopeful = std::mem::take(&mut self.usage.freed);
-        let awaited = !hopeful.is_empty() && self.room_freed();
+        let awaited = !hopeful.is_empty() && self.retry_blocked_rebalances();
         let mut pinned = std::mem::take(&mut self.queue.dirty_pinned);
         let mut was: BTreeMap<usize, Option<Arc<Node>>> = BTreeMap::new();
         for id in &changed {
-            let number = self.usage.number(id);
+            let number = self.usage.assign_number(id);
             was.insert(number, self.nodes.get(number).cloned());
             self.nodes.sync(&draft.world, &mut self.usage, id);
             hopeful.insert(number);
         }
         for number in &hopeful {
-            let node = self.usage.name(*number);
+            let node = self.usage.node_id(*number);
             pinned.extend(self.queue.pinned.get(node).into_iter().flatten().cloned());
         }
         if !hopeful.is_empty() {
             pinned.extend(self.queue.pinned.get("").into_iter().flatten().cloned());
         }
-        self.note_moved(draft);
+        self.retry_affinity_dependents(draft);
         let mut dirty = std::mem::take(&mut self.queue.dirty_groups);
         // The task group that a node is reserved for is retried, because the resources may be free
         // by now, or taken by a task of the same priority.
         let promised = hopeful.iter().filter_map(|n| self.promises.get(n));
         dirty.extend(promised.filter_map(|promise| match &promise.owner {
-            Owner::Group(group) => Some(group.clone()),
-            Owner::Task(_) => None,
+            ReservationOwner::Group(group) => Some(group.clone()),
+            ReservationOwner::Task(_) => None,
         }));
-        let mut helped: BTreeMap<Group, Vec<usize>> = BTreeMap::new();
+        let mut helped: BTreeMap<TaskGroup, Vec<usize>> = BTreeMap::new();
         if hopeful.len() > nodes::RANKED_MAX {
             dirty.extend(self.queue.groups.keys().cloned());
         } else if !hopeful.is_empty() {
-            let waiting: Vec<Group> = self.queue.groups.keys().cloned().collect();
+            let waiting: Vec<TaskGroup> = self.queue.groups.keys().cloned().collect();
             for group in waiting.into_iter().filter(|g| !dirty.contains(g)) {
                 // The tasks are known to fit on no other nodes than these.
-                let nodes = self.who_helps(draft, &group, &hopeful, &was);
+                let nodes = self.nodes_with_capacity(draft, &group, &hopeful, &was);
                 if !nodes.is_empty() {
                     helped.insert(group, nodes);
                 }
@@ -112,7 +112,7 @@ impl Planner {
         for id in pinned {
             self.place_pinned(draft, &id);
         }
-        let mut order = self.by_priority(draft, &dirty, &helped);
+        let mut order = self.groups_by_priority(draft, &dirty, &helped);
         loop {
             let next = match &mut order {
                 Some(order) => order.next(),
@@ -135,108 +135,113 @@ impl Planner {
             self.place_group(draft, &group, only);
         }
         if !looked {
-            looked = self.settle_unplaced(draft);
+            looked = self.handle_unplaced(draft);
         }
         looked
     }
 
     /// Returns the task groups by priority, highest first; `None` when all have the same priority.
-    fn by_priority(
+    fn groups_by_priority(
         &mut self,
         draft: &Draft,
-        dirty: &BTreeSet<Group>,
-        helped: &BTreeMap<Group, Vec<usize>>,
-    ) -> Option<std::vec::IntoIter<Group>> {
+        dirty: &BTreeSet<TaskGroup>,
+        helped: &BTreeMap<TaskGroup, Vec<usize>>,
+    ) -> Option<std::vec::IntoIter<TaskGroup>> {
         if self.queue.prioritised.is_empty() {
             return None;
         }
-        let mut groups: Vec<(Reverse<i32>, Group)> = Vec::new();
+        let mut groups: Vec<(Reverse<i32>, TaskGroup)> = Vec::new();
         let unlike = helped.keys().filter(|g| !dirty.contains(g));
         for group in dirty.iter().chain(unlike) {
             groups.push((Reverse(self.priority_of(draft, group)), group.clone()));
         }
         groups.sort();
-        let groups: Vec<Group> = groups.into_iter().map(|(_, group)| group).collect();
+        let groups: Vec<TaskGroup> = groups.into_iter().map(|(_, group)| group).collect();
         Some(groups.into_iter())
     }
 
     /// Handles the tasks that fit nowhere, once nothing else changes: preempts others for them if
     /// preemption is on, or records why they wait.
-    fn settle_unplaced(&mut self, draft: &mut Draft) -> bool {
+    fn handle_unplaced(&mut self, draft: &mut Draft) -> bool {
         let looked = !self.queue.pushing.is_empty() || !self.queue.unplaced.is_empty();
         while let Some((_, group)) = self.queue.pushing.pop_first() {
-            if self.push_for(draft, &group) {
+            if self.preempt_for_group(draft, &group) {
                 return true;
             }
         }
         for group in std::mem::take(&mut self.queue.unplaced) {
-            self.judge_group(draft, &group);
+            self.record_group_verdict(draft, &group);
         }
         looked
     }
 
     /// Retries services whose affinity rules name services with tasks that came or went.
-    fn note_moved(&mut self, draft: &Draft) {
+    fn retry_affinity_dependents(&mut self, draft: &Draft) {
         for service in std::mem::take(&mut self.usage.moved) {
-            for concerned in self.affinities.concerned(&draft.world, &service) {
-                self.queue.service_changed(&concerned);
-                self.queue.pinned_changed(&draft.world, &concerned);
+            for concerned in self.affinities.affected_services(&draft.world, &service) {
+                self.queue.retry_service(&concerned);
+                self.queue.retry_pinned_tasks(&draft.world, &concerned);
             }
         }
     }
 
-    fn priority_of(&mut self, draft: &Draft, group: &Group) -> i32 {
-        draft
-            .service(&group.0)
-            .map_or(0, |service| self.wants(&service, group.1).priority)
+    fn priority_of(&mut self, draft: &Draft, group: &TaskGroup) -> i32 {
+        draft.service(&group.0).map_or(0, |service| {
+            self.cached_requirements(&service, group.1).priority
+        })
     }
 
     /// Returns those of the nodes `hopeful` that have room for the task group. Marks the group for a new
     /// explanation if one of the others refuses it for another reason than before, and for preemption if
     /// that could make room there. `was`: earlier versions of the updated nodes.
-    fn who_helps(
+    fn nodes_with_capacity(
         &mut self,
         draft: &Draft,
-        group: &Group,
+        group: &TaskGroup,
         hopeful: &BTreeSet<usize>,
         was: &BTreeMap<usize, Option<Arc<Node>>>,
     ) -> Vec<usize> {
         let Some(service) = draft.service(&group.0) else {
             return Vec::new();
         };
-        let wants = self.wants_now(draft, &service, group.1);
+        let wants = self.current_requirements(draft, &service, group.1);
         let told_kept = self.queue.kept.get(group);
         let was_kept = |number: &usize| told_kept.is_some_and(|kept| kept.contains(number));
         let mut nodes = Vec::new();
         let (mut is_news, mut can_push) = (false, false);
         for number in hopeful {
-            let Err(refused) = self.fits(&wants, *number) else {
+            let Err(refused) = self.check_fit(&wants, *number) else {
                 nodes.push(*number);
                 continue;
             };
             is_news = is_news
-                || was_kept(number) != (refused == Refused::Kept)
+                || was_kept(number) != (refused == RefusalReason::Kept)
                 || was
                     .get(number)
-                    .is_some_and(|was| self.is_news(&wants, was.as_deref(), *number));
-            can_push = can_push || self.can_push_on(draft, &wants, *number);
+                    .is_some_and(|was| self.has_refusal_changed(&wants, was.as_deref(), *number));
+            can_push = can_push || self.can_preempt_on(draft, &wants, *number);
         }
         if is_news {
             self.queue.unplaced.insert(group.clone());
         }
         if can_push {
-            self.queue.may_push(group);
+            self.queue.mark_for_preemption(group);
         }
         nodes
     }
 
     /// Whether a node now refuses a task for another reason than its earlier version `before` did.
-    fn is_news(&self, wants: &Wants, before: Option<&Node>, number: usize) -> bool {
-        let used = self.usage.at(number);
+    fn has_refusal_changed(
+        &self,
+        wants: &Requirements,
+        before: Option<&Node>,
+        number: usize,
+    ) -> bool {
+        let used = self.usage.for_node_number(number);
         match (before, self.nodes.get(number)) {
             (Some(before), Some(now)) => {
                 before.hostname() != now.hostname()
-                    || wants.fit(before, used) != wants.fit(now, used)
+                    || wants.check_fit(before, used) != wants.check_fit(now, used)
             }
             (before, now) => before.is_some() != now.is_some(),
         }
@@ -249,100 +254,106 @@ impl Planner {
         let Some(service) = draft.service(&task.service_id) else {
             return;
         };
-        let mut wants = self.wants_now(draft, &service, task.template_version);
-        let found = match volumes::spot(&draft.world, &task) {
-            Spot::Anywhere => return self.sync(draft, &id.into()),
-            Spot::On(node) => Ok(node),
-            Spot::Avoiding(stale) => {
-                let fit = |node: &Node| self.fits(&wants, self.usage.known(node.id()));
-                let load = |node: &Node| self.usage.of(node.id()).live;
-                let found = volumes::best_without(&draft.world, &stale, fit, load);
-                found.map_err(|tally| tally.brief(&wants, draft.now, false))
+        let mut wants = self.current_requirements(draft, &service, task.template_version);
+        let found = match volumes::allowed_nodes(&draft.world, &task) {
+            AllowedNodes::Anywhere => return self.sync_task(draft, &id.into()),
+            AllowedNodes::On(node) => Ok(node),
+            AllowedNodes::Avoiding(stale) => {
+                let fit = |node: &Node| self.check_fit(&wants, self.usage.lookup_number(node.id()));
+                let load = |node: &Node| self.usage.for_node(node.id()).live;
+                let found = volumes::best_node_without_stale_copy(&draft.world, &stale, fit, load);
+                found.map_err(|tally| tally.brief_verdict(&wants, draft.now, false))
             }
-            Spot::Nowhere { reason, remedy } => Err(volumes::verdict(reason, remedy, draft.now)),
+            AllowedNodes::Nowhere { reason, remedy } => {
+                Err(volumes::unplaceable_verdict(reason, remedy, draft.now))
+            }
         };
         let node = match found.map(|node| draft.world.node(&node).cloned()) {
             Ok(Some(node)) => node,
             Ok(None) => return,
             Err(verdict) => {
-                let promised = self.withdraw(&Owner::Task(id.to_owned()));
-                self.refuse(draft, &[task], &verdict);
-                return self.let_go(promised);
+                let promised = self.withdraw_reservations(&ReservationOwner::Task(id.to_owned()));
+                self.record_verdict(draft, &[task], &verdict);
+                return self.release_nodes(promised);
             }
         };
-        if volumes::may_linger(&draft.world, &task) {
+        if volumes::may_stay_on_drained_node(&draft.world, &task) {
             Arc::make_mut(&mut wants).any_availability = true;
         }
-        let mut verdict = held_back(&draft.world, &wants, &task, draft.now);
+        let mut verdict = address_in_use_verdict(&draft.world, &wants, &task, draft.now);
         if verdict.is_none() {
-            let short = self.short_of_addresses_now(draft, &service, &wants, 1);
+            let short = self.shortage_after_vip_release(draft, &service, &wants, 1);
             verdict = short.map(|(_, verdict)| verdict);
         }
         if let Some(verdict) = verdict {
             self.await_address(id);
-            self.refuse(draft, &[task], &verdict);
+            self.record_verdict(draft, &[task], &verdict);
             return;
         }
-        let promised = self.withdraw(&Owner::Task(id.to_owned()));
-        let number = self.usage.number(node.id());
-        match self.fits(&wants, number) {
+        let promised = self.withdraw_reservations(&ReservationOwner::Task(id.to_owned()));
+        let number = self.usage.assign_number(node.id());
+        match self.check_fit(&wants, number) {
             Ok(()) => self.assign(draft, &task, &node, number, &wants),
             Err(refused) => {
-                self.make_room_on(draft, &task, &wants, number);
-                let mut tally = Tally::default();
+                self.reserve_pinned_node(draft, &task, &wants, number);
+                let mut tally = RefusalTally::default();
                 tally.add(&node, refused);
-                tally.add_away_from_home(&draft.world, &task, &node);
-                let verdict = tally.brief(&wants, draft.now, task.slot == 0);
-                self.refuse(draft, &[task], &verdict);
+                tally.add_non_home_nodes(&draft.world, &task, &node);
+                let verdict = tally.brief_verdict(&wants, draft.now, task.slot == 0);
+                self.record_verdict(draft, &[task], &verdict);
             }
         }
-        self.let_go(promised);
+        self.release_nodes(promised);
     }
 
     /// Records why the tasks of a group were not placed.
-    fn judge_group(&mut self, draft: &mut Draft, group: &Group) {
+    fn record_group_verdict(&mut self, draft: &mut Draft, group: &TaskGroup) {
         self.queue.kept.remove(group);
         let Some(service) = draft.service(&group.0) else {
             return;
         };
-        let tasks = self.waiting(draft, group, usize::MAX);
-        let wants = self.wants_now(draft, &service, group.1);
-        let mut tasks = self.tell_held_back(draft, &wants, tasks);
+        let tasks = self.waiting_tasks(draft, group, usize::MAX);
+        let wants = self.current_requirements(draft, &service, group.1);
+        let mut tasks = self.record_address_waits(draft, &wants, tasks);
         if let Some((enough_for, verdict)) =
-            self.short_of_addresses(&draft.world, &wants, tasks.len(), draft.now)
+            self.address_shortage(&draft.world, &wants, tasks.len(), draft.now)
         {
             let others = tasks.split_off(enough_for);
-            self.refuse(draft, &others, &verdict);
+            self.record_verdict(draft, &others, &verdict);
         }
         if tasks.is_empty() {
             return;
         }
-        let is_kept = |number: &usize| self.fits(&wants, *number) == Err(Refused::Kept);
+        let is_kept = |number: &usize| self.check_fit(&wants, *number) == Err(RefusalReason::Kept);
         let kept: BTreeSet<usize> = self.promises.keys().copied().filter(is_kept).collect();
-        let verdict = self.judge(&wants, draft.now);
+        let verdict = self.build_verdict(&wants, draft.now);
         if !kept.is_empty() {
             self.queue.kept.insert(group.clone(), kept);
         }
-        self.refuse(draft, &tasks, &verdict);
+        self.record_verdict(draft, &tasks, &verdict);
     }
 
-    fn judge(&self, wants: &Wants, now: Nanos) -> Verdict {
-        let answers = self.usage.by_id().filter_map(|number| {
+    fn build_verdict(&self, wants: &Requirements, now: Nanos) -> Verdict {
+        let answers = self.usage.numbers_sorted_by_id().filter_map(|number| {
             let node = self.nodes.get(number)?;
-            Some((&**node, self.fits(wants, number)))
+            Some((&**node, self.check_fit(wants, number)))
         });
-        Tally::of(answers).brief(wants, now, false)
+        RefusalTally::from_results(answers).brief_verdict(wants, now, false)
     }
 
     /// Returns the requirements of a template's tasks, cached while the service is unchanged.
-    pub(super) fn wants(&mut self, service: &Arc<Service>, template: u64) -> Arc<Wants> {
+    pub(super) fn cached_requirements(
+        &mut self,
+        service: &Arc<Service>,
+        template: u64,
+    ) -> Arc<Requirements> {
         let known = self.wants.get_or_default(&service.id().into());
         known.retain(|k| Arc::ptr_eq(&k.service, service));
         if let Some(known) = known.iter().find(|k| k.wants.template == template) {
             return known.wants.clone();
         }
-        let wants = Arc::new(Wants::new(service, template));
-        known.push(Known {
+        let wants = Arc::new(Requirements::new(service, template));
+        known.push(CachedRequirements {
             service: service.clone(),
             wants: wants.clone(),
         });
@@ -355,12 +366,12 @@ impl Planner {
         task: &Task,
         node: &Node,
         number: usize,
-        wants: &Wants,
+        wants: &Requirements,
     ) {
-        let Ok(generic) = wants.generic(node, self.usage.at(number)) else {
+        let Ok(generic) = wants.allocate_generic(node, self.usage.for_node_number(number)) else {
             return;
         };
-        let Some(addresses) = self.addresses_for(&draft.world, wants, task.slot) else {
+        let Some(addresses) = self.allocate_addresses(&draft.world, wants, task.slot) else {
             return;
         };
         let message = if task.node_id.is_empty() {
@@ -368,7 +379,7 @@ impl Planner {
         } else {
             "scheduler confirmed task can run on preassigned node"
         };
-        let applied = draft.patch(TaskPatch {
+        let applied = draft.patch_task(TaskPatch {
             id: task.id().to_owned(),
             node_id: Some(node.id().to_owned()),
             status: Some(TaskStatus {
@@ -386,37 +397,42 @@ impl Planner {
             clear_verdict: task.verdict.is_some(),
             ..TaskPatch::default()
         });
-        self.note_placed(draft, &applied);
-        self.note_reserved(draft, task, node.id());
+        self.observe_placement(draft, &applied);
+        self.observe_volume_reservation(draft, task, node.id());
         draft.reasons.push(Reason::Placed {
             task: task.short_name(),
-            node: name_of(node),
+            node: display_name(node),
         });
     }
 
     /// Cheaper form of `observe` for a placement, because a replicated task's slot needs no
     /// evaluation until its node reports.
-    fn note_placed(&mut self, draft: &Draft, applied: &Applied) {
+    fn observe_placement(&mut self, draft: &Draft, applied: &Applied) {
         let [Changed::Task(_, Some(task))] = applied.changed.as_slice() else {
             self.observe(applied);
             return;
         };
-        self.sync_with(draft, &task.id().into(), Some(&**task));
-        let slot = SlotKey::of(task);
+        self.sync_task_record(draft, &task.id().into(), Some(&**task));
+        let slot = SlotKey::for_task(task);
         if slot.slot == 0 || task.job_iteration != 0 {
             self.dirty.slots.insert(slot);
         }
     }
 
     /// Records on tasks why no node fits, unless they have the same reason already.
-    pub(super) fn refuse(&mut self, draft: &mut Draft, tasks: &[Arc<Task>], verdict: &Verdict) {
+    pub(super) fn record_verdict(
+        &mut self,
+        draft: &mut Draft,
+        tasks: &[Arc<Task>],
+        verdict: &Verdict,
+    ) {
         let mut told = 0;
         for task in tasks {
-            if verdict::same(task.verdict.as_ref(), verdict) {
+            if verdict::is_same_verdict(task.verdict.as_ref(), verdict) {
                 continue;
             }
             told += 1;
-            let applied = draft.patch(TaskPatch {
+            let applied = draft.patch_task(TaskPatch {
                 id: task.id().to_owned(),
                 verdict: Some(verdict.clone()),
                 ..TaskPatch::default()
@@ -434,7 +450,7 @@ impl Planner {
 }
 
 /// Returns the display name of a node: its given name, else its hostname, else its id.
-pub(super) fn name_of(node: &Node) -> String {
+pub(super) fn display_name(node: &Node) -> String {
     let name = node.spec.as_ref().map_or("", |s| s.name.as_str());
     let names = [name, node.hostname(), node.id()];
     names

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use skep_proto::v1::{Availability, Node, NodeState};
 
-use super::filter::Wants;
-use super::label::Label;
+use super::filter::Requirements;
+use super::label::TopologyLabel;
 use super::usage::Usage;
 use crate::state::World;
 
@@ -21,7 +21,7 @@ const CHANGES_MAX: usize = 50_000;
 
 /// All nodes, indexed by the numbers that [`Usage`] assigns.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct Nodes {
+pub(in crate::planner) struct NodeIndex {
     nodes: Vec<Option<Arc<Node>>>,
     /// Number of existing nodes.
     pub known: usize,
@@ -31,35 +31,35 @@ pub(in crate::planner) struct Nodes {
     filed: Vec<Option<u32>>,
     /// Log of changed nodes; each node class has a cursor into it.
     changes: Vec<usize>,
-    classes: BTreeMap<Key, Class>,
+    classes: BTreeMap<ClassKey, NodeClass>,
 }
 
 /// Key of a node class: constraints, platforms, spread labels.
-pub(in crate::planner) type Key = (Vec<String>, Vec<(String, String)>, Vec<String>);
+pub(in crate::planner) type ClassKey = (Vec<String>, Vec<(String, String)>, Vec<String>);
 
 /// Cached node class: which nodes meet the requirements, grouped by their label values.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct Class {
-    /// Cursor into the log of changed nodes, `Nodes::changes`.
+pub(in crate::planner) struct NodeClass {
+    /// Cursor into the log of changed nodes, `NodeIndex::changes`.
     read: usize,
     /// Index in `branches` of each node, whether or not it meets the requirements.
     branch_of: Vec<Option<usize>>,
     suits: Vec<bool>,
     /// Groups of nodes, one for each combination of label values.
-    pub branches: Vec<Branch>,
+    pub branches: Vec<LabelBranch>,
     by_labels: BTreeMap<Vec<String>, usize>,
 }
 
 #[derive(Debug, Default)]
-pub(in crate::planner) struct Branch {
+pub(in crate::planner) struct LabelBranch {
     pub labels: Vec<String>,
     /// Nodes with these label values that meet the requirements.
     pub nodes: BTreeSet<usize>,
 }
 
-impl Class {
+impl NodeClass {
     /// Whether the node meets the requirements and is in this group of label values.
-    pub fn has(&self, number: usize, branch: usize) -> bool {
+    pub fn is_in_branch(&self, number: usize, branch: usize) -> bool {
         self.suits.get(number).copied().unwrap_or(false)
             && self.branch_of.get(number).copied().flatten() == Some(branch)
     }
@@ -68,7 +68,13 @@ impl Class {
         self.branch_of.get(number).copied().flatten()
     }
 
-    fn take(&mut self, number: usize, node: Option<&Node>, wants: &Wants, labels: &[Label]) {
+    fn update_node(
+        &mut self,
+        number: usize,
+        node: Option<&Node>,
+        wants: &Requirements,
+        labels: &[TopologyLabel],
+    ) {
         if self.branch_of.len() <= number {
             self.branch_of.resize(number + 1, None);
             self.suits.resize(number + 1, false);
@@ -79,16 +85,16 @@ impl Class {
             branch.nodes.remove(&number);
         }
         let place = node.map(|node| {
-            let path: Vec<String> = labels.iter().map(|l| l.of(node).to_owned()).collect();
+            let path: Vec<String> = labels.iter().map(|l| l.value_on(node).to_owned()).collect();
             let next = self.branches.len();
             let branch = *self.by_labels.entry(path.clone()).or_insert(next);
             if branch == next {
-                self.branches.push(Branch {
+                self.branches.push(LabelBranch {
                     labels: path,
                     nodes: BTreeSet::new(),
                 });
             }
-            (branch, wants.suits(node).is_ok())
+            (branch, wants.check_constraints(node).is_ok())
         });
         if let Some((branch, true)) = place
             && let Some(branch) = self.branches.get_mut(branch)
@@ -104,10 +110,10 @@ impl Class {
     }
 }
 
-impl Nodes {
+impl NodeIndex {
     /// Updates a node from `world`, or removes it if it is not there any more.
     pub fn sync(&mut self, world: &World, usage: &mut Usage, id: &str) {
-        let number = usage.number(id);
+        let number = usage.assign_number(id);
         if self.nodes.len() <= number {
             self.nodes.resize(number + 1, None);
             self.filed.resize(number + 1, None);
@@ -127,7 +133,7 @@ impl Nodes {
             self.changes.clear();
             self.classes.clear();
         }
-        self.file(usage, number);
+        self.reindex_node(usage, number);
     }
 
     pub fn get(&self, number: usize) -> Option<&Arc<Node>> {
@@ -137,12 +143,12 @@ impl Nodes {
     /// Re-sorts the nodes whose number of tasks changed since the last call.
     pub fn refresh(&mut self, usage: &mut Usage) {
         for number in std::mem::take(&mut usage.touched) {
-            self.file(usage, number);
+            self.reindex_node(usage, number);
         }
     }
 
     /// Returns the nodes that accept tasks and are not listed in `here`, sorted like `order`.
-    pub fn without(&self, here: &BTreeMap<usize, u32>) -> Vec<(u32, usize)> {
+    pub fn schedulable_except(&self, here: &BTreeMap<usize, u32>) -> Vec<(u32, usize)> {
         let mut listed = here.keys().copied().peekable();
         let mut without = Vec::new();
         for (number, live) in self.filed.iter().enumerate() {
@@ -155,13 +161,13 @@ impl Nodes {
         without
     }
 
-    fn file(&mut self, usage: &Usage, number: usize) {
+    fn reindex_node(&mut self, usage: &Usage, number: usize) {
         let usable = self.get(number).is_some_and(|node| {
             node.state() == NodeState::Ready
                 && node.availability() == Availability::Active
                 && node.engine_error().is_none()
         });
-        let after = usable.then(|| usage.at(number).live);
+        let after = usable.then(|| usage.for_node_number(number).live);
         let Some(filed) = self.filed.get_mut(number) else {
             return;
         };
@@ -178,34 +184,38 @@ impl Nodes {
     }
 
     /// Builds or updates the node class for these requirements, to be read with [`Self::class`].
-    pub fn prepare(&mut self, wants: &Wants) -> Key {
-        let key = key(wants);
+    pub fn prepare_class(&mut self, wants: &Requirements) -> ClassKey {
+        let key = class_key(wants);
         if self.classes.len() >= CLASSES_MAX && !self.classes.contains_key(&key) {
             self.classes.clear();
         }
-        let labels: Vec<Label> = wants.spread_over.iter().map(|l| Label::read(l)).collect();
+        let labels: Vec<TopologyLabel> = wants
+            .spread_over
+            .iter()
+            .map(|l| TopologyLabel::parse(l))
+            .collect();
         let class = self.classes.entry(key.clone()).or_default();
         if class.branch_of.is_empty() {
             for (number, node) in self.nodes.iter().enumerate() {
-                class.take(number, node.as_deref(), wants, &labels);
+                class.update_node(number, node.as_deref(), wants, &labels);
             }
         } else {
             for number in self.changes.get(class.read..).unwrap_or_default() {
                 let node = self.nodes.get(*number).and_then(Option::as_deref);
-                class.take(*number, node, wants, &labels);
+                class.update_node(*number, node, wants, &labels);
             }
         }
         class.read = self.changes.len();
         key
     }
 
-    /// Returns a node class that [`Self::prepare`] has built.
-    pub fn class(&self, key: &Key) -> Option<&Class> {
+    /// Returns a node class that [`Self::prepare_class`] has built.
+    pub fn class(&self, key: &ClassKey) -> Option<&NodeClass> {
         self.classes.get(key)
     }
 }
 
-fn key(wants: &Wants) -> Key {
+fn class_key(wants: &Requirements) -> ClassKey {
     let constraint = |c: &Result<_, String>| match c {
         Ok(constraint) => format!("{constraint}"),
         Err(text) => format!("? {text}"),

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{ClusterSpec, PlacementStrategy, Resources, Task};
 
-use super::super::addresses::encrypted;
+use super::super::addresses::encrypted_network;
 use super::super::draft::Draft;
 use super::super::{CHANGES_MAX, Planner};
 use super::Score;
-use super::filter::{Refused, Wants};
-use super::nodes::{Class, Key, RANKED_MAX};
-use super::preempt::preemption;
-use super::prefer::Copies;
-use super::queue::{Group, Owner};
-use super::tree::{Heap, Next, Tree};
+use super::filter::{RefusalReason, Requirements};
+use super::nodes::{ClassKey, NodeClass, RANKED_MAX};
+use super::preempt::is_preemption_enabled;
+use super::prefer::UntriedCopies;
+use super::queue::{ReservationOwner, TaskGroup};
+use super::tree::{CandidateHeap, NextCandidate, PreferenceTree};
 use crate::state::Nanos;
 use crate::state::seed::Rng;
 
@@ -25,8 +25,8 @@ use crate::state::seed::Rng;
 const CANDIDATES_MIN: usize = 8;
 
 /// State of the placement of one task group.
-struct Look {
-    key: Key,
+struct PlacementPass {
+    key: ClassKey,
     /// The only nodes to consider, because the tasks fit on no other; `None`: all nodes.
     only: Option<Vec<usize>>,
     binpack: bool,
@@ -41,39 +41,39 @@ impl Planner {
     pub(super) fn place_group(
         &mut self,
         draft: &mut Draft,
-        group: &Group,
+        group: &TaskGroup,
         only: Option<Vec<usize>>,
     ) {
         let Some(service) = draft.service(&group.0) else {
             return;
         };
-        let mut wants = self.wants_now(draft, &service, group.1);
-        let promised = self.withdraw(&Owner::Group(group.clone()));
-        let tasks = self.waiting(draft, group, CHANGES_MAX);
+        let mut wants = self.current_requirements(draft, &service, group.1);
+        let promised = self.withdraw_reservations(&ReservationOwner::Group(group.clone()));
+        let tasks = self.waiting_tasks(draft, group, CHANGES_MAX);
         let looked_at = tasks.len();
-        let mut tasks = self.with_addresses(draft, group, &wants, tasks);
-        let short = self.short_of_addresses_now(draft, &service, &wants, tasks.len());
+        let mut tasks = self.tasks_with_free_addresses(draft, group, &wants, tasks);
+        let short = self.shortage_after_vip_release(draft, &service, &wants, tasks.len());
         if let Some((enough_for, _)) = &short {
             tasks.truncate(*enough_for);
             self.await_addresses(group);
         }
-        let mut copies = Copies::default();
+        let mut copies = UntriedCopies::default();
         tasks.retain(|task| {
             if !task.volumes.is_empty() && !self.queue.is_grouped(task.id()) {
                 return false;
             }
-            let Some(node) = self.preferred(draft, &service, &wants, task, &mut copies) else {
+            let Some(node) = self.preferred_node(draft, &service, &wants, task, &mut copies) else {
                 return true;
             };
-            let number = self.usage.number(node.id());
+            let number = self.usage.assign_number(node.id());
             self.assign(draft, task, &node, number, &wants);
             if !wants.rules.is_empty() {
-                Arc::make_mut(&mut wants).note_placed(&node);
+                Arc::make_mut(&mut wants).record_placement(&node);
             }
             false
         });
         let (mut look, mut tree, mut random) =
-            self.begin_look(draft, group, &wants, only, tasks.len());
+            self.begin_placement(draft, group, &wants, only, tasks.len());
         let mut waiting = tasks.as_slice();
         while let Some((task, rest)) = waiting.split_first() {
             if draft.is_full() {
@@ -85,21 +85,22 @@ impl Planner {
                 waiting = rest;
                 continue;
             }
-            match tree.next() {
-                Next::Full => break,
-                Next::Ask(leaf) => {
+            match tree.next_candidate() {
+                NextCandidate::Full => break,
+                NextCandidate::Ask(leaf) => {
                     self.nodes.refresh(&mut self.usage);
-                    let (heap, takes) = self.heap(&mut look, &wants, leaf, draft.now, &mut random);
-                    tree.fill(leaf, heap, takes);
+                    let (heap, takes) =
+                        self.rank_candidates(&mut look, &wants, leaf, draft.now, &mut random);
+                    tree.fill_leaf(leaf, heap, takes);
                 }
-                Next::Take(way, score) => {
+                NextCandidate::Take(way, score) => {
                     let number = score.number;
                     let Some(node) = self.nodes.get(number).cloned() else {
                         continue;
                     };
                     if !wants.rules.is_empty() {
                         // Tasks placed since the node was ranked may affect the affinity rules.
-                        if self.fits(&wants, number).is_err() {
+                        if self.check_fit(&wants, number).is_err() {
                             continue;
                         }
                         let now = self.score(&wants, number, look.binpack, draft.now, score.tie);
@@ -110,47 +111,47 @@ impl Planner {
                     }
                     self.assign(draft, task, &node, number, &wants);
                     if !wants.rules.is_empty() {
-                        Arc::make_mut(&mut wants).note_placed(&node);
+                        Arc::make_mut(&mut wants).record_placement(&node);
                     }
                     waiting = rest;
                     let again = self
-                        .has_room(&wants, number)
+                        .check_capacity(&wants, number)
                         .is_ok()
                         .then(|| self.score(&wants, number, look.binpack, draft.now, score.tie));
-                    tree.taken(&way, again);
+                    tree.record_placement(&way, again);
                 }
             }
         }
         if !waiting.is_empty() {
             self.queue.unplaced.insert(group.clone());
-            self.make_room(draft, group, &wants, false);
-            if preemption(draft) {
-                self.queue.may_push(group);
+            self.reserve_nodes(draft, group, &wants, false);
+            if is_preemption_enabled(draft) {
+                self.queue.mark_for_preemption(group);
             }
         } else if short.is_some() {
             self.queue.unplaced.insert(group.clone());
-        } else if self.queue.is_longer(group, looked_at) {
+        } else if self.queue.has_more_than(group, looked_at) {
             self.queue.dirty_groups.insert(group.clone());
         }
-        self.let_go(promised);
+        self.release_nodes(promised);
     }
 
-    fn begin_look(
+    fn begin_placement(
         &mut self,
         draft: &Draft,
-        group: &Group,
-        wants: &Wants,
+        group: &TaskGroup,
+        wants: &Requirements,
         only: Option<Vec<usize>>,
         tasks: usize,
-    ) -> (Look, Tree, impl Rng + use<>) {
+    ) -> (PlacementPass, PreferenceTree, impl Rng + use<>) {
         self.nodes.refresh(&mut self.usage);
-        let key = self.nodes.prepare(wants);
+        let key = self.nodes.prepare_class(wants);
         let subject = format!("{}.{}", group.0, group.1);
         let mut random = draft.seed.generator("tie", &subject);
         let mut ties = BTreeMap::new();
         if self.nodes.known <= RANKED_MAX {
             for node in draft.world.nodes() {
-                ties.insert(self.usage.number(node.id()), random.next_u64());
+                ties.insert(self.usage.assign_number(node.id()), random.next_u64());
             }
         }
         let mut shuffle = draft.seed.generator("branch", &subject);
@@ -166,11 +167,11 @@ impl Planner {
                         }
                     }
                 }
-                Tree::new(&class.branches, &before, || shuffle.next_u64())
+                PreferenceTree::new(&class.branches, &before, || shuffle.next_u64())
             }
-            None => Tree::default(),
+            None => PreferenceTree::default(),
         };
-        let look = Look {
+        let look = PlacementPass {
             key,
             only,
             binpack: strategy(draft.cluster(), wants) == PlacementStrategy::Binpack,
@@ -181,23 +182,23 @@ impl Planner {
     }
 
     /// Returns a label group's ranked nodes, and how many tasks to place before ranking again.
-    fn heap(
+    fn rank_candidates(
         &self,
-        look: &mut Look,
-        wants: &Wants,
+        look: &mut PlacementPass,
+        wants: &Requirements,
         leaf: usize,
         now: Nanos,
         random: &mut impl Rng,
-    ) -> (Heap, usize) {
+    ) -> (CandidateHeap, usize) {
         let (mut candidates, takes) = self.candidates(look, wants, leaf, now);
         candidates.sort_unstable();
-        let mut heap = Heap::with_capacity(candidates.len());
+        let mut heap = CandidateHeap::with_capacity(candidates.len());
         for number in candidates {
             let tie = match look.ties.get(&number) {
                 Some(tie) => *tie,
                 None => random.next_u64(),
             };
-            if self.has_room(wants, number).is_ok() {
+            if self.check_capacity(wants, number).is_ok() {
                 heap.push(Reverse(self.score(wants, number, look.binpack, now, tie)));
             }
         }
@@ -208,8 +209,8 @@ impl Planner {
     /// may be better. That is one per returned node, or any number if these are all nodes.
     fn candidates(
         &self,
-        look: &Look,
-        wants: &Wants,
+        look: &PlacementPass,
+        wants: &Requirements,
         leaf: usize,
         now: Nanos,
     ) -> (Vec<usize>, usize) {
@@ -217,7 +218,10 @@ impl Planner {
             return (Vec::new(), usize::MAX);
         };
         if let Some(only) = &look.only {
-            let here = only.iter().copied().filter(|n| class.has(*n, leaf));
+            let here = only
+                .iter()
+                .copied()
+                .filter(|n| class.is_in_branch(*n, leaf));
             return (here.collect(), usize::MAX);
         }
         let Some(branch) = class.branches.get(leaf) else {
@@ -234,17 +238,17 @@ impl Planner {
             // Assumes that the tasks are spread evenly over the label groups.
             (look.tasks / class.branches.len().max(1) + 1).max(CANDIDATES_MIN)
         };
-        let (found, all) = self.walk(class, wants, leaf, look.binpack, need, now);
+        let (found, all) = self.collect_fitting_nodes(class, wants, leaf, look.binpack, need, now);
         let takes = if all { usize::MAX } else { found.len() };
         (found, takes)
     }
 
     /// Returns nodes with room in order of preference, at least
     /// `need` if there are that many, and whether these are all.
-    fn walk(
+    fn collect_fitting_nodes(
         &self,
-        class: &Class,
-        wants: &Wants,
+        class: &NodeClass,
+        wants: &Requirements,
         leaf: usize,
         binpack: bool,
         need: usize,
@@ -255,7 +259,7 @@ impl Planner {
         // Nodes where tasks keep failing are used only if nothing else is left.
         let mut last = Vec::new();
         let mut take = |number: usize| {
-            if class.has(number, leaf) && self.has_room(wants, number).is_ok() {
+            if class.is_in_branch(number, leaf) && self.check_capacity(wants, number).is_ok() {
                 let failing = self.usage.failures_on(failures, number, now) > 0;
                 if failing {
                     last.push(number);
@@ -276,7 +280,7 @@ impl Planner {
                 Some(spread) => {
                     let here = |n: &usize| spread.here.get(n).copied().unwrap_or(0);
                     let mut done = if spread.here.len() * 2 > order.len() {
-                        let without = self.nodes.without(&spread.here);
+                        let without = self.nodes.schedulable_except(&spread.here);
                         without.iter().any(|(_, n)| take(*n))
                     } else {
                         order.iter().any(|(_, n)| here(n) == 0 && take(*n))
@@ -302,48 +306,59 @@ impl Planner {
     }
 
     /// Whether a node meets the requirements and has room for one more task.
-    pub(super) fn fits(&self, wants: &Wants, number: usize) -> Result<(), Refused> {
+    pub(super) fn check_fit(
+        &self,
+        wants: &Requirements,
+        number: usize,
+    ) -> Result<(), RefusalReason> {
         let Some(node) = self.nodes.get(number) else {
-            return Err(Refused::State(skep_proto::v1::NodeState::Unknown));
+            return Err(RefusalReason::State(skep_proto::v1::NodeState::Unknown));
         };
-        wants.fit(node, self.usage.at(number))?;
-        self.kept(wants, number)
+        wants.check_fit(node, self.usage.for_node_number(number))?;
+        self.check_not_reserved(wants, number)
     }
 
     /// Whether a node that meets the constraints has room for one more task.
-    fn has_room(&self, wants: &Wants, number: usize) -> Result<(), Refused> {
+    fn check_capacity(&self, wants: &Requirements, number: usize) -> Result<(), RefusalReason> {
         let Some(node) = self.nodes.get(number) else {
-            return Err(Refused::State(skep_proto::v1::NodeState::Unknown));
+            return Err(RefusalReason::State(skep_proto::v1::NodeState::Unknown));
         };
-        wants.is_usable(node)?;
-        wants.has_room(node, self.usage.at(number))?;
-        self.kept(wants, number)
+        wants.check_schedulable(node)?;
+        wants.check_capacity(node, self.usage.for_node_number(number))?;
+        self.check_not_reserved(wants, number)
     }
 
     /// Refuses a node that is reserved for a task of a higher priority.
-    fn kept(&self, wants: &Wants, number: usize) -> Result<(), Refused> {
+    fn check_not_reserved(&self, wants: &Requirements, number: usize) -> Result<(), RefusalReason> {
         match self.promises.get(&number) {
-            Some(promise) if promise.priority > wants.priority => Err(Refused::Kept),
+            Some(promise) if promise.priority > wants.priority => Err(RefusalReason::Kept),
             _ => Ok(()),
         }
     }
 
-    fn score(&self, wants: &Wants, number: usize, binpack: bool, now: Nanos, tie: u64) -> Score {
-        let used = self.usage.at(number);
+    fn score(
+        &self,
+        wants: &Requirements,
+        number: usize,
+        binpack: bool,
+        now: Nanos,
+        tie: u64,
+    ) -> Score {
+        let used = self.usage.for_node_number(number);
         let failures = self.usage.failures_of(&wants.service_id, wants.template);
         let failures = self.usage.failures_on(failures, number, now);
         let node = self.nodes.get(number);
         let unmet = if wants.rules.is_empty() {
             0
         } else {
-            node.map_or(0, |node| wants.unmet_wishes(node))
+            node.map_or(0, |node| wants.unmet_preferences(node))
         };
         let (here, live) = if binpack {
             let capacity = node.map(|n| *n.capacity()).unwrap_or_default();
-            let free = 1_000 - fullness(used.nano_cpus, used.memory_bytes, &capacity);
+            let free = 1_000 - reserved_permille(used.nano_cpus, used.memory_bytes, &capacity);
             (free, u32::MAX - used.live)
         } else {
-            let here = self.usage.here(&wants.service_id, number);
+            let here = self.usage.task_count_on(&wants.service_id, number);
             (u64::from(here), used.live)
         };
         Score {
@@ -358,25 +373,30 @@ impl Planner {
 
     /// Returns the requirements of a template's tasks, with the
     /// current locations for affinity rules, and network encryption.
-    pub(in crate::planner) fn wants_now(
+    pub(in crate::planner) fn current_requirements(
         &mut self,
         draft: &Draft,
         service: &Arc<skep_proto::v1::Service>,
         template: u64,
-    ) -> Arc<Wants> {
-        let mut wants = self.wants(service, template);
+    ) -> Arc<Requirements> {
+        let mut wants = self.cached_requirements(service, template);
         let rules = self.affinities.rules(&draft.world, &self.usage, &wants);
         if !rules.is_empty() {
             Arc::make_mut(&mut wants).rules = rules;
         }
-        if let Some(network) = encrypted(&draft.world, &wants) {
+        if let Some(network) = encrypted_network(&draft.world, &wants) {
             Arc::make_mut(&mut wants).encrypted = Some(network);
         }
         wants
     }
 
     /// Returns the first `most` waiting tasks of a group.
-    pub(super) fn waiting(&self, draft: &Draft, group: &Group, most: usize) -> Vec<Arc<Task>> {
+    pub(super) fn waiting_tasks(
+        &self,
+        draft: &Draft,
+        group: &TaskGroup,
+        most: usize,
+    ) -> Vec<Arc<Task>> {
         let Some(ids) = self.queue.groups.get(group) else {
             return Vec::new();
         };
@@ -388,7 +408,7 @@ impl Planner {
 }
 
 /// Returns the reserved share of a node's CPU or memory, whichever is larger, in thousandths.
-fn fullness(nano_cpus: i64, memory_bytes: i64, capacity: &Resources) -> u64 {
+fn reserved_permille(nano_cpus: i64, memory_bytes: i64, capacity: &Resources) -> u64 {
     let share = |used: i64, has: i64| {
         if has <= 0 {
             return 0;
@@ -400,7 +420,7 @@ fn fullness(nano_cpus: i64, memory_bytes: i64, capacity: &Resources) -> u64 {
 }
 
 /// Returns the service's own placement strategy, or the cluster's.
-fn strategy(cluster: Option<&ClusterSpec>, wants: &Wants) -> PlacementStrategy {
+fn strategy(cluster: Option<&ClusterSpec>, wants: &Requirements) -> PlacementStrategy {
     match wants.strategy {
         PlacementStrategy::Unspecified => {
             cluster.map_or(PlacementStrategy::Spread, |c| c.strategy())

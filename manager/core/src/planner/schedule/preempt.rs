@@ -11,27 +11,27 @@ use skep_proto::v1::{Service, Task, TaskPatch, TaskState, TaskStatus};
 
 use super::super::draft::Draft;
 use super::super::{Because, Planner};
-use super::filter::Wants;
-use super::queue::{Group, Owner};
-use super::victims::{Search, priority_of, victims_on, would_do};
+use super::filter::Requirements;
+use super::queue::{ReservationOwner, TaskGroup};
+use super::victims::{VictimSearch, fits_empty_node, priority_of, victims_on};
 
 /// Maximum tasks of one group for which others are preempted in one decision.
 const TASKS_MAX: usize = 100;
 
 /// Reservation of a node for tasks that wait until other tasks there have stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::planner) struct Promise {
+pub(in crate::planner) struct NodeReservation {
     pub priority: i32,
-    pub owner: Owner,
+    pub owner: ReservationOwner,
 }
 
 /// All reservations, by node number.
-pub(in crate::planner) type Promises = BTreeMap<usize, Promise>;
+pub(in crate::planner) type NodeReservations = BTreeMap<usize, NodeReservation>;
 
 impl Planner {
     /// Withdraws the node reservations of `owner`. Returns their nodes for `let_go`, which frees
     /// those that were not reserved again.
-    pub(super) fn withdraw(&mut self, owner: &Owner) -> Vec<usize> {
+    pub(super) fn withdraw_reservations(&mut self, owner: &ReservationOwner) -> Vec<usize> {
         if self.promises.is_empty() {
             return Vec::new();
         }
@@ -43,7 +43,7 @@ impl Planner {
         numbers
     }
 
-    pub(super) fn let_go(&mut self, numbers: Vec<usize>) {
+    pub(super) fn release_nodes(&mut self, numbers: Vec<usize>) {
         let gone = numbers
             .into_iter()
             .filter(|n| !self.promises.contains_key(n));
@@ -51,16 +51,16 @@ impl Planner {
     }
 
     /// Drops reservations for tasks that do not wait any more.
-    pub(super) fn review_promises(&mut self, draft: &Draft) {
+    pub(super) fn prune_reservations(&mut self, draft: &Draft) {
         if self.promises.is_empty() {
             return;
         }
-        let on = preemption(draft);
+        let on = is_preemption_enabled(draft);
         let queue = &self.queue;
         let stale = self
             .promises
             .iter()
-            .filter(|(_, p)| !on || !queue.waits(&p.owner));
+            .filter(|(_, p)| !on || !queue.is_waiting(&p.owner));
         let stale: Vec<usize> = stale.map(|(number, _)| *number).collect();
         for number in &stale {
             self.promises.remove(number);
@@ -69,75 +69,80 @@ impl Planner {
     }
 
     /// Whether tasks of a lower priority could make room on this node for one with these requirements.
-    pub(super) fn can_push_on(&self, draft: &Draft, wants: &Wants, number: usize) -> bool {
-        if !self.queue.is_above_others(wants.priority)
-            || !preemption(draft)
-            || !self.may_promise(number, wants)
+    pub(super) fn can_preempt_on(
+        &self,
+        draft: &Draft,
+        wants: &Requirements,
+        number: usize,
+    ) -> bool {
+        if !self.queue.outranks_others(wants.priority)
+            || !is_preemption_enabled(draft)
+            || !self.may_reserve(number, wants)
         {
             return false;
         }
         let node = self.nodes.get(number);
-        let node = node.filter(|node| would_do(wants, node));
+        let node = node.filter(|node| fits_empty_node(wants, node));
         let victims = node.and_then(|node| victims_on(draft, wants, node));
         victims.is_some_and(|victims| !victims.is_empty())
     }
 
     /// Stops tasks of a lower priority for those of a group that fits nowhere. Returns whether it
     /// stopped any.
-    pub(super) fn push_for(&mut self, draft: &mut Draft, group: &Group) -> bool {
+    pub(super) fn preempt_for_group(&mut self, draft: &mut Draft, group: &TaskGroup) -> bool {
         let waits = self.queue.groups.contains_key(group);
         let Some(service) = draft.service(&group.0).filter(|_| waits) else {
             return false;
         };
-        let wants = self.wants_now(draft, &service, group.1);
-        let short = self.short_of_addresses(&draft.world, &wants, 1, draft.now);
+        let wants = self.current_requirements(draft, &service, group.1);
+        let short = self.address_shortage(&draft.world, &wants, 1, draft.now);
         if short.is_some() {
             return false;
         }
         if !wants.chosen.is_empty() {
-            let waiting = self.waiting(draft, group, usize::MAX);
+            let waiting = self.waiting_tasks(draft, group, usize::MAX);
             if self
-                .with_addresses(draft, group, &wants, waiting)
+                .tasks_with_free_addresses(draft, group, &wants, waiting)
                 .is_empty()
             {
                 return false;
             }
         }
-        let promised = self.withdraw(&Owner::Group(group.clone()));
-        let pushed = self.make_room(draft, group, &wants, true);
-        self.let_go(promised);
+        let promised = self.withdraw_reservations(&ReservationOwner::Group(group.clone()));
+        let pushed = self.reserve_nodes(draft, group, &wants, true);
+        self.release_nodes(promised);
         pushed
     }
 
     /// Reserves nodes for tasks of a group that fit nowhere: where others are stopping anyway
     /// or, with `push`, where tasks of a lower priority can be. Returns whether any was stopped.
-    pub(super) fn make_room(
+    pub(super) fn reserve_nodes(
         &mut self,
         draft: &mut Draft,
-        group: &Group,
-        wants: &Wants,
+        group: &TaskGroup,
+        wants: &Requirements,
         push: bool,
     ) -> bool {
-        if !preemption(draft) {
+        if !is_preemption_enabled(draft) {
             return false;
         }
-        let owner = Owner::Group(group.clone());
-        let mut search = Search::default();
+        let owner = ReservationOwner::Group(group.clone());
+        let mut search = VictimSearch::default();
         let mut pushed = false;
-        for task in self.waiting(draft, group, TASKS_MAX) {
-            let found = self.find_room(draft, wants, &mut search, push);
+        for task in self.waiting_tasks(draft, group, TASKS_MAX) {
+            let found = self.find_capacity(draft, wants, &mut search, push);
             let Some((number, victims)) = found else {
                 break;
             };
             let Some(node) = self.nodes.get(number).cloned() else {
                 break;
             };
-            search.choose(draft, wants, number, &node, &victims);
+            search.record_choice(draft, wants, number, &node, &victims);
             for victim in &victims {
-                self.push_out(draft, victim, &task, wants.priority);
+                self.preempt_task(draft, victim, &task, wants.priority);
                 pushed = true;
             }
-            let promise = Promise {
+            let promise = NodeReservation {
                 priority: wants.priority,
                 owner: owner.clone(),
             };
@@ -147,14 +152,14 @@ impl Planner {
     }
 
     /// Makes room for a task that may run on one node only. Returns whether any task was stopped.
-    pub(super) fn make_room_on(
+    pub(super) fn reserve_pinned_node(
         &mut self,
         draft: &mut Draft,
         task: &Task,
-        wants: &Wants,
+        wants: &Requirements,
         number: usize,
     ) -> bool {
-        if !preemption(draft) || !self.may_promise(number, wants) {
+        if !is_preemption_enabled(draft) || !self.may_reserve(number, wants) {
             return false;
         }
         let node = self.nodes.get(number);
@@ -162,24 +167,30 @@ impl Planner {
             return false;
         };
         for victim in &victims {
-            self.push_out(draft, victim, task, wants.priority);
+            self.preempt_task(draft, victim, task, wants.priority);
         }
-        let promise = Promise {
+        let promise = NodeReservation {
             priority: wants.priority,
-            owner: Owner::Task(task.id().to_owned()),
+            owner: ReservationOwner::Task(task.id().to_owned()),
         };
         self.promises.insert(number, promise);
         !victims.is_empty()
     }
 
     /// Whether a node can be reserved for tasks with these requirements.
-    pub(super) fn may_promise(&self, number: usize, wants: &Wants) -> bool {
+    pub(super) fn may_reserve(&self, number: usize, wants: &Requirements) -> bool {
         self.promises
             .get(&number)
             .is_none_or(|p| p.priority <= wants.priority)
     }
 
-    fn push_out(&mut self, draft: &mut Draft, victim: &Arc<Task>, wanted: &Task, priority: i32) {
+    fn preempt_task(
+        &mut self,
+        draft: &mut Draft,
+        victim: &Arc<Task>,
+        wanted: &Task,
+        priority: i32,
+    ) {
         let own = priority_of(draft, victim);
         let status = TaskStatus {
             message: "preempted by a higher-priority task".to_owned(),
@@ -189,19 +200,19 @@ impl Planner {
             ),
             ..victim.status.clone().unwrap_or_default()
         };
-        let applied = draft.patch(TaskPatch {
+        let applied = draft.patch_task(TaskPatch {
             id: victim.id().to_owned(),
             status: Some(status),
             ..TaskPatch::default()
         });
         self.observe(&applied);
         self.dirty.pushed_out.insert(victim.id().to_owned());
-        self.stop(draft, victim, TaskState::Shutdown, Because::Preempted);
+        self.stop_task(draft, victim, TaskState::Shutdown, Because::Preempted);
     }
 }
 
 /// Whether the operator has turned preemption on.
-pub(super) fn preemption(draft: &Draft) -> bool {
+pub(super) fn is_preemption_enabled(draft: &Draft) -> bool {
     draft.cluster().is_some_and(|c| c.preemption)
 }
 

@@ -8,59 +8,59 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState};
 
 use super::preempt::priority;
-use crate::planner::volumes::{Spot, spot};
+use crate::planner::volumes::{AllowedNodes, allowed_nodes};
 use crate::state::{ById, Id, World};
 
 /// Tasks with the same requirements: (service, task template version).
-pub(in crate::planner) type Group = (Id, u64);
+pub(in crate::planner) type TaskGroup = (Id, u64);
 
 /// Group or task for which a node is reserved.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::planner) enum Owner {
-    Group(Group),
+pub(in crate::planner) enum ReservationOwner {
+    Group(TaskGroup),
     Task(String),
 }
 
 /// Position of a waiting task in the queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
-    Group(Group, u64),
+enum QueuePosition {
+    Group(TaskGroup, u64),
     Node(String),
 }
 
 /// Tasks that wait for a node.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct Queue {
+pub(in crate::planner) struct PendingQueue {
     /// Tasks of each group, in the order of their slots.
-    pub(super) groups: BTreeMap<Group, BTreeSet<(u64, Id)>>,
+    pub(super) groups: BTreeMap<TaskGroup, BTreeSet<(u64, Id)>>,
     /// Tasks that may run on one node only, by that node. Under "" are those that are placed one by one
     /// because their volumes rule out some nodes, or all.
     pub(super) pinned: BTreeMap<String, BTreeSet<String>>,
-    pub(super) dirty_groups: BTreeSet<Group>,
+    pub(super) dirty_groups: BTreeSet<TaskGroup>,
     pub(super) dirty_pinned: BTreeSet<String>,
     /// Task groups that fit nowhere; the reason is recorded at the end of the decision.
-    pub(in crate::planner) unplaced: BTreeSet<Group>,
+    pub(in crate::planner) unplaced: BTreeSet<TaskGroup>,
     /// Task groups that fit nowhere, and may get room where tasks of a lower priority stop: those of the
     /// highest priority first. Each is tried once after a change that may help it.
-    pub(super) pushing: BTreeSet<(Reverse<i32>, Group)>,
+    pub(super) pushing: BTreeSet<(Reverse<i32>, TaskGroup)>,
     /// Nodes that the verdict of each group counts as kept for tasks of a higher priority.
-    pub(super) kept: BTreeMap<Group, BTreeSet<usize>>,
+    pub(super) kept: BTreeMap<TaskGroup, BTreeSet<usize>>,
     /// Priorities of services, except those with the default of 0.
     pub(super) prioritised: BTreeMap<String, i32>,
     /// Index of `prioritised` by priority.
     by_priority: BTreeSet<(i32, String)>,
-    places: ById<Place>,
+    places: ById<QueuePosition>,
 }
 
-impl Queue {
+impl PendingQueue {
     /// Updates a task; `None` when its record was deleted, or it may not have a node yet.
     pub(in crate::planner) fn sync(&mut self, world: &World, id: &Id, task: Option<&Task>) {
-        let after = task.and_then(|task| place(world, task));
+        let after = task.and_then(|task| queue_position(world, task));
         if after.is_some() && self.places.get(id) == after.as_ref() {
             return;
         }
         match self.places.remove(id) {
-            Some(Place::Group(group, slot)) => {
+            Some(QueuePosition::Group(group, slot)) => {
                 if let Some(tasks) = self.groups.get_mut(&group) {
                     tasks.remove(&(slot, id.clone()));
                     if tasks.is_empty() {
@@ -71,7 +71,7 @@ impl Queue {
                     }
                 }
             }
-            Some(Place::Node(node)) => {
+            Some(QueuePosition::Node(node)) => {
                 self.dirty_pinned.remove(&**id);
                 if let Some(tasks) = self.pinned.get_mut(&node) {
                     tasks.remove(&**id);
@@ -83,14 +83,14 @@ impl Queue {
             None => {}
         }
         match &after {
-            Some(Place::Group(group, slot)) => {
+            Some(QueuePosition::Group(group, slot)) => {
                 self.groups
                     .entry(group.clone())
                     .or_default()
                     .insert((*slot, id.clone()));
                 self.dirty_groups.insert(group.clone());
             }
-            Some(Place::Node(node)) => {
+            Some(QueuePosition::Node(node)) => {
                 self.pinned
                     .entry(node.clone())
                     .or_default()
@@ -105,25 +105,30 @@ impl Queue {
     }
 
     /// Marks a task group for another placement attempt, if it still waits.
-    pub(in crate::planner) fn again(&mut self, group: &Group) {
+    pub(in crate::planner) fn retry_group(&mut self, group: &TaskGroup) {
         if self.groups.contains_key(group) {
             self.dirty_groups.insert(group.clone());
         }
     }
 
     /// Marks a pinned task for another placement attempt, if it still waits.
-    pub(in crate::planner) fn task_again(&mut self, id: &str) {
-        if matches!(self.places.get(&id.into()), Some(Place::Node(_))) {
+    pub(in crate::planner) fn retry_task(&mut self, id: &str) {
+        if matches!(self.places.get(&id.into()), Some(QueuePosition::Node(_))) {
             self.dirty_pinned.insert(id.to_owned());
         }
     }
 
     /// Marks the pinned tasks of a service for another placement attempt.
-    pub(in crate::planner) fn pinned_changed(&mut self, world: &World, service_id: &str) {
+    pub(in crate::planner) fn retry_pinned_tasks(&mut self, world: &World, service_id: &str) {
         let of_service = world
             .tasks_of_service(service_id)
             .map(|t| t.id())
-            .filter(|id| matches!(self.places.get(&Id::from(*id)), Some(Place::Node(_))));
+            .filter(|id| {
+                matches!(
+                    self.places.get(&Id::from(*id)),
+                    Some(QueuePosition::Node(_))
+                )
+            });
         self.dirty_pinned.extend(of_service.map(str::to_owned));
     }
 
@@ -133,7 +138,7 @@ impl Queue {
     }
 
     /// Marks the tasks that wait for a node because of their volumes, whose verdicts may be outdated.
-    pub(in crate::planner) fn bound_again(&mut self, world: &World, node_id: &str) {
+    pub(in crate::planner) fn retry_volume_bound_tasks(&mut self, world: &World, node_id: &str) {
         let waiting = self.pinned.get(node_id).into_iter().flatten();
         let bound = waiting.filter(|id| world.task(id).is_some_and(|t| !t.volumes.is_empty()));
         self.dirty_pinned.extend(bound.cloned());
@@ -141,39 +146,39 @@ impl Queue {
 
     /// Whether a task waits as part of its group.
     pub(super) fn is_grouped(&self, id: &str) -> bool {
-        matches!(self.places.get(&id.into()), Some(Place::Group(..)))
+        matches!(self.places.get(&id.into()), Some(QueuePosition::Group(..)))
     }
 
     /// Whether more than `than` tasks of a group wait.
-    pub(super) fn is_longer(&self, group: &Group, than: usize) -> bool {
+    pub(super) fn has_more_than(&self, group: &TaskGroup, than: usize) -> bool {
         self.groups
             .get(group)
             .is_some_and(|tasks| tasks.len() > than)
     }
 
-    pub(super) fn waits(&self, owner: &Owner) -> bool {
+    pub(super) fn is_waiting(&self, owner: &ReservationOwner) -> bool {
         match owner {
-            Owner::Group(group) => self.groups.contains_key(group),
-            Owner::Task(id) => self.places.contains(&id.as_str().into()),
+            ReservationOwner::Group(group) => self.groups.contains_key(group),
+            ReservationOwner::Task(id) => self.places.contains(&id.as_str().into()),
         }
     }
 
     /// Whether there may be tasks of a lower priority than this.
-    pub(super) fn is_above_others(&self, priority: i32) -> bool {
+    pub(super) fn outranks_others(&self, priority: i32) -> bool {
         let lowest = self.by_priority.first().map_or(0, |(lowest, _)| *lowest);
         priority > lowest.min(0)
     }
 
     /// Marks a task group that fits nowhere: tasks of a lower priority may make room for it.
-    pub(super) fn may_push(&mut self, group: &Group) {
+    pub(super) fn mark_for_preemption(&mut self, group: &TaskGroup) {
         let priority = self.prioritised.get(&*group.0).copied().unwrap_or(0);
-        if self.is_above_others(priority) {
+        if self.outranks_others(priority) {
             self.pushing.insert((Reverse(priority), group.clone()));
         }
     }
 
     /// Handles a service that was created, changed or removed.
-    pub(in crate::planner) fn service(&mut self, world: &World, service_id: &str) {
+    pub(in crate::planner) fn handle_service_change(&mut self, world: &World, service_id: &str) {
         let after = world.service(service_id).map_or(0, |s| priority(s));
         let before = match after {
             0 => self.prioritised.remove(service_id),
@@ -187,22 +192,22 @@ impl Queue {
         }
         if after < before.unwrap_or(0) {
             // Because its priority is lower now, its tasks may be preempted by others.
-            let waiting: Vec<Group> = self.groups.keys().cloned().collect();
+            let waiting: Vec<TaskGroup> = self.groups.keys().cloned().collect();
             for group in &waiting {
-                self.may_push(group);
+                self.mark_for_preemption(group);
             }
             self.unplaced.extend(waiting);
             self.dirty_pinned
                 .extend(self.pinned.values().flatten().cloned());
         }
-        self.service_changed(service_id);
+        self.retry_service(service_id);
         if !self.pinned.is_empty() {
-            self.pinned_changed(world, service_id);
+            self.retry_pinned_tasks(world, service_id);
         }
     }
 
     /// Marks the task groups of a service for another attempt, after its placement changed.
-    pub(in crate::planner) fn service_changed(&mut self, service_id: &str) {
+    pub(in crate::planner) fn retry_service(&mut self, service_id: &str) {
         let from = (Id::from(service_id), 0);
         let groups = self.groups.range(from..).map(|(group, _)| group);
         let of_service = groups.take_while(|(service, _)| **service == *service_id);
@@ -210,16 +215,18 @@ impl Queue {
     }
 }
 
-fn place(world: &World, task: &Task) -> Option<Place> {
+fn queue_position(world: &World, task: &Task) -> Option<QueuePosition> {
     if task.state() >= TaskState::Assigned || !task.is_live() {
         return None;
     }
-    Some(match spot(world, task) {
-        Spot::On(node) => Place::Node(node),
-        Spot::Avoiding(_) | Spot::Nowhere { .. } => Place::Node(String::new()),
-        Spot::Anywhere => {
+    Some(match allowed_nodes(world, task) {
+        AllowedNodes::On(node) => QueuePosition::Node(node),
+        AllowedNodes::Avoiding(_) | AllowedNodes::Nowhere { .. } => {
+            QueuePosition::Node(String::new())
+        }
+        AllowedNodes::Anywhere => {
             let group = (task.service_id.as_str().into(), task.template_version);
-            Place::Group(group, task.slot)
+            QueuePosition::Group(group, task.slot)
         }
     })
 }
@@ -230,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_task_that_ends_waits_no_longer() {
-        let mut queue = Queue::default();
+        let mut queue = PendingQueue::default();
         let mut world = World::default();
         let task = Task {
             slot: 1,

@@ -6,14 +6,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
 use super::Score;
-use super::nodes::Branch as Leaf;
+use super::nodes::LabelBranch as Leaf;
 
 /// Candidate nodes of one branch of the preference tree, best first.
-pub(super) type Heap = BinaryHeap<Reverse<Score>>;
+pub(super) type CandidateHeap = BinaryHeap<Reverse<Score>>;
 
 /// Node for the next task, or the reason why there is none yet.
-pub(super) enum Next {
-    /// The candidate nodes of this branch are needed first, through [`Tree::fill`].
+pub(super) enum NextCandidate {
+    /// The candidate nodes of this branch are needed first, through [`PreferenceTree::fill_leaf`].
     Ask(usize),
     /// The chosen node, with its path in the tree, from the leaf up.
     Take(Vec<usize>, Score),
@@ -22,22 +22,22 @@ pub(super) enum Next {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Tree {
+pub(super) struct PreferenceTree {
     /// Live tasks of the service in this subtree.
     tasks: u32,
-    children: Vec<Tree>,
+    children: Vec<PreferenceTree>,
     /// Children with room, sorted by number of tasks, then by tie-breaker.
     open: BTreeSet<(u32, u64, usize)>,
     ties: Vec<u64>,
     labels: Vec<String>,
     /// Index of the label group in its node class; leaves only.
     leaf: Option<usize>,
-    heap: Option<Heap>,
+    heap: Option<CandidateHeap>,
     /// Number of tasks that may be placed before the branch is ranked again.
     takes: usize,
 }
 
-impl Tree {
+impl PreferenceTree {
     /// Builds the tree over these label groups, with the number of tasks in each. `tie` generates
     /// tie-breakers.
     pub fn new(leaves: &[Leaf], tasks: &[u32], mut tie: impl FnMut() -> u64) -> Self {
@@ -47,14 +47,20 @@ impl Tree {
         for i in order {
             if let Some(leaf) = leaves.get(i) {
                 let tasks = tasks.get(i).copied().unwrap_or(0);
-                root.grow(&leaf.labels, i, tasks, &mut tie);
+                root.insert_leaf(&leaf.labels, i, tasks, &mut tie);
             }
         }
-        root.settle();
+        root.order_branches();
         root
     }
 
-    fn grow(&mut self, way: &[String], leaf: usize, tasks: u32, tie: &mut impl FnMut() -> u64) {
+    fn insert_leaf(
+        &mut self,
+        way: &[String],
+        leaf: usize,
+        tasks: u32,
+        tie: &mut impl FnMut() -> u64,
+    ) {
         self.tasks = self.tasks.saturating_add(tasks);
         let Some((first, rest)) = way.split_first() else {
             self.leaf = Some(leaf);
@@ -67,52 +73,52 @@ impl Tree {
             self.ties.push(tie());
         }
         if let Some(child) = self.children.last_mut() {
-            child.grow(rest, leaf, tasks, tie);
+            child.insert_leaf(rest, leaf, tasks, tie);
         }
     }
 
-    fn settle(&mut self) {
+    fn order_branches(&mut self) {
         for (i, child) in self.children.iter_mut().enumerate() {
-            child.settle();
+            child.order_branches();
             let tie = self.ties.get(i).copied().unwrap_or(0);
             self.open.insert((child.tasks, tie, i));
         }
     }
 
     /// Returns the best node for one more task.
-    pub fn next(&mut self) -> Next {
+    pub fn next_candidate(&mut self) -> NextCandidate {
         if let Some(leaf) = self.leaf {
             let Some(heap) = self.heap.as_mut().filter(|_| self.takes > 0) else {
-                return Next::Ask(leaf);
+                return NextCandidate::Ask(leaf);
             };
             self.takes -= 1;
             return match heap.pop() {
-                Some(Reverse(score)) => Next::Take(Vec::new(), score),
-                None => Next::Full,
+                Some(Reverse(score)) => NextCandidate::Take(Vec::new(), score),
+                None => NextCandidate::Full,
             };
         }
         while let Some(&(tasks, tie, i)) = self.open.first() {
             let Some(child) = self.children.get_mut(i) else {
-                return Next::Full;
+                return NextCandidate::Full;
             };
-            match child.next() {
-                Next::Take(mut way, score) => {
+            match child.next_candidate() {
+                NextCandidate::Take(mut way, score) => {
                     way.push(i);
-                    return Next::Take(way, score);
+                    return NextCandidate::Take(way, score);
                 }
-                Next::Full => {
+                NextCandidate::Full => {
                     self.open.remove(&(tasks, tie, i));
                 }
-                ask @ Next::Ask(_) => return ask,
+                ask @ NextCandidate::Ask(_) => return ask,
             }
         }
-        Next::Full
+        NextCandidate::Full
     }
 
-    /// Supplies the candidates that [`Next::Ask`] asked for. `takes`: how
+    /// Supplies the candidates that [`NextCandidate::Ask`] asked for. `takes`: how
     /// many tasks they may take before another node of the branch may be
     /// better. If there are other nodes, that is one per candidate.
-    pub fn fill(&mut self, leaf: usize, heap: Heap, takes: usize) {
+    pub fn fill_leaf(&mut self, leaf: usize, heap: CandidateHeap, takes: usize) {
         if self.leaf == Some(leaf) {
             self.heap = Some(heap);
             self.takes = takes;
@@ -122,7 +128,7 @@ impl Tree {
         if let Some(&(_, _, i)) = self.open.first()
             && let Some(child) = self.children.get_mut(i)
         {
-            child.fill(leaf, heap, takes);
+            child.fill_leaf(leaf, heap, takes);
         }
     }
 
@@ -144,8 +150,8 @@ impl Tree {
     }
 
     /// Records that the node took a task. `again`: its new score, if it
-    /// has room for another one. `way`: the path from [`Next::Take`].
-    pub fn taken(&mut self, way: &[usize], again: Option<Score>) {
+    /// has room for another one. `way`: the path from [`NextCandidate::Take`].
+    pub fn record_placement(&mut self, way: &[usize], again: Option<Score>) {
         self.tasks = self.tasks.saturating_add(1);
         let Some((&i, rest)) = way.split_last() else {
             if let (Some(heap), Some(score)) = (&mut self.heap, again) {
@@ -156,7 +162,7 @@ impl Tree {
         let tie = self.ties.get(i).copied().unwrap_or(0);
         if let Some(child) = self.children.get_mut(i) {
             self.open.remove(&(child.tasks, tie, i));
-            child.taken(rest, again);
+            child.record_placement(rest, again);
             self.open.insert((child.tasks, tie, i));
         }
     }
@@ -188,27 +194,27 @@ mod tests {
 
     /// Places `count` tasks. Each leaf is one node, with room for this many.
     fn place(leaves: &[Leaf], before: &[u32], room: &[u32], count: u32) -> Vec<u32> {
-        let mut tree = Tree::new(leaves, before, || 0);
+        let mut tree = PreferenceTree::new(leaves, before, || 0);
         let mut tasks = before.to_vec();
         let mut left = room.to_vec();
         for _ in 0..count {
             loop {
-                match tree.next() {
-                    Next::Ask(leaf) => {
-                        let mut heap = Heap::new();
+                match tree.next_candidate() {
+                    NextCandidate::Ask(leaf) => {
+                        let mut heap = CandidateHeap::new();
                         if left[leaf] > 0 {
                             heap.push(Reverse(score(0, leaf)));
                         }
-                        tree.fill(leaf, heap, usize::MAX);
+                        tree.fill_leaf(leaf, heap, usize::MAX);
                     }
-                    Next::Take(way, score) => {
+                    NextCandidate::Take(way, score) => {
                         tasks[score.number] += 1;
                         left[score.number] -= 1;
                         let again = (left[score.number] > 0).then_some(score);
-                        tree.taken(&way, again);
+                        tree.record_placement(&way, again);
                         break;
                     }
-                    Next::Full => return tasks,
+                    NextCandidate::Full => return tasks,
                 }
             }
         }

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
-use super::filter::Wants;
-use super::generic::{self, TakenOf};
+use super::filter::Requirements;
+use super::generic::{self, HeldByKind};
 use crate::state::{ById, Id, Nanos};
 
 /// How long a task's failure counts against its node.
@@ -22,7 +22,7 @@ pub(super) type HostPort = (i32, u32);
 
 /// Resources taken by the tasks on one node.
 #[derive(Debug, Clone, Default)]
-pub(in crate::planner) struct NodeUse {
+pub(in crate::planner) struct NodeUsage {
     /// Number of tasks on the node that are meant to run.
     pub live: u32,
     /// Live tasks by service.
@@ -30,13 +30,13 @@ pub(in crate::planner) struct NodeUse {
     pub nano_cpus: i64,
     pub memory_bytes: i64,
     pub ports: BTreeMap<HostPort, u32>,
-    pub generic: TakenOf,
+    pub generic: HeldByKind,
     /// Number of tasks that were told to stop and have not yet.
     stopping: u32,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Claim {
+struct ResourceClaim {
     node: Id,
     service: Id,
     live: bool,
@@ -48,7 +48,7 @@ struct Claim {
 
 /// Distribution of one service's live tasks over the nodes.
 #[derive(Debug, Default)]
-pub(super) struct Spread {
+pub(super) struct ServiceSpread {
     /// Number of tasks per node.
     pub here: BTreeMap<usize, u32>,
     /// Nodes by number of tasks; nodes without any are not listed.
@@ -65,9 +65,9 @@ pub(in crate::planner) struct Usage {
     /// Node numbers in the order of the node ids.
     by_id: BTreeMap<Id, usize>,
     names: Vec<Id>,
-    nodes: Vec<NodeUse>,
-    services: ById<Spread>,
-    claims: ById<Claim>,
+    nodes: Vec<NodeUsage>,
+    services: ById<ServiceSpread>,
+    claims: ById<ResourceClaim>,
     /// Failures by (service, task template version).
     failures: BTreeMap<(Id, u64), Failures>,
     /// Nodes where resources were freed since the scheduler last took this set.
@@ -82,7 +82,7 @@ pub(in crate::planner) struct Usage {
     pub(in crate::planner) watch_services: bool,
 }
 
-static NOTHING: NodeUse = NodeUse {
+static NOTHING: NodeUsage = NodeUsage {
     live: 0,
     live_of: BTreeMap::new(),
     nano_cpus: 0,
@@ -92,15 +92,15 @@ static NOTHING: NodeUse = NodeUse {
     stopping: 0,
 };
 
-impl NodeUse {
-    fn add(&mut self, claim: &Claim, sign: i64) {
+impl NodeUsage {
+    fn add(&mut self, claim: &ResourceClaim, sign: i64) {
         self.nano_cpus = self.nano_cpus.saturating_add(sign * claim.nano_cpus);
         self.memory_bytes = self.memory_bytes.saturating_add(sign * claim.memory_bytes);
         if claim.live {
-            self.live = moved(self.live, sign);
+            self.live = adjust_count(self.live, sign);
             match self.live_of.get_mut(&claim.service) {
                 Some(of) => {
-                    *of = moved(*of, sign);
+                    *of = adjust_count(*of, sign);
                     if *of == 0 {
                         self.live_of.remove(&claim.service);
                     }
@@ -111,42 +111,42 @@ impl NodeUse {
                 None => {}
             }
         } else {
-            self.stopping = moved(self.stopping, sign);
+            self.stopping = adjust_count(self.stopping, sign);
         }
         for port in &claim.ports {
             let users = self.ports.entry(*port).or_default();
-            *users = moved(*users, sign);
+            *users = adjust_count(*users, sign);
             if *users == 0 {
                 self.ports.remove(port);
             }
         }
-        generic::take(&mut self.generic, &claim.generic, sign);
+        generic::adjust_held(&mut self.generic, &claim.generic, sign);
     }
 
     /// Adds the usage of an existing task, to try out a placement.
     pub fn add_task(&mut self, task: &Task) {
-        if let Some(claim) = claim(task) {
+        if let Some(claim) = task_claim(task) {
             self.add(&claim, 1);
         }
     }
 
     pub fn remove_task(&mut self, task: &Task) {
-        if let Some(claim) = claim(task) {
+        if let Some(claim) = task_claim(task) {
             self.add(&claim, -1);
         }
     }
 
     /// Adds the usage of one more task with these requirements, to try out a placement.
-    pub fn add_wanted(&mut self, wants: &Wants, node: &Node) {
-        let generic = wants.generic(node, self).unwrap_or_default();
+    pub fn add_hypothetical_task(&mut self, wants: &Requirements, node: &Node) {
+        let generic = wants.allocate_generic(node, self).unwrap_or_default();
         self.add(
-            &Claim {
+            &ResourceClaim {
                 node: Id::from(node.id()),
                 service: Id::from(wants.service_id.as_str()),
                 live: true,
                 nano_cpus: wants.reserved.nano_cpus,
                 memory_bytes: wants.reserved.memory_bytes,
-                ports: wants.host_ports.iter().map(key).collect(),
+                ports: wants.host_ports.iter().map(host_port_key).collect(),
                 generic,
             },
             1,
@@ -154,9 +154,9 @@ impl NodeUse {
     }
 
     /// Returns the total usage of these tasks, which are all on one node.
-    pub fn of_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Self {
+    pub fn from_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Self {
         let mut used = Self::default();
-        for claim in tasks.filter_map(claim) {
+        for claim in tasks.filter_map(task_claim) {
             used.add(&claim, 1);
         }
         used
@@ -164,31 +164,31 @@ impl NodeUse {
 }
 
 impl Usage {
-    pub(in crate::planner) fn of(&self, node_id: &str) -> &NodeUse {
+    pub(in crate::planner) fn for_node(&self, node_id: &str) -> &NodeUsage {
         let number = self.numbers.get(&Id::from(node_id));
-        number.map_or(&NOTHING, |n| self.at(*n))
+        number.map_or(&NOTHING, |n| self.for_node_number(*n))
     }
 
     /// Returns the usage of the task's node without the task itself.
-    pub(in crate::planner) fn without(&self, task: &Task) -> NodeUse {
-        let mut alone = self.of(&task.node_id).clone();
+    pub(in crate::planner) fn without_task(&self, task: &Task) -> NodeUsage {
+        let mut alone = self.for_node(&task.node_id).clone();
         if let Some(claim) = self.claims.get(&Id::from(task.id())) {
             alone.add(claim, -1);
         }
         alone
     }
 
-    pub(super) fn at(&self, number: usize) -> &NodeUse {
+    pub(super) fn for_node_number(&self, number: usize) -> &NodeUsage {
         self.nodes.get(number).unwrap_or(&NOTHING)
     }
 
     /// Returns the permanent number of a node, assigned on first use.
-    pub(super) fn number(&mut self, node_id: &str) -> usize {
+    pub(super) fn assign_number(&mut self, node_id: &str) -> usize {
         self.number_of(&Id::from(node_id))
     }
 
     /// Returns the number of a node, or one that no node has if it has none yet.
-    pub(super) fn known(&self, node_id: &str) -> usize {
+    pub(super) fn lookup_number(&self, node_id: &str) -> usize {
         let number = self.numbers.get(&Id::from(node_id));
         number.copied().unwrap_or(usize::MAX)
     }
@@ -201,26 +201,26 @@ impl Usage {
         self.numbers.insert(node.clone(), number);
         self.by_id.insert(node.clone(), number);
         self.names.push(node.clone());
-        self.nodes.push(NodeUse::default());
+        self.nodes.push(NodeUsage::default());
         number
     }
 
     /// Returns the numbers of all nodes that ever existed, sorted by node id.
-    pub(super) fn by_id(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn numbers_sorted_by_id(&self) -> impl Iterator<Item = usize> {
         self.by_id.values().copied()
     }
 
-    pub(super) fn name(&self, number: usize) -> &str {
+    pub(super) fn node_id(&self, number: usize) -> &str {
         self.names.get(number).map_or("", |id| id)
     }
 
     /// Returns the distribution of a service's live tasks.
-    pub(super) fn spread(&self, service_id: &str) -> Option<&Spread> {
+    pub(super) fn spread(&self, service_id: &str) -> Option<&ServiceSpread> {
         self.services.get(&Id::from(service_id))
     }
 
     /// Returns the number of live tasks of a service on one node.
-    pub(super) fn here(&self, service_id: &str, number: usize) -> u32 {
+    pub(super) fn task_count_on(&self, service_id: &str, number: usize) -> u32 {
         let spread = self.spread(service_id);
         spread
             .and_then(|s| s.here.get(&number))
@@ -231,7 +231,7 @@ impl Usage {
     /// Returns the ids of the nodes with live tasks of a service.
     pub(super) fn nodes_of<'a>(&'a self, service_id: &str) -> impl Iterator<Item = &'a str> {
         let here = self.spread(service_id).map(|s| &s.here);
-        here.into_iter().flatten().map(|(n, _)| self.name(*n))
+        here.into_iter().flatten().map(|(n, _)| self.node_id(*n))
     }
 
     /// Returns the recorded failures of a template's tasks.
@@ -250,7 +250,7 @@ impl Usage {
         now: Nanos,
     ) -> usize {
         let since = now.saturating_sub(FAILURES_WINDOW_NS);
-        let times = failures.and_then(|nodes| nodes.get(self.name(number)));
+        let times = failures.and_then(|nodes| nodes.get(self.node_id(number)));
         let count = times.map_or(0, |t| t.values().filter(|at| **at > since).count());
         if count < FAILURES_MIN { 0 } else { count }
     }
@@ -258,9 +258,9 @@ impl Usage {
     /// Updates the usage of a task; `None` when its record was deleted.
     pub(in crate::planner) fn sync(&mut self, id: &Id, task: Option<&Task>, now: Nanos) {
         if let Some(task) = task {
-            self.note_failure(task, now);
+            self.record_failure(task, now);
         }
-        let after = task.and_then(claim);
+        let after = task.and_then(task_claim);
         let before = match &after {
             Some(after) => self.claims.insert(id.clone(), after.clone()),
             None => self.claims.remove(id),
@@ -283,7 +283,7 @@ impl Usage {
             .retain(|(service, _), _| **service != *service_id);
     }
 
-    fn note_failure(&mut self, task: &Task, now: Nanos) {
+    fn record_failure(&mut self, task: &Task, now: Nanos) {
         if !matches!(task.state(), TaskState::Failed | TaskState::Rejected) || task.slot == 0 {
             return;
         }
@@ -305,7 +305,7 @@ impl Usage {
         }
     }
 
-    fn add(&mut self, claim: &Claim, sign: i64) -> usize {
+    fn add(&mut self, claim: &ResourceClaim, sign: i64) -> usize {
         let number = self.number_of(&claim.node);
         if let Some(node) = self.nodes.get_mut(number) {
             node.add(claim, sign);
@@ -317,7 +317,7 @@ impl Usage {
         }
         if claim.live {
             self.touched.push(number);
-            self.spread_out(&claim.service, number, sign);
+            self.adjust_spread(&claim.service, number, sign);
             if self.watch_services {
                 self.moved.insert(claim.service.to_string());
             }
@@ -325,10 +325,10 @@ impl Usage {
         number
     }
 
-    fn spread_out(&mut self, service: &Id, number: usize, sign: i64) {
+    fn adjust_spread(&mut self, service: &Id, number: usize, sign: i64) {
         let spread = self.services.get_or_default(service);
         let before = spread.here.get(&number).copied().unwrap_or(0);
-        let after = moved(before, sign);
+        let after = adjust_count(before, sign);
         if let Some(nodes) = spread.levels.get_mut(&before) {
             nodes.remove(&number);
             if nodes.is_empty() {
@@ -347,7 +347,7 @@ impl Usage {
     }
 }
 
-fn moved(count: u32, sign: i64) -> u32 {
+fn adjust_count(count: u32, sign: i64) -> u32 {
     if sign < 0 {
         count.saturating_sub(1)
     } else {
@@ -356,24 +356,29 @@ fn moved(count: u32, sign: i64) -> u32 {
 }
 
 /// Returns the resources that a task takes on its node; `None` once it has ended.
-fn claim(task: &Task) -> Option<Claim> {
+fn task_claim(task: &Task) -> Option<ResourceClaim> {
     if !task.holds_resources() {
         return None;
     }
     let bound = task.status.iter().flat_map(|s| &s.ports);
     let bound = bound.filter(|p| p.mode() == PortMode::Host && p.published_port != 0);
-    Some(Claim {
+    Some(ResourceClaim {
         node: task.node_id.as_str().into(),
         service: task.service_id.as_str().into(),
         live: task.is_live(),
         nano_cpus: task.reserved().nano_cpus,
         memory_bytes: task.reserved().memory_bytes,
-        ports: task.host_ports.iter().chain(bound).map(key).collect(),
+        ports: task
+            .host_ports
+            .iter()
+            .chain(bound)
+            .map(host_port_key)
+            .collect(),
         generic: task.generic.clone(),
     })
 }
 
 /// Returns what a host port occupies on its node: protocol and published port.
-pub(super) fn key(port: &PortConfig) -> HostPort {
+pub(super) fn host_port_key(port: &PortConfig) -> HostPort {
     (port.protocol, port.published_port)
 }

@@ -2,7 +2,7 @@
 //! where preemption stops the lowest priorities and the fewest tasks.
 //!
 //! The tasks of one group have the same requirements, so placing one of them changes the result of
-//! its own node only. [`Search`] keeps the results of the others for the next task.
+//! its own node only. [`VictimSearch`] keeps the results of the others for the next task.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,9 +11,9 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Task};
 
-use super::filter::Wants;
+use super::filter::Requirements;
 use super::preempt::priority;
-use super::usage::NodeUse;
+use super::usage::NodeUsage;
 use crate::planner::Planner;
 use crate::planner::draft::Draft;
 
@@ -21,86 +21,86 @@ use crate::planner::draft::Draft;
 const NODES_MAX: usize = 64;
 
 /// Cost of preemption on a node: the highest priority among the stopped tasks, and their number.
-type Cost = (i32, usize);
+type PreemptionCost = (i32, usize);
 
 /// A node with tasks that may be preempted. `None`: stopping all of them is not enough.
 #[derive(Debug)]
-struct Ranked {
+struct RankedNode {
     number: usize,
-    found: Option<(Cost, Vec<Arc<Task>>)>,
+    found: Option<(PreemptionCost, Vec<Arc<Task>>)>,
 }
 
 /// Search for the nodes of one group's tasks, one after the other.
 #[derive(Debug, Default)]
-pub(super) struct Search {
+pub(super) struct VictimSearch {
     /// Usage of the chosen nodes once the tasks there have stopped and those of the group have
     /// started.
-    later: BTreeMap<usize, NodeUse>,
+    later: BTreeMap<usize, NodeUsage>,
     /// Last chosen node, whose results are outdated.
     last: Option<usize>,
     /// Nodes with stopping tasks and a lower number were searched and have no room, except perhaps `last`.
     stopping_from: usize,
     /// The first `NODES_MAX` nodes whose tasks may be preempted, those with the fewest tasks first.
-    ranked: Vec<Ranked>,
+    ranked: Vec<RankedNode>,
     /// Place in the scheduler's order of all nodes up to which they have been ranked.
     ranked_to: Option<(u32, usize)>,
 }
 
-impl Search {
+impl VictimSearch {
     /// Notes that a task of the group gets this node once `victims` have stopped.
-    pub fn choose(
+    pub fn record_choice(
         &mut self,
         draft: &Draft,
-        wants: &Wants,
+        wants: &Requirements,
         number: usize,
         node: &Node,
         victims: &[Arc<Task>],
     ) {
         let used = self.later.remove(&number);
-        let mut used = used.unwrap_or_else(|| stays(draft, node.id()));
+        let mut used = used.unwrap_or_else(|| usage_without_stopping(draft, node.id()));
         for victim in victims {
             used.remove_task(victim);
         }
-        used.add_wanted(wants, node);
+        used.add_hypothetical_task(wants, node);
         self.later.insert(number, used);
         self.last = Some(number);
     }
 
-    fn later(&self, draft: &Draft, number: usize, node: &Node) -> NodeUse {
+    fn projected_usage(&self, draft: &Draft, number: usize, node: &Node) -> NodeUsage {
         let used = self.later.get(&number).cloned();
-        used.unwrap_or_else(|| stays(draft, node.id()))
+        used.unwrap_or_else(|| usage_without_stopping(draft, node.id()))
     }
 }
 
 impl Planner {
     /// Returns the node for the group's next task, and the tasks to stop there; these only with
     /// `push`.
-    pub(super) fn find_room(
+    pub(super) fn find_capacity(
         &self,
         draft: &Draft,
-        wants: &Wants,
-        search: &mut Search,
+        wants: &Requirements,
+        search: &mut VictimSearch,
         push: bool,
     ) -> Option<(usize, Vec<Arc<Task>>)> {
-        match self.where_others_stop(draft, wants, search) {
+        match self.node_being_vacated(draft, wants, search) {
             Some(number) => Some((number, Vec::new())),
-            None if push => self.cheapest(draft, wants, search),
+            None if push => self.cheapest_preemption(draft, wants, search),
             None => None,
         }
     }
 
-    fn where_others_stop(
+    fn node_being_vacated(
         &self,
         draft: &Draft,
-        wants: &Wants,
-        search: &mut Search,
+        wants: &Requirements,
+        search: &mut VictimSearch,
     ) -> Option<usize> {
         let has_room = |number: usize| {
             let node = self.nodes.get(number);
-            self.may_promise(number, wants)
+            self.may_reserve(number, wants)
                 && node.is_some_and(|node| {
-                    let used = search.later(draft, number, node);
-                    wants.fit(node, &used).is_ok()
+                    let used = search.projected_usage(draft, number, node);
+                    wants.check_fit(node, &used).is_ok()
                 })
         };
         let stopping = &self.usage.stopping;
@@ -116,16 +116,16 @@ impl Planner {
     }
 
     /// Returns the node on which preemption stops the lowest priorities, then the fewest tasks.
-    fn cheapest(
+    fn cheapest_preemption(
         &self,
         draft: &Draft,
-        wants: &Wants,
-        search: &mut Search,
+        wants: &Requirements,
+        search: &mut VictimSearch,
     ) -> Option<(usize, Vec<Arc<Task>>)> {
-        let is_last = |ranked: &Ranked| Some(ranked.number) == search.last;
+        let is_last = |ranked: &RankedNode| Some(ranked.number) == search.last;
         if let Some(at) = search.ranked.iter().position(is_last) {
             let outdated = search.ranked.remove(at);
-            if let Some(ranked) = self.rank(draft, wants, search, outdated.number) {
+            if let Some(ranked) = self.rank_for_preemption(draft, wants, search, outdated.number) {
                 search.ranked.insert(at, ranked);
             }
         }
@@ -135,7 +135,7 @@ impl Planner {
                 break;
             }
             search.ranked_to = Some(*place);
-            let ranked = self.rank(draft, wants, search, place.1);
+            let ranked = self.rank_for_preemption(draft, wants, search, place.1);
             search.ranked.extend(ranked);
         }
         let found = search.ranked.iter().filter_map(|ranked| {
@@ -148,47 +148,62 @@ impl Planner {
 
     /// Returns the cost of preemption on a node; `None` if no task there may be preempted, or if the node
     /// would not do even without them.
-    fn rank(&self, draft: &Draft, wants: &Wants, search: &Search, number: usize) -> Option<Ranked> {
+    fn rank_for_preemption(
+        &self,
+        draft: &Draft,
+        wants: &Requirements,
+        search: &VictimSearch,
+        number: usize,
+    ) -> Option<RankedNode> {
         let node = self.nodes.get(number)?;
-        if !self.may_promise(number, wants) || !would_do(wants, node) {
+        if !self.may_reserve(number, wants) || !fits_empty_node(wants, node) {
             return None;
         }
-        let lower = lower(draft, node.id(), wants);
+        let lower = preemptible_tasks(draft, node.id(), wants);
         if lower.is_empty() {
             return None;
         }
-        let used = search.later(draft, number, node);
-        let found = victims(wants, node, used, lower).map(|victims| {
+        let used = search.projected_usage(draft, number, node);
+        let found = select_victims(wants, node, used, lower).map(|victims| {
             let highest = victims.iter().map(|v| priority_of(draft, v)).max();
             ((highest.unwrap_or(i32::MIN), victims.len()), victims)
         });
-        Some(Ranked { number, found })
+        Some(RankedNode { number, found })
     }
 }
 
 /// Whether a task would fit on a node without other tasks. Where it would not, preemption is no help.
-pub(super) fn would_do(wants: &Wants, node: &Node) -> bool {
-    wants.fit(node, &NodeUse::default()).is_ok()
+pub(super) fn fits_empty_node(wants: &Requirements, node: &Node) -> bool {
+    wants.check_fit(node, &NodeUsage::default()).is_ok()
 }
 
 /// Returns the tasks to stop on a node so that a task fits once all stopping tasks have ended;
 /// `None` when even that is not enough.
-pub(super) fn victims_on(draft: &Draft, wants: &Wants, node: &Node) -> Option<Vec<Arc<Task>>> {
-    let used = stays(draft, node.id());
-    victims(wants, node, used, lower(draft, node.id(), wants))
+pub(super) fn victims_on(
+    draft: &Draft,
+    wants: &Requirements,
+    node: &Node,
+) -> Option<Vec<Arc<Task>>> {
+    let used = usage_without_stopping(draft, node.id());
+    select_victims(
+        wants,
+        node,
+        used,
+        preemptible_tasks(draft, node.id(), wants),
+    )
 }
 
 /// Returns those of the tasks `lower` that have to stop so that another one fits on their node,
 /// which has these resources in use.
-fn victims(
-    wants: &Wants,
+fn select_victims(
+    wants: &Requirements,
     node: &Node,
-    mut used: NodeUse,
+    mut used: NodeUsage,
     lower: Vec<Arc<Task>>,
 ) -> Option<Vec<Arc<Task>>> {
     let mut lower = lower.into_iter();
     let mut stopped = Vec::new();
-    while wants.fit(node, &used).is_err() {
+    while wants.check_fit(node, &used).is_err() {
         let task = lower.next()?;
         used.remove_task(&task);
         stopped.push(task);
@@ -197,7 +212,7 @@ fn victims(
     let mut needed = Vec::new();
     for task in stopped.into_iter().rev() {
         used.add_task(&task);
-        if wants.fit(node, &used).is_err() {
+        if wants.check_fit(node, &used).is_err() {
             used.remove_task(&task);
             needed.push(task);
         }
@@ -213,7 +228,7 @@ pub(super) fn priority_of(draft: &Draft, task: &Task) -> i32 {
 }
 
 /// Returns the tasks on a node that may be preempted: lowest priority first, then newest first.
-fn lower(draft: &Draft, node_id: &str, wants: &Wants) -> Vec<Arc<Task>> {
+fn preemptible_tasks(draft: &Draft, node_id: &str, wants: &Requirements) -> Vec<Arc<Task>> {
     let mut tasks: Vec<(i32, Arc<Task>)> = draft
         .world
         .tasks_on_node(node_id)
@@ -229,9 +244,9 @@ fn lower(draft: &Draft, node_id: &str, wants: &Wants) -> Vec<Arc<Task>> {
 }
 
 /// Returns the resource usage of a node without the tasks that were told to stop.
-fn stays(draft: &Draft, node_id: &str) -> NodeUse {
+fn usage_without_stopping(draft: &Draft, node_id: &str) -> NodeUsage {
     let tasks = draft.world.tasks_on_node(node_id);
-    NodeUse::of_tasks(tasks.filter(|t| t.is_live()).map(|t| &**t))
+    NodeUsage::from_tasks(tasks.filter(|t| t.is_live()).map(|t| &**t))
 }
 
 #[cfg(test)]
@@ -264,23 +279,26 @@ mod tests {
         let mut draft = Draft::new(&lab.world, lab.now, Seed(1));
         let planner = &mut lab.planner;
         let service = draft.service("high").unwrap();
-        let wants = planner.wants_now(&draft, &service, service.template_version);
-        let mut search = Search::default();
+        let wants = planner.current_requirements(&draft, &service, service.template_version);
+        let mut search = VictimSearch::default();
         let mut count = 0;
         loop {
-            let mut anew = Search {
+            let mut anew = VictimSearch {
                 later: search.later.clone(),
-                ..Search::default()
+                ..VictimSearch::default()
             };
-            let found = planner.find_room(&draft, &wants, &mut search, true);
-            assert_eq!(found, planner.find_room(&draft, &wants, &mut anew, true));
+            let found = planner.find_capacity(&draft, &wants, &mut search, true);
+            assert_eq!(
+                found,
+                planner.find_capacity(&draft, &wants, &mut anew, true)
+            );
             let Some((number, victims)) = found else {
                 return count;
             };
             let node = planner.nodes.get(number).unwrap().clone();
-            search.choose(&draft, &wants, number, &node, &victims);
+            search.record_choice(&draft, &wants, number, &node, &victims);
             for victim in &victims {
-                planner.stop(&mut draft, victim, TaskState::Shutdown, Because::Preempted);
+                planner.stop_task(&mut draft, victim, TaskState::Shutdown, Because::Preempted);
             }
             count += 1;
         }
@@ -296,14 +314,14 @@ mod tests {
             let mut lab = Lab::new(4);
             let names = ["a", "b", "c", "d"];
             for (name, (priority, memory, replicas, _)) in names.into_iter().zip(&others) {
-                lab.service(name, *replicas, with(*priority, *memory));
+                lab.add_service(name, *replicas, with(*priority, *memory));
             }
             lab.step();
             // Tasks that were placed hold their resources until their nodes report.
             for (name, (.., fewer)) in names.into_iter().zip(&others) {
                 lab.scale(name, *fewer);
             }
-            lab.service("high", 0, with(5, memory));
+            lab.add_service("high", 0, with(5, memory));
             lab.step();
             make_room(&mut lab);
         }
@@ -313,9 +331,9 @@ mod tests {
     fn nodes_without_victims_make_way_for_others() {
         let nodes = NODES_MAX + 3;
         let mut lab = Lab::new(nodes);
-        lab.service("low", nodes as u64, with(0, 8));
-        lab.service("high", 0, with(5, 16));
-        lab.obey();
+        lab.add_service("low", nodes as u64, with(0, 8));
+        lab.add_service("high", 0, with(5, 16));
+        lab.run_workers();
         assert_eq!(make_room(&mut lab), nodes);
     }
 
@@ -328,9 +346,9 @@ mod tests {
         let description = larger.description.get_or_insert_default();
         description.resources.get_or_insert_default().memory_bytes = 8 << 30;
         lab.put(larger);
-        lab.service("low", nodes as u64, with(0, 8));
-        lab.service("high", 0, with(5, 28));
-        lab.obey();
+        lab.add_service("low", nodes as u64, with(0, 8));
+        lab.add_service("high", 0, with(5, 28));
+        lab.run_workers();
         assert_eq!(make_room(&mut lab), 1);
     }
 }

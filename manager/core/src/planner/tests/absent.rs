@@ -25,7 +25,7 @@ fn forget_after(lab: &mut Lab, ns: Nanos) {
 }
 
 fn lose(lab: &mut Lab, id: &str) {
-    lab.node_state(id, NodeState::Down);
+    lab.set_node_state(id, NodeState::Down);
     lab.decide();
 }
 
@@ -54,10 +54,10 @@ fn why(lab: &Lab, id: &str) -> String {
 #[test]
 fn a_worker_that_is_down_for_long_is_removed_with_its_reason() {
     let mut lab = lab(3);
-    lab.service("web", 3, |_| {});
-    lab.obey();
+    lab.add_service("web", 3, |_| {});
+    lab.run_workers();
     lose(&mut lab, "n3");
-    lab.obey();
+    lab.run_workers();
     watch(&mut lab, 2 * HOUR - SECOND);
     assert!(is_there(&lab, "n3"));
     let said = watch(&mut lab, NOTE_EVERY_NS);
@@ -69,8 +69,8 @@ fn a_worker_that_is_down_for_long_is_removed_with_its_reason() {
     );
     assert!(!is_there(&lab, "n3"));
     assert!(why(&lab, "n3").starts_with("it was down for 2 h"));
-    lab.obey();
-    assert_eq!(lab.spread("web"), [2, 1]);
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("web"), [2, 1]);
     assert_eq!(lab.last.wake_at, None, "nobody is down any more");
 }
 
@@ -90,7 +90,7 @@ fn a_worker_that_comes_back_begins_anew() {
     let mut lab = lab(3);
     lose(&mut lab, "n3");
     watch(&mut lab, HOUR + HOUR / 2);
-    lab.node_state("n3", NodeState::Ready);
+    lab.set_node_state("n3", NodeState::Ready);
     lab.decide();
     watch(&mut lab, SECOND);
     lose(&mut lab, "n3");
@@ -140,8 +140,8 @@ fn managers_are_never_removed() {
 #[test]
 fn the_only_volume_of_a_slot_keeps_its_node() {
     let mut lab = lab(3);
-    lab.service("db", 1, own_volume);
-    lab.obey();
+    lab.add_service("db", 1, own_volume);
+    lab.run_workers();
     let home = lab.task("db", 1).node_id;
     lose(&mut lab, &home);
     watch(&mut lab, 24 * HOUR);
@@ -153,7 +153,7 @@ fn the_only_volume_of_a_slot_keeps_its_node() {
     );
     assert!(notes[2].contains("--reset-home 1 db"), "{notes:?}");
     lab.remove(Kind::Service, "db");
-    lab.obey();
+    lab.run_workers();
     watch(&mut lab, HOUR);
     assert!(!is_there(&lab, &home));
 }
@@ -173,7 +173,7 @@ fn half_of_all_nodes_at_once_are_a_fault_and_no_departure() {
         "{notes:?}"
     );
     // The other one may be about to come back, too.
-    lab.node_state("n4", NodeState::Ready);
+    lab.set_node_state("n4", NodeState::Ready);
     lab.decide();
     watch(&mut lab, HOUR);
     assert!(is_there(&lab, "n3"));

@@ -67,7 +67,7 @@ fn addresses_come_with_the_node_in_one_decision() {
     let mut lab = Lab::new(3);
     network(&mut lab, "back", "10.9.0.0/24");
     network(&mut lab, "ingress", "10.8.0.0/24");
-    lab.service("web", 4, |spec| {
+    lab.add_service("web", 4, |spec| {
         on(&["back"])(spec);
         publishing(spec);
     });
@@ -77,7 +77,7 @@ fn addresses_come_with_the_node_in_one_decision() {
         lab.world.service("web").unwrap().ports[0].published_port,
         30_000
     );
-    let tasks = lab.live("web");
+    let tasks = lab.live_tasks("web");
     for network in ["back", "ingress"] {
         let addrs: BTreeSet<String> = tasks.iter().map(|t| addr(t, network)).collect();
         assert_eq!(addrs.len(), 4, "{addrs:?}");
@@ -89,7 +89,7 @@ fn addresses_come_with_the_node_in_one_decision() {
 fn who_is_on_no_network_has_nothing() {
     let mut lab = Lab::new(1);
     network(&mut lab, "ingress", "10.8.0.0/24");
-    lab.service("web", 2, |_| {});
+    lab.add_service("web", 2, |_| {});
     lab.decide();
     assert!(own(&lab, "web").is_empty());
     let puts = lab.last.changes.iter().filter(|c| {
@@ -97,7 +97,7 @@ fn who_is_on_no_network_has_nothing() {
         matches!(&c.change, Some(Change::Put(o)) if matches!(o.object, Some(Object::Service(_))))
     });
     assert_eq!(puts.count(), 0, "the service is not written once more");
-    assert!(lab.live("web").iter().all(|t| t.addresses.is_empty()));
+    assert!(lab.live_tasks("web").iter().all(|t| t.addresses.is_empty()));
 }
 
 #[test]
@@ -120,13 +120,13 @@ fn a_chosen_port_stays_when_others_come_and_go() {
         let ports = &lab.world.service("web").unwrap().ports;
         ports.iter().map(|port| port.published_port).collect()
     };
-    lab.service("other", 1, with(&[(80, 30_001)]));
-    lab.service("web", 1, with(&[(80, 0), (80, 0), (90, 0)]));
+    lab.add_service("other", 1, with(&[(80, 30_001)]));
+    lab.add_service("web", 1, with(&[(80, 0), (80, 0), (90, 0)]));
     assert_eq!(numbers(&mut lab), [30_000, 30_002, 30_003]);
-    lab.change("web", false, with(&[(70, 0), (80, 0), (90, 0), (91, 0)]));
+    lab.update_spec("web", false, with(&[(70, 0), (80, 0), (90, 0), (91, 0)]));
     assert_eq!(numbers(&mut lab), [30_002, 30_000, 30_003, 30_004]);
     // A number that the user has chosen for another port is lost to the one that had it.
-    lab.change("web", false, with(&[(80, 0), (90, 0), (92, 30_000)]));
+    lab.update_spec("web", false, with(&[(80, 0), (90, 0), (92, 30_000)]));
     assert_eq!(numbers(&mut lab), [30_002, 30_003, 30_000]);
 }
 
@@ -134,19 +134,19 @@ fn a_chosen_port_stays_when_others_come_and_go() {
 fn an_address_is_kept_until_the_task_has_ended_and_then_rests() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/24");
-    lab.service("web", 1, on(&["back"]));
-    lab.obey();
+    lab.add_service("web", 1, on(&["back"]));
+    lab.run_workers();
     let first = lab.task("web", 1);
     let number = |task: &Task| u32::from(addr(task, "back").parse::<std::net::Ipv4Addr>().unwrap());
-    lab.node_state(&first.node_id, NodeState::Down);
+    lab.set_node_state(&first.node_id, NodeState::Down);
     lab.decide();
     let second = lab.task("web", 1);
     assert_ne!(number(&second), number(&first));
-    assert!(lab.world.addresses().free(&room(), number(&first)) != Some(number(&first)));
-    lab.node_state(&first.node_id, NodeState::Ready);
-    lab.obey();
+    assert!(lab.world.addresses().next_free(&room(), number(&first)) != Some(number(&first)));
+    lab.set_node_state(&first.node_id, NodeState::Ready);
+    lab.run_workers();
     assert_eq!(
-        lab.world.addresses().free(&room(), number(&first)),
+        lab.world.addresses().next_free(&room(), number(&first)),
         Some(number(&first)),
         "its node has let it go"
     );
@@ -156,8 +156,8 @@ fn an_address_is_kept_until_the_task_has_ended_and_then_rests() {
     assert!(number(&third) > number(&second), "the others come first");
 }
 
-fn room() -> crate::state::network::Room {
-    crate::state::network::Room::of(&Subnet {
+fn room() -> crate::state::network::AddressRange {
+    crate::state::network::AddressRange::for_subnet(&Subnet {
         subnet: "10.9.0.0/24".into(),
         gateway: "10.9.0.1".into(),
         ..Subnet::default()
@@ -170,10 +170,10 @@ fn a_full_network_is_told_and_filled_up_when_somebody_leaves() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/29");
     // Six addresses: the gateway's, the service's virtual one, and four for tasks.
-    lab.service("web", 6, on(&["back"]));
+    lab.add_service("web", 6, on(&["back"]));
     lab.decide();
     let waits = |lab: &Lab| {
-        let tasks = lab.live("web");
+        let tasks = lab.live_tasks("web");
         tasks
             .into_iter()
             .filter(|t| t.node_id.is_empty())
@@ -186,24 +186,24 @@ fn a_full_network_is_told_and_filled_up_when_somebody_leaves() {
             "network back has no free addresses: all 5 are in use"
         );
     }
-    lab.obey();
+    lab.run_workers();
     lab.scale("web", 4);
-    lab.obey();
+    lab.run_workers();
     assert!(waits(&lab).is_empty());
     lab.scale("web", 5);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(waits(&lab).len(), 1);
     // Tasks of a global service wait individually, because each is pinned to its node.
-    lab.service("agent", 0, |spec| {
+    lab.add_service("agent", 0, |spec| {
         on(&["back"])(spec);
         crate::planner::testing::global(spec);
     });
-    lab.obey();
+    lab.run_workers();
     assert!(own(&lab, "agent").is_empty(), "its name leads to its tasks");
     lab.scale("web", 1);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(own(&lab, "agent"), ["back"]);
-    let agents = lab.live("agent");
+    let agents = lab.live_tasks("agent");
     assert!(
         agents.iter().any(|t| t.state() == TaskState::Running),
         "{agents:?}"
@@ -215,17 +215,17 @@ fn a_service_keeps_its_address_where_its_old_tasks_are() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/24");
     network(&mut lab, "front", "10.8.0.0/24");
-    lab.service("web", 2, on(&["back"]));
-    lab.obey();
-    lab.change("web", true, on(&["front"]));
+    lab.add_service("web", 2, on(&["back"]));
+    lab.run_workers();
+    lab.update_spec("web", true, on(&["front"]));
     lab.decide();
     assert_eq!(own(&lab, "web"), ["back", "front"]);
     for _ in 0..10 {
-        lab.obey();
-        lab.pass(10 * crate::planner::testing::SECOND);
+        lab.run_workers();
+        lab.advance_time(10 * crate::planner::testing::SECOND);
     }
     assert_eq!(own(&lab, "web"), ["front"]);
-    lab.change("web", true, |spec| {
+    lab.update_spec("web", true, |spec| {
         spec.endpoint.get_or_insert_default().mode = EndpointMode::Dnsrr.into();
     });
     lab.decide();
@@ -236,8 +236,8 @@ fn a_service_keeps_its_address_where_its_old_tasks_are() {
 fn a_removed_network_goes_with_the_last_task_that_ends_on_it() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/24");
-    lab.service("web", 2, on(&["back"]));
-    lab.obey();
+    lab.add_service("web", 2, on(&["back"]));
+    lab.run_workers();
     lab.remove(Kind::Service, "web");
     let mut back = (**lab.world.network("back").unwrap()).clone();
     back.removed = true;
@@ -245,7 +245,7 @@ fn a_removed_network_goes_with_the_last_task_that_ends_on_it() {
     lab.decide();
     assert!(lab.world.network("back").is_some());
     assert!(lab.world.network_named("back").is_none());
-    lab.obey();
+    lab.run_workers();
     assert!(lab.world.network("back").is_none());
 }
 
@@ -269,9 +269,9 @@ fn an_encrypted_network_is_for_nodes_that_can_encrypt() {
     };
     says(&mut lab, "n2", cannot.clone());
     says(&mut lab, "n3", cannot);
-    lab.service("web", 2, on(&["back"]));
+    lab.add_service("web", 2, on(&["back"]));
     lab.decide();
-    let task = lab.live("web").remove(0);
+    let task = lab.live_tasks("web").remove(0);
     let verdict = task.verdict.as_ref().unwrap();
     assert_eq!(
         verdict.summary,
@@ -286,6 +286,10 @@ fn an_encrypted_network_is_for_nodes_that_can_encrypt() {
     };
     says(&mut lab, "n1", can);
     lab.decide();
-    let nodes: Vec<String> = lab.live("web").iter().map(|t| t.node_id.clone()).collect();
+    let nodes: Vec<String> = lab
+        .live_tasks("web")
+        .iter()
+        .map(|t| t.node_id.clone())
+        .collect();
     assert_eq!(nodes, ["n1", "n1"]);
 }

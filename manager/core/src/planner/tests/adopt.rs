@@ -5,10 +5,10 @@ use crate::planner::testing::{Lab, SECOND, global};
 
 fn one_down() -> (Lab, skep_proto::v1::Task) {
     let mut lab = Lab::new(2);
-    lab.service("web", 1, |_| {});
-    lab.obey();
+    lab.add_service("web", 1, |_| {});
+    lab.run_workers();
     let old = lab.task("web", 1);
-    lab.node_state(&old.node_id, NodeState::Down);
+    lab.set_node_state(&old.node_id, NodeState::Down);
     lab.decide();
     (lab, old)
 }
@@ -19,11 +19,11 @@ fn a_node_that_is_back_keeps_its_task_while_the_replacement_does_not_run() {
     let new = lab.task("web", 1);
     lab.report(&new, TaskState::Ready);
     lab.decide();
-    lab.node_state(&old.node_id, NodeState::Ready);
+    lab.set_node_state(&old.node_id, NodeState::Ready);
     lab.decide();
     assert_eq!(lab.task("web", 1).id(), old.id());
     assert_eq!(lab.task("web", 1).desired(), TaskState::Running);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.tasks("web").len(), 1, "the replacement is forgotten");
     assert_eq!(lab.last.wake_at, None);
 }
@@ -31,10 +31,10 @@ fn a_node_that_is_back_keeps_its_task_while_the_replacement_does_not_run() {
 #[test]
 fn a_replacement_that_runs_keeps_the_slot() {
     let (mut lab, old) = one_down();
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     lab.report(&lab.task("web", 1), TaskState::Running);
     lab.decide();
-    lab.node_state(&old.node_id, NodeState::Ready);
+    lab.set_node_state(&old.node_id, NodeState::Ready);
     lab.decide();
     assert_ne!(lab.task("web", 1).id(), old.id());
     assert_eq!(
@@ -46,9 +46,9 @@ fn a_replacement_that_runs_keeps_the_slot() {
 #[test]
 fn a_task_of_an_older_template_is_not_adopted() {
     let (mut lab, old) = one_down();
-    lab.change("web", true, |s| s.task.as_mut().unwrap().force_update = 1);
+    lab.update_spec("web", true, |s| s.task.as_mut().unwrap().force_update = 1);
     lab.decide();
-    lab.node_state(&old.node_id, NodeState::Ready);
+    lab.set_node_state(&old.node_id, NodeState::Ready);
     lab.decide();
     assert_ne!(lab.task("web", 1).id(), old.id());
 }
@@ -56,8 +56,8 @@ fn a_task_of_an_older_template_is_not_adopted() {
 #[test]
 fn a_task_of_a_node_that_is_drained_meanwhile_is_not_adopted() {
     let (mut lab, old) = one_down();
-    lab.availability(&old.node_id, Availability::Drain);
-    lab.node_state(&old.node_id, NodeState::Ready);
+    lab.set_availability(&old.node_id, Availability::Drain);
+    lab.set_node_state(&old.node_id, NodeState::Ready);
     lab.decide();
     assert_ne!(lab.task("web", 1).id(), old.id());
 }
@@ -65,16 +65,16 @@ fn a_task_of_a_node_that_is_drained_meanwhile_is_not_adopted() {
 #[test]
 fn a_global_task_outlives_its_node_s_absence() {
     let mut lab = Lab::new(2);
-    lab.service("agent", 0, global);
-    lab.obey();
-    let before = lab.show("agent");
-    lab.node_state("n1", NodeState::Down);
+    lab.add_service("agent", 0, global);
+    lab.run_workers();
+    let before = lab.format_records("agent");
+    lab.set_node_state("n1", NodeState::Down);
     lab.decide();
     assert_eq!(
-        lab.show("agent"),
+        lab.format_records("agent"),
         "0 n1 shutdown/running\n0 n2 running/running"
     );
-    lab.node_state("n1", NodeState::Ready);
+    lab.set_node_state("n1", NodeState::Ready);
     lab.decide();
-    assert_eq!(lab.show("agent"), before);
+    assert_eq!(lab.format_records("agent"), before);
 }

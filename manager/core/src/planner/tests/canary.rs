@@ -14,10 +14,10 @@ fn canaries(auto_promote: bool) -> UpdateConfig {
 #[test]
 fn canaries_are_updated_and_watched_and_the_rest_waits() {
     let mut lab = with_update(5, canaries(false));
-    lab.change("web", true, force);
-    lab.obey();
+    lab.update_spec("web", true, force);
+    lab.run_workers();
     assert_eq!((new_tasks(&lab), status(&lab).0), (2, State::Updating));
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     assert_eq!(status(&lab).0, State::Canary);
     assert!(
         status(&lab).1.contains("2 of 5 tasks are new"),
@@ -25,25 +25,25 @@ fn canaries_are_updated_and_watched_and_the_rest_waits() {
         status(&lab)
     );
     assert_eq!(counts(&lab).0, 2);
-    lab.obey();
-    lab.pass(3_600 * SECOND);
+    lab.run_workers();
+    lab.advance_time(3_600 * SECOND);
     assert_eq!((new_tasks(&lab), status(&lab).0), (2, State::Canary));
     assert_eq!(lab.last.wake_at, None);
 
     // While the canaries are watched, added or restarted slots get the previous task template.
     let old = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .rfind(|t| t.template_version != lab.world.service("web").unwrap().template_version);
     lab.report(&old.unwrap(), TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     let mut service = (**lab.world.service("web").unwrap()).clone();
     service.spec.as_mut().unwrap().mode = Some(skep_proto::v1::service_spec::Mode::Replicated(
         skep_proto::v1::Replicated { replicas: 7 },
     ));
     lab.put(service);
-    lab.obey();
-    assert_eq!(lab.live("web").len(), 7);
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("web").len(), 7);
     assert_eq!(new_tasks(&lab), 2);
 
     let mut service = (**lab.world.service("web").unwrap()).clone();
@@ -51,39 +51,39 @@ fn canaries_are_updated_and_watched_and_the_rest_waits() {
     status_.state = State::Updating.into();
     status_.promoted = true;
     lab.put(service);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(new_tasks(&lab), 7);
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     assert_eq!(status(&lab), (State::Completed, "update completed".into()));
 }
 
 #[test]
 fn healthy_canaries_are_promoted_by_themselves_where_that_is_asked_for() {
     let mut lab = with_update(5, canaries(true));
-    lab.change("web", true, force);
-    lab.obey();
+    lab.update_spec("web", true, force);
+    lab.run_workers();
     assert_eq!(new_tasks(&lab), 2);
-    lab.pass(5 * SECOND);
-    lab.obey();
+    lab.advance_time(5 * SECOND);
+    lab.run_workers();
     assert_eq!((new_tasks(&lab), status(&lab).0), (5, State::Updating));
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     assert_eq!(status(&lab).0, State::Completed);
 }
 
 #[test]
 fn a_canary_that_fails_counts_however_long_it_ran() {
     let mut lab = with_update(5, canaries(false));
-    lab.change("web", true, force);
-    lab.obey();
-    lab.pass(5 * SECOND);
+    lab.update_spec("web", true, force);
+    lab.run_workers();
+    lab.advance_time(5 * SECOND);
     lab.now += 3_600 * SECOND;
     let version = lab.world.service("web").unwrap().template_version;
     let canary = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .find(|t| t.template_version == version);
     lab.report(&canary.unwrap(), TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(status(&lab).0, State::Paused);
     assert_eq!(new_tasks(&lab), 1, "the other canary runs on");
 }
@@ -91,8 +91,8 @@ fn a_canary_that_fails_counts_however_long_it_ran() {
 #[test]
 fn as_many_canaries_as_tasks_hold_nothing_back() {
     let mut lab = with_update(2, canaries(false));
-    lab.change("web", true, force);
-    lab.obey();
-    lab.pass(5 * SECOND);
+    lab.update_spec("web", true, force);
+    lab.run_workers();
+    lab.advance_time(5 * SECOND);
     assert_eq!((new_tasks(&lab), status(&lab).0), (2, State::Completed));
 }

@@ -14,7 +14,7 @@ fn at(vip: &'static str, addrs: &'static [&'static str]) -> impl FnOnce(&mut Ser
 }
 
 fn addrs(lab: &Lab, service: &str) -> Vec<String> {
-    let mut tasks: Vec<Task> = lab.live(service);
+    let mut tasks: Vec<Task> = lab.live_tasks(service);
     tasks.sort_by_key(|task| task.slot);
     tasks.iter().map(|task| addr(task, "back")).collect()
 }
@@ -23,19 +23,19 @@ fn addrs(lab: &Lab, service: &str) -> Vec<String> {
 fn chosen_addresses_are_the_slots_and_nobody_elses() {
     let mut lab = Lab::new(3);
     network(&mut lab, "back", "10.9.0.0/28");
-    lab.service(
+    lab.add_service(
         "db",
         2,
         at("10.9.0.4", &["10.9.0.2", "10.9.0.3", "10.9.0.5"]),
     );
-    lab.service("web", 20, on(&["back"]));
-    lab.obey();
+    lab.add_service("web", 20, on(&["back"]));
+    lab.run_workers();
     assert_eq!(addrs(&lab, "db"), ["10.9.0.2", "10.9.0.3"]);
     let db = lab.world.service("db").unwrap();
     assert_eq!(db.virtual_addresses[0].addrs, ["10.9.0.4"]);
     // Of 13 addresses, four are chosen, and one is the other service's virtual address.
     let placed = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .filter(|t| !t.addresses.is_empty());
     let placed: Vec<String> = placed.map(|task| addr(&task, "back")).collect();
@@ -46,14 +46,14 @@ fn chosen_addresses_are_the_slots_and_nobody_elses() {
     );
 
     lab.scale("db", 3);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(addrs(&lab, "db"), ["10.9.0.2", "10.9.0.3", "10.9.0.5"]);
     let first = lab.task("db", 1);
     lab.report(&first, TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(addrs(&lab, "db"), ["10.9.0.2", "10.9.0.3", "10.9.0.5"]);
     lab.scale("db", 1);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(addrs(&lab, "db"), ["10.9.0.2"], "the first place stays");
 }
 
@@ -61,13 +61,13 @@ fn chosen_addresses_are_the_slots_and_nobody_elses() {
 fn a_task_hands_its_address_on_when_it_has_ended() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/24");
-    lab.service("db", 1, at("", &["10.9.0.50"]));
-    lab.obey();
+    lab.add_service("db", 1, at("", &["10.9.0.50"]));
+    lab.run_workers();
     let first = lab.task("db", 1);
-    lab.change("db", true, |_| {});
+    lab.update_spec("db", true, |_| {});
     lab.decide();
     let waiting = |lab: &Lab| {
-        let mut tasks = lab.live("db").into_iter();
+        let mut tasks = lab.live_tasks("db").into_iter();
         tasks.find(|task| task.node_id.is_empty()).unwrap()
     };
     let verdict = waiting(&lab).verdict.unwrap().summary;
@@ -76,7 +76,7 @@ fn a_task_hands_its_address_on_when_it_has_ended() {
         "address 10.9.0.50 on network back is held by db.1 until that task ends"
     );
     lab.report(&first, TaskState::Shutdown);
-    lab.obey();
+    lab.run_workers();
     let second = lab.task("db", 1);
     assert_ne!(second.meta, first.meta);
     assert_eq!(
@@ -85,17 +85,17 @@ fn a_task_hands_its_address_on_when_it_has_ended() {
     );
 
     // On a drained node the task stops at once, because its successor needs its address.
-    lab.availability(&second.node_id, Availability::Drain);
-    lab.obey();
+    lab.set_availability(&second.node_id, Availability::Drain);
+    lab.run_workers();
     let third = lab.task("db", 1);
     assert_ne!(third.node_id, second.node_id);
     assert_eq!(addr(&third, "back"), "10.9.0.50");
 
     // A task on a lost node may still use its address.
-    lab.availability(&second.node_id, Availability::Active);
-    lab.node_state(&third.node_id, NodeState::Down);
+    lab.set_availability(&second.node_id, Availability::Active);
+    lab.set_node_state(&third.node_id, NodeState::Down);
     lab.decide();
-    lab.pass(60 * crate::planner::testing::SECOND);
+    lab.advance_time(60 * crate::planner::testing::SECOND);
     let verdict = waiting(&lab).verdict.unwrap();
     assert!(
         verdict.summary.contains("which is down"),
@@ -110,14 +110,14 @@ fn the_last_address_is_for_a_task() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/29");
     // Of five addresses, one is the service's virtual address, and three are for tasks.
-    lab.service("web", 3, on(&["back"]));
-    lab.obey();
-    lab.service("api", 1, on(&["back"]));
-    lab.obey();
+    lab.add_service("web", 3, on(&["back"]));
+    lab.run_workers();
+    lab.add_service("api", 1, on(&["back"]));
+    lab.run_workers();
     assert_eq!(lab.task("api", 1).state(), TaskState::Running);
     assert!(own(&lab, "api").is_empty(), "its name leads to its task");
     lab.scale("web", 2);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(own(&lab, "api"), ["back"]);
 }
 
@@ -125,13 +125,13 @@ fn the_last_address_is_for_a_task() {
 fn an_address_that_serves_nobody_makes_way_for_a_task() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/29");
-    lab.service("api", 0, on(&["back"]));
-    lab.obey();
+    lab.add_service("api", 0, on(&["back"]));
+    lab.run_workers();
     assert_eq!(own(&lab, "api"), ["back"]);
-    lab.service("web", 3, on(&["back"]));
-    lab.obey();
+    lab.add_service("web", 3, on(&["back"]));
+    lab.run_workers();
     lab.scale("api", 1);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("api", 1).state(), TaskState::Running);
     assert!(own(&lab, "api").is_empty());
 }
@@ -140,9 +140,9 @@ fn an_address_that_serves_nobody_makes_way_for_a_task() {
 fn a_task_may_wait_for_the_address_of_another_slot() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/24");
-    lab.service("db", 2, at("", &["10.9.0.50", "10.9.0.51"]));
-    lab.obey();
-    lab.change("db", true, at("", &["10.9.0.51", "10.9.0.52"]));
+    lab.add_service("db", 2, at("", &["10.9.0.50", "10.9.0.51"]));
+    lab.run_workers();
+    lab.update_spec("db", true, at("", &["10.9.0.51", "10.9.0.52"]));
     lab.decide();
     let first = lab.tasks("db").into_iter().find(|t| t.slot == 1).unwrap();
     lab.report(&first, TaskState::Shutdown);

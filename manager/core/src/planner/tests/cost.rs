@@ -32,14 +32,14 @@ fn until_quiet(lab: &mut Lab) -> usize {
 fn decide_costs() {
     let mut report = String::new();
     let mut lab = Lab::new(500);
-    lab.service("web", 10_000, |s| policy(s).delay_ns = Some(0));
+    lab.add_service("web", 10_000, |s| policy(s).delay_ns = Some(0));
     timed(
         "create and place 10,000 tasks on 500 nodes",
         &mut report,
         || until_quiet(&mut lab),
     );
-    assert_eq!(lab.spread("web"), vec![20; 500]);
-    for task in lab.live("web") {
+    assert_eq!(lab.tasks_per_node("web"), vec![20; 500]);
+    for task in lab.live_tasks("web") {
         lab.report(&task, TaskState::Running);
     }
     timed("10,000 tasks run", &mut report, || until_quiet(&mut lab));
@@ -52,7 +52,7 @@ fn decide_costs() {
     );
     lab.report(&lab.task("web", 5_000), TaskState::Running);
     timed("one status", &mut report, || until_quiet(&mut lab));
-    lab.node_state("n7", NodeState::Down);
+    lab.set_node_state("n7", NodeState::Down);
     timed("a node with 20 tasks is lost", &mut report, || {
         until_quiet(&mut lab)
     });
@@ -78,13 +78,13 @@ fn waiting_costs() {
         }),
         ..cluster
     });
-    lab.service("low", 5_000, |_| {});
+    lab.add_service("low", 5_000, |_| {});
     until_quiet(&mut lab);
-    for task in lab.live("low") {
+    for task in lab.live_tasks("low") {
         lab.report(&task, TaskState::Running);
     }
     for number in 0..300 {
-        lab.service(&format!("large{number}"), 10, |s| {
+        lab.add_service(&format!("large{number}"), 10, |s| {
             placement(s).priority = 1;
             s.task.get_or_insert_default().resources = Some(ResourceRequirements {
                 reservations: Some(Resources {

@@ -16,8 +16,8 @@ fn start_first(spec: &mut ServiceSpec) {
 /// Returns a swarm with the only replica on `n1`, and `n2` empty.
 fn one_on_n1(with: impl FnOnce(&mut ServiceSpec)) -> Lab {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, with);
-    lab.obey();
+    lab.add_service("web", 1, with);
+    lab.run_workers();
     lab.put(crate::planner::testing::node("n2"));
     lab.decide();
     lab
@@ -27,16 +27,16 @@ fn one_on_n1(with: impl FnOnce(&mut ServiceSpec)) -> Lab {
 fn a_successor_runs_before_the_old_task_stops() {
     let mut lab = one_on_n1(start_first);
     let old = lab.task("web", 1);
-    lab.availability("n1", Availability::Drain);
+    lab.set_availability("n1", Availability::Drain);
     lab.decide();
     assert_eq!(
-        lab.show("web"),
+        lab.format_records("web"),
         "1 n1 running/running\n1 n2 running/assigned"
     );
-    let new = lab.live("web").pop().unwrap();
+    let new = lab.live_tasks("web").pop().unwrap();
     lab.report(&new, TaskState::Starting);
     lab.decide();
-    assert_eq!(lab.live("web").len(), 2, "it is not healthy yet");
+    assert_eq!(lab.live_tasks("web").len(), 2, "it is not healthy yet");
     lab.report(&new, TaskState::Running);
     lab.decide();
     assert_eq!(lab.task("web", 1).id(), new.id());
@@ -52,14 +52,14 @@ fn a_successor_that_fails_is_tried_again_by_the_restart_policy_beside_the_old_ta
         start_first(s);
         policy(s).max_attempts = 1;
     });
-    lab.availability("n1", Availability::Drain);
+    lab.set_availability("n1", Availability::Drain);
     lab.decide();
     for _ in 0..2 {
-        let new = lab.live("web").pop().unwrap();
+        let new = lab.live_tasks("web").pop().unwrap();
         assert_eq!(new.node_id, "n2");
         lab.report(&new, TaskState::Failed);
         lab.decide();
-        lab.pass(5 * SECOND);
+        lab.advance_time(5 * SECOND);
     }
     assert_eq!(lab.task("web", 1).node_id, "n1", "the old task runs on");
     assert_eq!(lab.last.wake_at, None);
@@ -72,7 +72,7 @@ fn a_task_that_does_not_run_is_not_waited_for() {
     lab.report(&old, TaskState::Failed);
     lab.decide();
     let next = lab.task("web", 1);
-    lab.availability(&next.node_id, Availability::Drain);
+    lab.set_availability(&next.node_id, Availability::Drain);
     lab.decide();
     assert_ne!(lab.task("web", 1).node_id, next.node_id);
 }
@@ -80,21 +80,31 @@ fn a_task_that_does_not_run_is_not_waited_for() {
 #[test]
 fn a_task_runs_on_while_its_successor_is_made_and_stops_before_that_one_starts() {
     let mut lab = one_on_n1(|_| {});
-    lab.availability("n1", Availability::Drain);
+    lab.set_availability("n1", Availability::Drain);
     lab.decide();
-    assert_eq!(lab.show("web"), "1 n1 running/running\n1 n2 ready/assigned");
-    let new = lab.live("web").pop().unwrap();
+    assert_eq!(
+        lab.format_records("web"),
+        "1 n1 running/running\n1 n2 ready/assigned"
+    );
+    let new = lab.live_tasks("web").pop().unwrap();
     lab.report(&new, TaskState::Preparing);
     lab.decide();
-    assert_eq!(lab.live("web").len(), 2, "its image is still on the way");
+    assert_eq!(
+        lab.live_tasks("web").len(),
+        2,
+        "its image is still on the way"
+    );
     lab.report(&new, TaskState::Ready);
     lab.decide();
-    assert_eq!(lab.show("web"), "1 n1 shutdown/running\n1 n2 ready/ready");
+    assert_eq!(
+        lab.format_records("web"),
+        "1 n1 shutdown/running\n1 n2 ready/ready"
+    );
     let old = lab.tasks("web").remove(0);
     lab.report(&old, TaskState::Shutdown);
     lab.decide();
     assert_eq!(
-        lab.show("web"),
+        lab.format_records("web"),
         "1 n1 shutdown/shutdown\n1 n2 running/ready"
     );
 }
@@ -104,54 +114,57 @@ fn a_successor_that_cannot_be_made_is_not_waited_for() {
     for end in [TaskState::Rejected, TaskState::Preparing] {
         let mut lab = one_on_n1(|_| {});
         let old = lab.task("web", 1);
-        lab.availability("n1", Availability::Drain);
+        lab.set_availability("n1", Availability::Drain);
         lab.decide();
-        let new = lab.live("web").pop().unwrap();
+        let new = lab.live_tasks("web").pop().unwrap();
         lab.report(&new, end);
         lab.decide();
         if end == TaskState::Preparing {
-            lab.pass(59 * SECOND);
+            lab.advance_time(59 * SECOND);
             assert_eq!(
                 lab.world.task(old.id()).unwrap().desired(),
                 TaskState::Running
             );
-            lab.pass(SECOND);
+            lab.advance_time(SECOND);
         }
         assert_eq!(
             lab.world.task(old.id()).unwrap().desired(),
             TaskState::Shutdown,
             "{end:?}"
         );
-        assert_eq!(lab.live("web").len(), 1);
+        assert_eq!(lab.live_tasks("web").len(), 1);
     }
 }
 
 #[test]
 fn a_task_that_has_nowhere_to_go_stops_with_the_drain() {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, |_| {});
-    lab.obey();
-    lab.availability("n1", Availability::Drain);
+    lab.add_service("web", 1, |_| {});
+    lab.run_workers();
+    lab.set_availability("n1", Availability::Drain);
     lab.decide();
-    assert_eq!(lab.show("web"), "1 n1 shutdown/running\n1  ready/pending");
+    assert_eq!(
+        lab.format_records("web"),
+        "1 n1 shutdown/running\n1  ready/pending"
+    );
 }
 
 #[test]
 fn a_task_that_nobody_follows_stops_with_the_drain() {
     let mut lab = one_on_n1(|s| policy(s).set_condition(RestartCondition::None));
-    lab.availability("n1", Availability::Drain);
+    lab.set_availability("n1", Availability::Drain);
     lab.decide();
-    assert_eq!(lab.show("web"), "1 n1 shutdown/running");
+    assert_eq!(lab.format_records("web"), "1 n1 shutdown/running");
 }
 
 #[test]
 fn a_drain_that_is_taken_back_leaves_the_task_where_it_is() {
     let mut lab = one_on_n1(|_| {});
     let old = lab.task("web", 1);
-    lab.availability("n1", Availability::Drain);
+    lab.set_availability("n1", Availability::Drain);
     lab.decide();
-    lab.availability("n1", Availability::Active);
-    lab.obey();
+    lab.set_availability("n1", Availability::Active);
+    lab.run_workers();
     assert_eq!(lab.task("web", 1).id(), old.id());
 }
 
@@ -161,12 +174,12 @@ fn a_successor_that_loses_its_own_node_is_followed_while_the_task_runs_on() {
     lab.put(crate::planner::testing::node("n3"));
     lab.decide();
     let old = lab.task("web", 1);
-    lab.availability("n1", Availability::Drain);
+    lab.set_availability("n1", Availability::Drain);
     lab.decide();
-    let first = lab.live("web").pop().unwrap();
-    lab.availability(&first.node_id, Availability::Drain);
+    let first = lab.live_tasks("web").pop().unwrap();
+    lab.set_availability(&first.node_id, Availability::Drain);
     lab.decide();
-    let second = lab.live("web").pop().unwrap();
+    let second = lab.live_tasks("web").pop().unwrap();
     assert!(!["n1", first.node_id.as_str()].contains(&second.node_id.as_str()));
     assert_eq!(
         lab.world.task(old.id()).unwrap().desired(),
@@ -178,12 +191,12 @@ fn a_successor_that_loses_its_own_node_is_followed_while_the_task_runs_on() {
 fn a_drained_node_that_falls_silent_is_left_at_once() {
     let mut lab = one_on_n1(|s| s.max_unavailable = Some(1));
     lab.scale("web", 2);
-    lab.obey();
+    lab.run_workers();
     lab.scale("web", 1);
-    lab.obey();
+    lab.run_workers();
     let held = lab.task("web", 1);
-    lab.availability(&held.node_id, Availability::Drain);
-    lab.node_state(&held.node_id, NodeState::Down);
+    lab.set_availability(&held.node_id, Availability::Drain);
+    lab.set_node_state(&held.node_id, NodeState::Down);
     lab.decide();
     assert_ne!(lab.task("web", 1).node_id, held.node_id);
 }
@@ -191,15 +204,15 @@ fn a_drained_node_that_falls_silent_is_left_at_once() {
 #[test]
 fn global_tasks_end_with_the_drain() {
     let mut lab = Lab::new(2);
-    lab.service("agent", 0, |s| {
+    lab.add_service("agent", 0, |s| {
         global(s);
         start_first(s);
     });
-    lab.obey();
-    lab.availability("n1", Availability::Drain);
-    lab.obey();
+    lab.run_workers();
+    lab.set_availability("n1", Availability::Drain);
+    lab.run_workers();
     assert_eq!(
-        lab.show("agent"),
+        lab.format_records("agent"),
         "0 n1 shutdown/shutdown\n0 n2 running/running"
     );
 }
@@ -208,19 +221,19 @@ fn global_tasks_end_with_the_drain() {
 fn never_more_replicas_are_missing_than_the_budget() {
     for most in 1..4u64 {
         let mut lab = Lab::new(3);
-        lab.service("web", 9, |s| s.max_unavailable = Some(most));
-        lab.obey();
-        lab.availability("n1", Availability::Drain);
-        lab.availability("n2", Availability::Drain);
+        lab.add_service("web", 9, |s| s.max_unavailable = Some(most));
+        lab.run_workers();
+        lab.set_availability("n1", Availability::Drain);
+        lab.set_availability("n2", Availability::Drain);
         let mut steps = 0;
         loop {
             lab.decide();
             let running = lab
-                .live("web")
+                .live_tasks("web")
                 .iter()
                 .filter(|t| t.state() == TaskState::Running)
                 .count() as u64;
-            assert!(running + most >= 9, "{}", lab.show("web"));
+            assert!(running + most >= 9, "{}", lab.format_records("web"));
             // One task takes the next step towards its desired state.
             let next = lab.tasks("web").into_iter().find(|t| {
                 !t.is_terminal()
@@ -241,6 +254,6 @@ fn never_more_replicas_are_missing_than_the_budget() {
             steps += 1;
         }
         assert!(steps >= 12, "six tasks were moved");
-        assert_eq!(lab.spread("web"), [9, 0, 0]);
+        assert_eq!(lab.tasks_per_node("web"), [9, 0, 0]);
     }
 }

@@ -8,11 +8,11 @@ use crate::planner::testing::{Lab, SECOND, placement, policy};
 #[test]
 fn pending_tasks_are_explained_with_a_remedy() {
     let mut lab = Lab::new(2);
-    lab.service("web", 3, |s| {
+    lab.add_service("web", 3, |s| {
         placement(s).max_replicas = 1;
         policy(s).delay_ns = Some(0);
     });
-    lab.obey();
+    lab.run_workers();
     let explanation = explain(&lab.world, "web", lab.now).unwrap();
     assert_eq!(
         explanation.headline,
@@ -30,11 +30,11 @@ fn pending_tasks_are_explained_with_a_remedy() {
 #[test]
 fn a_slot_that_waits_for_its_volume_is_explained_as_the_scheduler_does() {
     let mut lab = Lab::new(3);
-    lab.service("db", 3, own_volume);
-    lab.obey();
+    lab.add_service("db", 3, own_volume);
+    lab.run_workers();
     let home = lab.task("db", 3).node_id;
-    lab.node_state(&home, NodeState::Down);
-    lab.obey();
+    lab.set_node_state(&home, NodeState::Down);
+    lab.run_workers();
     let verdict = lab.task("db", 3).verdict.unwrap();
     assert_eq!(verdict.nodes, 3);
     let notes = explain(&lab.world, "db", lab.now).unwrap().notes;
@@ -44,8 +44,8 @@ fn a_slot_that_waits_for_its_volume_is_explained_as_the_scheduler_does() {
 #[test]
 fn a_failed_sidecar_is_named_while_its_task_runs() {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, |_| {});
-    lab.obey();
+    lab.add_service("web", 1, |_| {});
+    lab.run_workers();
     let mut task = lab.task("web", 1);
     let failed = CompanionStatus {
         name: "proxy".into(),
@@ -62,10 +62,10 @@ fn a_failed_sidecar_is_named_while_its_task_runs() {
 #[test]
 fn a_restart_that_is_waited_for_is_named_with_its_time() {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, |_| {});
-    lab.obey();
+    lab.add_service("web", 1, |_| {});
+    lab.run_workers();
     lab.report(&lab.task("web", 1), TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     lab.now += SECOND;
     let explanation = explain(&lab.world, "web", lab.now).unwrap();
     assert_eq!(
@@ -80,14 +80,14 @@ fn a_restart_that_is_waited_for_is_named_with_its_time() {
 #[test]
 fn tasks_that_are_over_and_nodes_that_are_silent_are_told() {
     let mut lab = Lab::new(2);
-    lab.service("job", 2, |s| {
+    lab.add_service("job", 2, |s| {
         policy(s).condition = RestartCondition::None.into()
     });
-    lab.obey();
+    lab.run_workers();
     lab.report(&lab.task("job", 1), TaskState::Complete);
     lab.decide();
     let node = lab.task("job", 2).node_id;
-    lab.node_state(&node, NodeState::Suspect);
+    lab.set_node_state(&node, NodeState::Suspect);
     lab.decide();
     lab.now += 2 * SECOND;
     let notes = explain(&lab.world, "job", lab.now).unwrap().notes;
@@ -116,13 +116,13 @@ fn what_is_neither_service_nor_task_is_not_found() {
 #[test]
 fn all_that_is_wrong_is_found_with_its_cause() {
     let mut lab = Lab::new(2);
-    lab.service("well", 2, |_| {});
-    lab.service("db", 1, |s| {
+    lab.add_service("well", 2, |_| {});
+    lab.add_service("db", 1, |s| {
         let label = ("com.docker.stack.namespace".to_owned(), "shop".to_owned());
         s.labels.extend([label]);
         placement(s).constraints = vec!["node.labels.zone==eu".into()];
     });
-    lab.obey();
+    lab.run_workers();
     let find = |lab: &Lab, id: &str| explain(&lab.world, id, lab.now).unwrap();
     let all = find(&lab, "");
     assert_eq!(all.notes, ["checked 2 services, 2 nodes"]);
@@ -143,7 +143,7 @@ fn all_that_is_wrong_is_found_with_its_cause() {
     assert_eq!(shop.problems, all.problems);
 
     let id = lab.world.nodes().next().unwrap().id().to_owned();
-    lab.node_state(&id, NodeState::Down);
+    lab.set_node_state(&id, NodeState::Down);
     lab.now += 3 * SECOND;
     let down = find(&lab, "").problems.remove(0);
     assert_eq!(down.about, format!("node {id}"));
@@ -158,14 +158,14 @@ fn all_that_is_wrong_is_found_with_its_cause() {
 #[test]
 fn a_crash_loop_is_a_problem_also_while_its_task_runs() {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, |s| policy(s).delay_ns = Some(0));
-    lab.obey();
+    lab.add_service("web", 1, |s| policy(s).delay_ns = Some(0));
+    lab.run_workers();
     let problems = |lab: &Lab| explain(&lab.world, "", lab.now).unwrap().problems;
     for _ in 0..3 {
         assert!(problems(&lab).is_empty(), "a few restarts are no loop");
         lab.now += 30 * SECOND;
         lab.report(&lab.task("web", 1), TaskState::Failed);
-        lab.obey();
+        lab.run_workers();
     }
     let told = ["web.1: is running again, but failed 3 times in a row, last: failed"];
     let web = problems(&lab).remove(0);

@@ -18,9 +18,9 @@ fn updated() -> (Lab, Vec<Task>) {
         ..UpdateConfig::default()
     };
     let mut lab = with_update(3, config);
-    lab.change("web", true, force);
-    lab.obey();
-    let tasks = lab.live("web");
+    lab.update_spec("web", true, force);
+    lab.run_workers();
+    let tasks = lab.live_tasks("web");
     (lab, tasks)
 }
 
@@ -48,7 +48,7 @@ fn the_service_is_written_once_for_all_failures_of_a_decision() {
         count_failure(&mut draft, service, task, None);
     }
     assert_eq!(draft.world.version(), before);
-    Planner::new(&lab.world).note_failures(&mut draft);
+    Planner::new(&lab.world).store_update_failures(&mut draft);
     assert_eq!(draft.world.version(), before + 1);
     let noted = draft.service("web").unwrap();
     assert_eq!(noted.update_status.as_ref().unwrap().failures, 3);

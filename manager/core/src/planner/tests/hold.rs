@@ -4,13 +4,13 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, RestartCondition, SlotHold, TaskState};
 
 use super::home::own_volume;
-use crate::planner::at_home;
 use crate::planner::testing::{Lab, SECOND, placement, policy};
+use crate::planner::with_slot_home;
 
 /// Holds slot 1 of `db` for some seconds from now, or ends its hold with 0.
 fn hold(lab: &mut Lab, seconds: i64) {
     lab.now += SECOND;
-    lab.edit("db", |service, now| {
+    lab.edit_service("db", |service, now| {
         let since_ns = match service.holds.first() {
             Some(hold) if hold.until_ns > now => hold.since_ns,
             _ => now,
@@ -28,70 +28,76 @@ fn hold(lab: &mut Lab, seconds: i64) {
 #[test]
 fn a_held_slot_is_empty_until_its_holder_is_done_or_gone() {
     let mut lab = Lab::new(3);
-    lab.service("db", 2, |spec| {
+    lab.add_service("db", 2, |spec| {
         own_volume(spec);
         policy(spec).set_condition(RestartCondition::None);
     });
-    lab.obey();
+    lab.run_workers();
     let (before, home) = (lab.task("db", 1), lab.task("db", 1).node_id);
     hold(&mut lab, 30);
-    let said = lab.obey();
+    let said = lab.run_workers();
     assert!(said.contains("its volumes are being copied"), "{said}");
-    assert_eq!(lab.live("db").len(), 1, "only the other slot has a task");
-    lab.pass(20 * SECOND);
+    assert_eq!(
+        lab.live_tasks("db").len(),
+        1,
+        "only the other slot has a task"
+    );
+    lab.advance_time(20 * SECOND);
     hold(&mut lab, 30);
-    lab.pass(20 * SECOND);
-    assert_eq!(lab.live("db").len(), 1, "it was renewed");
-    lab.pass(10 * SECOND);
-    lab.obey();
+    lab.advance_time(20 * SECOND);
+    assert_eq!(lab.live_tasks("db").len(), 1, "it was renewed");
+    lab.advance_time(10 * SECOND);
+    lab.run_workers();
     let after = lab.task("db", 1);
     assert_eq!((after.state(), after.node_id), (TaskState::Running, home));
     assert_ne!(after.meta, before.meta);
 
     hold(&mut lab, 30);
-    lab.obey();
+    lab.run_workers();
     hold(&mut lab, 0);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("db", 1).state(), TaskState::Running, "at once");
 }
 
 #[test]
 fn a_hold_that_ends_while_its_service_is_stopped_frees_the_slot() {
     let mut lab = Lab::new(1);
-    lab.service("db", 0, |_| {});
+    lab.add_service("db", 0, |_| {});
     lab.set_stopped("db", true);
     lab.scale("db", 1);
     hold(&mut lab, 3);
-    lab.obey();
-    lab.pass(5 * SECOND);
+    lab.run_workers();
+    lab.advance_time(5 * SECOND);
     lab.set_stopped("db", false);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("db", 1).state(), TaskState::Running);
 }
 
 #[test]
 fn a_slot_leaves_a_drained_node_with_its_volume() {
     let mut lab = Lab::new(2);
-    lab.service("db", 1, own_volume);
-    lab.obey();
+    lab.add_service("db", 1, own_volume);
+    lab.run_workers();
     let old = lab.task("db", 1).node_id;
     let new = if old == "n1" { "n2" } else { "n1" };
-    lab.availability(&old, Availability::Drain);
-    lab.obey();
+    lab.set_availability(&old, Availability::Drain);
+    lab.run_workers();
     assert_eq!(lab.task("db", 1).state(), TaskState::Pending, "it waits");
     hold(&mut lab, 30);
-    lab.obey();
-    assert_eq!(lab.live("db").len(), 0);
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("db").len(), 0);
     hold(&mut lab, 0);
-    lab.edit("db", |service, _| *service = at_home(service, 1, new));
-    lab.obey();
+    lab.edit_service("db", |service, _| {
+        *service = with_slot_home(service, 1, new)
+    });
+    lab.run_workers();
     let task = lab.task("db", 1);
     assert_eq!(
         (task.state(), task.node_id.as_str()),
         (TaskState::Running, new)
     );
     lab.report(&task, TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("db", 1).node_id, new, "it stays there");
     assert_ne!(lab.task("db", 1).id(), task.id());
 }
@@ -102,23 +108,23 @@ fn a_slot_goes_on_beside_the_volume_that_was_copied() {
     let mut cluster = lab.cluster();
     cluster.spec.get_or_insert_default().task_history_limit = Some(1);
     lab.put(cluster);
-    lab.service("db", 1, |spec| {
+    lab.add_service("db", 1, |spec| {
         own_volume(spec);
         let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
         container.mounts[0].source = "data".into();
     });
-    lab.obey();
+    lab.run_workers();
     let node = lab.task("db", 1).node_id;
     // The other nodes would be chosen, as they have fewer tasks.
-    lab.service("web", 3, |spec| {
+    lab.add_service("web", 3, |spec| {
         placement(spec).constraints = vec![format!("node.hostname=={node}")];
     });
-    lab.obey();
+    lab.run_workers();
     hold(&mut lab, 30);
-    lab.obey();
-    assert_eq!(lab.live("db").len(), 0);
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("db").len(), 0);
     hold(&mut lab, 0);
-    lab.obey();
+    lab.run_workers();
     let task = lab.task("db", 1);
     assert_eq!((task.state(), task.node_id), (TaskState::Running, node));
 }

@@ -28,27 +28,27 @@ fn homes(lab: &Lab) -> Vec<(u64, String)> {
 #[test]
 fn a_slot_is_at_home_where_it_first_starts() {
     let mut lab = Lab::new(3);
-    lab.service("db", 2, own_volume);
+    lab.add_service("db", 2, own_volume);
     lab.decide();
     assert_eq!(homes(&lab), [], "nothing has started");
     let first = lab.task("db", 1);
     lab.report(&first, TaskState::Rejected);
-    lab.obey();
+    lab.run_workers();
     let now = lab.task("db", 1).node_id;
     assert_eq!(homes(&lab)[0], (1, now.clone()));
     lab.report(&lab.task("db", 1), TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("db", 1).node_id, now);
 }
 
 #[test]
 fn a_slot_waits_for_its_home_and_homes_end_with_slots_and_nodes() {
     let mut lab = Lab::new(3);
-    lab.service("db", 3, own_volume);
-    lab.obey();
+    lab.add_service("db", 3, own_volume);
+    lab.run_workers();
     let home = lab.task("db", 3).node_id;
-    lab.node_state(&home, NodeState::Down);
-    lab.obey();
+    lab.set_node_state(&home, NodeState::Down);
+    lab.run_workers();
     let waits = lab.task("db", 3);
     assert_eq!(waits.state(), TaskState::Pending);
     let verdict = waits.verdict.unwrap();
@@ -63,34 +63,34 @@ fn a_slot_waits_for_its_home_and_homes_end_with_slots_and_nodes() {
             .any(|r| r.remedy.contains("--reset-home 3"))
     );
     lab.remove(Kind::Node, &home);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(
         lab.task("db", 3).state(),
         TaskState::Running,
         "its home is gone"
     );
     lab.scale("db", 1);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(homes(&lab).len(), 1);
-    lab.change("db", true, |s| {
+    lab.update_spec("db", true, |s| {
         s.task.as_mut().unwrap().container = Some(ContainerSpec::default());
     });
-    lab.obey();
+    lab.run_workers();
     assert_eq!(homes(&lab), [], "it has no volumes of its own any more");
 }
 
 #[test]
 fn a_drain_empties_a_node_whose_slots_have_nowhere_else_to_go() {
     let mut lab = Lab::new(2);
-    lab.service("db", 2, own_volume);
-    lab.obey();
+    lab.add_service("db", 2, own_volume);
+    lab.run_workers();
     let home = lab.task("db", 1).node_id;
-    lab.availability(&home, Availability::Drain);
-    lab.obey();
+    lab.set_availability(&home, Availability::Drain);
+    lab.run_workers();
     assert_eq!(lab.task("db", 1).state(), TaskState::Pending);
     assert!(lab.world.tasks_on_node(&home).all(|t| t.is_terminal()));
-    lab.availability(&home, Availability::Active);
-    lab.obey();
+    lab.set_availability(&home, Availability::Active);
+    lab.run_workers();
     assert_eq!(lab.task("db", 1).node_id, home);
     assert_eq!(
         lab.world.task(lab.task("db", 1).id()).unwrap().state(),
@@ -101,17 +101,17 @@ fn a_drain_empties_a_node_whose_slots_have_nowhere_else_to_go() {
 #[test]
 fn a_slot_is_tried_at_its_home_again_when_its_service_asks_for_less() {
     let mut lab = Lab::new(2);
-    lab.service("db", 1, own_volume);
-    lab.obey();
+    lab.add_service("db", 1, own_volume);
+    lab.run_workers();
     let home = lab.task("db", 1).node_id;
-    lab.change("db", false, |s| {
+    lab.update_spec("db", false, |s| {
         placement(s).constraints = vec!["node.labels.zone==eu".into()];
     });
     lab.report(&lab.task("db", 1), TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("db", 1).state(), TaskState::Pending);
-    lab.change("db", false, |s| placement(s).constraints.clear());
-    lab.obey();
+    lab.update_spec("db", false, |s| placement(s).constraints.clear());
+    lab.run_workers();
     let task = lab.task("db", 1);
     assert_eq!((task.state(), task.node_id), (TaskState::Running, home));
 }
@@ -119,18 +119,18 @@ fn a_slot_is_tried_at_its_home_again_when_its_service_asks_for_less() {
 #[test]
 fn a_slot_whose_home_is_lost_begins_with_another_copy_of_its_volume_where_it_is_told_to() {
     let mut lab = Lab::new(3);
-    lab.service("db", 1, own_volume);
-    lab.obey();
+    lab.add_service("db", 1, own_volume);
+    lab.run_workers();
     let home = lab.task("db", 1).node_id;
-    lab.node_state(&home, NodeState::Down);
-    lab.obey();
+    lab.set_node_state(&home, NodeState::Down);
+    lab.run_workers();
     let other = if home == "n1" { "n2" } else { "n1" };
     // As by `--reset-home 1 --constraint-add node.hostname==OTHER`.
-    lab.edit("db", |service, _| service.homes.clear());
-    lab.change("db", false, |s| {
+    lab.edit_service("db", |service, _| service.homes.clear());
+    lab.update_spec("db", false, |s| {
         placement(s).constraints = vec![format!("node.hostname=={other}")];
     });
-    lab.obey();
+    lab.run_workers();
     let task = lab.task("db", 1);
     assert_eq!(
         (task.state(), task.node_id.as_str()),

@@ -39,8 +39,8 @@ fn runs(lab: &Lab, name: &str) -> Vec<JobRun> {
 }
 
 fn end(lab: &mut Lab, name: &str, state: TaskState) -> String {
-    lab.obey();
-    for task in lab.live(name) {
+    lab.run_workers();
+    for task in lab.live_tasks(name) {
         lab.report(&task, state);
     }
     lab.decide()
@@ -54,18 +54,18 @@ fn notes(lab: &Lab, name: &str) -> String {
 #[test]
 fn so_many_tasks_run_at_once_until_so_many_have_completed() {
     let mut lab = Lab::new(2);
-    lab.service("mail", 0, replicated(2, 3));
-    lab.obey();
-    assert_eq!(lab.live("mail").len(), 2);
+    lab.add_service("mail", 0, replicated(2, 3));
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("mail").len(), 2);
     assert!(
-        lab.live("mail")
+        lab.live_tasks("mail")
             .iter()
             .all(|t| t.desired() == TaskState::Complete && t.job_iteration == 1)
     );
     let first = lab.task("mail", 1);
     lab.report(&first, TaskState::Complete);
-    lab.obey();
-    let slots: Vec<u64> = lab.live("mail").iter().map(|t| t.slot).collect();
+    lab.run_workers();
+    let slots: Vec<u64> = lab.live_tasks("mail").iter().map(|t| t.slot).collect();
     assert_eq!(slots, [2, 3]);
     let said = end(&mut lab, "mail", TaskState::Complete);
     assert!(said.contains("mail: run 1 completed"), "{said}");
@@ -79,14 +79,14 @@ fn so_many_tasks_run_at_once_until_so_many_have_completed() {
 #[test]
 fn a_slot_without_a_record_runs_before_those_that_never_ran() {
     let mut lab = Lab::new(1);
-    lab.service("mail", 0, replicated(1, 4));
+    lab.add_service("mail", 0, replicated(1, 4));
     end(&mut lab, "mail", TaskState::Complete);
     end(&mut lab, "mail", TaskState::Complete);
     let first = lab.tasks("mail").remove(0);
     lab.remove(Kind::Task, first.id());
     for slot in [3, 1, 4] {
         lab.decide();
-        assert_eq!(lab.live("mail")[0].slot, slot);
+        assert_eq!(lab.live_tasks("mail")[0].slot, slot);
         end(&mut lab, "mail", TaskState::Complete);
     }
     assert!(runs(&lab, "mail")[0].succeeded);
@@ -95,16 +95,16 @@ fn a_slot_without_a_record_runs_before_those_that_never_ran() {
 #[test]
 fn a_task_that_fails_is_tried_again_in_its_slot_and_one_that_completes_is_not() {
     let mut lab = Lab::new(1);
-    lab.service("mail", 0, |s| {
+    lab.add_service("mail", 0, |s| {
         replicated(1, 1)(s);
         policy(s).max_attempts = 1;
     });
     end(&mut lab, "mail", TaskState::Failed);
     assert_eq!(
-        lab.show("mail"),
+        lab.format_records("mail"),
         "1 n1 shutdown/failed\n1 n1 ready/assigned"
     );
-    lab.pass(2 * SECOND);
+    lab.advance_time(2 * SECOND);
     let said = end(&mut lab, "mail", TaskState::Failed);
     assert!(said.contains("mail: run 1 failed"), "{said}");
     let run = runs(&lab, "mail")[0];
@@ -115,28 +115,28 @@ fn a_task_that_fails_is_tried_again_in_its_slot_and_one_that_completes_is_not() 
         "{told}"
     );
 
-    lab.service("once", 0, |s| {
+    lab.add_service("once", 0, |s| {
         replicated(1, 1)(s);
         policy(s).condition = RestartCondition::None.into();
     });
     end(&mut lab, "once", TaskState::Failed);
-    assert_eq!(lab.live("once").len(), 0);
+    assert_eq!(lab.live_tasks("once").len(), 0);
 }
 
 #[test]
 fn a_task_that_keeps_failing_is_tried_again_ever_later() {
     let mut lab = Lab::new(1);
-    lab.service("mail", 0, replicated(1, 1));
+    lab.add_service("mail", 0, replicated(1, 1));
     let mut waits = Vec::new();
     for _ in 0..7 {
         end(&mut lab, "mail", TaskState::Failed);
         let wait = lab.task("mail", 1).start_at_ns - lab.now;
         waits.push(wait / SECOND);
-        lab.pass(wait);
+        lab.advance_time(wait);
     }
     assert_eq!(waits, [2, 2, 2, 4, 8, 16, 32]);
     end(&mut lab, "mail", TaskState::Complete);
-    lab.edit("mail", job::set_off);
+    lab.edit_service("mail", job::start);
     end(&mut lab, "mail", TaskState::Failed);
     let wait = lab.task("mail", 1).start_at_ns - lab.now;
     assert_eq!(wait, 2 * SECOND, "another run begins anew");
@@ -145,10 +145,10 @@ fn a_task_that_keeps_failing_is_tried_again_ever_later() {
 #[test]
 fn a_job_whose_tasks_keep_being_rejected_is_a_problem() {
     let mut lab = Lab::new(1);
-    lab.service("job", 0, replicated(1, 1));
+    lab.add_service("job", 0, replicated(1, 1));
     let problems = |lab: &Lab| explain(&lab.world, "", lab.now).unwrap().problems;
     for _ in 0..3 {
-        lab.pass(15 * SECOND);
+        lab.advance_time(15 * SECOND);
         assert_eq!(problems(&lab), []);
         lab.report(&lab.task("job", 1), TaskState::Rejected);
         lab.decide();
@@ -159,55 +159,55 @@ fn a_job_whose_tasks_keep_being_rejected_is_a_problem() {
 #[test]
 fn a_task_that_is_lost_with_its_node_is_made_again_elsewhere() {
     let mut lab = Lab::new(2);
-    lab.service("mail", 0, |s| {
+    lab.add_service("mail", 0, |s| {
         replicated(1, 1)(s);
         policy(s).condition = RestartCondition::None.into();
     });
-    lab.obey();
+    lab.run_workers();
     let lost = lab.task("mail", 1);
-    lab.node_state(&lost.node_id, NodeState::Down);
+    lab.set_node_state(&lost.node_id, NodeState::Down);
     lab.decide();
     let next = lab.task("mail", 1);
     assert_ne!(next.node_id, lost.node_id);
     // The lost task turns out to have completed, so the job does not run again.
-    lab.node_state(&lost.node_id, NodeState::Ready);
+    lab.set_node_state(&lost.node_id, NodeState::Ready);
     lab.report(&lost, TaskState::Complete);
-    lab.obey();
-    assert_eq!(lab.live("mail").len(), 0);
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("mail").len(), 0);
     assert!(runs(&lab, "mail")[0].succeeded);
 }
 
 #[test]
 fn a_global_job_runs_once_on_each_node_and_on_those_that_join() {
     let mut lab = Lab::new(2);
-    lab.availability("n2", Availability::Pause);
-    lab.service("scan", 0, global);
+    lab.set_availability("n2", Availability::Pause);
+    lab.add_service("scan", 0, global);
     end(&mut lab, "scan", TaskState::Complete);
-    assert_eq!(lab.show("scan"), "0 n1 complete/complete");
+    assert_eq!(lab.format_records("scan"), "0 n1 complete/complete");
     assert!(runs(&lab, "scan")[0].ended_at_ns > 0);
-    lab.availability("n2", Availability::Active);
-    lab.obey();
-    assert_eq!(lab.live("scan").len(), 1);
+    lab.set_availability("n2", Availability::Active);
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("scan").len(), 1);
     assert_eq!(runs(&lab, "scan")[0].ended_at_ns, 0, "it goes on");
     end(&mut lab, "scan", TaskState::Complete);
     assert_eq!(runs(&lab, "scan")[0].completed, 2);
-    lab.availability("n2", Availability::Drain);
-    lab.availability("n2", Availability::Active);
+    lab.set_availability("n2", Availability::Drain);
+    lab.set_availability("n2", Availability::Active);
     lab.decide();
-    assert_eq!(lab.live("scan").len(), 0, "it is done there");
+    assert_eq!(lab.live_tasks("scan").len(), 0, "it is done there");
 }
 
 #[test]
 fn an_update_runs_a_job_anew_and_removes_what_runs_of_the_run_before() {
     let mut lab = Lab::new(1);
-    lab.service("mail", 0, replicated(2, 2));
-    lab.obey();
+    lab.add_service("mail", 0, replicated(2, 2));
+    lab.run_workers();
     let done = lab.task("mail", 1);
     lab.report(&done, TaskState::Complete);
     lab.decide();
-    lab.edit("mail", |s, now| job::updated(s, None, now));
-    lab.obey();
-    let live = lab.live("mail");
+    lab.edit_service("mail", |s, now| job::handle_update(s, None, now));
+    lab.run_workers();
+    let live = lab.live_tasks("mail");
     assert_eq!(live.len(), 2);
     assert!(live.iter().all(|t| t.job_iteration == 2));
     let before = lab.tasks("mail");
@@ -219,12 +219,12 @@ fn an_update_runs_a_job_anew_and_removes_what_runs_of_the_run_before() {
 #[test]
 fn a_schedule_runs_in_time_and_keeps_so_many_finished_runs() {
     let mut lab = Lab::new(1);
-    lab.service("backup", 0, |s| schedule(s).history_limit = Some(2));
+    lab.add_service("backup", 0, |s| schedule(s).history_limit = Some(2));
     lab.decide();
     assert_eq!(lab.tasks("backup").len(), 0, "not before its time");
     assert_eq!(lab.last.wake_at, Some(1_010 * SECOND));
     for run in 1..=4 {
-        let said = lab.pass(10 * SECOND);
+        let said = lab.advance_time(10 * SECOND);
         assert!(
             said.contains(&format!("run {run} started on schedule")),
             "{said}"
@@ -251,13 +251,17 @@ fn runs_that_would_overlap_are_skipped_replaced_or_allowed() {
         (Concurrency::Allow, [1, 2].as_slice(), 0),
     ] {
         let mut lab = Lab::new(1);
-        lab.service("backup", 0, |s| schedule(s).set_concurrency(concurrency));
+        lab.add_service("backup", 0, |s| schedule(s).set_concurrency(concurrency));
         lab.decide();
-        lab.pass(10 * SECOND);
-        lab.obey();
-        lab.pass(10 * SECOND);
-        lab.obey();
-        let runs: Vec<u64> = lab.live("backup").iter().map(|t| t.job_iteration).collect();
+        lab.advance_time(10 * SECOND);
+        lab.run_workers();
+        lab.advance_time(10 * SECOND);
+        lab.run_workers();
+        let runs: Vec<u64> = lab
+            .live_tasks("backup")
+            .iter()
+            .map(|t| t.job_iteration)
+            .collect();
         assert_eq!(runs, live, "{concurrency:?}");
         let service = lab.world.service("backup").unwrap();
         assert_eq!(service.schedule_status.as_ref().unwrap().skipped, skipped);
@@ -272,18 +276,18 @@ fn runs_that_would_overlap_are_skipped_replaced_or_allowed() {
 fn what_an_outage_missed_runs_once_or_not_at_all() {
     for (missed, runs_after, count) in [(MissedRuns::Once, 1, 359), (MissedRuns::Skip, 0, 360)] {
         let mut lab = Lab::new(1);
-        lab.service("backup", 0, |s| {
+        lab.add_service("backup", 0, |s| {
             let schedule = schedule(s);
             schedule.cron = "*/10 * * * * *".into();
             schedule.set_missed(missed);
         });
         lab.decide();
         // The last due time was a quarter of an hour ago, and there was no leader since.
-        lab.edit("backup", |s, _| {
+        lab.edit_service("backup", |s, _| {
             s.spec.as_mut().unwrap().schedule.as_mut().unwrap().cron = "*/10 0-59 0 * * *".into();
         });
         let midnight = 24 * 3_600 * SECOND;
-        lab.edit("backup", |s, _| {
+        lab.edit_service("backup", |s, _| {
             s.schedule_status.as_mut().unwrap().next_at_ns = midnight;
         });
         lab.now = midnight + 4_500 * SECOND;
@@ -299,9 +303,9 @@ fn what_an_outage_missed_runs_once_or_not_at_all() {
 #[test]
 fn a_run_is_in_time_if_a_leader_was_elected_meanwhile() {
     let mut lab = Lab::new(1);
-    lab.service("backup", 0, |s| schedule(s).set_missed(MissedRuns::Skip));
+    lab.add_service("backup", 0, |s| schedule(s).set_missed(MissedRuns::Skip));
     lab.decide();
-    lab.pass(13 * SECOND);
+    lab.advance_time(13 * SECOND);
     let run = runs(&lab, "backup")[0];
     assert_eq!(run.planned_at_ns, 1_010 * SECOND);
     assert_eq!(run.started_at_ns, 1_013 * SECOND);
@@ -310,12 +314,12 @@ fn a_run_is_in_time_if_a_leader_was_elected_meanwhile() {
 #[test]
 fn a_suspended_schedule_starts_nothing_and_is_planned_anew_afterwards() {
     let mut lab = Lab::new(1);
-    lab.service("backup", 0, |s| schedule(s).suspended = true);
+    lab.add_service("backup", 0, |s| schedule(s).suspended = true);
     lab.decide();
     assert_eq!(lab.last.wake_at, None);
     assert!(notes(&lab, "backup").contains("suspended"));
     lab.now += 1_000 * SECOND;
-    lab.edit("backup", |s, now| {
+    lab.edit_service("backup", |s, now| {
         let before = s.spec.as_ref().unwrap().schedule.clone();
         s.spec
             .as_mut()
@@ -324,7 +328,7 @@ fn a_suspended_schedule_starts_nothing_and_is_planned_anew_afterwards() {
             .as_mut()
             .unwrap()
             .suspended = false;
-        job::updated(s, before.as_ref(), now);
+        job::handle_update(s, before.as_ref(), now);
     });
     lab.decide();
     assert_eq!(lab.last.wake_at, Some(lab.now + 10 * SECOND));
@@ -334,20 +338,20 @@ fn a_suspended_schedule_starts_nothing_and_is_planned_anew_afterwards() {
 #[test]
 fn a_stopped_job_ends_its_run_and_starts_with_another() {
     let mut lab = Lab::new(1);
-    lab.service("mail", 0, replicated(1, 1));
-    lab.obey();
-    lab.edit("mail", |s, now| {
+    lab.add_service("mail", 0, replicated(1, 1));
+    lab.run_workers();
+    lab.edit_service("mail", |s, now| {
         s.spec.as_mut().unwrap().stopped = true;
-        job::halted(s, now);
+        job::stop(s, now);
     });
-    lab.obey();
-    assert_eq!(lab.show("mail"), "1 n1 shutdown/shutdown");
+    lab.run_workers();
+    assert_eq!(lab.format_records("mail"), "1 n1 shutdown/shutdown");
     assert!(notes(&lab, "mail").contains("skep service start mail"));
-    lab.edit("mail", |s, now| {
+    lab.edit_service("mail", |s, now| {
         s.spec.as_mut().unwrap().stopped = false;
-        job::set_off(s, now);
+        job::start(s, now);
     });
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("mail", 1).job_iteration, 2);
 }
 
@@ -361,7 +365,7 @@ fn a_schedule_goes_by_the_clock_of_its_zone() {
     };
     let mut lab = Lab::new(1);
     lab.now = at("2026-03-28T12:00:00Z");
-    lab.service("backup", 0, |s| {
+    lab.add_service("backup", 0, |s| {
         let schedule = schedule(s);
         schedule.cron = "30 2 * * *".into();
         schedule.timezone = "Europe/Berlin".into();
@@ -371,6 +375,6 @@ fn a_schedule_goes_by_the_clock_of_its_zone() {
     assert_eq!(lab.last.wake_at, Some(at("2026-03-29T01:00:00Z")));
     lab.now = at("2026-03-29T01:00:00Z");
     lab.decide();
-    assert_eq!(lab.live("backup").len(), 1);
+    assert_eq!(lab.live_tasks("backup").len(), 1);
     assert_eq!(lab.last.wake_at, Some(at("2026-03-30T00:30:00Z")));
 }

@@ -4,7 +4,7 @@ use super::update::{force, status};
 use crate::planner::testing::{Lab, SECOND, placement};
 
 fn start_first(lab: &mut Lab, with: impl FnOnce(&mut ServiceSpec)) {
-    lab.service("web", 1, |s| {
+    lab.add_service("web", 1, |s| {
         s.update = Some(UpdateConfig {
             parallelism: 1,
             order: UpdateOrder::StartFirst.into(),
@@ -12,8 +12,8 @@ fn start_first(lab: &mut Lab, with: impl FnOnce(&mut ServiceSpec)) {
         });
         with(s);
     });
-    lab.obey();
-    lab.change("web", true, force);
+    lab.run_workers();
+    lab.update_spec("web", true, force);
     lab.decide();
 }
 
@@ -22,13 +22,13 @@ fn where_no_node_takes_two_the_old_task_stops_first() {
     let mut lab = Lab::new(1);
     start_first(&mut lab, |s| placement(s).max_replicas = 1);
     assert_eq!(
-        lab.show("web"),
+        lab.format_records("web"),
         "1 n1 shutdown/running\n1 n1 ready/assigned",
         "it waits for the old one to be off"
     );
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("web", 1).state(), TaskState::Running);
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     assert_eq!(status(&lab).0, State::Completed);
 }
 
@@ -36,7 +36,7 @@ fn where_no_node_takes_two_the_old_task_stops_first() {
 fn where_another_node_is_free_the_new_task_starts_first() {
     let mut lab = Lab::new(2);
     start_first(&mut lab, |s| placement(s).max_replicas = 1);
-    let live = lab.live("web");
+    let live = lab.live_tasks("web");
     assert_eq!(live.len(), 2);
     assert_ne!(live[0].node_id, live[1].node_id);
 }
@@ -44,15 +44,15 @@ fn where_another_node_is_free_the_new_task_starts_first() {
 #[test]
 fn the_old_task_stays_where_stopping_it_would_help_nothing() {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, |s| {
+    lab.add_service("web", 1, |s| {
         s.update = Some(UpdateConfig {
             parallelism: 1,
             order: UpdateOrder::StartFirst.into(),
             ..UpdateConfig::default()
         });
     });
-    lab.obey();
-    lab.change("web", true, |s| {
+    lab.run_workers();
+    lab.update_spec("web", true, |s| {
         s.task.as_mut().unwrap().resources = Some(skep_proto::v1::ResourceRequirements {
             reservations: Some(skep_proto::v1::Resources {
                 memory_bytes: 64 << 30,
@@ -62,10 +62,10 @@ fn the_old_task_stays_where_stopping_it_would_help_nothing() {
         });
     });
     lab.decide();
-    assert_eq!(lab.live("web").len(), 2);
-    lab.pass(600 * SECOND);
+    assert_eq!(lab.live_tasks("web").len(), 2);
+    lab.advance_time(600 * SECOND);
     assert_eq!(status(&lab).0, State::Paused);
-    let old = lab.live("web")[0].clone();
+    let old = lab.live_tasks("web")[0].clone();
     assert_eq!(
         (old.state(), old.desired()),
         (TaskState::Running, TaskState::Running)

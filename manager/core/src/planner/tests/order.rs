@@ -23,11 +23,14 @@ fn message(lab: &Lab, service: &str) -> String {
 #[test]
 fn tasks_wait_until_as_many_as_wanted_of_the_other_are_healthy() {
     let mut lab = Lab::new(2);
-    lab.service("web", 2, after("db", Condition::Healthy));
+    lab.add_service("web", 2, after("db", Condition::Healthy));
     lab.decide();
-    assert_eq!(lab.show("web"), "1  running/pending\n2  running/pending");
+    assert_eq!(
+        lab.format_records("web"),
+        "1  running/pending\n2  running/pending"
+    );
     assert_eq!(message(&lab, "web"), "waiting for db (healthy)");
-    lab.service("db", 2, |_| {});
+    lab.add_service("db", 2, |_| {});
     lab.decide();
     let first = lab.task("db", 1);
     lab.report(&first, TaskState::Running);
@@ -43,63 +46,63 @@ fn tasks_wait_until_as_many_as_wanted_of_the_other_are_healthy() {
     lab.report(&second, TaskState::Running);
     let said = lab.decide();
     assert!(said.contains("web.1 placed"), "{said}");
-    lab.obey();
-    assert_eq!(lab.live("web").len(), 2);
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("web").len(), 2);
 }
 
 #[test]
 fn what_has_started_is_not_held_up_again_until_it_was_stopped() {
     let mut lab = Lab::new(1);
-    lab.service("db", 1, |_| {});
-    lab.service("web", 1, |s| {
+    lab.add_service("db", 1, |_| {});
+    lab.add_service("web", 1, |s| {
         after("db", Condition::Healthy)(s);
         policy(s).delay_ns = Some(0);
     });
-    lab.obey();
+    lab.run_workers();
     lab.remove(Kind::Service, "db");
-    lab.obey();
+    lab.run_workers();
     let task = lab.task("web", 1);
     lab.report(&task, TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("web", 1).state(), TaskState::Running);
-    lab.change("web", true, |_| {});
-    lab.obey();
+    lab.update_spec("web", true, |_| {});
+    lab.run_workers();
     assert_eq!(lab.task("web", 1).state(), TaskState::Running);
     lab.set_stopped("web", true);
-    lab.obey();
-    assert_eq!(lab.live("web").len(), 0);
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("web").len(), 0);
     lab.set_stopped("web", false);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(message(&lab, "web"), "waiting for db (healthy)");
 }
 
 #[test]
 fn a_started_service_need_not_be_healthy_and_a_job_has_to_complete() {
     let mut lab = Lab::new(1);
-    lab.service("db", 1, |_| {});
-    lab.service("web", 1, after("db", Condition::Started));
+    lab.add_service("db", 1, |_| {});
+    lab.add_service("web", 1, after("db", Condition::Started));
     lab.decide();
     let db = lab.task("db", 1);
     lab.report(&db, TaskState::Starting);
     lab.decide();
     assert_eq!(lab.task("web", 1).state(), TaskState::Assigned);
 
-    lab.service("migrate", 0, |s| {
+    lab.add_service("migrate", 0, |s| {
         s.mode = Some(Mode::ReplicatedJob(ReplicatedJob::default()));
     });
-    lab.service("api", 1, after("migrate", Condition::Completed));
-    lab.obey();
+    lab.add_service("api", 1, after("migrate", Condition::Completed));
+    lab.run_workers();
     assert_eq!(message(&lab, "api"), "waiting for migrate (completed)");
     let migrate = lab.task("migrate", 1);
     lab.report(&migrate, TaskState::Complete);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("api", 1).state(), TaskState::Running);
 }
 
 #[test]
 fn a_task_that_waited_for_too_long_fails_and_is_tried_again() {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, |s| {
+    lab.add_service("web", 1, |s| {
         after("db", Condition::Healthy)(s);
         s.depends_on[0].timeout_ns = 30 * SECOND;
         policy(s).delay_ns = Some(5 * SECOND);
@@ -107,41 +110,41 @@ fn a_task_that_waited_for_too_long_fails_and_is_tried_again() {
     });
     lab.decide();
     assert_eq!(lab.last.wake_at, Some(lab.now + 30 * SECOND));
-    lab.pass(30 * SECOND);
+    lab.advance_time(30 * SECOND);
     let failed = lab.tasks("web")[0].clone();
     let error = failed.status.as_ref().unwrap().error.as_str();
     assert_eq!(error, "dependency db was not healthy within 30 s");
     assert_eq!(failed.state(), TaskState::Failed);
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     assert_eq!(lab.task("web", 1).state(), TaskState::Pending);
-    lab.pass(60 * SECOND);
-    assert_eq!(lab.live("web").len(), 0, "as often as allowed");
+    lab.advance_time(60 * SECOND);
+    assert_eq!(lab.live_tasks("web").len(), 0, "as often as allowed");
 }
 
 #[test]
 fn a_long_wait_for_a_dependency_does_not_put_off_the_start() {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, |s| {
+    lab.add_service("web", 1, |s| {
         after("db", Condition::Healthy)(s);
         s.depends_on[0].timeout_ns = 3 * SECOND;
     });
     for _ in 0..60 {
-        lab.pass(SECOND);
+        lab.advance_time(SECOND);
     }
-    lab.service("db", 1, |_| {});
-    lab.obey();
-    lab.pass(15 * SECOND);
-    lab.obey();
+    lab.add_service("db", 1, |_| {});
+    lab.run_workers();
+    lab.advance_time(15 * SECOND);
+    lab.run_workers();
     assert_eq!(lab.task("web", 1).state(), TaskState::Running);
 }
 
 #[test]
 fn taking_the_dependency_away_lets_the_tasks_start() {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, after("db", Condition::Healthy));
+    lab.add_service("web", 1, after("db", Condition::Healthy));
     lab.decide();
-    lab.change("web", false, |s| s.depends_on.clear());
-    lab.obey();
+    lab.update_spec("web", false, |s| s.depends_on.clear());
+    lab.run_workers();
     assert_eq!(lab.task("web", 1).state(), TaskState::Running);
     assert_ne!(message(&lab, "web"), "waiting for db (healthy)");
 }
@@ -149,42 +152,42 @@ fn taking_the_dependency_away_lets_the_tasks_start() {
 #[test]
 fn a_stopped_service_keeps_its_number_and_comes_back() {
     let mut lab = Lab::new(2);
-    lab.service("web", 3, |_| {});
-    lab.service("agent", 0, crate::planner::testing::global);
-    lab.obey();
+    lab.add_service("web", 3, |_| {});
+    lab.add_service("agent", 0, crate::planner::testing::global);
+    lab.run_workers();
     for name in ["web", "agent"] {
         lab.set_stopped(name, true);
     }
-    lab.obey();
-    let running = |lab: &Lab| (lab.live("web").len(), lab.live("agent").len());
+    lab.run_workers();
+    let running = |lab: &Lab| (lab.live_tasks("web").len(), lab.live_tasks("agent").len());
     assert_eq!(running(&lab), (0, 0));
-    lab.change("web", true, |s| s.labels.clear());
-    lab.obey();
+    lab.update_spec("web", true, |s| s.labels.clear());
+    lab.run_workers();
     assert_eq!(running(&lab), (0, 0), "an update starts nothing");
     for name in ["web", "agent"] {
         lab.set_stopped(name, false);
     }
-    lab.obey();
+    lab.run_workers();
     assert_eq!(running(&lab), (3, 2));
     lab.set_stopped("web", true);
     lab.decide();
     lab.remove(Kind::Service, "web");
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.tasks("web").len(), 0);
 }
 
 #[test]
 fn what_a_stopped_service_ran_is_still_told_and_takes_no_slot() {
     let mut lab = Lab::new(2);
-    lab.service("web", 3, |s| {
+    lab.add_service("web", 3, |s| {
         policy(s).condition = RestartCondition::None.into();
     });
-    lab.obey();
+    lab.run_workers();
     let ended = lab.task("web", 3);
     lab.report(&ended, TaskState::Complete);
-    lab.obey();
+    lab.run_workers();
     lab.set_stopped("web", true);
-    lab.obey();
+    lab.run_workers();
     let states = |lab: &Lab| -> Vec<(u64, TaskState)> {
         let tasks = lab.tasks("web");
         tasks.iter().map(|t| (t.slot, t.state())).collect()
@@ -192,21 +195,21 @@ fn what_a_stopped_service_ran_is_still_told_and_takes_no_slot() {
     use TaskState::{Complete, Running, Shutdown};
     assert_eq!(states(&lab), [(1, Shutdown), (2, Shutdown), (3, Complete)]);
     lab.scale("web", 2);
-    lab.obey();
+    lab.run_workers();
     lab.set_stopped("web", false);
-    lab.obey();
+    lab.run_workers();
     let all = [(1, Shutdown), (1, Running), (2, Shutdown), (2, Running)];
     assert_eq!(states(&lab), all, "slots that are no more are forgotten");
     assert!(
-        lab.live("web")
+        lab.live_tasks("web")
             .iter()
             .all(|t| t.restarts.as_ref().is_none_or(|r| r.count == 0))
     );
     for _ in 0..7 {
         lab.set_stopped("web", true);
-        lab.obey();
+        lab.run_workers();
         lab.set_stopped("web", false);
-        lab.obey();
+        lab.run_workers();
     }
     assert_eq!(
         lab.tasks("web").len(),
@@ -219,8 +222,8 @@ fn what_a_stopped_service_ran_is_still_told_and_takes_no_slot() {
 fn a_look_costs_as_much_as_changed_and_not_as_much_as_waits() {
     const WAITING: usize = 200;
     let mut lab = Lab::new(2);
-    lab.service("db", 50, |_| {});
-    lab.service("web", WAITING as u64, after("db", Condition::Healthy));
+    lab.add_service("db", 50, |_| {});
+    lab.add_service("web", WAITING as u64, after("db", Condition::Healthy));
     lab.decide();
     let looks = |lab: &Lab| lab.planner.order.looks;
     // Each task gets its message once, and is evaluated again because that changed it.
@@ -243,8 +246,8 @@ fn a_look_costs_as_much_as_changed_and_not_as_much_as_waits() {
     assert!(looks(&lab) - before <= 4, "{} more", looks(&lab) - before);
     let last = lab.task("db", 50);
     lab.report(&last, TaskState::Running);
-    lab.obey();
-    assert_eq!(lab.live("web").len(), WAITING + 1);
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("web").len(), WAITING + 1);
 }
 
 /// Change of a service that waits for dependencies, or of its dependency.
@@ -288,8 +291,8 @@ proptest::proptest! {
         events in proptest::collection::vec(event(), 1..25),
     ) {
         let mut lab = Lab::new(2);
-        lab.service("db", 2, |_| {});
-        lab.service("web", 2, |s| {
+        lab.add_service("db", 2, |_| {});
+        lab.add_service("web", 2, |s| {
             after("db", Condition::Healthy)(s);
             policy(s).delay_ns = Some(2 * SECOND);
         });
@@ -303,14 +306,14 @@ proptest::proptest! {
                         lab.set_stopped(of, stop);
                     }
                 }
-                Event::Depend(condition, timeout_ns) => lab.change("web", false, |s| {
+                Event::Depend(condition, timeout_ns) => lab.update_spec("web", false, |s| {
                     s.depends_on.clear();
                     after("db", condition)(s);
                     s.depends_on[0].timeout_ns = timeout_ns;
                 }),
                 Event::Pass(ns) => lab.now += ns,
                 Event::Report(of, nth, state) => {
-                    let live = lab.live(of);
+                    let live = lab.live_tasks(of);
                     let task = live.get(nth).filter(|t| t.state() >= TaskState::Assigned);
                     if let Some(task) = task {
                         lab.report(task, state);

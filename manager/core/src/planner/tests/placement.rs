@@ -12,7 +12,7 @@ mod histories;
 
 fn zones(lab: &mut Lab, zones: &[(&str, &str)]) {
     for (node, zone) in zones {
-        lab.node_spec(node, |s| {
+        lab.edit_node_spec(node, |s| {
             drop(s.labels.insert("zone".into(), (*zone).into()))
         });
     }
@@ -73,7 +73,7 @@ fn cluster(lab: &mut Lab, change: impl FnOnce(&mut ClusterSpec)) {
 }
 
 fn on(lab: &Lab, service: &str, node: &str) -> usize {
-    lab.live(service)
+    lab.live_tasks(service)
         .iter()
         .filter(|t| t.node_id == node)
         .count()
@@ -81,13 +81,13 @@ fn on(lab: &Lab, service: &str, node: &str) -> usize {
 
 fn summary(lab: &Lab, service: &str) -> String {
     let waits = |t: &Task| t.state() < TaskState::Assigned;
-    let waiting = lab.live(service).into_iter().find(waits);
+    let waiting = lab.live_tasks(service).into_iter().find(waits);
     waiting.expect("a task waits").verdict.unwrap().summary
 }
 
 fn remedy(lab: &Lab, service: &str) -> String {
     let waits = |t: &Task| t.state() < TaskState::Assigned;
-    let waiting = lab.live(service).into_iter().find(waits);
+    let waiting = lab.live_tasks(service).into_iter().find(waits);
     waiting.unwrap().verdict.unwrap().refusals[0].remedy.clone()
 }
 
@@ -98,7 +98,7 @@ fn branches_of_a_preference_are_kept_even() {
         &mut lab,
         &[("n1", "a"), ("n2", "a"), ("n3", "a"), ("n4", "b")],
     );
-    lab.service("web", 6, over_zones);
+    lab.add_service("web", 6, over_zones);
     lab.decide();
     assert_eq!(on(&lab, "web", "n4"), 3);
     lab.scale("web", 8);
@@ -110,11 +110,11 @@ fn branches_of_a_preference_are_kept_even() {
 fn a_branch_without_room_is_left_out() {
     let mut lab = Lab::new(3);
     zones(&mut lab, &[("n1", "a"), ("n2", "b"), ("n3", "c")]);
-    lab.service("web", 9, |s| {
+    lab.add_service("web", 9, |s| {
         over_zones(s);
         reserve(s, 1 << 30);
     });
-    lab.service("filler", 1, |s| {
+    lab.add_service("filler", 1, |s| {
         reserve(s, 3 << 30);
         placement(s).constraints = vec!["node.hostname==n1".into()];
         placement(s).priority = 1;
@@ -128,7 +128,7 @@ fn a_branch_without_room_is_left_out() {
 fn a_node_without_the_label_is_a_branch_of_its_own() {
     let mut lab = Lab::new(3);
     zones(&mut lab, &[("n1", "a"), ("n2", "a")]);
-    lab.service("web", 4, over_zones);
+    lab.add_service("web", 4, over_zones);
     lab.decide();
     assert_eq!(on(&lab, "web", "n3"), 2);
 }
@@ -138,11 +138,11 @@ fn discrete_and_named_resources_are_given_exactly() {
     let mut lab = Lab::new(2);
     generic(&mut lab, "n1", "GPU", 0, &["a", "b", "c"]);
     generic(&mut lab, "n2", "SSD", 3, &[]);
-    lab.service("train", 2, |s| wants(s, "GPU", 2));
-    lab.service("store", 1, |s| wants(s, "SSD", 2));
+    lab.add_service("train", 2, |s| wants(s, "GPU", 2));
+    lab.add_service("store", 1, |s| wants(s, "SSD", 2));
     lab.decide();
     let names: Vec<String> = lab
-        .live("train")
+        .live_tasks("train")
         .iter()
         .flat_map(|t| t.generic.clone())
         .flat_map(|g| g.names)
@@ -154,8 +154,8 @@ fn discrete_and_named_resources_are_given_exactly() {
         "no suitable node: 2 nodes short of 2 GPU (nearest n1: 1 GPU short)"
     );
     lab.scale("train", 1);
-    lab.obey();
-    lab.service("one", 1, |s| wants(s, "GPU", 1));
+    lab.run_workers();
+    lab.add_service("one", 1, |s| wants(s, "GPU", 1));
     lab.decide();
     assert_eq!(lab.task("one", 1).generic[0].names, ["c"]);
 }
@@ -164,14 +164,14 @@ fn discrete_and_named_resources_are_given_exactly() {
 fn a_task_whose_named_resource_is_gone_moves() {
     let mut lab = Lab::new(2);
     generic(&mut lab, "n1", "GPU", 0, &["a"]);
-    lab.service("train", 1, |s| wants(s, "GPU", 1));
-    lab.obey();
+    lab.add_service("train", 1, |s| wants(s, "GPU", 1));
+    lab.run_workers();
     generic(&mut lab, "n2", "GPU", 0, &["z"]);
     let mut node = (**lab.world.node("n1").unwrap()).clone();
     node.description.as_mut().unwrap().generic[0].names = vec!["b".into()];
     lab.put(node);
-    lab.availability("n1", skep_proto::v1::Availability::Active);
-    lab.obey();
+    lab.set_availability("n1", skep_proto::v1::Availability::Active);
+    lab.run_workers();
     assert_ne!(lab.task("train", 1).generic[0].names, ["a"]);
 }
 
@@ -185,7 +185,7 @@ fn gpus_need_the_nodes_permission_and_are_given_by_name() {
         0,
         &["nvidia.com/gpu=0", "nvidia.com/gpu=1"],
     );
-    lab.service("train", 1, |s| {
+    lab.add_service("train", 1, |s| {
         s.task.as_mut().unwrap().gpus = Some(GpuRequest {
             count: 0,
             ids: vec!["1".into()],
@@ -197,7 +197,7 @@ fn gpus_need_the_nodes_permission_and_are_given_by_name() {
         "no suitable node: 1 node does not allow tasks with gpus"
     );
     assert_eq!(remedy(&lab, "train"), "skep node update --allow gpus n1");
-    lab.node_spec("n1", |s| {
+    lab.edit_node_spec("n1", |s| {
         s.allow = Some(NodePermissions {
             gpus: true,
             ..NodePermissions::default()
@@ -216,8 +216,8 @@ fn what_a_node_no_longer_allows_leaves_it() {
             ..NodePermissions::default()
         })
     };
-    lab.node_spec("n1", |s| s.allow = allow(true));
-    lab.service("root", 1, |s| {
+    lab.edit_node_spec("n1", |s| s.allow = allow(true));
+    lab.add_service("root", 1, |s| {
         s.task
             .as_mut()
             .unwrap()
@@ -225,11 +225,11 @@ fn what_a_node_no_longer_allows_leaves_it() {
             .get_or_insert_default()
             .privileged = true;
     });
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("root", 1).node_id, "n1");
-    lab.node_spec("n2", |s| s.allow = allow(true));
-    lab.node_spec("n1", |s| s.allow = allow(false));
-    lab.obey();
+    lab.edit_node_spec("n2", |s| s.allow = allow(true));
+    lab.edit_node_spec("n1", |s| s.allow = allow(false));
+    lab.run_workers();
     assert_eq!(lab.task("root", 1).node_id, "n2");
 }
 
@@ -248,7 +248,7 @@ fn a_volumes_driver_has_to_be_there() {
         name: "local".into(),
     }];
     lab.put(node);
-    lab.service("db", 1, |s| {
+    lab.add_service("db", 1, |s| {
         let container = s.task.as_mut().unwrap().container.get_or_insert_default();
         container.mounts.push(Mount {
             r#type: MountType::Volume.into(),
@@ -266,13 +266,13 @@ fn a_volumes_driver_has_to_be_there() {
 #[test]
 fn near_waits_for_the_other_and_follows_it() {
     let mut lab = Lab::new(3);
-    lab.service("cache", 1, |s| affinity(s, "db", false, ""));
+    lab.add_service("cache", 1, |s| affinity(s, "db", false, ""));
     lab.decide();
     assert_eq!(
         summary(&lab, "cache"),
         "no suitable node: 3 nodes not near db"
     );
-    lab.service("db", 1, |_| {});
+    lab.add_service("db", 1, |_| {});
     lab.decide();
     assert_eq!(lab.task("cache", 1).node_id, lab.task("db", 1).node_id);
 }
@@ -280,18 +280,18 @@ fn near_waits_for_the_other_and_follows_it() {
 #[test]
 fn away_holds_for_both_services() {
     let mut lab = Lab::new(2);
-    lab.service("noisy", 2, |s| {
+    lab.add_service("noisy", 2, |s| {
         placement(s).constraints = vec!["node.hostname==n1".into()];
     });
     lab.decide();
-    lab.service("db", 3, |s| affinity(s, "noisy", true, ""));
+    lab.add_service("db", 3, |s| affinity(s, "noisy", true, ""));
     lab.decide();
     assert_eq!(on(&lab, "db", "n2"), 3);
-    lab.change("noisy", false, |s| placement(s).constraints.clear());
+    lab.update_spec("noisy", false, |s| placement(s).constraints.clear());
     lab.scale("noisy", 5);
     lab.decide();
     assert_eq!(on(&lab, "noisy", "n1"), 5, "db keeps it away, too");
-    lab.change("noisy", false, |s| {
+    lab.update_spec("noisy", false, |s| {
         placement(s).constraints = vec!["node.hostname==n2".into()];
     });
     lab.scale("noisy", 6);
@@ -302,9 +302,9 @@ fn away_holds_for_both_services() {
         summary(&lab, "noisy")
     );
     lab.remove(skep_proto::v1::Kind::Service, "db");
-    lab.obey();
+    lab.run_workers();
     assert!(
-        lab.live("noisy")
+        lab.live_tasks("noisy")
             .iter()
             .all(|t| t.state() == TaskState::Running)
     );
@@ -315,23 +315,26 @@ fn whoever_was_kept_away_is_looked_at_when_the_rule_ends() {
     for removed in [false, true] {
         let mut lab = Lab::new(2);
         zones(&mut lab, &[("n1", "a"), ("n2", "a")]);
-        lab.service("db", 1, |s| affinity(s, "web", true, "node.labels.zone"));
-        lab.service("other", 1, |s| affinity(s, "db", true, "node.labels.zone"));
-        lab.service("web", 2, |_| {});
+        lab.add_service("db", 1, |s| affinity(s, "web", true, "node.labels.zone"));
+        lab.add_service("other", 1, |s| affinity(s, "db", true, "node.labels.zone"));
+        lab.add_service("web", 2, |_| {});
         lab.decide();
-        assert_eq!((lab.spread("web"), on(&lab, "db", "")), (vec![0, 0], 0));
+        assert_eq!(
+            (lab.tasks_per_node("web"), on(&lab, "db", "")),
+            (vec![0, 0], 0)
+        );
         if removed {
             lab.remove(skep_proto::v1::Kind::Service, "db");
         } else {
-            lab.change("db", false, |s| placement(s).affinities.clear());
+            lab.update_spec("db", false, |s| placement(s).affinities.clear());
         }
         lab.decide();
         assert_eq!(
-            lab.spread("web"),
+            lab.tasks_per_node("web"),
             [1, 1],
             "its own rule was all that kept it away"
         );
-        let others = lab.spread("other").into_iter().sum::<usize>();
+        let others = lab.tasks_per_node("other").into_iter().sum::<usize>();
         assert_eq!(
             others,
             usize::from(removed),
@@ -347,7 +350,7 @@ fn away_from_its_like_by_rack() {
         &mut lab,
         &[("n1", "a"), ("n2", "a"), ("n3", "b"), ("n4", "b")],
     );
-    lab.service("db", 3, |s| affinity(s, "db", true, "node.labels.zone"));
+    lab.add_service("db", 3, |s| affinity(s, "db", true, "node.labels.zone"));
     lab.decide();
     let a = on(&lab, "db", "n1") + on(&lab, "db", "n2");
     let b = on(&lab, "db", "n3") + on(&lab, "db", "n4");
@@ -361,26 +364,26 @@ fn away_from_its_like_by_rack() {
 #[test]
 fn near_its_like_starts_anywhere() {
     let mut lab = Lab::new(3);
-    lab.service("db", 3, |s| affinity(s, "db", false, ""));
+    lab.add_service("db", 3, |s| affinity(s, "db", false, ""));
     lab.decide();
-    assert_eq!(lab.spread("db"), [3, 0, 0]);
+    assert_eq!(lab.tasks_per_node("db"), [3, 0, 0]);
 }
 
 #[test]
 fn a_wish_is_followed_where_it_can_be() {
     let mut lab = Lab::new(2);
-    lab.service("db", 1, |s| {
+    lab.add_service("db", 1, |s| {
         placement(s).constraints = vec!["node.hostname==n1".into()];
     });
     lab.decide();
-    lab.service("web", 2, |s| {
+    lab.add_service("web", 2, |s| {
         affinity(s, "db", false, "");
         placement(s).affinities[0].preferred = true;
         placement(s).max_replicas = 1;
     });
     lab.decide();
     assert_eq!((on(&lab, "web", "n1"), on(&lab, "web", "n2")), (1, 1));
-    lab.change("web", false, |s| placement(s).max_replicas = 0);
+    lab.update_spec("web", false, |s| placement(s).max_replicas = 0);
     lab.scale("web", 4);
     lab.decide();
     assert_eq!(on(&lab, "web", "n1"), 3);
@@ -389,63 +392,67 @@ fn a_wish_is_followed_where_it_can_be() {
 #[test]
 fn tight_packing_leaves_nodes_empty() {
     let mut lab = Lab::new(3);
-    lab.service("web", 4, |s| {
+    lab.add_service("web", 4, |s| {
         reserve(s, 1 << 30);
         placement(s).strategy = PlacementStrategy::Binpack.into();
     });
     lab.decide();
-    assert_eq!(lab.spread("web"), [4, 0, 0]);
+    assert_eq!(lab.tasks_per_node("web"), [4, 0, 0]);
     cluster(&mut lab, |c| c.strategy = PlacementStrategy::Binpack.into());
-    lab.service("api", 2, |s| reserve(s, 1 << 30));
+    lab.add_service("api", 2, |s| reserve(s, 1 << 30));
     lab.decide();
-    assert_eq!(lab.spread("api"), [2, 0, 0], "the cluster's strategy");
+    assert_eq!(
+        lab.tasks_per_node("api"),
+        [2, 0, 0],
+        "the cluster's strategy"
+    );
 }
 
 #[test]
 fn the_higher_priority_is_placed_first() {
     let mut lab = Lab::new(1);
-    lab.service("a-low", 4, |s| reserve(s, 1 << 30));
-    lab.service("z-high", 3, |s| {
+    lab.add_service("a-low", 4, |s| reserve(s, 1 << 30));
+    lab.add_service("z-high", 3, |s| {
         reserve(s, 1 << 30);
         placement(s).priority = 10;
     });
     lab.decide();
     assert_eq!(
-        (lab.spread("z-high"), lab.spread("a-low")),
+        (lab.tasks_per_node("z-high"), lab.tasks_per_node("a-low")),
         (vec![3], vec![1])
     );
 }
 
 fn crowded() -> Lab {
     let mut lab = Lab::new(2);
-    lab.service("low", 8, |s| {
+    lab.add_service("low", 8, |s| {
         reserve(s, 1 << 30);
         policy(s).delay_ns = Some(0);
     });
-    lab.service("mid", 1, |s| placement(s).priority = 5);
-    lab.obey();
+    lab.add_service("mid", 1, |s| placement(s).priority = 5);
+    lab.run_workers();
     lab
 }
 
 #[test]
 fn without_preemption_a_higher_priority_waits() {
     let mut lab = crowded();
-    lab.service("high", 1, |s| {
+    lab.add_service("high", 1, |s| {
         reserve(s, 2 << 30);
         placement(s).priority = 10;
     });
-    lab.obey();
-    assert_eq!(lab.spread("high"), [0, 0]);
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("high"), [0, 0]);
     cluster(&mut lab, |c| c.preemption = true);
-    lab.obey();
-    assert_eq!(lab.spread("high"), [1, 0], "once it is allowed");
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("high"), [1, 0], "once it is allowed");
 }
 
 #[test]
 fn preemption_pushes_out_the_fewest_and_lowest() {
     let mut lab = crowded();
     cluster(&mut lab, |c| c.preemption = true);
-    lab.service("high", 1, |s| {
+    lab.add_service("high", 1, |s| {
         reserve(s, 2 << 30);
         placement(s).priority = 10;
     });
@@ -466,19 +473,22 @@ fn preemption_pushes_out_the_fewest_and_lowest() {
         status.error,
         "preempted by high.1, whose priority is 10; its own is 0"
     );
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("high", 1).state(), TaskState::Running);
     assert_eq!(lab.task("mid", 1).state(), TaskState::Running);
     let running = |t: &Task| t.state() == TaskState::Running;
-    assert_eq!(lab.live("low").iter().filter(|t| running(t)).count(), 6);
-    assert_eq!(lab.live("low").len(), 8, "the others wait for a node");
+    assert_eq!(
+        lab.live_tasks("low").iter().filter(|t| running(t)).count(),
+        6
+    );
+    assert_eq!(lab.live_tasks("low").len(), 8, "the others wait for a node");
 }
 
 #[test]
 fn room_that_is_being_made_is_not_taken_by_others() {
     let mut lab = crowded();
     cluster(&mut lab, |c| c.preemption = true);
-    lab.service("high", 1, |s| {
+    lab.add_service("high", 1, |s| {
         reserve(s, 3 << 30);
         placement(s).priority = 10;
     });
@@ -490,7 +500,7 @@ fn room_that_is_being_made_is_not_taken_by_others() {
             step(&mut lab);
         }
     }
-    assert_eq!(lab.spread("high"), [1, 0]);
+    assert_eq!(lab.tasks_per_node("high"), [1, 0]);
     let stopped = lab
         .tasks("low")
         .into_iter()
@@ -508,54 +518,60 @@ fn a_task_that_waits_pushes_others_out_once_that_is_enough() {
             placement(s).priority = priority;
         }
     };
-    lab.service("top", 2, with(9, 1));
-    lab.service("low", 2, with(0, 1));
-    lab.obey();
-    lab.service("high", 1, with(5, 3));
-    lab.obey();
-    assert_eq!((lab.spread("high"), lab.spread("low")), (vec![0], vec![2]));
+    lab.add_service("top", 2, with(9, 1));
+    lab.add_service("low", 2, with(0, 1));
+    lab.run_workers();
+    lab.add_service("high", 1, with(5, 3));
+    lab.run_workers();
+    assert_eq!(
+        (lab.tasks_per_node("high"), lab.tasks_per_node("low")),
+        (vec![0], vec![2])
+    );
     lab.scale("top", 1);
-    lab.obey();
-    assert_eq!((lab.spread("high"), lab.spread("low")), (vec![1], vec![0]));
+    lab.run_workers();
+    assert_eq!(
+        (lab.tasks_per_node("high"), lab.tasks_per_node("low")),
+        (vec![1], vec![0])
+    );
 }
 
 #[test]
 fn a_task_of_a_global_service_makes_room_on_its_node() {
     let mut lab = crowded();
     cluster(&mut lab, |c| c.preemption = true);
-    lab.service("agent", 0, |s| {
+    lab.add_service("agent", 0, |s| {
         global(s);
         reserve(s, 1 << 30);
         placement(s).priority = 10;
     });
-    lab.obey();
-    assert_eq!(lab.spread("agent"), [1, 1]);
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("agent"), [1, 1]);
 }
 
 #[test]
 fn the_best_among_hundreds_of_nodes_is_found_without_ranking_them_all() {
     let mut lab = Lab::new(300);
     zones(&mut lab, &[("n7", "a"), ("n8", "b")]);
-    lab.service("web", 300, |_| {});
+    lab.add_service("web", 300, |_| {});
     lab.decide();
-    assert_eq!(lab.spread("web"), vec![1; 300]);
+    assert_eq!(lab.tasks_per_node("web"), vec![1; 300]);
     lab.scale("web", 301);
     lab.decide();
-    lab.node_state("n1", NodeState::Down);
+    lab.set_node_state("n1", NodeState::Down);
     lab.decide();
-    let spread = lab.spread("web");
+    let spread = lab.tasks_per_node("web");
     assert_eq!((spread[0], spread[298]), (2, 1));
-    lab.service("two", 2, |s| {
+    lab.add_service("two", 2, |s| {
         over_zones(s);
         placement(s).constraints = vec!["node.labels.zone!=c".into()];
     });
     lab.decide();
-    assert_eq!(lab.live("two").len(), 2);
-    lab.service("packed", 5, |s| {
+    assert_eq!(lab.live_tasks("two").len(), 2);
+    lab.add_service("packed", 5, |s| {
         placement(s).strategy = PlacementStrategy::Binpack.into();
     });
     lab.decide();
-    assert_eq!(lab.spread("packed")[0], 5);
+    assert_eq!(lab.tasks_per_node("packed")[0], 5);
 }
 
 /// Applies one decision, unchecked because placement verdicts may be outdated after it.

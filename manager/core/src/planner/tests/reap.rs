@@ -12,12 +12,12 @@ fn records_after_ten_failures(limit: Option<i64>) -> usize {
         }),
         ..Cluster::default()
     });
-    lab.service("web", 1, |s| policy(s).delay_ns = Some(0));
-    lab.obey();
+    lab.add_service("web", 1, |s| policy(s).delay_ns = Some(0));
+    lab.run_workers();
     for _ in 0..10 {
         lab.now += 1;
         lab.report(&lab.task("web", 1), TaskState::Failed);
-        lab.obey();
+        lab.run_workers();
     }
     lab.tasks("web").len()
 }
@@ -33,12 +33,12 @@ fn a_slot_keeps_as_many_records_as_the_cluster_says() {
 #[test]
 fn a_lower_limit_applies_at_once() {
     let mut lab = Lab::new(1);
-    lab.service("web", 1, |s| policy(s).delay_ns = Some(0));
-    lab.obey();
+    lab.add_service("web", 1, |s| policy(s).delay_ns = Some(0));
+    lab.run_workers();
     for _ in 0..10 {
         lab.now += 1;
         lab.report(&lab.task("web", 1), TaskState::Failed);
-        lab.obey();
+        lab.run_workers();
     }
     lab.put(Cluster {
         meta: Some(meta("cluster")),
@@ -63,11 +63,11 @@ fn templates_that_no_record_has_are_dropped() {
         }),
         ..Cluster::default()
     });
-    lab.service("web", 2, |_| {});
-    lab.obey();
-    lab.change("web", true, |s| s.task.as_mut().unwrap().force_update = 1);
+    lab.add_service("web", 2, |_| {});
+    lab.run_workers();
+    lab.update_spec("web", true, |s| s.task.as_mut().unwrap().force_update = 1);
     lab.decide();
     assert_eq!(lab.world.service("web").unwrap().templates.len(), 2);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.world.service("web").unwrap().templates.len(), 1);
 }

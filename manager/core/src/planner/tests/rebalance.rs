@@ -26,61 +26,61 @@ fn turned_on(lab: &mut Lab, max_moves: u64) {
 fn a_node_that_joins_gets_its_share_a_few_at_a_time() {
     let mut lab = Lab::new(2);
     turned_on(&mut lab, 1);
-    lab.service("web", 9, |_| {});
-    lab.obey();
+    lab.add_service("web", 9, |_| {});
+    lab.run_workers();
     lab.put(node("n3"));
     lab.decide();
-    assert_eq!(lab.spread("web"), [5, 4, 0]);
+    assert_eq!(lab.tasks_per_node("web"), [5, 4, 0]);
     for spread in [[4, 4, 1], [4, 3, 2], [3, 3, 3]] {
         assert!(lab.last.wake_at.is_some(), "it is waited for");
-        lab.pass(COOL_DOWN);
-        lab.obey();
-        assert_eq!(lab.spread("web"), spread);
+        lab.advance_time(COOL_DOWN);
+        lab.run_workers();
+        assert_eq!(lab.tasks_per_node("web"), spread);
     }
-    lab.pass(COOL_DOWN);
+    lab.advance_time(COOL_DOWN);
     assert_eq!(lab.last.wake_at, None, "all is even");
 }
 
 #[test]
 fn nothing_is_moved_unasked() {
     let mut lab = Lab::new(1);
-    lab.service("web", 4, |_| {});
-    lab.obey();
+    lab.add_service("web", 4, |_| {});
+    lab.run_workers();
     lab.put(node("n2"));
     lab.decide();
-    lab.pass(24 * 3_600 * SECOND);
-    assert_eq!(lab.spread("web"), [4, 0]);
+    lab.advance_time(24 * 3_600 * SECOND);
+    assert_eq!(lab.tasks_per_node("web"), [4, 0]);
 }
 
 #[test]
 fn what_fits_nowhere_waits_for_room_and_moves_then() {
     let mut lab = Lab::new(1);
     turned_on(&mut lab, 9);
-    lab.service("web", 2, |s| {
+    lab.add_service("web", 2, |s| {
         let resources = s.task.as_mut().unwrap().resources.get_or_insert_default();
         resources.reservations.get_or_insert_default().memory_bytes = 2 << 30;
     });
-    lab.obey();
+    lab.run_workers();
     lab.put(node("n2"));
-    lab.service("big", 1, |s| {
+    lab.add_service("big", 1, |s| {
         placement(s).constraints = vec!["node.hostname==n2".into()];
         let resources = s.task.as_mut().unwrap().resources.get_or_insert_default();
         resources.reservations.get_or_insert_default().memory_bytes = 3 << 30;
     });
-    lab.obey();
-    lab.pass(COOL_DOWN);
-    lab.obey();
-    assert_eq!(lab.spread("web"), [2, 0]);
+    lab.run_workers();
+    lab.advance_time(COOL_DOWN);
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("web"), [2, 0]);
     lab.scale("big", 0);
-    lab.obey();
-    assert_eq!(lab.spread("web"), [1, 1]);
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("web"), [1, 1]);
 }
 
 #[test]
 fn a_move_that_fails_leaves_the_task_where_it_was() {
     let mut lab = Lab::new(1);
-    lab.service("web", 2, |_| {});
-    lab.obey();
+    lab.add_service("web", 2, |_| {});
+    lab.run_workers();
     lab.put(node("n2"));
     lab.decide();
     let service = lab.world.service("web").unwrap().clone();
@@ -92,10 +92,10 @@ fn a_move_that_fails_leaves_the_task_where_it_was() {
         change: Some(skep_proto::v1::change::Change::Task(Box::new(patch))),
     }]);
     lab.decide();
-    let live = lab.live("web");
+    let live = lab.live_tasks("web");
     let new = live.iter().find(|t| t.node_id == "n2").unwrap();
     lab.report(new, TaskState::Failed);
-    lab.obey();
-    assert_eq!(lab.spread("web"), [2, 0]);
-    assert!(lab.live("web").iter().all(|t| t.verdict.is_none()));
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("web"), [2, 0]);
+    assert!(lab.live_tasks("web").iter().all(|t| t.verdict.is_none()));
 }

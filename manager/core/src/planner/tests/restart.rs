@@ -5,8 +5,8 @@ use crate::planner::testing::{Lab, SECOND, placement, policy};
 
 fn running(nodes: usize, with: impl FnOnce(&mut skep_proto::v1::ServiceSpec)) -> Lab {
     let mut lab = Lab::new(nodes);
-    lab.service("web", 1, with);
-    lab.obey();
+    lab.add_service("web", 1, with);
+    lab.run_workers();
     lab
 }
 
@@ -15,20 +15,23 @@ fn a_task_that_fails_is_followed_by_one_that_starts_after_the_delay() {
     let mut lab = running(1, |_| {});
     lab.report(&lab.task("web", 1), TaskState::Failed);
     lab.decide();
-    assert_eq!(lab.show("web"), "1 n1 shutdown/failed\n1 n1 ready/assigned");
+    assert_eq!(
+        lab.format_records("web"),
+        "1 n1 shutdown/failed\n1 n1 ready/assigned"
+    );
     assert_eq!(
         lab.last.wake_at,
         Some(lab.now + 5 * SECOND),
         "Swarm's default is 5 s"
     );
-    lab.obey();
+    lab.run_workers();
     assert_eq!(
-        lab.show("web"),
+        lab.format_records("web"),
         "1 n1 shutdown/failed\n1 n1 ready/ready",
         "prepared meanwhile"
     );
-    assert_eq!(lab.pass(5 * SECOND - 1), "");
-    lab.pass(1);
+    assert_eq!(lab.advance_time(5 * SECOND - 1), "");
+    lab.advance_time(1);
     assert_eq!(lab.task("web", 1).desired(), TaskState::Running);
     assert_eq!(lab.last.wake_at, None);
 }
@@ -39,7 +42,7 @@ fn without_a_delay_the_next_task_may_start_at_once() {
     lab.report(&lab.task("web", 1), TaskState::Failed);
     lab.decide();
     assert_eq!(
-        lab.show("web"),
+        lab.format_records("web"),
         "1 n1 shutdown/failed\n1 n1 running/assigned"
     );
 }
@@ -50,7 +53,7 @@ fn a_task_rejected_while_it_waits_does_not_shorten_the_wait() {
     lab.report(&lab.task("web", 1), TaskState::Failed);
     lab.decide();
     let start = lab.task("web", 1).start_at_ns;
-    lab.change("web", false, |s| policy(s).delay_ns = Some(0));
+    lab.update_spec("web", false, |s| policy(s).delay_ns = Some(0));
     lab.report(&lab.task("web", 1), TaskState::Rejected);
     lab.decide();
     assert_eq!(lab.task("web", 1).start_at_ns, start);
@@ -68,11 +71,15 @@ fn a_condition_says_which_ends_are_followed() {
         let mut lab = running(1, |s| policy(s).condition = condition.into());
         lab.report(&lab.task("web", 1), end);
         lab.decide();
-        assert_eq!(lab.live("web").len() == 1, follows, "{condition:?} {end:?}");
+        assert_eq!(
+            lab.live_tasks("web").len() == 1,
+            follows,
+            "{condition:?} {end:?}"
+        );
         lab.scale("web", 2);
         lab.decide();
         assert_eq!(
-            lab.live("web").len(),
+            lab.live_tasks("web").len(),
             1 + usize::from(follows),
             "a finished slot stays taken"
         );
@@ -89,7 +96,11 @@ fn attempts_are_limited_and_survive_a_trimmed_history() {
         lab.now += 1;
         lab.report(&lab.task("web", 1), TaskState::Failed);
         lab.decide();
-        assert_eq!(lab.live("web").len(), usize::from(left > 0), "{left} left");
+        assert_eq!(
+            lab.live_tasks("web").len(),
+            usize::from(left > 0),
+            "{left} left"
+        );
     }
 }
 
@@ -104,13 +115,13 @@ fn attempts_out_of_the_window_are_forgotten() {
         lab.now += 31 * SECOND;
         lab.report(&lab.task("web", 1), TaskState::Failed);
         lab.decide();
-        assert_eq!(lab.live("web").len(), 1);
+        assert_eq!(lab.live_tasks("web").len(), 1);
     }
     for _ in 0..2 {
         lab.report(&lab.task("web", 1), TaskState::Failed);
         lab.decide();
         lab.now += SECOND;
-        if lab.live("web").is_empty() {
+        if lab.live_tasks("web").is_empty() {
             return;
         }
     }
@@ -121,7 +132,7 @@ fn attempts_out_of_the_window_are_forgotten() {
 fn a_down_node_s_tasks_are_replaced_elsewhere_without_waiting_for_them() {
     let mut lab = running(2, |s| policy(s).delay_ns = Some(0));
     let home = lab.task("web", 1).node_id;
-    lab.node_state(&home, NodeState::Down);
+    lab.set_node_state(&home, NodeState::Down);
     lab.decide();
     let moved = lab.task("web", 1);
     assert_ne!(moved.node_id, home);
@@ -133,7 +144,7 @@ fn a_down_node_s_tasks_are_replaced_elsewhere_without_waiting_for_them() {
 fn a_down_node_s_tasks_wait_for_the_restart_delay() {
     let mut lab = running(2, |_| {});
     let home = lab.task("web", 1).node_id;
-    lab.node_state(&home, NodeState::Down);
+    lab.set_node_state(&home, NodeState::Down);
     lab.decide();
     assert_eq!(lab.task("web", 1).start_at_ns, lab.now + 5 * SECOND);
 }
@@ -141,9 +152,9 @@ fn a_down_node_s_tasks_wait_for_the_restart_delay() {
 /// Drains the node of the task, and prepares its successor. Returns the old task.
 fn prepared_elsewhere(lab: &mut Lab) -> Task {
     let old = lab.task("web", 1);
-    lab.availability(&old.node_id, Availability::Drain);
+    lab.set_availability(&old.node_id, Availability::Drain);
     lab.decide();
-    lab.report(&lab.live("web").pop().unwrap(), TaskState::Ready);
+    lab.report(&lab.live_tasks("web").pop().unwrap(), TaskState::Ready);
     lab.decide();
     old
 }
@@ -164,9 +175,9 @@ fn a_drained_node_s_tasks_move_without_delay_once_they_stopped() {
 fn a_task_that_does_not_stop_holds_up_its_successor_for_a_minute() {
     let mut lab = running(2, |_| {});
     prepared_elsewhere(&mut lab);
-    lab.pass(60 * SECOND - 1);
+    lab.advance_time(60 * SECOND - 1);
     assert_eq!(lab.task("web", 1).desired(), TaskState::Ready);
-    lab.pass(1);
+    lab.advance_time(1);
     assert_eq!(lab.task("web", 1).desired(), TaskState::Running);
 }
 
@@ -187,11 +198,11 @@ fn a_removed_node_s_tasks_are_orphaned_and_replaced() {
 fn a_node_that_is_down_for_a_day_loses_its_tasks() {
     let mut lab = running(2, |_| {});
     let old = lab.task("web", 1);
-    lab.node_state(&old.node_id, NodeState::Down);
-    lab.obey();
-    lab.pass(10 * SECOND);
-    lab.obey();
-    lab.pass(24 * 3_600 * SECOND - 10 * SECOND);
+    lab.set_node_state(&old.node_id, NodeState::Down);
+    lab.run_workers();
+    lab.advance_time(10 * SECOND);
+    lab.run_workers();
+    lab.advance_time(24 * 3_600 * SECOND - 10 * SECOND);
     assert_eq!(
         lab.world.task(old.id()).unwrap().state(),
         TaskState::Orphaned
@@ -203,14 +214,14 @@ fn a_node_that_is_down_for_a_day_loses_its_tasks() {
 fn a_node_that_no_longer_meets_the_constraints_is_left() {
     let mut lab = Lab::new(2);
     for id in ["n1", "n2"] {
-        lab.node_spec(id, |s| drop(s.labels.insert("zone".into(), "eu".into())));
+        lab.edit_node_spec(id, |s| drop(s.labels.insert("zone".into(), "eu".into())));
     }
-    lab.service("web", 1, |s| {
+    lab.add_service("web", 1, |s| {
         placement(s).constraints = vec!["node.labels.zone==eu".into()]
     });
-    lab.obey();
+    lab.run_workers();
     let old = lab.task("web", 1);
-    lab.node_spec(&old.node_id, |s| s.labels.clear());
+    lab.edit_node_spec(&old.node_id, |s| s.labels.clear());
     lab.decide();
     assert_ne!(lab.task("web", 1).node_id, old.node_id);
     let error = lab
@@ -222,7 +233,7 @@ fn a_node_that_no_longer_meets_the_constraints_is_left() {
         .unwrap()
         .error;
     assert_eq!(error, "assigned node no longer meets constraints");
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("web", 1).state(), TaskState::Running);
 }
 
@@ -230,7 +241,7 @@ fn a_node_that_no_longer_meets_the_constraints_is_left() {
 fn a_paused_node_keeps_what_it_has() {
     let mut lab = running(2, |_| {});
     let old = lab.task("web", 1);
-    lab.availability(&old.node_id, Availability::Pause);
+    lab.set_availability(&old.node_id, Availability::Pause);
     assert_eq!(lab.decide(), "");
 }
 
@@ -243,8 +254,8 @@ fn a_task_that_keeps_failing_is_started_ever_later() {
         lab.decide();
         let wait = lab.task("web", 1).start_at_ns - lab.now;
         waits.push(wait / SECOND);
-        lab.pass(wait);
-        lab.obey();
+        lab.advance_time(wait);
+        lab.run_workers();
         assert_eq!(lab.task("web", 1).state(), TaskState::Running);
     }
     assert_eq!(waits, [5, 5, 5, 10, 20, 40, 80, 160, 300]);
@@ -263,8 +274,8 @@ fn a_task_that_is_done_again_and_again_is_not_failing() {
         lab.report(&lab.task("web", 1), TaskState::Complete);
         lab.decide();
         assert_eq!(lab.task("web", 1).start_at_ns - lab.now, 5 * SECOND);
-        lab.pass(5 * SECOND);
-        lab.obey();
+        lab.advance_time(5 * SECOND);
+        lab.run_workers();
     }
 }
 
@@ -274,11 +285,11 @@ fn a_lost_node_does_not_count_as_a_failure_of_the_task() {
     for _ in 0..5 {
         lab.report(&lab.task("web", 1), TaskState::Failed);
         lab.decide();
-        lab.pass(lab.task("web", 1).start_at_ns - lab.now);
-        lab.obey();
+        lab.advance_time(lab.task("web", 1).start_at_ns - lab.now);
+        lab.run_workers();
     }
     let home = lab.task("web", 1).node_id;
-    lab.node_state(&home, NodeState::Down);
+    lab.set_node_state(&home, NodeState::Down);
     lab.decide();
     let moved = lab.task("web", 1);
     assert_eq!(moved.start_at_ns, lab.now + 5 * SECOND);
@@ -292,8 +303,8 @@ fn a_task_that_drains_holds_up_its_successor_for_that_time_too() {
         task.container.get_or_insert_default().drain_period_ns = 30 * SECOND;
     });
     prepared_elsewhere(&mut lab);
-    lab.pass(90 * SECOND - 1);
+    lab.advance_time(90 * SECOND - 1);
     assert_eq!(lab.task("web", 1).desired(), TaskState::Ready);
-    lab.pass(1);
+    lab.advance_time(1);
     assert_eq!(lab.task("web", 1).desired(), TaskState::Running);
 }

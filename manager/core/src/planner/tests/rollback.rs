@@ -8,7 +8,7 @@ use crate::planner::testing::{Lab, SECOND, policy};
 /// Returns a swarm in which an update of all slots at once has failed, and is being rolled back.
 fn taken_back(replicas: u64, rollback: UpdateConfig) -> Lab {
     let mut lab = Lab::new(3);
-    lab.service("web", replicas, |s| {
+    lab.add_service("web", replicas, |s| {
         s.update = Some(UpdateConfig {
             parallelism: 0,
             failure_action: FailureAction::Rollback.into(),
@@ -17,10 +17,10 @@ fn taken_back(replicas: u64, rollback: UpdateConfig) -> Lab {
         s.rollback = Some(rollback);
         policy(s).delay_ns = Some(0);
     });
-    lab.obey();
-    lab.change("web", true, force);
-    lab.obey();
-    lab.report(&lab.live("web")[0].clone(), TaskState::Failed);
+    lab.run_workers();
+    lab.update_spec("web", true, force);
+    lab.run_workers();
+    lab.report(&lab.live_tasks("web")[0].clone(), TaskState::Failed);
     lab.decide();
     assert_eq!(status(&lab).0, State::RollbackStarted);
     lab
@@ -33,7 +33,7 @@ fn fail_one(lab: &mut Lab) {
         let first = t.restarts.as_ref().is_none_or(|r| r.count == 0);
         t.template_version == version && t.state() < TaskState::Running && first
     };
-    let task = lab.live("web").into_iter().find(under_way).unwrap();
+    let task = lab.live_tasks("web").into_iter().find(under_way).unwrap();
     lab.report(&task, TaskState::Rejected);
     lab.decide();
 }
@@ -50,9 +50,9 @@ fn so_many_go_back_at_a_time_with_a_delay_between() {
     );
     for back in [2, 4, 6] {
         assert_eq!(new_tasks(&lab), back);
-        lab.obey();
+        lab.run_workers();
         assert_eq!(new_tasks(&lab), back, "the delay is kept");
-        lab.pass(10 * SECOND);
+        lab.advance_time(10 * SECOND);
     }
 }
 
@@ -69,13 +69,13 @@ fn which_one_goes_first_is_said_for_the_way_back_too() {
             },
         );
         // The slot whose task failed has no older task that could continue.
-        lab.obey();
-        lab.pass(SECOND);
+        lab.run_workers();
+        lab.advance_time(SECOND);
         assert_eq!(
-            lab.live("web").len(),
+            lab.live_tasks("web").len(),
             live,
             "{order:?}: {}",
-            lab.show("web")
+            lab.format_records("web")
         );
     }
 }
@@ -125,10 +125,10 @@ fn a_rollback_is_watched_for_its_own_monitor_period() {
             ..UpdateConfig::default()
         },
     );
-    lab.obey();
-    lab.pass(2 * SECOND - 1);
+    lab.run_workers();
+    lab.advance_time(2 * SECOND - 1);
     assert_eq!(status(&lab).0, State::RollbackStarted);
-    lab.pass(1);
+    lab.advance_time(1);
     assert_eq!(status(&lab).0, State::RollbackCompleted);
 }
 
@@ -136,9 +136,9 @@ fn a_rollback_is_watched_for_its_own_monitor_period() {
 fn without_a_monitor_period_a_task_is_watched_until_its_health_check_could_fail() {
     for (fails_after, expected) in [(31, State::Paused), (36, State::Completed)] {
         let mut lab = Lab::new(1);
-        lab.service("web", 1, |_| {});
-        lab.obey();
-        lab.change("web", true, |spec| {
+        lab.add_service("web", 1, |_| {});
+        lab.run_workers();
+        lab.update_spec("web", true, |spec| {
             let task = spec.task.get_or_insert_default();
             task.container.get_or_insert_default().health = Some(skep_proto::v1::HealthCheck {
                 test: vec!["CMD".to_owned(), "true".to_owned()],
@@ -146,11 +146,11 @@ fn without_a_monitor_period_a_task_is_watched_until_its_health_check_could_fail(
                 ..Default::default()
             });
         });
-        lab.obey();
-        let new = lab.live("web").remove(0);
-        lab.pass(fails_after * SECOND);
+        lab.run_workers();
+        let new = lab.live_tasks("web").remove(0);
+        lab.advance_time(fails_after * SECOND);
         lab.report(&new, TaskState::Failed);
-        lab.obey();
+        lab.run_workers();
         assert_eq!(status(&lab).0, expected, "after {fails_after} s");
     }
 }

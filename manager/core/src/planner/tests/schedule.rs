@@ -35,7 +35,7 @@ fn host_port(spec: &mut ServiceSpec, port: u32) {
 
 fn verdict(lab: &Lab, service: &str) -> Verdict {
     let waiting = lab
-        .live(service)
+        .live_tasks(service)
         .into_iter()
         .find(|t| t.state() < TaskState::Assigned);
     waiting
@@ -48,22 +48,22 @@ fn verdict(lab: &Lab, service: &str) -> Verdict {
 fn a_verdict_counts_nodes_by_what_is_in_the_way() {
     let mut lab = Lab::new(6);
     for id in ["n1", "n2", "n3"] {
-        lab.node_spec(id, |s| drop(s.labels.insert("zone".into(), "us".into())));
+        lab.edit_node_spec(id, |s| drop(s.labels.insert("zone".into(), "us".into())));
     }
     for id in ["n4", "n5", "n6"] {
-        lab.node_spec(id, |s| drop(s.labels.insert("zone".into(), "eu".into())));
+        lab.edit_node_spec(id, |s| drop(s.labels.insert("zone".into(), "eu".into())));
     }
-    lab.availability("n4", Availability::Drain);
-    lab.service("filler", 1, |s| {
+    lab.set_availability("n4", Availability::Drain);
+    lab.add_service("filler", 1, |s| {
         reserve_memory(s, (3 << 30) + (640 << 20));
         placement(s).constraints = vec!["node.hostname==n5".into()];
     });
-    lab.service("filler2", 1, |s| {
+    lab.add_service("filler2", 1, |s| {
         reserve_memory(s, 4 << 30);
         placement(s).constraints = vec!["node.hostname==n6".into()];
     });
-    lab.obey();
-    lab.service("web", 2, |s| {
+    lab.run_workers();
+    lab.add_service("web", 2, |s| {
         reserve_memory(s, 512 << 20);
         placement(s).constraints = vec!["node.labels.zone==eu".into()];
     });
@@ -94,13 +94,13 @@ fn a_waiting_task_keeps_the_most_frequent_reasons_and_an_explanation_has_them_al
         let mut lab = Lab::new(NODES);
         // Each node lacks one label, and the last two the same.
         for node in 1..=NODES {
-            lab.node_spec(&format!("n{node}"), |spec| {
+            lab.edit_node_spec(&format!("n{node}"), |spec| {
                 for label in (1..NODES).filter(|label| *label != node.min(NODES - 1)) {
                     spec.labels.insert(format!("l{label}"), value.to_owned());
                 }
             });
         }
-        lab.service("web", 1, |spec| {
+        lab.add_service("web", 1, |spec| {
             let labels = (1..NODES).map(|label| format!("node.labels.l{label}=={value}"));
             placement(spec).constraints = labels.collect();
         });
@@ -122,37 +122,37 @@ fn a_waiting_task_is_placed_the_moment_something_helps() {
     type Help = (&'static str, fn(&mut Lab));
     let helps: [Help; 4] = [
         ("a label", |lab| {
-            lab.node_spec("n1", |s| drop(s.labels.insert("zone".into(), "eu".into())))
+            lab.edit_node_spec("n1", |s| drop(s.labels.insert("zone".into(), "eu".into())))
         }),
         ("an activation", |lab| {
-            lab.availability("n2", Availability::Active)
+            lab.set_availability("n2", Availability::Active)
         }),
         ("a task that ends", |lab| {
             lab.remove(Kind::Service, "filler")
         }),
         ("another placement", |lab| {
-            lab.change("web", false, |s| placement(s).constraints.clear())
+            lab.update_spec("web", false, |s| placement(s).constraints.clear())
         }),
     ];
     for (what, help) in helps {
         let mut lab = Lab::new(3);
         for id in ["n2", "n3"] {
-            lab.node_spec(id, |s| drop(s.labels.insert("zone".into(), "eu".into())));
+            lab.edit_node_spec(id, |s| drop(s.labels.insert("zone".into(), "eu".into())));
         }
-        lab.availability("n2", Availability::Drain);
-        lab.service("filler", 1, |s| {
+        lab.set_availability("n2", Availability::Drain);
+        lab.add_service("filler", 1, |s| {
             reserve_memory(s, 4 << 30);
             placement(s).constraints = vec!["node.hostname==n3".into()];
         });
-        lab.obey();
-        lab.service("web", 1, |s| {
+        lab.run_workers();
+        lab.add_service("web", 1, |s| {
             reserve_memory(s, 1 << 30);
             placement(s).constraints = vec!["node.labels.zone==eu".into()];
         });
         lab.decide();
         assert!(lab.task("web", 1).verdict.is_some());
         help(&mut lab);
-        lab.obey();
+        lab.run_workers();
         let task = lab.task("web", 1);
         assert_eq!(task.state(), TaskState::Running, "{what}");
         assert_eq!(task.verdict, None, "{what}");
@@ -162,19 +162,19 @@ fn a_waiting_task_is_placed_the_moment_something_helps() {
 #[test]
 fn reserved_memory_is_kept_free_until_the_task_has_ended() {
     let mut lab = Lab::new(1);
-    lab.service("web", 5, |s| reserve_memory(s, 1 << 30));
+    lab.add_service("web", 5, |s| reserve_memory(s, 1 << 30));
     lab.decide();
-    assert_eq!(lab.spread("web"), [4]);
-    lab.obey();
-    lab.change("web", true, |s| s.task.as_mut().unwrap().force_update = 1);
-    lab.obey();
-    assert_eq!(lab.spread("web"), [4]);
+    assert_eq!(lab.tasks_per_node("web"), [4]);
+    lab.run_workers();
+    lab.update_spec("web", true, |s| s.task.as_mut().unwrap().force_update = 1);
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("web"), [4]);
 }
 
 #[test]
 fn reserved_cpus_are_kept_free_until_the_task_has_ended() {
     let mut lab = Lab::new(1);
-    lab.service("web", 3, |s| {
+    lab.add_service("web", 3, |s| {
         let cpus = Resources {
             nano_cpus: 1_500_000_000,
             ..Resources::default()
@@ -182,34 +182,34 @@ fn reserved_cpus_are_kept_free_until_the_task_has_ended() {
         reserve(s, cpus);
     });
     lab.decide();
-    assert_eq!(lab.spread("web"), [2], "of four");
-    lab.obey();
-    lab.change("web", true, |s| s.task.as_mut().unwrap().force_update = 1);
-    lab.obey();
-    assert_eq!(lab.spread("web"), [2]);
+    assert_eq!(lab.tasks_per_node("web"), [2], "of four");
+    lab.run_workers();
+    lab.update_spec("web", true, |s| s.task.as_mut().unwrap().force_update = 1);
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("web"), [2]);
 }
 
 #[test]
 fn a_host_port_is_given_once_per_node() {
     let mut lab = Lab::new(2);
-    lab.service("web", 3, |s| host_port(s, 80));
+    lab.add_service("web", 3, |s| host_port(s, 80));
     lab.decide();
-    assert_eq!(lab.spread("web"), [1, 1]);
+    assert_eq!(lab.tasks_per_node("web"), [1, 1]);
     assert_eq!(
         verdict(&lab, "web").summary,
         "no suitable node: 2 nodes with host port 80/tcp in use"
     );
-    lab.service("other", 1, |s| host_port(s, 80));
+    lab.add_service("other", 1, |s| host_port(s, 80));
     lab.decide();
-    assert_eq!(lab.spread("other"), [0, 0]);
+    assert_eq!(lab.tasks_per_node("other"), [0, 0]);
 }
 
 #[test]
 fn a_node_has_no_more_replicas_than_allowed() {
     let mut lab = Lab::new(2);
-    lab.service("web", 5, |s| placement(s).max_replicas = 2);
+    lab.add_service("web", 5, |s| placement(s).max_replicas = 2);
     lab.decide();
-    assert_eq!(lab.spread("web"), [2, 2]);
+    assert_eq!(lab.tasks_per_node("web"), [2, 2]);
     assert_eq!(
         verdict(&lab, "web").summary,
         "no suitable node: 2 nodes have reached max replicas per node (2)"
@@ -223,14 +223,14 @@ fn a_platform_is_matched_by_any_of_its_names() {
         architecture: arch.into(),
         os: "linux".into(),
     };
-    lab.service("web", 1, |s| {
+    lab.add_service("web", 1, |s| {
         placement(s).platforms = vec![platform("amd64")]
     });
-    lab.service("arm", 1, |s| {
+    lab.add_service("arm", 1, |s| {
         placement(s).platforms = vec![platform("aarch64")]
     });
     lab.decide();
-    assert_eq!(lab.spread("web"), [1]);
+    assert_eq!(lab.tasks_per_node("web"), [1]);
     assert_eq!(
         verdict(&lab, "arm").summary,
         "no suitable node: 1 node not linux/arm64"
@@ -246,9 +246,9 @@ fn a_log_driver_counts_where_the_node_lists_any() {
             ..LogDriver::default()
         });
     };
-    lab.service("web", 1, driver);
+    lab.add_service("web", 1, driver);
     lab.decide();
-    assert_eq!(lab.spread("web"), [1]);
+    assert_eq!(lab.tasks_per_node("web"), [1]);
     let mut node = (**lab.world.node("n1").unwrap()).clone();
     node.description
         .as_mut()
@@ -260,7 +260,7 @@ fn a_log_driver_counts_where_the_node_lists_any() {
         name: "json-file".into(),
     }];
     lab.put(node);
-    lab.service("logs", 1, driver);
+    lab.add_service("logs", 1, driver);
     lab.decide();
     assert_eq!(
         verdict(&lab, "logs").summary,
@@ -271,7 +271,7 @@ fn a_log_driver_counts_where_the_node_lists_any() {
 #[test]
 fn an_empty_swarm_is_said_to_be_empty() {
     let mut lab = Lab::new(0);
-    lab.service("web", 1, |_| {});
+    lab.add_service("web", 1, |_| {});
     lab.decide();
     assert_eq!(
         verdict(&lab, "web").summary,
@@ -282,38 +282,38 @@ fn an_empty_swarm_is_said_to_be_empty() {
 #[test]
 fn a_global_task_is_judged_by_its_own_node() {
     let mut lab = Lab::new(2);
-    lab.service("filler", 1, |s| {
+    lab.add_service("filler", 1, |s| {
         reserve_memory(s, 4 << 30);
         placement(s).constraints = vec!["node.hostname==n1".into()];
     });
-    lab.obey();
-    lab.service("agent", 0, |s| {
+    lab.run_workers();
+    lab.add_service("agent", 0, |s| {
         global(s);
         reserve_memory(s, 1 << 30);
     });
-    lab.obey();
+    lab.run_workers();
     assert_eq!(
         verdict(&lab, "agent").summary,
         "1 node short of 1 GiB memory (nearest n1: 1 GiB memory short)"
     );
     lab.remove(Kind::Service, "filler");
-    lab.obey();
-    assert_eq!(lab.spread("agent"), [1, 1]);
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("agent"), [1, 1]);
 }
 
 #[test]
 fn a_node_where_tasks_keep_failing_is_avoided() {
     let mut lab = Lab::new(2);
-    lab.service("web", 1, |s| policy(s).delay_ns = Some(0));
-    lab.availability("n2", Availability::Pause);
-    lab.obey();
+    lab.add_service("web", 1, |s| policy(s).delay_ns = Some(0));
+    lab.set_availability("n2", Availability::Pause);
+    lab.run_workers();
     for _ in 0..5 {
         lab.now += SECOND;
         lab.report(&lab.task("web", 1), TaskState::Failed);
         lab.decide();
     }
-    lab.availability("n2", Availability::Active);
-    lab.service("other", 3, |s| {
+    lab.set_availability("n2", Availability::Active);
+    lab.add_service("other", 3, |s| {
         placement(s).constraints = vec!["node.hostname==n2".into()]
     });
     lab.decide();
@@ -329,28 +329,28 @@ fn a_node_where_tasks_keep_failing_is_avoided() {
 #[test]
 fn thousands_of_tasks_are_decided_in_several_entries() {
     let mut lab = Lab::new(50);
-    lab.service("web", 5_000, |_| {});
+    lab.add_service("web", 5_000, |_| {});
     let mut entries = 0;
     while !lab.step().changes.is_empty() {
         assert!(lab.last.changes.len() <= crate::planner::CHANGES_MAX + 1);
         entries += 1;
     }
     assert!(entries > 1);
-    assert_eq!(lab.spread("web"), vec![100; 50]);
+    assert_eq!(lab.tasks_per_node("web"), vec![100; 50]);
 }
 
 #[test]
 fn a_host_port_is_kept_until_the_task_of_a_removed_service_has_stopped() {
     let mut lab = Lab::new(1);
-    lab.service("old", 1, |s| host_port(s, 80));
-    lab.obey();
+    lab.add_service("old", 1, |s| host_port(s, 80));
+    lab.run_workers();
     lab.remove(Kind::Service, "old");
-    lab.service("web", 1, |s| host_port(s, 80));
+    lab.add_service("web", 1, |s| host_port(s, 80));
     lab.decide();
     assert_eq!(
         verdict(&lab, "web").summary,
         "no suitable node: 1 node with host port 80/tcp in use"
     );
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("web", 1).state(), TaskState::Running);
 }

@@ -9,7 +9,7 @@ use crate::state::TRANSACTION_BYTES_MAX;
 fn a_service_that_would_fit_into_no_log_entry_stays_as_it_is() {
     let mut lab = Lab::new(1);
     for (name, bytes) in [("small", 1), ("large", TRANSACTION_BYTES_MAX)] {
-        lab.service(name, 1, |spec| {
+        lab.add_service(name, 1, |spec| {
             spec.labels.insert("text".to_owned(), "x".repeat(bytes));
             spec.endpoint = Some(EndpointSpec {
                 ports: vec![PortConfig {

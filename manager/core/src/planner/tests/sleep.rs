@@ -13,14 +13,14 @@ use crate::state::service::sleep::{is_asleep, is_closing};
 
 /// Creates a service that scales to zero, and lets its task start.
 fn create(lab: &mut Lab, name: &str, edit: impl FnOnce(&mut ServiceSpec)) {
-    lab.service(name, 1, |spec| {
+    lab.add_service(name, 1, |spec| {
         spec.scaling = Some(Scaling {
             max: 1,
             ..Scaling::default()
         });
         edit(spec);
     });
-    lab.obey();
+    lab.run_workers();
 }
 
 fn by_load(lab: &Lab, name: &str, step: Step) -> Verb {
@@ -44,9 +44,9 @@ fn take(lab: &mut Lab, name: &str, step: Step) {
 fn sleep(lab: &mut Lab, name: &str) {
     take(lab, name, Step::Close);
     take(lab, name, Step::Sleep);
-    lab.obey();
+    lab.run_workers();
     assert!(is_asleep(lab.world.service(name).unwrap()));
-    assert_eq!(lab.live(name), []);
+    assert_eq!(lab.live_tasks(name), []);
 }
 
 fn wake(lab: &mut Lab, name: &str) {
@@ -78,12 +78,12 @@ fn tasks_of_a_sleeping_service_stay_as_history() {
     let mut lab = Lab::new(1);
     create(&mut lab, "web", |_| {});
     sleep(&mut lab, "web");
-    assert_eq!(lab.show("web"), "1 n1 shutdown/shutdown");
+    assert_eq!(lab.format_records("web"), "1 n1 shutdown/shutdown");
     assert_eq!(problems(&lab), "");
     wake(&mut lab, "web");
-    lab.obey();
+    lab.run_workers();
     let both = "1 n1 shutdown/shutdown\n1 n1 running/running";
-    assert_eq!(lab.show("web"), both);
+    assert_eq!(lab.format_records("web"), both);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn dependencies_that_sleep_are_woken_in_one_decision() {
     assert_eq!(db.scaled.as_ref().unwrap().cause, "api depends on it");
     assert!(is_awaited(&lab.world, &db));
     assert!(!lab.task("web", 1).is_placed());
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.task("web", 1).state(), TaskState::Running);
     assert!(!is_awaited(&lab.world, &db));
 }
@@ -131,11 +131,15 @@ fn a_failed_start_is_reported_until_the_next_one() {
     assert!(problems(&lab).contains("exit (3)"), "{}", problems(&lab));
     let notes = explain(&lab.world, "web", lab.now).unwrap().notes;
     assert!(notes.concat().contains("exit (3)"), "{notes:?}");
-    assert!(lab.show("web").contains("failed"), "{}", lab.show("web"));
+    assert!(
+        lab.format_records("web").contains("failed"),
+        "{}",
+        lab.format_records("web")
+    );
     wake(&mut lab, "web");
-    lab.obey();
+    lab.run_workers();
     lab.scale("web", 0);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(problems(&lab), "");
 }
 
@@ -184,8 +188,8 @@ fn released(replicas: u64) -> Lab {
 /// Lets the update end. Returns its state, and whether the new image runs.
 fn outcome(lab: &mut Lab) -> (State, bool) {
     for _ in 0..3 {
-        lab.obey();
-        lab.pass(10 * SECOND);
+        lab.run_workers();
+        lab.advance_time(10 * SECOND);
     }
     let (service, task) = (lab.world.service("web").unwrap(), lab.task("web", 1));
     assert_eq!(task.state(), TaskState::Running);

@@ -7,11 +7,11 @@ use crate::planner::testing::{Lab, SECOND, placement, policy};
 
 pub(super) fn with_update(replicas: u64, config: UpdateConfig) -> Lab {
     let mut lab = Lab::new(3);
-    lab.service("web", replicas, |s| {
+    lab.add_service("web", replicas, |s| {
         s.update = Some(config);
         policy(s).delay_ns = Some(0);
     });
-    lab.obey();
+    lab.run_workers();
     lab
 }
 
@@ -21,7 +21,7 @@ pub(super) fn force(spec: &mut ServiceSpec) {
 
 pub(super) fn new_tasks(lab: &Lab) -> usize {
     let version = lab.world.service("web").unwrap().template_version;
-    lab.live("web")
+    lab.live_tasks("web")
         .iter()
         .filter(|t| t.template_version == version)
         .count()
@@ -41,12 +41,12 @@ pub(super) fn status(lab: &Lab) -> (State, String) {
 #[test]
 fn a_change_of_nothing_that_tasks_have_restarts_nothing() {
     let mut lab = with_update(3, UpdateConfig::default());
-    let before = lab.show("web");
-    lab.change("web", false, |s| {
+    let before = lab.format_records("web");
+    lab.update_spec("web", false, |s| {
         drop(s.labels.insert("a".into(), "b".into()))
     });
     assert_eq!(lab.decide(), "");
-    assert_eq!(lab.show("web"), before);
+    assert_eq!(lab.format_records("web"), before);
     assert_eq!(lab.world.service("web").unwrap().update_status, None);
 }
 
@@ -59,14 +59,14 @@ fn slots_are_replaced_so_many_at_a_time() {
             ..UpdateConfig::default()
         },
     );
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     lab.decide();
     assert_eq!(new_tasks(&lab), 2);
     assert_eq!(status(&lab).0, State::Updating);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(new_tasks(&lab), 5);
     assert_eq!(status(&lab).0, State::Updating, "it is watched for a while");
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     assert_eq!(status(&lab), (State::Completed, "update completed".into()));
     assert_eq!(lab.last.wake_at, None);
 }
@@ -81,7 +81,7 @@ fn stop_first_starts_the_new_task_when_the_old_one_has_stopped() {
         },
     );
     let old = lab.task("web", 1);
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     lab.decide();
     let new = lab.task("web", 1);
     assert_eq!(new.desired(), TaskState::Ready);
@@ -101,14 +101,14 @@ fn start_first_stops_the_old_task_when_the_new_one_runs() {
         ..UpdateConfig::default()
     };
     let mut lab = with_update(1, config);
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     lab.decide();
-    assert_eq!(lab.live("web").len(), 2);
-    let new = lab.live("web")[1].clone();
+    assert_eq!(lab.live_tasks("web").len(), 2);
+    let new = lab.live_tasks("web")[1].clone();
     lab.report(&new, TaskState::Running);
     lab.decide();
-    assert_eq!(lab.live("web").len(), 1);
-    lab.obey();
+    assert_eq!(lab.live_tasks("web").len(), 1);
+    lab.run_workers();
     assert_eq!(lab.tasks("web").len(), 2, "one record of the old");
 }
 
@@ -120,16 +120,16 @@ fn the_delay_passes_between_slots() {
         ..UpdateConfig::default()
     };
     let mut lab = with_update(3, config);
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     for expected in 1..=3 {
-        lab.obey();
+        lab.run_workers();
         assert_eq!(new_tasks(&lab), expected);
         assert!(lab.last.wake_at.is_some());
-        lab.pass(10 * SECOND - 1);
+        lab.advance_time(10 * SECOND - 1);
         assert_eq!(new_tasks(&lab), expected);
-        lab.pass(1);
+        lab.advance_time(1);
     }
-    lab.pass(SECOND);
+    lab.advance_time(SECOND);
     assert_eq!(status(&lab).0, State::Completed);
 }
 
@@ -142,11 +142,11 @@ fn a_failing_task_pauses_the_update() {
             ..UpdateConfig::default()
         },
     );
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     lab.decide();
     let version = lab.world.service("web").unwrap().template_version;
     let new = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .find(|t| t.template_version == version)
         .unwrap();
@@ -154,7 +154,7 @@ fn a_failing_task_pauses_the_update() {
     lab.decide();
     lab.now += 4 * SECOND;
     lab.report(&new, TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     let id = skep_proto::objects::Identified::id(&new).to_owned();
     assert_eq!(
         status(&lab),
@@ -167,10 +167,10 @@ fn a_failing_task_pauses_the_update() {
             )
         )
     );
-    lab.pass(3_600 * SECOND);
+    lab.advance_time(3_600 * SECOND);
     assert!(new_tasks(&lab) <= 2, "nothing more is replaced");
-    lab.change("web", true, force);
-    lab.obey();
+    lab.update_spec("web", true, force);
+    lab.run_workers();
     assert_eq!(new_tasks(&lab), 3, "the next update goes on");
 }
 
@@ -183,11 +183,11 @@ fn a_task_that_ends_while_the_update_is_paused_is_followed_by_its_like() {
             ..UpdateConfig::default()
         },
     );
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     lab.decide();
     let version = lab.world.service("web").unwrap().template_version;
     let (new, old): (Vec<_>, Vec<_>) = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .partition(|t| t.template_version == version);
     lab.report(&new[0], TaskState::Rejected);
@@ -209,25 +209,25 @@ fn an_update_that_fails_leaves_no_slot_to_tasks_that_do_not_run() {
     };
     let mut lab = with_update(2, config);
     let old = lab.task("web", 1).template_version;
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     lab.decide();
     // The first new task begins to run, so the second slot is updated next.
     let is_new = |t: &skep_proto::v1::Task| t.template_version != old;
-    let first = lab.live("web").into_iter().find(is_new).unwrap();
+    let first = lab.live_tasks("web").into_iter().find(is_new).unwrap();
     lab.report(&first, TaskState::Running);
     lab.decide();
     assert_eq!(new_tasks(&lab), 2);
     let second = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .find(|t| is_new(t) && t.slot != first.slot)
         .unwrap();
     lab.report(&first, TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(status(&lab).0, State::Paused);
     assert_eq!(new_tasks(&lab), 0, "both have what was before");
     assert!(
-        lab.live("web")
+        lab.live_tasks("web")
             .iter()
             .all(|t| t.state() == TaskState::Running)
     );
@@ -237,35 +237,35 @@ fn an_update_that_fails_leaves_no_slot_to_tasks_that_do_not_run() {
     );
 
     // The update is tried again when the operator resumes it, and tasks that run by then stay.
-    lab.edit("web", |service, now| {
+    lab.edit_service("web", |service, now| {
         let status = service.update_status.as_mut().unwrap();
         status.state = State::Updating.into();
         status.state_since_ns = now;
         status.failures = 0;
     });
-    lab.obey();
+    lab.run_workers();
     assert_eq!(new_tasks(&lab), 2);
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     assert_eq!(status(&lab).0, State::Completed);
 }
 
 #[test]
 fn a_new_task_that_fails_after_the_update_has_failed_is_followed_by_what_was_before() {
     let mut lab = with_update(3, UpdateConfig::default());
-    lab.change("web", true, force);
-    lab.obey();
-    let all = lab.live("web");
+    lab.update_spec("web", true, force);
+    lab.run_workers();
+    let all = lab.live_tasks("web");
     lab.report(&all[0], TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(status(&lab).0, State::Paused);
     assert_eq!(new_tasks(&lab), 2, "those that run stay");
     lab.report(&all[1], TaskState::Failed);
-    lab.edit("web", |service, _| {
+    lab.edit_service("web", |service, _| {
         let mode = Mode::Replicated(Replicated { replicas: 4 });
         service.spec.as_mut().unwrap().mode = Some(mode);
     });
-    lab.obey();
-    assert_eq!((new_tasks(&lab), lab.live("web").len()), (1, 4));
+    lab.run_workers();
+    assert_eq!((new_tasks(&lab), lab.live_tasks("web").len()), (1, 4));
 }
 
 #[test]
@@ -276,17 +276,17 @@ fn a_failure_after_the_monitor_period_does_not_count() {
         ..UpdateConfig::default()
     };
     let mut lab = with_update(2, config);
-    lab.change("web", true, force);
-    lab.obey();
+    lab.update_spec("web", true, force);
+    lab.run_workers();
     let version = lab.world.service("web").unwrap().template_version;
     let new = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .find(|t| t.template_version == version)
         .unwrap();
     lab.now += 6 * SECOND;
     lab.report(&new, TaskState::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(status(&lab).0, State::Updating);
 }
 
@@ -298,10 +298,10 @@ fn failures_within_the_ratio_are_borne() {
         ..UpdateConfig::default()
     };
     let mut lab = with_update(4, config);
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     lab.decide();
     for (failed, state) in [(0, State::Updating), (1, State::Paused)] {
-        lab.report(&lab.live("web")[failed].clone(), TaskState::Rejected);
+        lab.report(&lab.live_tasks("web")[failed].clone(), TaskState::Rejected);
         lab.decide();
         assert_eq!(status(&lab).0, state);
     }
@@ -315,22 +315,30 @@ fn a_failed_update_is_rolled_back_where_that_is_asked_for() {
         ..UpdateConfig::default()
     };
     let mut lab = with_update(3, config);
-    let before: Vec<u64> = lab.live("web").iter().map(|t| t.template_version).collect();
-    lab.change("web", true, force);
+    let before: Vec<u64> = lab
+        .live_tasks("web")
+        .iter()
+        .map(|t| t.template_version)
+        .collect();
+    lab.update_spec("web", true, force);
     lab.decide();
     let version = lab.world.service("web").unwrap().template_version;
     let new = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .find(|t| t.template_version == version)
         .unwrap();
     lab.report(&new, TaskState::Rejected);
     lab.decide();
     assert_eq!(status(&lab).0, State::RollbackStarted);
-    lab.obey();
-    let after: Vec<u64> = lab.live("web").iter().map(|t| t.template_version).collect();
+    lab.run_workers();
+    let after: Vec<u64> = lab
+        .live_tasks("web")
+        .iter()
+        .map(|t| t.template_version)
+        .collect();
     assert_eq!(after, before, "those that never left stay");
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     assert_eq!(
         status(&lab),
         (
@@ -349,8 +357,8 @@ fn an_update_whose_way_back_was_removed_is_paused_in_words() {
         ..UpdateConfig::default()
     };
     let mut lab = with_update(2, config);
-    lab.change("web", true, force);
-    lab.edit("web", |service, _| {
+    lab.update_spec("web", true, force);
+    lab.edit_service("web", |service, _| {
         let reference = FileReference {
             id: "gone".into(),
             name: "key".into(),
@@ -366,7 +374,7 @@ fn an_update_whose_way_back_was_removed_is_paused_in_words() {
     lab.decide();
     let version = lab.world.service("web").unwrap().template_version;
     let new = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .find(|t| t.template_version == version)
         .unwrap();
@@ -395,38 +403,38 @@ fn a_placement_that_rules_out_a_node_moves_tasks_slot_by_slot() {
         },
     );
     let kept = lab
-        .live("web")
+        .live_tasks("web")
         .into_iter()
         .find(|t| t.node_id == "n1")
         .unwrap();
-    lab.change("web", false, |s| {
+    lab.update_spec("web", false, |s| {
         placement(s).constraints = vec!["node.hostname==n1".into()]
     });
     lab.decide();
     assert_eq!(
-        lab.live("web")
+        lab.live_tasks("web")
             .iter()
             .filter(|t| t.state() == TaskState::Running)
             .count(),
         2
     );
-    lab.obey();
-    assert!(lab.live("web").iter().all(|t| t.node_id == "n1"));
-    assert!(lab.live("web").contains(&lab.task("web", kept.slot)));
+    lab.run_workers();
+    assert!(lab.live_tasks("web").iter().all(|t| t.node_id == "n1"));
+    assert!(lab.live_tasks("web").contains(&lab.task("web", kept.slot)));
 }
 
 #[test]
 fn a_finished_slot_runs_again_with_the_next_template() {
     let mut lab = Lab::new(1);
-    lab.service("job", 1, |s| {
+    lab.add_service("job", 1, |s| {
         policy(s).condition = RestartCondition::None.into()
     });
-    lab.obey();
+    lab.run_workers();
     lab.report(&lab.task("job", 1), TaskState::Complete);
-    lab.obey();
-    assert!(lab.live("job").is_empty());
-    lab.change("job", true, force);
-    lab.obey();
+    lab.run_workers();
+    assert!(lab.live_tasks("job").is_empty());
+    lab.update_spec("job", true, force);
+    lab.run_workers();
     assert_eq!(lab.task("job", 1).state(), TaskState::Running);
 }
 
@@ -434,7 +442,7 @@ fn a_finished_slot_runs_again_with_the_next_template() {
 fn scaling_does_not_count_as_an_update() {
     let mut lab = with_update(2, UpdateConfig::default());
     lab.scale("web", 4);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.world.service("web").unwrap().update_status, None);
 }
 
@@ -442,14 +450,14 @@ fn scaling_does_not_count_as_an_update() {
 fn an_update_waits_for_a_node_that_is_not_heard_of() {
     let mut lab = with_update(3, UpdateConfig::default());
     let silent = lab.task("web", 1).node_id;
-    lab.node_state(&silent, skep_proto::v1::NodeState::Suspect);
-    lab.change("web", true, force);
-    lab.obey();
+    lab.set_node_state(&silent, skep_proto::v1::NodeState::Suspect);
+    lab.update_spec("web", true, force);
+    lab.run_workers();
     assert_eq!(new_tasks(&lab), 2);
-    lab.pass(60 * SECOND);
+    lab.advance_time(60 * SECOND);
     assert_eq!(status(&lab).0, State::Updating);
-    lab.node_state(&silent, skep_proto::v1::NodeState::Ready);
-    lab.obey();
+    lab.set_node_state(&silent, skep_proto::v1::NodeState::Ready);
+    lab.run_workers();
     assert_eq!(new_tasks(&lab), 3);
 }
 
@@ -486,12 +494,12 @@ fn an_update_that_finds_no_node_ends_as_its_failure_action_says() {
                 ..UpdateConfig::default()
             }),
         );
-        lab.change("web", true, no_node);
-        lab.obey();
+        lab.update_spec("web", true, no_node);
+        lab.run_workers();
         assert_eq!(status(&lab).0, State::Updating);
-        lab.pass(60 * SECOND - 1);
+        lab.advance_time(60 * SECOND - 1);
         assert_eq!(status(&lab).0, State::Updating, "{action:?}");
-        lab.pass(1);
+        lab.advance_time(1);
         let said = status(&lab).1;
         let why = "is still not running after 60 s: no suitable node";
         assert!(
@@ -499,8 +507,8 @@ fn an_update_that_finds_no_node_ends_as_its_failure_action_says() {
             "{said}"
         );
         for _ in 0..3 {
-            lab.obey();
-            lab.pass(60 * SECOND);
+            lab.run_workers();
+            lab.advance_time(60 * SECOND);
         }
         let (state, said) = status(&lab);
         assert_eq!(state, end, "{said}");
@@ -520,10 +528,10 @@ fn without_a_progress_deadline_an_update_waits_for_ever() {
         ..UpdateConfig::default()
     };
     let mut lab = with_update(1, config);
-    lab.change("web", true, no_node);
-    lab.obey();
+    lab.update_spec("web", true, no_node);
+    lab.run_workers();
     assert_eq!(lab.last.wake_at, None);
-    lab.pass(1_000_000 * SECOND);
+    lab.advance_time(1_000_000 * SECOND);
     assert_eq!(status(&lab).0, State::Updating);
 }
 
@@ -535,11 +543,11 @@ fn a_task_that_fails_again_after_its_restart_is_one_failure() {
         ..UpdateConfig::default()
     };
     let mut lab = with_update(2, config);
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     lab.decide();
     let version = lab.world.service("web").unwrap().template_version;
     let new = |lab: &Lab, slot: u64| {
-        lab.live("web")
+        lab.live_tasks("web")
             .into_iter()
             .find(|t| t.template_version == version && t.slot == slot)
     };
@@ -563,13 +571,13 @@ fn progress_is_told_as_slots_get_through_their_monitor_period() {
             ..UpdateConfig::default()
         },
     );
-    lab.change("web", true, force);
+    lab.update_spec("web", true, force);
     for done in 1..=3 {
-        lab.obey();
+        lab.run_workers();
         assert_eq!(counts(&lab), (done - 1, 3, 0));
-        lab.pass(5 * SECOND);
+        lab.advance_time(5 * SECOND);
         assert_eq!(counts(&lab), (done, 3, 0));
-        lab.pass(5 * SECOND);
+        lab.advance_time(5 * SECOND);
     }
     assert_eq!(status(&lab).0, State::Completed);
 }

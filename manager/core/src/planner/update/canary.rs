@@ -5,10 +5,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, UpdateConfig, UpdateStatus, update_status::State};
 
 use super::progress::Progress;
-use super::{Draft, Planner, Wake, config, state};
+use super::{Draft, Planner, TimerTarget, config, state};
 
 /// Whether the current update holds back all slots but its canaries.
-pub(super) fn holds(service: &Service) -> bool {
+pub(super) fn is_in_canary_phase(service: &Service) -> bool {
     let promoted = service.update_status.as_ref().is_some_and(|s| s.promoted);
     match state(service) {
         Some(State::Canary) => true,
@@ -18,8 +18,12 @@ pub(super) fn holds(service: &Service) -> bool {
 }
 
 /// Returns how many more slots may become canaries; unlimited if the update holds back no slots.
-pub(super) fn room(service: &Service, config: &UpdateConfig, progress: &Progress) -> usize {
-    if !holds(service) || config.canary >= progress.slots {
+pub(super) fn remaining_canaries(
+    service: &Service,
+    config: &UpdateConfig,
+    progress: &Progress,
+) -> usize {
+    if !is_in_canary_phase(service) || config.canary >= progress.slots {
         return usize::MAX;
     }
     let canaries = usize::try_from(config.canary).unwrap_or(usize::MAX);
@@ -28,7 +32,7 @@ pub(super) fn room(service: &Service, config: &UpdateConfig, progress: &Progress
 
 impl Planner {
     /// Advances the canary phase. Returns `true` if no more slots may be updated for now.
-    pub(super) fn canary(
+    pub(super) fn advance_canaries(
         &mut self,
         draft: &mut Draft,
         service: &Service,
@@ -37,7 +41,7 @@ impl Planner {
         progress: &Progress,
     ) -> bool {
         let watching = status.state() == State::Canary;
-        let holding = room(service, config, progress) == 0;
+        let holding = remaining_canaries(service, config, progress) == 0;
         let at_rest = holding && progress.is_settled();
         if !(watching || at_rest) {
             return false;
@@ -46,13 +50,13 @@ impl Planner {
         let by_itself = config.auto_promote && failures == 0 && progress.is_settled();
         // If the service was changed to have no canaries, they count as promoted.
         if by_itself || (watching && config.canary == 0) {
-            self.set_status(
+            self.set_update_status(
                 draft,
                 service,
                 UpdateStatus {
                     state: State::Updating.into(),
                     promoted: true,
-                    done: progress.done(status),
+                    done: progress.finished_slots(status),
                     message: "update in progress: the canaries were promoted automatically"
                         .to_owned(),
                     ..status.clone()
@@ -69,12 +73,12 @@ impl Planner {
                     progress.touched, progress.slots
                 ),
             };
-            self.set_status(
+            self.set_update_status(
                 draft,
                 service,
                 UpdateStatus {
                     state: State::Canary.into(),
-                    done: progress.done(status),
+                    done: progress.finished_slots(status),
                     message: format!(
                         "canary: {well}; continue with skep service promote {name}, or revert \
                          with skep service abort {name}"
@@ -85,7 +89,8 @@ impl Planner {
             return true;
         }
         if let Some(at) = progress.wake_at(draft.now) {
-            self.dirty.wake(at, Wake::Service(service.id().to_owned()));
+            self.dirty
+                .set_timer(at, TimerTarget::Service(service.id().to_owned()));
         }
         true
     }

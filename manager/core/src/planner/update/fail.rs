@@ -11,16 +11,16 @@ use skep_proto::v1::{
 };
 
 use super::progress::Progress;
-use super::{Draft, Planner, began, config, is_canary, monitor_ns, progress_deadline_ns};
-use crate::planner::explain::span;
-use crate::planner::follow_image::{has_caused_update, taken_back};
+use super::{Draft, Planner, config, is_canary, monitor_ns, progress_deadline_ns, started_at};
+use crate::planner::explain::format_duration;
+use crate::planner::follow_image::{has_caused_update, record_rollback};
 use crate::state::service::replaces_tasks;
 use crate::state::service::sleep::was_woken_for_update;
 use crate::state::{Nanos, file};
 
 /// Failures of one service's update that were counted in a decision.
 #[derive(Debug)]
-pub(in crate::planner) struct Failures {
+pub(in crate::planner) struct UpdateFailures {
     count: u64,
     /// How the first task ended.
     first: String,
@@ -36,7 +36,9 @@ pub(in crate::planner) fn count_failure(
     task: &Task,
     ran_since: Option<Nanos>,
 ) {
-    let Some(began) = began(service) else { return };
+    let Some(began) = started_at(service) else {
+        return;
+    };
     let made_by_it =
         task.template_version == service.template_version && task.meta().created_at_ns >= began;
     let is_first = task.restarts.as_ref().is_none_or(|r| r.count == 0);
@@ -47,9 +49,9 @@ pub(in crate::planner) fn count_failure(
         return;
     }
     let counted = draft.failures.entry(service.id().to_owned());
-    let counted = counted.or_insert_with(|| Failures {
+    let counted = counted.or_insert_with(|| UpdateFailures {
         count: 0,
-        first: ended(task),
+        first: describe_end(task),
         last_task: String::new(),
     });
     counted.count = counted.count.saturating_add(1);
@@ -59,7 +61,7 @@ pub(in crate::planner) fn count_failure(
 impl Planner {
     /// Stores the failures that were counted since the last call: once per service, because the whole
     /// service is written each time.
-    pub(in crate::planner) fn note_failures(&mut self, draft: &mut Draft) {
+    pub(in crate::planner) fn store_update_failures(&mut self, draft: &mut Draft) {
         for (id, counted) in std::mem::take(&mut draft.failures) {
             let Some(mut service) = draft.service(&id).map(Arc::unwrap_or_clone) else {
                 continue;
@@ -77,7 +79,7 @@ impl Planner {
     }
 
     /// Applies the service's failure action if too many new tasks failed. Returns whether it did.
-    pub(super) fn fail(
+    pub(super) fn apply_failure_action(
         &mut self,
         draft: &mut Draft,
         service: &Service,
@@ -101,7 +103,7 @@ impl Planner {
         if failures == 0 || action == FailureAction::Continue || ratio <= config.max_failure_ratio {
             return false;
         }
-        let (task, mut why) = self.failed(draft, config, status, progress);
+        let (task, mut why) = self.last_failure(draft, config, status, progress);
         let first = match status.first_failure.as_str() {
             "" if !back => why.trim_start_matches(": ").to_owned(),
             first => first.to_owned(),
@@ -113,7 +115,7 @@ impl Planner {
         let (state, what) = match (back, action, &service.previous_spec) {
             (true, _, _) => (State::RollbackPaused, "rollback paused"),
             (false, FailureAction::Rollback, Some(previous)) => {
-                let Some(gone) = file::missing(&draft.world, previous) else {
+                let Some(gone) = file::first_missing(&draft.world, previous) else {
                     let previous = previous.clone();
                     self.roll_back(draft, service, previous, (&task, &why), first);
                     return true;
@@ -127,11 +129,11 @@ impl Planner {
             }
             (false, _, _) => (State::Paused, "update paused"),
         };
-        if !back && !self.bring_back(draft, service) {
+        if !back && !self.restore_previous_template(draft, service) {
             self.dirty.services.insert(service.id().to_owned());
             return true;
         }
-        self.set_status(
+        self.set_update_status(
             draft,
             service,
             UpdateStatus {
@@ -139,7 +141,7 @@ impl Planner {
                 message: format!("{what} due to failure or early termination of task {task}{why}"),
                 failures,
                 failed_task: task,
-                done: progress.done(status),
+                done: progress.finished_slots(status),
                 by_operator: false,
                 first_failure: first,
                 ..status.clone()
@@ -149,7 +151,7 @@ impl Planner {
     }
 
     /// Returns the last task that failed, and the reason as the continuation of a sentence.
-    pub(super) fn failed(
+    pub(super) fn last_failure(
         &self,
         draft: &Draft,
         config: &UpdateConfig,
@@ -157,22 +159,25 @@ impl Planner {
         progress: &Progress,
     ) -> (String, String) {
         let late = progress.late.as_ref().and_then(|key| {
-            let records = draft.records(key);
+            let records = draft.slot_records(key);
             records.into_iter().rfind(|t| t.is_live())
         });
         if let Some(task) = late {
-            let limit = span(progress_deadline_ns(config).unwrap_or_default());
-            let what = match why(&task) {
+            let limit = format_duration(progress_deadline_ns(config).unwrap_or_default());
+            let what = match not_running_reason(&task) {
                 "" => task.state().word(),
                 why => why,
             };
             return (
                 task.id().to_owned(),
-                format!(": {} is still not running after {limit}: {what}", task.short_name()),
+                format!(
+                    ": {} is still not running after {limit}: {what}",
+                    task.short_name()
+                ),
             );
         }
         let task = draft.world.task(&status.failed_task);
-        let why = task.map(|t| format!(": {}", ended(t)));
+        let why = task.map(|t| format!(": {}", describe_end(t)));
         (status.failed_task.clone(), why.unwrap_or_default())
     }
 
@@ -185,7 +190,7 @@ impl Planner {
         first_failure: String,
     ) {
         let mut service = service.clone();
-        taken_back(&mut service, &first_failure, draft.now);
+        record_rollback(&mut service, &first_failure, draft.now);
         // Reuses a task template that tasks still have, so that these tasks need not be replaced.
         let fits = |t: &&Template| {
             let (old, new) = (
@@ -218,21 +223,21 @@ impl Planner {
             first_failure,
             ..UpdateStatus::default()
         };
-        self.set_status(draft, &service, status);
+        self.set_update_status(draft, &service, status);
     }
 }
 
 /// Describes how a task ended, and why.
-fn ended(task: &Task) -> String {
+fn describe_end(task: &Task) -> String {
     let what = format!("{} is {}", task.short_name(), task.state().word());
-    match why(task) {
+    match not_running_reason(task) {
         "" => what,
         why => format!("{what}: {why}"),
     }
 }
 
 /// Returns the reason why a task does not run, as far as it is known.
-fn why(task: &Task) -> &str {
+fn not_running_reason(task: &Task) -> &str {
     let status = task.status.as_ref();
     let verdict = task.verdict.as_ref().map_or("", |v| v.summary.as_str());
     let error = status.map_or("", |s| s.error.as_str());

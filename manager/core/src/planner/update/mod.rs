@@ -9,10 +9,10 @@
 
 mod canary;
 mod fail;
-mod held;
-mod make_room;
 mod progress;
 mod status;
+mod stop_first_fallback;
+mod template_choice;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -20,23 +20,23 @@ use skep_proto::v1::{
     update_status::State,
 };
 
-use super::dirty::Wake;
+use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::slot::NewTask;
 use super::{Because, Planner};
 use crate::state::service::{UPDATE_MONITOR_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT};
 use crate::state::{Nanos, SlotKey};
 
-pub(super) use fail::{Failures, count_failure};
-pub(super) use held::{template_for_new, template_for_restart};
+pub(super) use fail::{UpdateFailures, count_failure};
 use progress::Progress;
+pub(super) use template_choice::{template_for_new_slot, template_for_restart};
 
 fn state(service: &Service) -> Option<State> {
     service.update_status.as_ref().map(UpdateStatus::state)
 }
 
 /// Returns when the active update began; `None` when there is none.
-pub(super) fn began(service: &Service) -> Option<Nanos> {
+pub(super) fn started_at(service: &Service) -> Option<Nanos> {
     let status = service.update_status.as_ref()?;
     matches!(
         status.state(),
@@ -90,7 +90,7 @@ fn progress_deadline_ns(config: &UpdateConfig) -> Option<Nanos> {
 
 impl Planner {
     /// Advances a service's update as far as its settings allow now.
-    pub(super) fn update(&mut self, draft: &mut Draft, service: &Service) {
+    pub(super) fn advance_update(&mut self, draft: &mut Draft, service: &Service) {
         let Some(fleet) = self.fleets.get(&service.id().into()) else {
             return;
         };
@@ -101,7 +101,7 @@ impl Planner {
             .filter(|s| !matches!(s.state(), State::Completed | State::RollbackCompleted))
         else {
             if behind > 0 {
-                self.begin(draft, service, behind);
+                self.begin_update(draft, service, behind);
             }
             return;
         };
@@ -112,46 +112,53 @@ impl Planner {
         let progress = Progress::new(fleet, &config, &status, draft.now);
         if progress.slots > status.slots {
             let slots = progress.slots;
-            self.set_status(draft, service, UpdateStatus { slots, ..status });
+            self.set_update_status(draft, service, UpdateStatus { slots, ..status });
             return;
         }
-        if self.fail(draft, service, &config, &status, &progress) {
+        if self.apply_failure_action(draft, service, &config, &status, &progress) {
             return;
         }
-        if progress.is_over() {
-            self.complete(draft, service, &status, &progress);
+        if progress.is_finished() {
+            self.complete_update(draft, service, &status, &progress);
             return;
         }
-        if self.canary(draft, service, &config, &status, &progress) {
+        if self.advance_canaries(draft, service, &config, &status, &progress) {
             return;
         }
-        if status.done != progress.done_to_say(&status) {
-            let done = progress.done_to_say(&status);
-            self.set_status(draft, service, UpdateStatus { done, ..status });
+        if status.done != progress.finished_slots_rounded(&status) {
+            let done = progress.finished_slots_rounded(&status);
+            self.set_update_status(draft, service, UpdateStatus { done, ..status });
             return;
         }
         let room = progress
-            .room(&config)
-            .min(canary::room(service, &config, &progress));
-        let next: Vec<SlotKey> = fleet_outdated(self, service, room);
+            .remaining_parallelism(&config)
+            .min(canary::remaining_canaries(service, &config, &progress));
+        let next: Vec<SlotKey> = next_outdated_slots(self, service, room);
         for key in &next {
             if draft.is_full() {
                 self.dirty.services.insert(service.id().to_owned());
                 return;
             }
-            self.renew(draft, service, key, config.order());
+            self.update_slot(draft, service, key, config.order());
         }
         if next.is_empty()
             && let Some(at) = progress.wake_at(draft.now)
         {
-            self.dirty.wake(at, Wake::Service(service.id().to_owned()));
+            self.dirty
+                .set_timer(at, TimerTarget::Service(service.id().to_owned()));
         }
     }
 
     /// Replaces the task of a slot with one of the newest template.
-    fn renew(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey, order: UpdateOrder) {
+    fn update_slot(
+        &mut self,
+        draft: &mut Draft,
+        service: &Service,
+        key: &SlotKey,
+        order: UpdateOrder,
+    ) {
         let live: Vec<_> = draft
-            .records(key)
+            .slot_records(key)
             .into_iter()
             .filter(|t| t.is_live())
             .collect();
@@ -159,7 +166,7 @@ impl Planner {
             && live.iter().any(|t| t.state() == TaskState::Running);
         if !start_first {
             for task in &live {
-                self.stop(draft, task, TaskState::Shutdown, Because::Update);
+                self.stop_task(draft, task, TaskState::Shutdown, Because::Update);
             }
         }
         let desired = if start_first {
@@ -167,7 +174,7 @@ impl Planner {
         } else {
             TaskState::Ready
         };
-        self.create(
+        self.create_task(
             draft,
             service,
             key,
@@ -183,7 +190,7 @@ impl Planner {
 }
 
 /// Returns the next slots to update, at most `room`.
-fn fleet_outdated(planner: &Planner, service: &Service, room: usize) -> Vec<SlotKey> {
+fn next_outdated_slots(planner: &Planner, service: &Service, room: usize) -> Vec<SlotKey> {
     let fleet = planner.fleets.get(&service.id().into());
     fleet
         .into_iter()

@@ -3,7 +3,7 @@
 use skep_proto::v1::{UpdateConfig, UpdateStatus};
 
 use super::{Nanos, SlotKey, monitor_ns, progress_deadline_ns};
-use crate::planner::fleet::Fleet;
+use crate::planner::slot_index::SlotIndex;
 
 /// Maximum number of times that progress is stored per update,
 /// because each is a log entry with the whole service in it.
@@ -36,7 +36,7 @@ pub(super) struct Progress {
     late_at: Option<Nanos>,
 }
 
-fn from(at: Nanos) -> (Nanos, SlotKey) {
+fn range_start(at: Nanos) -> (Nanos, SlotKey) {
     let first = SlotKey {
         service_id: "".into(),
         slot: 0,
@@ -50,9 +50,14 @@ fn count(of: usize) -> u64 {
 }
 
 impl Progress {
-    pub fn new(fleet: &Fleet, config: &UpdateConfig, status: &UpdateStatus, now: Nanos) -> Self {
+    pub fn new(
+        fleet: &SlotIndex,
+        config: &UpdateConfig,
+        status: &UpdateStatus,
+        now: Nanos,
+    ) -> Self {
         let monitor_ns = monitor_ns(config);
-        let since = |ns: Nanos| from(now.saturating_sub(ns).saturating_add(1));
+        let since = |ns: Nanos| range_start(now.saturating_sub(ns).saturating_add(1));
         let watched: Vec<Nanos> = fleet
             .done
             .range(since(monitor_ns)..)
@@ -105,7 +110,7 @@ impl Progress {
     }
 
     /// Whether nothing is left to replace or to monitor.
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.behind == 0 && self.is_settled()
     }
 
@@ -120,7 +125,7 @@ impl Progress {
     }
 
     /// Returns how many more slots may be replaced now.
-    pub fn room(&self, config: &UpdateConfig) -> usize {
+    pub fn remaining_parallelism(&self, config: &UpdateConfig) -> usize {
         match usize::try_from(config.parallelism) {
             Ok(0) | Err(_) => usize::MAX,
             Ok(parallelism) => parallelism.saturating_sub(self.coming + self.resting.0),
@@ -128,13 +133,13 @@ impl Progress {
     }
 
     /// Returns the exact number of finished slots.
-    pub fn done(&self, status: &UpdateStatus) -> u64 {
+    pub fn finished_slots(&self, status: &UpdateStatus) -> u64 {
         count(self.through).min(status.slots)
     }
 
     /// Returns the number of finished slots, rounded down so that it is not stored too often.
-    pub fn done_to_say(&self, status: &UpdateStatus) -> u64 {
-        let done = self.done(status);
+    pub fn finished_slots_rounded(&self, status: &UpdateStatus) -> u64 {
+        let done = self.finished_slots(status);
         let step = (status.slots / STEPS).max(1);
         // The stored number never decreases, even when a slot is removed.
         (done - done % step).max(status.done)

@@ -8,8 +8,8 @@ use super::{Draft, Planner, config};
 use crate::planner::Reason;
 
 impl Planner {
-    pub(super) fn begin(&mut self, draft: &mut Draft, service: &Service, slots: usize) {
-        self.set_status(
+    pub(super) fn begin_update(&mut self, draft: &mut Draft, service: &Service, slots: usize) {
+        self.set_update_status(
             draft,
             service,
             UpdateStatus {
@@ -23,7 +23,7 @@ impl Planner {
         );
     }
 
-    pub(super) fn complete(
+    pub(super) fn complete_update(
         &mut self,
         draft: &mut Draft,
         service: &Service,
@@ -37,7 +37,7 @@ impl Planner {
         let failures = progress.failures(status);
         let mut failed_task = status.failed_task.clone();
         if failures > 0 {
-            let (task, why) = self.failed(draft, &config(service), status, progress);
+            let (task, why) = self.last_failure(draft, &config(service), status, progress);
             message.push_str(&format!(
                 " with failures: {failures} of {} tasks, the last one {task}{why}",
                 status.slots
@@ -51,7 +51,7 @@ impl Planner {
                 status.first_failure
             ));
         }
-        self.set_status(
+        self.set_update_status(
             draft,
             service,
             UpdateStatus {
@@ -60,13 +60,13 @@ impl Planner {
                 message,
                 failures,
                 failed_task,
-                done: progress.done(status),
+                done: progress.finished_slots(status),
                 ..status.clone()
             },
         );
     }
 
-    pub(super) fn set_status(
+    pub(super) fn set_update_status(
         &mut self,
         draft: &mut Draft,
         service: &Service,

@@ -22,14 +22,15 @@ use skep_proto::{Error, Result};
 
 use super::Planner;
 use super::draft::Draft;
-use super::schedule::name_of;
+use super::schedule::display_name;
 use crate::state::backup::{next_due, next_try, schedule};
-use crate::state::service::{SLOT_BACKUPS_MAX, name_on, names_slot};
+use crate::state::service::{SLOT_BACKUPS_MAX, varies_by_slot, volume_name_on};
 use crate::state::{Nanos, SlotKey, World};
 
+pub use crate::compat::planner_volume_backups::*;
 pub(crate) use notes::REMEDY;
 pub(super) use notes::{notes, problems};
-pub use notes::{surplus, warning};
+pub use notes::{over_limit_warning, warning};
 
 /// A slot's volume, with the status of its backups.
 #[derive(Debug, Clone)]
@@ -55,29 +56,29 @@ impl<'a> SlotVolume<'a> {
         let name = self.service.name();
         match self.slot {
             0 => format!("{name}.{}", self.node.id()),
-            slot if names_slot(&self.settings.volume) => format!("{name}.{slot}"),
-            _ => format!("{}-{name}", name_of(self.node)),
+            slot if varies_by_slot(&self.settings.volume) => format!("{name}.{slot}"),
+            _ => format!("{}-{name}", display_name(self.node)),
         }
     }
 
     /// Returns the owner in the name of the next file, and those in the names of earlier ones. A volume
     /// with a single copy has one series of files wherever it is, which older versions named by host.
-    pub fn series(&self, world: &World) -> (String, BTreeSet<String>) {
-        let record = single(world, self.service, self.slot, &self.settings.volume);
-        let by_host = self.slot != 0 && !names_slot(&self.settings.volume);
+    pub fn series_owners(&self, world: &World) -> (String, BTreeSet<String>) {
+        let record = single_copy_record(world, self.service, self.slot, &self.settings.volume);
+        let by_host = self.slot != 0 && !varies_by_slot(&self.settings.volume);
         let Some(record) = record.filter(|_| by_host) else {
             return (self.owner(), BTreeSet::new());
         };
         let name = self.service.name();
         // Names may have hyphens, so that the files of two volumes could be named alike.
-        let others = every(world).filter(|other| other.volume != self.volume);
+        let others = all_including_idle(world).filter(|other| other.volume != self.volume);
         let taken = others.flat_map(|other| {
             let owners = [other.owner(), other.service.name().to_owned()];
             owners.map(|owner| format!("{owner}-{}", other.volume))
         });
         let taken: BTreeSet<String> = taken.collect();
         let is_free = |owner: &String| !taken.contains(&format!("{owner}-{}", self.volume));
-        let hosts = world.nodes().map(|node| name_of(node));
+        let hosts = world.nodes().map(|node| display_name(node));
         let hosts = hosts.chain(record.copies.iter().map(|copy| copy.hostname.clone()));
         let earlier = hosts.map(|host| format!("{host}-{name}")).filter(is_free);
         let owner = Some(name.to_owned()).filter(is_free);
@@ -92,7 +93,7 @@ impl<'a> SlotVolume<'a> {
         let key = SlotKey {
             service_id: self.service.id().into(),
             slot: self.slot,
-            node_id: self.place().node_id.as_str().into(),
+            node_id: self.backup_slot().node_id.as_str().into(),
         };
         let mut tasks = world.tasks_in_slot(&key);
         !tasks.any(|task| task.wants_to_run() || task.state() == TaskState::Running)
@@ -100,12 +101,12 @@ impl<'a> SlotVolume<'a> {
 
     /// Whether backups are made when they are due, and not only on request.
     fn is_scheduled(&self, world: &World) -> bool {
-        let node_id = self.place().node_id;
+        let node_id = self.backup_slot().node_id;
         !self.service.is_stopped() && last_node(world, self.service, self.slot, &node_id).is_some()
     }
 
     /// Returns the slot and its volume as outcomes are recorded.
-    pub fn place(&self) -> Place {
+    pub fn backup_slot(&self) -> Place {
         Place {
             service_id: self.service.id().to_owned(),
             volume: self.settings.volume.clone(),
@@ -142,47 +143,51 @@ pub fn next(world: &World) -> Option<(Nanos, SlotVolume<'_>)> {
 /// Iterates over the volumes that are to be backed up. One that several slots share on a node is
 /// there once for each schedule.
 pub fn all(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
-    on(world, None)
+    scheduled_on_node(world, None)
 }
 
 /// Iterates over those on one node, if it is given.
-pub fn on<'a>(world: &'a World, node: Option<&'a str>) -> impl Iterator<Item = SlotVolume<'a>> {
+pub fn scheduled_on_node<'a>(
+    world: &'a World,
+    node: Option<&'a str>,
+) -> impl Iterator<Item = SlotVolume<'a>> {
     let mut seen = BTreeSet::new();
     let services = world.services();
     services
-        .flat_map(move |service| of_service(world, service, node))
+        .flat_map(move |service| service_volumes(world, service, node))
         .filter(move |of| of.status.is_requested() || of.is_scheduled(world))
         .filter(move |of| seen.insert(of.copy_key()) || of.status.is_requested())
 }
 
 /// Iterates over the volumes of all slots, also of services that are stopped or idle.
-fn every(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
+fn all_including_idle(world: &World) -> impl Iterator<Item = SlotVolume<'_>> {
     let services = world.services();
-    services.flat_map(move |service| of_service(world, service, None))
+    services.flat_map(move |service| service_volumes(world, service, None))
 }
 
 /// Returns a service that backs up a volume, preferably one that runs, and a slot for each copy.
-pub(crate) fn requested<'a>(
+pub(crate) fn resolve_request<'a>(
     world: &'a World,
     name: &str,
 ) -> Result<(&'a Arc<Service>, Vec<Place>)> {
-    let slots: Vec<SlotVolume<'_>> = every(world).filter(|of| of.volume == name).collect();
+    let slots: Vec<SlotVolume<'_>> = all_including_idle(world)
+        .filter(|of| of.volume == name)
+        .collect();
     let Some(first) = slots.iter().min_by_key(|of| !of.is_scheduled(world)) else {
         let record = world
             .volume(name)
             .filter(|v| v.kind() == VolumeKind::Single);
         let error = if record.is_some_and(|record| current_node(world, record).is_none()) {
-Error::precondition(format!("volume {name} has no current copy to back up"))
+            Error::precondition(format!("volume {name} has no current copy to back up"))
                 .hint("skep explain shows where its data is")
-} else {
-Error::precondition(format!(
-                "no service has scheduled backups of volume {name}"
-            ))
-            .hint(format!(
-                "skep service update --volume-backup schedules them; skep volume backup {name} \
+        } else {
+            Error::precondition(format!("no service has scheduled backups of volume {name}")).hint(
+                format!(
+                    "skep service update --volume-backup schedules them; skep volume backup {name} \
                  FILE writes a one-off backup"
-            ))
-};
+                ),
+            )
+        };
         return Err(error.on(format!("volume {name}")));
     };
     let mut nodes = BTreeSet::new();
@@ -191,12 +196,12 @@ Error::precondition(format!(
         .filter(|of| of.service.id() == first.service.id());
     let places = own
         .filter(|of| nodes.insert(of.node.id()))
-        .map(SlotVolume::place);
+        .map(SlotVolume::backup_slot);
     Ok((first.service, places.collect()))
 }
 
 /// Iterates over the volumes of one service, shared ones included.
-fn of_service<'a>(
+fn service_volumes<'a>(
     world: &'a World,
     service: &'a Arc<Service>,
     on: Option<&'a str>,
@@ -207,26 +212,29 @@ fn of_service<'a>(
         slots.filter_map(move |slot| Some((settings?, slot)))
     });
     slots.filter_map(move |(settings, slot)| {
-        let node = holder(world, service, slot, &settings.volume);
+        let node = source_node(world, service, slot, &settings.volume);
         let node = node.filter(|node| on.is_none_or(|id| id == node.id()))?;
         Some(SlotVolume {
             service,
             settings,
             slot: slot.slot,
             node,
-            volume: name_on(service, slot.slot, node, &settings.volume)?,
+            volume: volume_name_on(service, slot.slot, node, &settings.volume)?,
             status: slot.status.as_ref()?,
         })
     })
 }
 
 /// Returns all slots with the same volume and times as this one, itself included.
-pub fn sharers(world: &World, of: &Place) -> Vec<Place> {
-    let Some(own) = every(world).find(|it| it.place() == *of) else {
+pub fn slots_sharing_volume(world: &World, of: &Place) -> Vec<Place> {
+    let Some(own) = all_including_idle(world).find(|it| it.backup_slot() == *of) else {
         return vec![of.clone()];
     };
     let shares = |it: &SlotVolume<'_>| it.copy_key() == own.copy_key();
-    every(world).filter(shares).map(|it| it.place()).collect()
+    all_including_idle(world)
+        .filter(shares)
+        .map(|it| it.backup_slot())
+        .collect()
 }
 
 /// Returns the swarm's record of the volume that a slot mounts from `source`.
@@ -237,11 +245,11 @@ pub(crate) fn record_of<'a>(
     source: &str,
 ) -> Option<&'a Arc<SwarmVolume>> {
     // Volumes that are named after their node have no record.
-    world.volume(&name_on(service, slot, &Node::default(), source)?)
+    world.volume(&volume_name_on(service, slot, &Node::default(), source)?)
 }
 
 /// Returns that record if the volume has a single copy.
-fn single<'a>(
+fn single_copy_record<'a>(
     world: &'a World,
     service: &Service,
     slot: u64,
@@ -255,13 +263,13 @@ fn current_node<'a>(world: &'a World, record: &SwarmVolume) -> Option<&'a Arc<No
 }
 
 /// Returns the node to read a slot's volume from; `None` if no copy has its data.
-fn holder<'a>(
+fn source_node<'a>(
     world: &'a World,
     service: &Service,
     slot: &SlotBackup,
     source: &str,
 ) -> Option<&'a Arc<Node>> {
-    match single(world, service, slot.slot, source) {
+    match single_copy_record(world, service, slot.slot, source) {
         Some(record) => current_node(world, record),
         None => last_node(world, service, slot.slot, &slot.node_id),
     }
@@ -295,35 +303,39 @@ fn last_node<'a>(
 
 /// Returns the services with failed backups, as they are when these are tried at once: other settings
 /// of the swarm may be the remedy.
-pub fn tried_at_once(world: &World) -> impl Iterator<Item = Service> {
+pub fn reschedule_failed(world: &World) -> impl Iterator<Item = Service> {
     let asks = |service: &&Arc<Service>| !service.volume_backups.is_empty();
     world.services().filter(asks).filter_map(|service| {
         let mut next = Service::clone(service);
         let slots = next.volume_backups.iter_mut().flat_map(|of| &mut of.slots);
         for status in slots.filter_map(|slot| slot.status.as_mut()) {
-            retry_at_once(status);
+            retry_immediately(status);
         }
         (next.volume_backups != service.volume_backups).then_some(next)
     })
 }
 
-fn retry_at_once(status: &mut BackupStatus) {
+fn retry_immediately(status: &mut BackupStatus) {
     if !status.is_requested() {
         (status.retry_at_ns, status.failures) = (0, 0);
     }
 }
 
 /// Slot of one service: its number and, for a global service, its node.
-type Seat<'a> = (u64, &'a str);
+type BackupSlotId<'a> = (u64, &'a str);
 
 /// Statuses of a volume's backups, by slot.
-type Known<'a> = BTreeMap<Seat<'a>, &'a SlotBackup>;
+type StatusBySlot<'a> = BTreeMap<BackupSlotId<'a>, &'a SlotBackup>;
 
 /// Returns the slots in which each volume has backups: those that had them, then others, slot by slot,
 /// until the service has as many as it may. It may have more slots: a global service, and one that was
 /// scaled since its backups were set up.
-fn allotted<'a>(known: &[Known<'a>], seats: &[Seat<'a>], most: usize) -> Vec<Vec<Seat<'a>>> {
-    let has = |seat: &Seat<'a>| known.iter().filter(|of| of.contains_key(seat)).count();
+fn allot_slots<'a>(
+    known: &[StatusBySlot<'a>],
+    seats: &[BackupSlotId<'a>],
+    most: usize,
+) -> Vec<Vec<BackupSlotId<'a>>> {
+    let has = |seat: &BackupSlotId<'a>| known.iter().filter(|of| of.contains_key(seat)).count();
     let mut left = most.saturating_sub(seats.iter().map(has).sum());
     let mut allotted = vec![Vec::new(); known.len()];
     for seat in seats {
@@ -341,7 +353,7 @@ fn allotted<'a>(known: &[Known<'a>], seats: &[Seat<'a>], most: usize) -> Vec<Vec
 
 impl Planner {
     /// Plans the backups of a service's volumes, after a change of its slots or of the settings.
-    pub(super) fn note_backups(&mut self, draft: &mut Draft, service_id: &str) {
+    pub(super) fn plan_volume_backups(&mut self, draft: &mut Draft, service_id: &str) {
         let Some(service) = draft.service(service_id) else {
             return;
         };
@@ -356,23 +368,26 @@ impl Planner {
             .and_then(|found| schedule(found))
             .is_some();
         let fleet = self.fleets.get(&service_id.into());
-        let seats = fleet.into_iter().flat_map(|fleet| fleet.seats());
-        let seats: Vec<Seat<'_>> = seats.map(|(slot, node)| (*slot, &**node)).collect();
-        let known: Vec<Known<'_>> = wanted.iter().map(|of| known(&service, of)).collect();
-        let allotted = allotted(&known, &seats, SLOT_BACKUPS_MAX);
+        let seats = fleet.into_iter().flat_map(|fleet| fleet.occupied_slots());
+        let seats: Vec<BackupSlotId<'_>> = seats.map(|(slot, node)| (*slot, &**node)).collect();
+        let known: Vec<StatusBySlot<'_>> = wanted
+            .iter()
+            .map(|of| statuses_by_slot(&service, of))
+            .collect();
+        let allotted = allot_slots(&known, &seats, SLOT_BACKUPS_MAX);
         let each = wanted.iter().zip(known.iter().zip(allotted));
         let planned = each.map(|(settings, (known, allotted))| {
             // The slots of a stopped or idle service have no tasks, and come back with it.
             let is_idle = seats.is_empty();
             let seats = if service.is_stopped() || is_idle {
-known.keys().copied().collect()
-} else {
-allotted
-};
+                known.keys().copied().collect()
+            } else {
+                allotted
+            };
             // A standstill that is owed to an idle service would meet its first visitor.
             let is_paused = is_idle && settings.stop && !service.is_stopped();
             let when = (has_place, is_paused);
-            planned(&service, settings, (known, seats), when, draft.now)
+            plan_status(&service, settings, (known, seats), when, draft.now)
         });
         let planned: Vec<VolumeBackupStatus> = planned.collect();
         if planned != service.volume_backups {
@@ -386,15 +401,18 @@ allotted
 }
 
 /// Returns the status of a volume's backups so far.
-fn before<'a>(service: &'a Service, settings: &VolumeBackup) -> Option<&'a VolumeBackupStatus> {
+fn previous_status<'a>(
+    service: &'a Service,
+    settings: &VolumeBackup,
+) -> Option<&'a VolumeBackupStatus> {
     service.volume_backups.iter().find(|of| {
         let before = of.settings.as_ref();
         before.is_some_and(|before| before.volume == settings.volume)
     })
 }
 
-fn known<'a>(service: &'a Service, settings: &VolumeBackup) -> Known<'a> {
-    let old = before(service, settings);
+fn statuses_by_slot<'a>(service: &'a Service, settings: &VolumeBackup) -> StatusBySlot<'a> {
+    let old = previous_status(service, settings);
     let slots = old.into_iter().flat_map(|old| &old.slots);
     slots
         .map(|slot| ((slot.slot, slot.node_id.as_str()), slot))
@@ -402,14 +420,14 @@ fn known<'a>(service: &'a Service, settings: &VolumeBackup) -> Known<'a> {
 }
 
 /// Returns the status of a volume's backups in these slots.
-fn planned(
+fn plan_status(
     service: &Service,
     settings: &VolumeBackup,
-    (known, seats): (&Known<'_>, Vec<Seat<'_>>),
+    (known, seats): (&StatusBySlot<'_>, Vec<BackupSlotId<'_>>),
     (has_place, is_paused): (bool, bool),
     now: Nanos,
 ) -> VolumeBackupStatus {
-    let before = before(service, settings).and_then(|old| old.settings.as_ref());
+    let before = previous_status(service, settings).and_then(|old| old.settings.as_ref());
     let is_same_time = before.is_some_and(|before| {
         (&before.cron, &before.timezone) == (&settings.cron, &settings.timezone)
     });
@@ -419,7 +437,7 @@ fn planned(
         let mut status = status.unwrap_or_default();
         if before != Some(settings) {
             // The new settings may be the remedy.
-            retry_at_once(&mut status);
+            retry_immediately(&mut status);
         }
         let was_away = status.due_at_ns < service.resumed_at_ns;
         let is_moved = status.due_at_ns > now && !is_same_time;

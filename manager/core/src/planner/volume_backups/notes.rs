@@ -7,9 +7,9 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Problem, Service, ServiceSpec};
 
-use super::{SlotVolume, all, of_service};
-use crate::planner::explain_backups::failure;
-use crate::planner::orchestrate::takes_part;
+use super::{SlotVolume, all, service_volumes};
+use crate::planner::explain_backups::describe_failure;
+use crate::planner::orchestrate::is_eligible_node;
 use crate::state::backup::schedule;
 use crate::state::service::{SLOT_BACKUPS_MAX, slot_backups};
 use crate::state::{Nanos, SlotKey, World};
@@ -21,13 +21,13 @@ pub(crate) const REMEDY: &str = "skep swarm update --backup-schedule \"0 3 * * *
                       --backup-recipient age1…";
 
 /// Whether the swarm has no place for backups, although they are asked for.
-fn lacks_place(world: &World, is_wanted: bool) -> bool {
+fn lacks_destination(world: &World, is_wanted: bool) -> bool {
     is_wanted && world.cluster().and_then(|found| schedule(found)).is_none()
 }
 
 /// Returns the warning for who asks for backups that nothing will write; `None` if they are written.
 pub fn warning(world: &World, spec: &ServiceSpec) -> Option<String> {
-    lacks_place(world, !spec.volume_backups.is_empty()).then(|| {
+    lacks_destination(world, !spec.volume_backups.is_empty()).then(|| {
         format!(
             "the volumes of {} are not backed up yet, because the swarm has no backup \
              destination; an administrator can set one: {REMEDY}",
@@ -38,7 +38,7 @@ pub fn warning(world: &World, spec: &ServiceSpec) -> Option<String> {
 
 /// Returns the warning for who asks for more backups than a service can have, with its nodes as they are
 /// now; `None` if it can have them.
-pub fn surplus(world: &World, spec: &ServiceSpec) -> Option<String> {
+pub fn over_limit_warning(world: &World, spec: &ServiceSpec) -> Option<String> {
     let on = |nodes: usize| slot_backups(spec).saturating_mul(nodes);
     let mut asked = slot_backups(spec);
     if spec.is_global() && on(world.node_count()) > SLOT_BACKUPS_MAX {
@@ -48,14 +48,14 @@ pub fn surplus(world: &World, spec: &ServiceSpec) -> Option<String> {
         };
         let nodes = world
             .nodes()
-            .filter(|node| takes_part(world, &service, node));
+            .filter(|node| is_eligible_node(world, &service, node));
         asked = on(nodes.count());
     }
-    too_many(spec, asked.saturating_sub(SLOT_BACKUPS_MAX))
+    over_limit_message(spec, asked.saturating_sub(SLOT_BACKUPS_MAX))
 }
 
 /// Returns how many volumes of a service are not backed up because it has too many slots.
-pub(super) fn left_out(world: &World, service: &Service) -> usize {
+pub(super) fn skipped_volume_count(world: &World, service: &Service) -> usize {
     let planned: usize = service.volume_backups.iter().map(|of| of.slots.len()).sum();
     // With fewer, the others are still to be planned.
     if planned < SLOT_BACKUPS_MAX {
@@ -63,18 +63,18 @@ pub(super) fn left_out(world: &World, service: &Service) -> usize {
     }
     let wanted = world.tasks_of_service(service.id());
     let slots = wanted.filter(|task| task.wants_to_run());
-    let slots: BTreeSet<SlotKey> = slots.map(|task| SlotKey::of(task)).collect();
+    let slots: BTreeSet<SlotKey> = slots.map(|task| SlotKey::for_task(task)).collect();
     let asked = slots.len().saturating_mul(service.volume_backups.len());
     asked.saturating_sub(planned)
 }
 
 /// Says that so many volumes of a service are not backed up because it has too many; `None` if all are.
-fn too_many(spec: &ServiceSpec, left_out: usize) -> Option<String> {
+fn over_limit_message(spec: &ServiceSpec, left_out: usize) -> Option<String> {
     let remedy = if spec.is_global() {
-"split the nodes across several services, using constraints"
-} else {
-"split its tasks across several services"
-};
+        "split the nodes across several services, using constraints"
+    } else {
+        "split its tasks across several services"
+    };
     (left_out > 0).then(|| {
         format!(
             "{left_out} volumes of {} are not backed up, because the limit is {SLOT_BACKUPS_MAX} \
@@ -84,20 +84,20 @@ fn too_many(spec: &ServiceSpec, left_out: usize) -> Option<String> {
     })
 }
 
-fn too_many_now(world: &World, service: &Service) -> Option<String> {
-    too_many(service.spec.as_ref()?, left_out(world, service))
+fn current_over_limit_message(world: &World, service: &Service) -> Option<String> {
+    over_limit_message(service.spec.as_ref()?, skipped_volume_count(world, service))
 }
 
 /// Returns the problems of the swarm's volume backups, one for each reason.
 pub(in crate::planner) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
     let asks = |service: &&Arc<Service>| !service.volume_backups.is_empty();
     let services: Vec<&str> = world.services().filter(asks).map(|s| s.name()).collect();
-    if lacks_place(world, !services.is_empty()) {
+    if lacks_destination(world, !services.is_empty()) {
         return vec![Problem {
             about: "backups of volumes".to_owned(),
             what: format!(
                 "none are written, because the swarm has no backup destination: requested by {}",
-                named(&services)
+                format_names(&services)
             ),
             notes: vec![format!("try: {REMEDY}")],
         }];
@@ -109,15 +109,15 @@ pub(in crate::planner) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
         }
     }
     let told = failed.into_values().filter_map(|volumes| {
-        let (what, notes) = failure(volumes.first()?.status, now)?;
+        let (what, notes) = describe_failure(volumes.first()?.status, now)?;
         let names: Vec<&str> = volumes.iter().map(|v| v.volume.as_str()).collect();
-        let about = format!("backups of volume {}", named(&names));
+        let about = format!("backups of volume {}", format_names(&names));
         Some(Problem { about, what, notes })
     });
     let too_many = world.services().filter_map(|service| {
         Some(Problem {
             about: "backups of volumes".to_owned(),
-            what: too_many_now(world, service)?,
+            what: current_over_limit_message(world, service)?,
             notes: Vec::new(),
         })
     });
@@ -126,7 +126,7 @@ pub(in crate::planner) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
 
 /// Returns notes on the backups of a service's volumes: failures, and warnings about complete ones.
 pub(in crate::planner) fn notes(world: &World, service: &Arc<Service>, now: Nanos) -> Vec<String> {
-    if lacks_place(world, !service.volume_backups.is_empty()) {
+    if lacks_destination(world, !service.volume_backups.is_empty()) {
         return service
             .spec
             .as_ref()
@@ -134,18 +134,19 @@ pub(in crate::planner) fn notes(world: &World, service: &Arc<Service>, now: Nano
             .into_iter()
             .collect();
     }
-    let said = of_service(world, service, None).filter_map(|of| {
+    let said = service_volumes(world, service, None).filter_map(|of| {
         let warning = of.status.last.as_ref().map(|last| last.hint.as_str());
-        let text = match failure(of.status, now) {
+        let text = match describe_failure(of.status, now) {
             Some((what, _)) => what,
             None => format!("the newest: {}", warning.filter(|text| !text.is_empty())?),
         };
         Some(format!("backups of volume {}: {text}", of.volume))
     });
-    said.chain(too_many_now(world, service)).collect()
+    said.chain(current_over_limit_message(world, service))
+        .collect()
 }
 
-fn named(names: &[&str]) -> String {
+fn format_names(names: &[&str]) -> String {
     let some = names.iter().take(NAMED_MAX).copied();
     let some = some.collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMED_MAX) {

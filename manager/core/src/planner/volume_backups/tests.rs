@@ -50,9 +50,9 @@ fn hourly(spec: &mut ServiceSpec, volume: &str) {
 fn start(replicas: u64, volume: &str) -> Lab {
     let mut lab = Lab::new(1);
     has_place(&mut lab, Some("/srv"));
-    lab.service("db", replicas, |spec| hourly(spec, volume));
+    lab.add_service("db", replicas, |spec| hourly(spec, volume));
     lab.decide();
-    lab.obey();
+    lab.run_workers();
     lab
 }
 
@@ -90,7 +90,7 @@ fn each_slot_is_backed_up_in_turn_and_a_missed_time_is_made_up_for() {
     let mut lab = start(2, OWN);
     assert_eq!(due(&lab), Some((1, "db-1".to_owned())));
     // Nobody led for hours.
-    lab.pass(5 * HOUR);
+    lab.advance_time(5 * HOUR);
     assert_eq!(due(&lab), Some((1, "db-1".to_owned())));
     record(&mut lab, 1, "");
     assert_eq!(due(&lab), Some((1, "db-2".to_owned())));
@@ -99,25 +99,25 @@ fn each_slot_is_backed_up_in_turn_and_a_missed_time_is_made_up_for() {
     // A new slot waits for its first time.
     lab.scale("db", 3);
     lab.decide();
-    lab.obey();
+    lab.run_workers();
     assert_eq!(all(&lab.world).count(), 3);
     assert_eq!(due(&lab), Some((6, "db-1".to_owned())));
     lab.scale("db", 1);
     lab.decide();
-    lab.obey();
+    lab.run_workers();
     assert_eq!(all(&lab.world).count(), 1);
 }
 
 #[test]
 fn one_that_fails_holds_up_no_other_and_new_settings_are_tried_at_once() {
     let mut lab = start(2, OWN);
-    lab.pass(HOUR);
+    lab.advance_time(HOUR);
     record(&mut lab, 1, "the disk is full");
     assert_eq!(due(&lab), Some((1, "db-2".to_owned())));
     record(&mut lab, 2, "the disk is full");
     let (again, _) = next(&lab.world).unwrap();
     assert!(again > lab.now, "after a pause");
-    lab.change("db", false, |spec| spec.volume_backups[0].stop = true);
+    lab.update_spec("db", false, |spec| spec.volume_backups[0].stop = true);
     lab.decide();
     let (again, _) = next(&lab.world).unwrap();
     assert!(again <= lab.now);
@@ -126,7 +126,7 @@ fn one_that_fails_holds_up_no_other_and_new_settings_are_tried_at_once() {
     record(&mut lab, 2, "the disk is full");
     let (again, _) = next(&lab.world).unwrap();
     assert!(again >= lab.now + 599 * SECOND);
-    lab.change("db", false, |spec| spec.volume_backups.clear());
+    lab.update_spec("db", false, |spec| spec.volume_backups.clear());
     lab.decide();
     assert!(lab.world.service("db").unwrap().volume_backups.is_empty());
 }
@@ -136,12 +136,12 @@ fn nothing_is_due_while_the_service_stands_still_or_there_is_no_place() {
     let mut lab = start(1, OWN);
     lab.set_stopped("db", true);
     lab.decide();
-    lab.obey();
-    lab.pass(3 * HOUR);
+    lab.run_workers();
+    lab.advance_time(3 * HOUR);
     assert_eq!(due(&lab), None);
     lab.set_stopped("db", false);
     lab.decide();
-    lab.obey();
+    lab.run_workers();
     assert_eq!(due(&lab), Some((4, "db-1".to_owned())), "not at once");
 
     has_place(&mut lab, None);
@@ -152,7 +152,7 @@ fn nothing_is_due_while_the_service_stands_still_or_there_is_no_place() {
     let told = explain(&lab.world, "", lab.now).unwrap().problems;
     let about = told.iter().find(|p| p.about == "backups of volumes");
     assert!(about.unwrap().what.ends_with("requested by db"));
-    lab.pass(2 * HOUR);
+    lab.advance_time(2 * HOUR);
     has_place(&mut lab, Some("/srv"));
     lab.decide();
     assert_eq!(due(&lab), Some((6, "db-1".to_owned())));
@@ -163,16 +163,16 @@ fn nothing_is_due_while_the_service_stands_still_or_there_is_no_place() {
 fn a_volume_that_slots_share_is_backed_up_once() {
     let mut lab = start(3, "shared");
     assert_eq!(all(&lab.world).count(), 1);
-    lab.service("other", 1, |spec| hourly(spec, "shared"));
+    lab.add_service("other", 1, |spec| hourly(spec, "shared"));
     lab.decide();
-    lab.obey();
+    lab.run_workers();
     assert_eq!(all(&lab.world).count(), 1);
 }
 
 #[test]
 fn failures_with_one_reason_are_one_problem() {
     let mut lab = start(2, OWN);
-    lab.pass(HOUR);
+    lab.advance_time(HOUR);
     record(&mut lab, 1, "there is no directory /srv");
     record(&mut lab, 2, "there is no directory /srv");
     let told = explain(&lab.world, "", lab.now).unwrap().problems;
@@ -186,15 +186,16 @@ fn failures_with_one_reason_are_one_problem() {
 
 #[test]
 fn slots_beyond_the_limit_have_backups_only_if_they_had_them() {
-    fn having<'a>(slots: &[u64], status: &'a SlotBackup) -> Known<'a> {
+    fn having<'a>(slots: &[u64], status: &'a SlotBackup) -> StatusBySlot<'a> {
         slots.iter().map(|slot| ((*slot, ""), status)).collect()
     }
     let status = SlotBackup::default();
     let seats = [(1, ""), (2, ""), (3, "")];
     let slots = |had: &[&[u64]], most| -> Vec<Vec<u64>> {
-        let known: Vec<Known<'_>> = had.iter().map(|slots| having(slots, &status)).collect();
-        let numbers = |seats: Vec<Seat<'_>>| seats.into_iter().map(|(slot, _)| slot).collect();
-        let allotted = allotted(&known, &seats, most);
+        let known: Vec<StatusBySlot<'_>> = had.iter().map(|slots| having(slots, &status)).collect();
+        let numbers =
+            |seats: Vec<BackupSlotId<'_>>| seats.into_iter().map(|(slot, _)| slot).collect();
+        let allotted = allot_slots(&known, &seats, most);
         allotted.into_iter().map(numbers).collect()
     };
     assert_eq!(slots(&[&[1, 2, 3]], 1), [[1, 2, 3]]);
@@ -209,7 +210,7 @@ fn slots_beyond_the_limit_have_backups_only_if_they_had_them() {
 fn new_nodes_of_a_global_service_get_its_task_though_it_has_all_backups_it_may_have() {
     let mut lab = Lab::new(20);
     has_place(&mut lab, Some("/srv"));
-    lab.service("agent", 0, |spec| {
+    lab.add_service("agent", 0, |spec| {
         global(spec);
         hourly(spec, "v0");
         let container = spec.task.as_mut().unwrap().container.as_mut().unwrap();
@@ -224,7 +225,7 @@ fn new_nodes_of_a_global_service_get_its_task_though_it_has_all_backups_it_may_h
                 .push(VolumeBackup { volume, ..settings });
         }
     });
-    lab.obey();
+    lab.run_workers();
     let planned = |lab: &Lab| -> usize {
         let service = lab.world.service("agent").unwrap();
         service.volume_backups.iter().map(|of| of.slots.len()).sum()
@@ -236,22 +237,22 @@ fn new_nodes_of_a_global_service_get_its_task_though_it_has_all_backups_it_may_h
     assert_eq!(planned(&lab), SLOT_BACKUPS_MAX);
     assert_eq!(told(&lab), Vec::<String>::new());
     let spec = |lab: &Lab| lab.world.service("agent").unwrap().spec.clone().unwrap();
-    assert_eq!(surplus(&lab.world, &spec(&lab)), None);
+    assert_eq!(over_limit_warning(&lab.world, &spec(&lab)), None);
 
     // Its id is before those of the others.
     lab.put(node("a"));
-    lab.obey();
-    assert_eq!(lab.spread("agent"), [1; 21]);
+    lab.run_workers();
+    assert_eq!(lab.tasks_per_node("agent"), [1; 21]);
     assert_eq!(planned(&lab), SLOT_BACKUPS_MAX);
-    let said = surplus(&lab.world, &spec(&lab)).unwrap();
+    let said = over_limit_warning(&lab.world, &spec(&lab)).unwrap();
     assert!(said.starts_with("100 volumes of agent are not"), "{said}");
     assert_eq!(told(&lab), [said]);
 
     lab.remove(Kind::Node, "n1");
-    lab.obey();
+    lab.run_workers();
     assert_eq!(planned(&lab), SLOT_BACKUPS_MAX);
     assert_eq!(told(&lab), Vec::<String>::new());
-    assert_eq!(on(&lab.world, Some("a")).count(), 100);
+    assert_eq!(scheduled_on_node(&lab.world, Some("a")).count(), 100);
 }
 
 #[test]
@@ -288,8 +289,8 @@ fn start_recorded(volume: &str) -> Lab {
         ..cluster
     });
     has_place(&mut lab, Some("/srv"));
-    lab.service("db", 1, |spec| hourly(spec, volume));
-    lab.obey();
+    lab.add_service("db", 1, |spec| hourly(spec, volume));
+    lab.run_workers();
     lab
 }
 
@@ -306,7 +307,7 @@ fn a_requested_backup_is_made_once_also_of_a_stopped_or_idle_service() {
         |lab| lab.set_stopped("db", true),
         |lab| lab.scale("db", 0),
         |lab| {
-            lab.change("db", false, |spec| spec.volume_backups[0].stop = true);
+            lab.update_spec("db", false, |spec| spec.volume_backups[0].stop = true);
             lab.scale("db", 0);
         },
     ];
@@ -317,9 +318,9 @@ fn a_requested_backup_is_made_once_also_of_a_stopped_or_idle_service() {
         assert_eq!((at, of.is_at_rest(&lab.world)), (lab.now, false));
         record(&mut lab, 1, "");
         rest(&mut lab);
-        lab.obey();
+        lab.run_workers();
         for error in ["", "the disk is full"] {
-            lab.pass(2 * HOUR);
+            lab.advance_time(2 * HOUR);
             assert_eq!(due(&lab), None);
             run_now(&mut lab, "data").unwrap();
             let (at, of) = next(&lab.world).unwrap();
@@ -339,7 +340,7 @@ fn a_requested_backup_is_made_once_also_of_a_stopped_or_idle_service() {
 fn only_the_current_copy_is_backed_up_and_its_file_is_recorded() {
     let mut lab = start_recorded("data");
     lab.put(node("n2"));
-    lab.pass(HOUR);
+    lab.advance_time(HOUR);
     record(&mut lab, 1, "the disk is full");
     assert_eq!(lab.world.volume("data").unwrap().backup, None);
     record(&mut lab, 1, "");
@@ -348,7 +349,7 @@ fn only_the_current_copy_is_backed_up_and_its_file_is_recorded() {
     assert_eq!((&*file.node_id, &*file.path), ("n1", "/srv/file"));
     let (_, of) = next(&lab.world).unwrap();
     assert_eq!(of.status.last.as_ref().unwrap().name, "file");
-    let (owner, earlier) = of.series(&lab.world);
+    let (owner, earlier) = of.series_owners(&lab.world);
     assert_eq!((owner.as_str(), earlier.len()), ("db", 2));
     assert!(earlier.contains(&of.owner()), "{earlier:?}");
 
@@ -366,10 +367,10 @@ fn only_the_current_copy_is_backed_up_and_its_file_is_recorded() {
 #[test]
 fn volumes_whose_files_would_be_named_alike_prune_only_their_own() {
     let mut lab = start_recorded("main-data");
-    lab.service("db-main", 1, |spec| hourly(spec, "data"));
-    lab.obey();
+    lab.add_service("db-main", 1, |spec| hourly(spec, "data"));
+    lab.run_workers();
     let stems = all(&lab.world).flat_map(|of| {
-        let (owner, mut owners) = of.series(&lab.world);
+        let (owner, mut owners) = of.series_owners(&lab.world);
         owners.insert(owner);
         owners
             .into_iter()

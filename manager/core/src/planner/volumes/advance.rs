@@ -15,10 +15,10 @@ use skep_proto::v1::{Change, HealthCheck, NodeState, Task, TaskSpec, TaskState, 
 
 use super::evacuate::must_leave;
 use crate::planner::Planner;
-use crate::planner::dirty::Wake;
+use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
-use crate::planner::explain::{outcome, span};
-use crate::planner::schedule::name_of;
+use crate::planner::explain::{describe_outcome, format_duration};
+use crate::planner::schedule::display_name;
 use crate::state::volume::{container_started, has_started};
 use crate::state::volume_move::Move;
 use crate::state::{Nanos, World};
@@ -37,14 +37,19 @@ const STEADY_NS: Nanos = 5 * SECOND_NS;
 
 impl Planner {
     /// Advances the move of the volume `name` by at most one stage.
-    pub(super) fn advance(&mut self, draft: &Draft, name: &str, state: &VolumeMove) -> Vec<Change> {
+    pub(super) fn advance_move(
+        &mut self,
+        draft: &Draft,
+        name: &str,
+        state: &VolumeMove,
+    ) -> Vec<Change> {
         let world = &draft.world;
         let mut ids = BTreeSet::new();
         let tasks = state
             .volumes
             .iter()
             .flat_map(|name| world.tasks_mounting(name));
-        let mut step = Step {
+        let mut step = MoveStep {
             world,
             now: draft.now,
             tasks: tasks.filter(|task| ids.insert(task.id())).collect(),
@@ -52,21 +57,22 @@ impl Planner {
             wake_at: None,
         };
         if state.stage() < Stage::Starting {
-            step.before_switch();
+            step.advance_before_switch();
         } else {
-            step.note_use(|task| self.dirty.ran_since.contains_key(task.id()));
-            step.after_switch();
+            step.record_use(|task| self.dirty.ran_since.contains_key(task.id()));
+            step.advance_after_switch();
         }
         if let Some(at) = step.wake_at {
-            self.dirty.wake(at, Wake::Volume(name.to_owned()));
+            self.dirty
+                .set_timer(at, TimerTarget::Volume(name.to_owned()));
         }
         // Other volumes may have waited for this move.
         self.dirty.targets |= !step.moving.state.is_active();
-        step.moving.changes(world)
+        step.moving.into_changes(world)
     }
 }
 
-struct Step<'a> {
+struct MoveStep<'a> {
     world: &'a World,
     now: Nanos,
     /// All task records that mount one of the volumes.
@@ -92,7 +98,7 @@ fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
 }
 
 /// Whether the task has a health check, in its spec or in its image.
-fn is_checked(world: &World, task: &Task) -> bool {
+fn has_health_check(world: &World, task: &Task) -> bool {
     let container = task
         .status
         .as_ref()
@@ -101,7 +107,7 @@ fn is_checked(world: &World, task: &Task) -> bool {
         || health_check(world, task).is_some_and(|check| !check.test.is_empty())
 }
 
-impl<'a> Step<'a> {
+impl<'a> MoveStep<'a> {
     /// Whether this time has come. Sets the timer if not.
     fn is_due(&mut self, since: Nanos, wait: Nanos) -> bool {
         let at = since.saturating_add(wait);
@@ -123,10 +129,10 @@ impl<'a> Step<'a> {
         down.is_some_and(|status| self.is_due(status.since_ns, wait))
     }
 
-    fn host(&self, node_id: &str) -> String {
+    fn host_name(&self, node_id: &str) -> String {
         let recorded = || self.moving.volumes.iter().find_map(|v| v.copy_on(node_id));
         match self.world.node(node_id) {
-            Some(node) => name_of(node),
+            Some(node) => display_name(node),
             None => recorded()
                 .map_or("a removed node", |copy| &copy.hostname)
                 .to_owned(),
@@ -134,9 +140,12 @@ impl<'a> Step<'a> {
     }
 
     /// Returns the names of the source and the target.
-    fn hosts(&self) -> (String, String) {
+    fn host_names(&self) -> (String, String) {
         let state = &self.moving.state;
-        (self.host(&state.from_node_id), self.host(&state.to_node_id))
+        (
+            self.host_name(&state.from_node_id),
+            self.host_name(&state.to_node_id),
+        )
     }
 
     /// Returns what moves, for messages: a task, or the volumes if they have none.
@@ -148,7 +157,7 @@ impl<'a> Step<'a> {
     }
 
     /// Returns the command that removes all of the move's volumes from a node.
-    fn removal(&self, host: &str) -> String {
+    fn removal_command(&self, host: &str) -> String {
         let copies = self
             .moving
             .state
@@ -159,7 +168,7 @@ impl<'a> Step<'a> {
     }
 
     /// Returns the tasks on a node that have not ended.
-    fn active_on(&self, node_id: &str) -> Vec<&'a Arc<Task>> {
+    fn active_tasks_on(&self, node_id: &str) -> Vec<&'a Arc<Task>> {
         let here =
             |task: &&Arc<Task>| task.node_id == node_id && task.is_placed() && !task.is_terminal();
         self.tasks.iter().copied().filter(here).collect()
@@ -182,9 +191,9 @@ impl<'a> Step<'a> {
         )
     }
 
-    fn before_switch(&mut self) {
+    fn advance_before_switch(&mut self) {
         let state = self.moving.state.clone();
-        let (from, to) = self.hosts();
+        let (from, to) = self.host_names();
         let source = self.world.node(&state.from_node_id);
         let is_needed = || {
             let mut volumes = self.moving.volumes.iter();
@@ -192,7 +201,7 @@ impl<'a> Step<'a> {
         };
         let is_intact = self.moving.has_copies(&state.from_node_id, State::Current)
             && self.moving.volumes.iter().all(|volume| !volume.removing);
-        let running = self.active_on(&state.from_node_id);
+        let running = self.active_tasks_on(&state.from_node_id);
         let problem = if !is_intact || !self.moving.is_on(&state.from_node_id) {
             format!("the copy on {from} was removed or abandoned")
         } else if state.automatic && state.stage() == Stage::Copying && !is_needed() {
@@ -204,7 +213,7 @@ impl<'a> Step<'a> {
         } else if state.stage() != Stage::Stopping {
             return;
         } else if running.is_empty() {
-            return self.moving.enter(Stage::Finishing, self.now);
+            return self.moving.enter_stage(Stage::Finishing, self.now);
         } else if self.stop_is_overdue(&running) {
             format!("{} did not stop in time", self.subject())
         } else {
@@ -215,7 +224,7 @@ impl<'a> Step<'a> {
     }
 
     /// Returns the tasks that have been on the target since the switch.
-    fn arrived(&self) -> Vec<&'a Arc<Task>> {
+    fn tasks_on_target(&self) -> Vec<&'a Arc<Task>> {
         let state = &self.moving.state;
         let is_new = |task: &&Arc<Task>| {
             task.node_id == state.to_node_id && applied_at(task) >= state.stopped_at_ns
@@ -225,8 +234,8 @@ impl<'a> Step<'a> {
 
     /// Records what use the tasks have made of the new copies. `ran`: the task has just ended, and was
     /// running before.
-    fn note_use(&mut self, ran: impl Fn(&Task) -> bool) {
-        for task in self.arrived() {
+    fn record_use(&mut self, ran: impl Fn(&Task) -> bool) {
+        for task in self.tasks_on_target() {
             let main = task
                 .status
                 .as_ref()
@@ -234,41 +243,43 @@ impl<'a> Step<'a> {
             // Without a health check, a container may serve as soon as it has started.
             let served = matches!(task.state(), TaskState::Running | TaskState::Complete)
                 || ran(task)
-                || (main.is_some_and(container_started) && !is_checked(self.world, task));
+                || (main.is_some_and(container_started) && !has_health_check(self.world, task));
             self.moving.state.served |= served;
             self.moving.state.started |= served || has_started(task);
         }
     }
 
-    fn after_switch(&mut self) {
+    fn advance_after_switch(&mut self) {
         let state = self.moving.state.clone();
-        let (_, to) = self.hosts();
+        let (_, to) = self.host_names();
         if !self.moving.is_on(&state.to_node_id) || self.moving.volumes.iter().any(|v| v.removing) {
-            return self.keep_both("another copy was chosen or the volume was removed in the meantime");
+            return self.keep_both_copies(
+                "another copy was chosen or the volume was removed in the meantime",
+            );
         }
         if self.world.node(&state.to_node_id).is_none() {
-            return self.go_back(&format!("{to} was removed from the swarm"));
+            return self.revert_to_source(&format!("{to} was removed from the swarm"));
         }
         if self.is_lost(&state.to_node_id, TARGET_WAIT_NS_MAX) {
             return if state.served {
-self.await_target()
-} else {
-self.go_back(&format!("{to} is down"))
-};
+                self.await_target()
+            } else {
+                self.revert_to_source(&format!("{to} is down"))
+            };
         }
         if state.stage() == Stage::Starting {
             return self.await_health();
         }
-        let running = self.active_on(&state.to_node_id);
+        let running = self.active_tasks_on(&state.to_node_id);
         if state.served {
-            self.keep_both(&format!(
+            self.keep_both_copies(&format!(
                 "it failed there ({}) and may have newer data",
                 state.error
             ));
         } else if running.is_empty() {
-            self.go_back(&state.error);
+            self.revert_to_source(&state.error);
         } else if self.stop_is_overdue(&running) {
-            self.keep_both(&format!(
+            self.keep_both_copies(&format!(
                 "it failed there ({}) and did not stop",
                 state.error
             ));
@@ -277,7 +288,7 @@ self.go_back(&format!("{to} is down"))
 
     fn await_health(&mut self) {
         let state = self.moving.state.clone();
-        self.moving.explain("", String::new());
+        self.moving.set_reason("", String::new());
         let is_down = |id: &str| {
             self.world
                 .node(id)
@@ -290,17 +301,23 @@ self.go_back(&format!("{to} is down"))
             matches!(task.state(), TaskState::Failed | TaskState::Rejected)
                 || (task.state() == TaskState::Complete && task.job_iteration == 0)
         };
-        if let Some(task) = self.arrived().into_iter().find(has_failed) {
-            return self.turn_back(&format!("{} is {}", task.short_name(), outcome(task)));
+        if let Some(task) = self.tasks_on_target().into_iter().find(has_failed) {
+            return self.begin_return(&format!(
+                "{} is {}",
+                task.short_name(),
+                describe_outcome(task)
+            ));
         }
         let live: Vec<&Arc<Task>> = self.tasks.iter().copied().filter(|t| t.is_live()).collect();
         // A task whose main container has exited counts as running until its others have stopped.
         let runs = |task: &&Arc<Task>| task.state() == TaskState::Running && !task.has_exited();
         if live.is_empty() && state.started && !state.served {
-            return self.keep_both("its tasks were stopped before they were healthy");
+            return self.keep_both_copies("its tasks were stopped before they were healthy");
         }
         if live.iter().all(runs) {
-            let unchecked = live.iter().filter(|task| !is_checked(self.world, task));
+            let unchecked = live
+                .iter()
+                .filter(|task| !has_health_check(self.world, task));
             let newest = unchecked.map(|task| applied_at(task)).max();
             if newest.is_none_or(|since| self.is_due(since, STEADY_NS)) {
                 let up_at = live.iter().map(|task| applied_at(task)).max();
@@ -324,24 +341,28 @@ self.go_back(&format!("{to} is down"))
         let patience =
             START_NS_MAX.saturating_add(live.iter().filter_map(start_period).max().unwrap_or(0));
         if let Some(why) = refused.filter(|_| self.is_due(state.stage_at_ns, TARGET_WAIT_NS_MAX)) {
-            self.turn_back(why);
+            self.begin_return(why);
         } else if self.is_due(state.stage_at_ns, patience) {
-            self.turn_back(&format!("it was not healthy after {}", span(patience)));
+            self.begin_return(&format!(
+                "it was not healthy after {}",
+                format_duration(patience)
+            ));
         }
     }
 
     /// Stops the tasks on the target so that the volumes can go back, unless they may have served.
-    fn turn_back(&mut self, why: &str) {
+    fn begin_return(&mut self, why: &str) {
         if self.moving.state.served {
-            return self.keep_both(&format!("it failed there ({why}) and may have newer data"));
+            return self
+                .keep_both_copies(&format!("it failed there ({why}) and may have newer data"));
         }
-        self.moving.explain(why, String::new());
-        self.moving.enter(Stage::Returning, self.now);
+        self.moving.set_reason(why, String::new());
+        self.moving.enter_stage(Stage::Returning, self.now);
     }
 
     /// Says that the tasks wait for a target that is down, because it may have newer data.
     fn await_target(&mut self) {
-        let (from, to) = self.hosts();
+        let (from, to) = self.host_names();
         let first = self
             .moving
             .state
@@ -357,25 +378,25 @@ self.go_back(&format!("{to} is down"))
             "it is waiting for {to}; to continue with the old copy: skep volume recover --from \
              {from} {first}, or skep node rm {to} if that node is gone for good"
         );
-        self.moving.explain(&error, hint);
+        self.moving.set_reason(&error, hint);
     }
 
     /// Makes the source's copies current again, if it still has them.
-    fn go_back(&mut self, why: &str) {
+    fn revert_to_source(&mut self, why: &str) {
         let state = self.moving.state.clone();
         let source = self.world.node(&state.from_node_id);
         let Some(source) = source.filter(|node| self.moving.has_copies(node.id(), State::Previous))
         else {
-            return self.keep_both(&format!("it cannot run there ({why}) or move back"));
+            return self.keep_both_copies(&format!("it cannot run there ({why}) or move back"));
         };
-        let (from, to) = self.hosts();
+        let (from, to) = self.host_names();
         // A node that is out of contact may have started a container unseen.
         let is_ready = self
             .world
             .node(&state.to_node_id)
             .is_some_and(|n| n.state() == NodeState::Ready);
         let (kept, hint) = if state.started || !is_ready {
-            let removal = self.removal(&to);
+            let removal = self.removal_command(&to);
             (
                 State::Outdated,
                 format!("{to} keeps the data written there; if it is not needed: {removal}"),
@@ -396,8 +417,8 @@ self.go_back(&format!("{to} is down"))
     }
 
     /// Ends the move with the target's copies current and the source's outdated.
-    fn keep_both(&mut self, but: &str) {
-        let (from, to) = self.hosts();
+    fn keep_both_copies(&mut self, but: &str) {
+        let (from, to) = self.host_names();
         let first = self
             .moving
             .state
@@ -412,7 +433,7 @@ self.go_back(&format!("{to} is down"))
         let hint = format!(
             "to move it back with its newest data: {}, then skep volume move {first} {from}; with \
              the old copy: skep volume recover --from {from} {first}",
-            self.removal(&from)
+            self.removal_command(&from)
         );
         self.moving.fail(&error, hint, self.now);
     }

@@ -7,13 +7,13 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Availability, Change, Node, NodeState, SwarmVolume, VolumeMove};
 
-use super::target::{Demand, Group, Obstacle};
+use super::target::{GroupDemand, Obstacle, VolumeGroup};
 use crate::planner::Planner;
-use crate::planner::dirty::Wake;
+use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
-use crate::planner::schedule::filter::{Wants, suits};
+use crate::planner::schedule::filter::{Requirements, meets_placement};
 use crate::state::change::put;
-use crate::state::volume::{holder, owner};
+use crate::state::volume::{current_node_id, owner};
 use crate::state::volume_move::Move;
 use crate::state::{Nanos, World};
 
@@ -38,10 +38,13 @@ pub(super) fn must_leave(world: &World, volume: &SwarmVolume, node: &Node) -> bo
         return services.peek().is_some() || owner.is_some();
     }
     // An owner that does not run now keeps its data where it may run.
-    services.peek().is_some() && !services.chain(owner).any(|service| suits(service, node))
+    services.peek().is_some()
+        && !services
+            .chain(owner)
+            .any(|service| meets_placement(service, node))
 }
 
-fn with_move(volume: &SwarmVolume, state: Option<VolumeMove>) -> Vec<Change> {
+fn set_move_changes(volume: &SwarmVolume, state: Option<VolumeMove>) -> Vec<Change> {
     if volume.r#move == state {
         return Vec::new();
     }
@@ -55,9 +58,9 @@ impl Planner {
     /// Starts a move of a volume that has to leave its node, or records why there is none.
     pub(super) fn evacuate(&mut self, draft: &Draft, volume: &Arc<SwarmVolume>) -> Vec<Change> {
         let (world, now) = (&draft.world, draft.now);
-        let source = holder(volume).and_then(|id| world.node(id));
+        let source = current_node_id(volume).and_then(|id| world.node(id));
         let Some(source) = source.filter(|node| must_leave(world, volume, node)) else {
-            return self.expire(volume, now);
+            return self.expire_failed_move(volume, now);
         };
         let last = volume.r#move.as_ref();
         let last =
@@ -66,10 +69,10 @@ impl Planner {
             last.filter(|last| last.stage() == Stage::Failed && last.retry_at_ns > now)
         {
             self.dirty
-                .wake(last.retry_at_ns, Wake::Volume(volume.name.clone()));
+                .set_timer(last.retry_at_ns, TimerTarget::Volume(volume.name.clone()));
             return Vec::new();
         }
-        let group = Group::containing(world, volume);
+        let group = VolumeGroup::containing(world, volume);
         if source.state() != NodeState::Ready {
             return Vec::new();
         }
@@ -83,14 +86,23 @@ impl Planner {
             return Vec::new();
         }
         let failures = last.map_or(0, |last| last.failures);
-        let (stage, error, hint) = if let Some(why) = group.immovable() {
+        let (stage, error, hint) = if let Some(why) = group.immovable_reason() {
             (Stage::Stranded, why, String::new())
         } else {
-            let wants = group.wants(|service| {
-                Wants::clone(&self.wants_now(draft, service, service.template_version))
+            let wants = group.requirements(|service| {
+                Requirements::clone(&self.current_requirements(
+                    draft,
+                    service,
+                    service.template_version,
+                ))
             });
             let shunned = last.map_or("", |last| last.to_node_id.as_str());
-            match Demand::new(wants, &self.usage).best(world, &group, source.id(), shunned) {
+            match GroupDemand::new(wants, &self.usage).best_node(
+                world,
+                &group,
+                source.id(),
+                shunned,
+            ) {
                 Ok(target) => {
                     let id = draft
                         .seed
@@ -98,9 +110,9 @@ impl Planner {
                     let state = VolumeMove {
                         automatic: true,
                         failures,
-                        ..group.start(id, source.id(), target.id(), now)
+                        ..group.start_move(id, source.id(), target.id(), now)
                     };
-                    return Move::load(world, state).changes(world);
+                    return Move::load(world, state).into_changes(world);
                 }
                 Err(None | Some((_, Obstacle::Unsuitable(_)))) => (
                     Stage::Stranded,
@@ -115,7 +127,7 @@ impl Planner {
         };
         if source.availability() != Availability::Drain {
             // The verdicts of the waiting tasks tell why.
-            return self.expire(volume, now);
+            return self.expire_failed_move(volume, now);
         }
         let unchanged = last.filter(|last| last.stage() == stage);
         let state = VolumeMove {
@@ -130,11 +142,11 @@ impl Planner {
             failures,
             ..VolumeMove::default()
         };
-        with_move(volume, Some(state))
+        set_move_changes(volume, Some(state))
     }
 
     /// Drops the outcome of a move that did not succeed, once it no longer matters.
-    fn expire(&mut self, volume: &SwarmVolume, now: Nanos) -> Vec<Change> {
+    fn expire_failed_move(&mut self, volume: &SwarmVolume, now: Nanos) -> Vec<Change> {
         let Some(last) = volume
             .r#move
             .as_ref()
@@ -142,12 +154,13 @@ impl Planner {
         else {
             return Vec::new();
         };
-        let is_moot = last.automatic && holder(volume) == Some(&last.from_node_id);
+        let is_moot = last.automatic && current_node_id(volume) == Some(&last.from_node_id);
         let until = last.stage_at_ns.saturating_add(FAILURE_KEPT_NS);
         if last.stage() == Stage::Failed && !is_moot && until > now {
-            self.dirty.wake(until, Wake::Volume(volume.name.clone()));
+            self.dirty
+                .set_timer(until, TimerTarget::Volume(volume.name.clone()));
             return Vec::new();
         }
-        with_move(volume, None)
+        set_move_changes(volume, None)
     }
 }

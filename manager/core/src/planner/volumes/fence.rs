@@ -6,11 +6,11 @@ use skep_proto::v1::{
     NodeState, Service, SwarmVolume, Task, TaskPatch, TaskSpec, TaskState, VolumeKind,
 };
 
-use super::kind::is_ignored;
+use super::kind::ignores_plain_volumes;
 use crate::planner::Planner;
 use crate::planner::draft::Draft;
-use crate::planner::explain::span;
-use crate::planner::schedule::name_of;
+use crate::planner::explain::format_duration;
+use crate::planner::schedule::display_name;
 use crate::state::service::{STOP_GRACE_PERIOD_NS_DEFAULT, is_singleton, named_volumes};
 use crate::state::{Nanos, World};
 
@@ -28,7 +28,7 @@ pub(super) fn fence_after_ns(world: &World, service: &Service, task: &Task) -> N
     let has_one_writer = |volume: &SwarmVolume| {
         volume.kind() == VolumeKind::Shared
             && (is_singleton(spec) || volume.slot != 0)
-            && (volume.declared || !is_ignored(world))
+            && (volume.declared || !ignores_plain_volumes(world))
     };
     let policy = spec.disconnect.unwrap_or_default();
     if policy.never_replace || !world.volumes_of_task(task).any(|v| has_one_writer(v)) {
@@ -119,7 +119,7 @@ impl Planner {
             return 0;
         };
         if old.state() == TaskState::Orphaned && at > task.start_at_ns.max(draft.now) {
-            let applied = draft.patch(TaskPatch {
+            let applied = draft.patch_task(TaskPatch {
                 id: task.id().to_owned(),
                 start_at_ns: Some(at),
                 ..TaskPatch::default()
@@ -142,14 +142,14 @@ pub(in crate::planner) fn fence_note(
         return None;
     }
     let node = world.node(&old.node_id);
-    let node = node.map_or_else(|| "a removed node".to_owned(), |node| name_of(node));
+    let node = node.map_or_else(|| "a removed node".to_owned(), |node| display_name(node));
     Some(match at {
         Nanos::MAX => format!(
             "starts when its predecessor on {node} has stopped writing to their shared volume"
         ),
         _ => format!(
             "starts in {}: until then its predecessor on {node} may still write to their shared volume",
-            span(at - now)
+            format_duration(at - now)
         ),
     })
 }

@@ -12,29 +12,29 @@ use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{Mount, Service, SwarmVolume, Task, VolumeKind};
 use skep_proto::volumes::is_shared;
 
-use crate::state::service::{current_volumes, is_singleton, named_volumes, names_slot};
-use crate::state::volume::{has_started, holder};
+use crate::state::service::{current_volumes, is_singleton, named_volumes, varies_by_slot};
+use crate::state::volume::{current_node_id, has_started};
 use crate::state::{SlotKey, World};
 
 /// A service that mounts the volume.
-pub(super) struct User<'a> {
+pub(super) struct VolumeUser<'a> {
     pub service: &'a Arc<Service>,
     pub slot: u64,
     pub mount: &'a Mount,
 }
 
-impl User<'_> {
+impl VolumeUser<'_> {
     fn is_singleton(&self) -> bool {
         self.service.spec.as_ref().is_some_and(is_singleton)
     }
 }
 
 /// Returns the services of these tasks, each with its mount of the volume.
-pub(super) fn users<'a>(
+pub(super) fn volume_users<'a>(
     world: &'a World,
     name: &str,
     tasks: impl Iterator<Item = &'a Arc<Task>>,
-) -> Vec<User<'a>> {
+) -> Vec<VolumeUser<'a>> {
     let by_service: BTreeMap<&str, &Arc<Task>> =
         tasks.map(|t| (t.service_id.as_str(), t)).collect();
     let user = |task: &'a Arc<Task>| {
@@ -48,7 +48,7 @@ pub(super) fn users<'a>(
             .filter(|(mounted, _)| mounted == name)
             .map(|(_, mount)| mount);
         let mounts: Vec<&Mount> = mounts.collect();
-        Some(User {
+        Some(VolumeUser {
             service,
             slot: task.slot,
             mount: mounts.first()?,
@@ -58,7 +58,7 @@ pub(super) fn users<'a>(
 }
 
 /// Whether the swarm places tasks without regard to plain volumes, as Docker Swarm does.
-pub(crate) fn is_ignored(world: &World) -> bool {
+pub(crate) fn ignores_plain_volumes(world: &World) -> bool {
     let spec = world.cluster().and_then(|cluster| cluster.spec.as_ref());
     spec.is_some_and(|spec| spec.ignore_volumes)
 }
@@ -71,7 +71,7 @@ fn is_spread(tasks: &[&Arc<Task>], history: bool) -> bool {
     for task in tasks {
         let has_run = history && task.job_iteration == 0 && has_started(task);
         if has_run || (task.is_live() && task.is_placed()) {
-            let known = newest.entry(SlotKey::of(task)).or_insert(task);
+            let known = newest.entry(SlotKey::for_task(task)).or_insert(task);
             if rank(task) > rank(known) {
                 *known = task;
             }
@@ -92,7 +92,7 @@ fn reported_shared(world: &World, volume: &SwarmVolume) -> Option<bool> {
             .filter_map(|node| says(node.id()))
             .min();
     }
-    match holder(volume) {
+    match current_node_id(volume) {
         Some(id) => says(id),
         None => world
             .tasks_holding(name)
@@ -102,10 +102,10 @@ fn reported_shared(world: &World, volume: &SwarmVolume) -> Option<bool> {
 }
 
 /// Updates the kind of a volume that `users` mount with `tasks`.
-pub(super) fn update(
+pub(super) fn update_kind(
     world: &World,
     volume: &mut SwarmVolume,
-    users: &[User<'_>],
+    users: &[VolumeUser<'_>],
     tasks: &[&Arc<Task>],
 ) {
     if users.is_empty() || volume.active_move().is_some() {
@@ -119,7 +119,7 @@ pub(super) fn update(
         volume.driver.clone_from(&mount.volume_driver);
         volume.options.clone_from(&mount.volume_options);
     }
-    if let Some(user) = users.iter().find(|user| names_slot(&user.mount.source)) {
+    if let Some(user) = users.iter().find(|user| varies_by_slot(&user.mount.source)) {
         volume.slot = user.slot;
     }
     let precedence = [VolumeKind::Single, VolumeKind::Shared, VolumeKind::PerNode];
@@ -133,7 +133,7 @@ pub(super) fn update(
             VolumeKind::PerNode
         }
         Some(kind) => kind,
-        None => by_default(world, volume, users, tasks),
+        None => default_kind(world, volume, users, tasks),
     };
     volume.was_per_node = match (kind, declared) {
         (VolumeKind::PerNode, _) => true,
@@ -148,10 +148,10 @@ pub(super) fn update(
     }
 }
 
-fn by_default(
+fn default_kind(
     world: &World,
     volume: &mut SwarmVolume,
-    users: &[User<'_>],
+    users: &[VolumeUser<'_>],
     tasks: &[&Arc<Task>],
 ) -> VolumeKind {
     let before = volume.kind();
@@ -164,11 +164,11 @@ fn by_default(
     if volume.slot != 0 {
         return VolumeKind::Single;
     }
-    if is_ignored(world) {
+    if ignores_plain_volumes(world) {
         return VolumeKind::PerNode;
     }
     let is_single = if before == VolumeKind::Shared || volume.service_name.is_empty() {
-        users.iter().any(User::is_singleton) && !is_spread(tasks, true)
+        users.iter().any(VolumeUser::is_singleton) && !is_spread(tasks, true)
     } else if !volume.was_per_node {
         true
     } else {

@@ -12,9 +12,9 @@ mod advance;
 mod evacuate;
 mod fence;
 mod kind;
+mod locality;
 mod notes;
 mod record;
-mod spot;
 pub(crate) mod target;
 mod tasks;
 #[cfg(test)]
@@ -24,20 +24,24 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Kind, SwarmVolume, Task};
 
 use super::Planner;
-use super::dirty::Wake;
+use super::dirty::TimerTarget;
 use super::draft::Draft;
 use crate::state::change::{put, remove};
 use crate::state::service::{current_volumes, is_singleton};
 use crate::state::volume::is_single;
 use crate::state::{SlotKey, World};
 
-pub(crate) use super::schedule::filter::suits;
+pub(crate) use super::schedule::filter::meets_placement;
 pub(super) use fence::fence_note;
-pub(crate) use kind::is_ignored;
-pub(super) use notes::{explain, notes, notes_of_node, notes_of_service, problem};
-pub(crate) use notes::{listed, only_copies};
-pub(super) use spot::{Spot, best_without, excludes, spot, verdict};
-pub(super) use tasks::{awaits_move, has_data_on_node, may_linger, prepare, reason_to_stop};
+pub(crate) use kind::ignores_plain_volumes;
+pub(super) use locality::{
+    AllowedNodes, allowed_nodes, best_node_without_stale_copy, excludes_node, unplaceable_verdict,
+};
+pub(super) use notes::{explain, notes, notes_for_node, notes_for_service, problem};
+pub(crate) use notes::{format_volume_names, only_copies};
+pub(super) use tasks::{
+    awaits_move, has_data_on_node, may_stay_on_drained_node, prepare_task, reason_to_stop,
+};
 
 /// Number of task records up to which a volume is evaluated after each change of one.
 const TASKS_FOLLOWED_MAX: usize = 64;
@@ -55,7 +59,7 @@ fn is_affected(world: &World, name: &str, service_id: &str) -> bool {
 
 impl Planner {
     /// Evaluates one marked volume; returns `false` when none is left.
-    pub(super) fn next_volume(&mut self, draft: &mut Draft) -> bool {
+    pub(super) fn reconcile_next_volume(&mut self, draft: &mut Draft) -> bool {
         let relocated = std::mem::take(&mut self.dirty.relocated);
         if !relocated.is_empty() {
             // Global services run where their data is.
@@ -71,7 +75,7 @@ impl Planner {
             return true;
         }
         for node_id in std::mem::take(&mut self.dirty.filled) {
-            self.queue.bound_again(&draft.world, &node_id);
+            self.queue.retry_volume_bound_tasks(&draft.world, &node_id);
         }
         for (name, service_id) in std::mem::take(&mut self.dirty.touched) {
             if is_affected(&draft.world, &name, &service_id) {
@@ -84,45 +88,46 @@ impl Planner {
         let Some(name) = self.dirty.volumes.pop_first() else {
             return false;
         };
-        self.volume(draft, &name);
+        self.reconcile_volume(draft, &name);
         true
     }
 
-    fn volume(&mut self, draft: &mut Draft, name: &str) {
-        self.dirty.let_sleep(&Wake::Volume(name.to_owned()));
+    fn reconcile_volume(&mut self, draft: &mut Draft, name: &str) {
+        self.dirty
+            .cancel_timer(&TimerTarget::Volume(name.to_owned()));
         self.misplaced.remove(name);
         let before = draft.world.volume(name).cloned();
-        let after = record::reconciled(&draft.world, name, draft.now);
+        let after = record::desired_record(&draft.world, name, draft.now);
         if before.as_deref() != after.as_ref() {
             // The change marks the volume again, for the steps below.
             let change = after.map_or_else(|| remove(Kind::Volume, name), put);
-            return self.commit(draft, vec![change]);
+            return self.apply_volume_changes(draft, vec![change]);
         }
         let Some(volume) = before else {
             return;
         };
-        self.mark_users(draft, &volume);
+        self.mark_volume_users(draft, &volume);
         let changes = match volume.active_move() {
-            Some(moving) => self.advance(draft, name, moving),
+            Some(moving) => self.advance_move(draft, name, moving),
             None => self.evacuate(draft, &volume),
         };
-        self.commit(draft, changes);
+        self.apply_volume_changes(draft, changes);
     }
 
-    fn commit(&mut self, draft: &mut Draft, changes: Vec<Change>) {
+    fn apply_volume_changes(&mut self, draft: &mut Draft, changes: Vec<Change>) {
         for change in changes {
-            let applied = draft.change(change);
+            let applied = draft.apply_change(change);
             self.observe(&applied);
         }
     }
 
     /// Marks the tasks that mount a volume, and their slots.
-    fn mark_users(&mut self, draft: &Draft, volume: &SwarmVolume) {
+    fn mark_volume_users(&mut self, draft: &Draft, volume: &SwarmVolume) {
         for task in draft.world.tasks_mounting(&volume.name) {
-            self.dirty.slots.insert(SlotKey::of(task));
+            self.dirty.slots.insert(SlotKey::for_task(task));
             if task.is_live() && !task.is_placed() {
                 self.dirty.tasks.insert(task.id().into());
-                self.queue.task_again(task.id());
+                self.queue.retry_task(task.id());
             }
         }
     }
@@ -147,7 +152,7 @@ impl Planner {
         let recorded = world.volumes_on_node(node_id).chain(incoming);
         self.dirty.volumes.extend(recorded.map(|v| v.name.clone()));
         for task in world.tasks_on_node(node_id) {
-            self.dirty.touch_volumes(task);
+            self.dirty.mark_volumes(task);
         }
         let reported = world.node(node_id).into_iter().flat_map(|n| n.volumes());
         let known = reported.filter(|v| world.volume(&v.name).is_some());
@@ -158,20 +163,20 @@ impl Planner {
 
     /// Handles a task that has just got its node. If it is the first with a new volume, the others
     /// that mount the volume have to follow it, even within this decision.
-    pub(super) fn note_reserved(&mut self, draft: &Draft, task: &Task, node_id: &str) {
+    pub(super) fn observe_volume_reservation(&mut self, draft: &Draft, task: &Task, node_id: &str) {
         if self.queue.has_pinned() {
             self.dirty
                 .filled
                 .extend([node_id.to_owned(), String::new()]);
         }
         self.dirty.targets = true;
-        self.dirty.touch_volumes(task);
+        self.dirty.mark_volumes(task);
         let world = &draft.world;
         for volume in world.volumes_of_task(task) {
             let is_first = world.tasks_holding(&volume.name).nth(1).is_none();
             if is_single(volume) && volume.current().is_none() && is_first {
                 for other in world.tasks_mounting(&volume.name) {
-                    self.sync(draft, &other.id().into());
+                    self.sync_task(draft, &other.id().into());
                 }
             }
         }

@@ -11,11 +11,11 @@ use skep_proto::v1::{
     Explanation, Node, NodeState, Problem, Service, SwarmVolume, Task, VolumeKind,
 };
 
-use super::kind::is_ignored;
-use crate::planner::explain::span;
-use crate::planner::schedule::name_of;
+use super::kind::ignores_plain_volumes;
+use crate::planner::explain::format_duration;
+use crate::planner::schedule::display_name;
 use crate::state::service::is_singleton;
-use crate::state::volume::{holder, loss, owner};
+use crate::state::volume::{current_node_id, owner, unavailable_reason};
 use crate::state::{Nanos, World};
 
 /// Maximum names in one sentence; further ones are counted.
@@ -24,7 +24,7 @@ const NAMED_MAX: usize = 10;
 const EXPLAINED_MAX: usize = 20;
 
 /// Formats names of volumes: `volume a`, `volumes a, b and 3 more`.
-pub(crate) fn listed(names: &[&str]) -> String {
+pub(crate) fn format_volume_names(names: &[&str]) -> String {
     let some: Vec<&str> = names.iter().take(NAMED_MAX).copied().collect();
     let noun = if names.len() == 1 {
         "volume"
@@ -44,17 +44,17 @@ pub(crate) fn only_copies<'a>(
 ) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
     world
         .volumes_on_node(node_id)
-        .filter(move |volume| holder(volume) == Some(node_id))
+        .filter(move |volume| current_node_id(volume) == Some(node_id))
 }
 
 /// Returns what can be done about a volume whose current copy is lost.
-fn ways_on(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
+fn recovery_options(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
     let name = &volume.name;
     let mut notes = match &volume.backup {
         Some(backup) => vec![
             format!(
                 "the newest backup of {name} is {} old: {} on {}",
-                span(now.saturating_sub(backup.at_ns)),
+                format_duration(now.saturating_sub(backup.at_ns)),
                 backup.path,
                 backup.host
             ),
@@ -77,7 +77,7 @@ fn ways_on(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
         .filter(is_usable)
         .take(NAMED_MAX);
     notes.extend(others.map(|node| {
-        let node = name_of(node);
+        let node = display_name(node);
         format!(
             "try: skep volume recover --from {node} {name} continues with the other copy on {node}"
         )
@@ -89,12 +89,12 @@ fn ways_on(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
 }
 
 /// Describes a move that is under way or did not succeed, with the advice if there is any.
-fn of_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(String, Vec<String>)> {
+fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(String, Vec<String>)> {
     let moving = volume.r#move.as_ref()?;
     let host = |id: &str| {
         world
             .node(id)
-            .map_or_else(|| "a removed node".to_owned(), |n| name_of(n))
+            .map_or_else(|| "a removed node".to_owned(), |n| display_name(n))
     };
     let (from, to, error) = (
         host(&moving.from_node_id),
@@ -113,15 +113,17 @@ fn of_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(String, V
         Stage::Starting if error.is_empty() => under_way("its tasks are starting there"),
         Stage::Starting => error.clone(),
         Stage::Returning => format!("it is moving back from {to} to {from}: {error}"),
-        Stage::Failed if moving.automatic && holder(volume) == Some(&moving.from_node_id) => {
+        Stage::Failed
+            if moving.automatic && current_node_id(volume) == Some(&moving.from_node_id) =>
+        {
             format!(
                 "its move off {from} failed and will be retried in {}: {error}",
-                span(moving.retry_at_ns.saturating_sub(now))
+                format_duration(moving.retry_at_ns.saturating_sub(now))
             )
         }
         Stage::Failed => format!(
             "its move failed {} ago: {error}",
-            span(now.saturating_sub(moving.stage_at_ns))
+            format_duration(now.saturating_sub(moving.stage_at_ns))
         ),
         Stage::Blocked => format!("it cannot leave {from} yet, so its tasks stay there: {error}"),
         Stage::Stranded => format!("it stays on {from}, and its tasks wait for that node: {error}"),
@@ -142,9 +144,9 @@ pub(in crate::planner) fn problem(
     let is_stuck = volume.r#move.as_ref().is_some_and(|moving| {
         moving.automatic && matches!(moving.stage(), Stage::Failed | Stage::Blocked)
     });
-    let (what, notes) = match loss(world, volume) {
-        Some(loss) if is_needed() => (loss, ways_on(world, volume, now)),
-        None if is_stuck => of_move(world, volume, now)?,
+    let (what, notes) = match unavailable_reason(world, volume) {
+        Some(loss) if is_needed() => (loss, recovery_options(world, volume, now)),
+        None if is_stuck => describe_move(world, volume, now)?,
         _ => return None,
     };
     Some(Problem {
@@ -158,13 +160,13 @@ pub(in crate::planner) fn problem(
 pub(in crate::planner) fn notes(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
     let name = &volume.name;
     let mut notes = Vec::new();
-    if let Some((what, advice)) = of_move(world, volume, now) {
+    if let Some((what, advice)) = describe_move(world, volume, now) {
         notes.push(format!("volume {name}: {what}"));
         notes.extend(advice);
     }
-    if let Some(loss) = loss(world, volume) {
+    if let Some(loss) = unavailable_reason(world, volume) {
         notes.push(format!("volume {name}: {loss}"));
-        notes.extend(ways_on(world, volume, now));
+        notes.extend(recovery_options(world, volume, now));
     }
     let outdated = volume
         .copies
@@ -178,7 +180,7 @@ pub(in crate::planner) fn notes(world: &World, volume: &SwarmVolume, now: Nanos)
 }
 
 /// Returns notes on the volumes that a service owns or its `live` tasks mount.
-pub(in crate::planner) fn notes_of_service(
+pub(in crate::planner) fn notes_for_service(
     world: &World,
     service: &Service,
     live: &[Arc<Task>],
@@ -198,7 +200,7 @@ pub(in crate::planner) fn notes_of_service(
             if is_alone
                 && volume.kind() == VolumeKind::PerNode
                 && !volume.declared
-                && !is_ignored(world)
+                && !ignores_plain_volumes(world)
             {
                 notes.push(format!(
                 "volume {} has a copy on each node, because other tasks mount it elsewhere: this \
@@ -215,10 +217,11 @@ pub(in crate::planner) fn notes_of_service(
 }
 
 /// Returns notes on the volumes whose data is on a node.
-pub(in crate::planner) fn notes_of_node(world: &World, node: &Node, now: Nanos) -> Vec<String> {
+pub(in crate::planner) fn notes_for_node(world: &World, node: &Node, now: Nanos) -> Vec<String> {
     let volumes: Vec<&Arc<SwarmVolume>> = only_copies(world, node.id()).collect();
     let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
-    let held = (!names.is_empty()).then(|| format!("it has the only copy of {}", listed(&names)));
+    let held = (!names.is_empty())
+        .then(|| format!("it has the only copy of {}", format_volume_names(&names)));
     let each = volumes.iter().map(|volume| notes(world, volume, now));
     let unusual = each
         .filter(|notes| !notes.is_empty())

@@ -11,12 +11,12 @@ use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{Node, NodeState, Service, SwarmVolume, Task, TaskState, VolumeCopy};
 use skep_proto::volumes::UNLABELLED_PREFIX;
 
-use super::kind::{self, User};
+use super::kind::{self, VolumeUser};
 use crate::planner::home;
 use crate::planner::orchestrate::slot_key;
 use crate::resolve::node_name;
 use crate::state::owner::is_named_after;
-use crate::state::service::names_slot;
+use crate::state::service::varies_by_slot;
 use crate::state::volume::{has_started, is_single, new_volume, owner, set_copy};
 use crate::state::{Nanos, World};
 
@@ -24,7 +24,7 @@ use crate::state::{Nanos, World};
 const COPIES_MAX: usize = 100;
 
 /// Returns the record as it should be; `None` if there should be none.
-pub(super) fn reconciled(world: &World, name: &str, now: Nanos) -> Option<SwarmVolume> {
+pub(super) fn desired_record(world: &World, name: &str, now: Nanos) -> Option<SwarmVolume> {
     let tasks: Vec<&Arc<Task>> = world.tasks_mounting(name).collect();
     let stored = world.volume(name);
     let mut volume = stored.map_or_else(|| new_volume(name), |stored| SwarmVolume::clone(stored));
@@ -32,19 +32,20 @@ pub(super) fn reconciled(world: &World, name: &str, now: Nanos) -> Option<SwarmV
     let counts = |task: &&Arc<Task>| {
         task.is_live() || (stored.is_none() && task.desired() != TaskState::Remove)
     };
-    let users = kind::users(world, name, tasks.iter().copied().filter(counts));
+    let users = kind::volume_users(world, name, tasks.iter().copied().filter(counts));
     if stored.is_none() && users.is_empty() {
         return None;
     }
-    kind::update(world, &mut volume, &users, &tasks);
+    kind::update_kind(world, &mut volume, &users, &tasks);
     update_owner(world, &mut volume, &users, &tasks);
     recognise_rejoined(world, &mut volume);
-    follow_reports(world, &mut volume, &tasks, now);
+    apply_node_reports(world, &mut volume, &tasks, now);
     if volume.removing {
         discard_when_unused(world, &mut volume, now);
     } else if is_single(&volume) {
         if volume.current().is_none() {
-            let adopted = || adopted(world, name, &users).filter(|_| stored.is_none());
+            let adopted =
+                || node_with_existing_data(world, name, &users).filter(|_| stored.is_none());
             if let Some(node) = last_used_on(world, &volume, &tasks).or_else(adopted) {
                 set_copy(&mut volume, node, State::Current);
             }
@@ -60,7 +61,7 @@ pub(super) fn reconciled(world: &World, name: &str, now: Nanos) -> Option<SwarmV
 }
 
 /// Whether the task has used its volumes, or is about to.
-fn has_used(task: &Task) -> bool {
+fn has_used_volumes(task: &Task) -> bool {
     task.state() == TaskState::Starting || has_started(task)
 }
 
@@ -83,7 +84,12 @@ pub(super) fn set_owner(volume: &mut SwarmVolume, service: &Service) {
     }
 }
 
-fn update_owner(world: &World, volume: &mut SwarmVolume, users: &[User<'_>], tasks: &[&Arc<Task>]) {
+fn update_owner(
+    world: &World,
+    volume: &mut SwarmVolume,
+    users: &[VolumeUser<'_>],
+    tasks: &[&Arc<Task>],
+) {
     let present = owner(world, volume);
     let mut services = users.iter().map(|user| user.service);
     let namesake = services.find(|service| is_named_after(&volume.name, service.owner_stack()));
@@ -104,7 +110,7 @@ fn update_owner(world: &World, volume: &mut SwarmVolume, users: &[User<'_>], tas
     }
     if tasks
         .iter()
-        .any(|task| task.service_id == service.id() && has_used(task))
+        .any(|task| task.service_id == service.id() && has_used_volumes(task))
     {
         service.id().clone_into(&mut volume.service_id);
     }
@@ -139,7 +145,7 @@ fn recognise_rejoined(world: &World, volume: &mut SwarmVolume) {
 }
 
 /// Updates each copy from the report of its node.
-fn follow_reports(world: &World, volume: &mut SwarmVolume, tasks: &[&Arc<Task>], now: Nanos) {
+fn apply_node_reports(world: &World, volume: &mut SwarmVolume, tasks: &[&Arc<Task>], now: Nanos) {
     let (name, is_moving) = (volume.name.clone(), volume.active_move().is_some());
     volume.copies.retain_mut(|copy| {
         let Some(node) = world.node(&copy.node_id) else {
@@ -200,7 +206,7 @@ fn last_used_on<'a>(
             .map_or(0, |status| status.applied_at_ns)
     };
     let used = tasks.iter().filter(|task| {
-        has_used(task)
+        has_used_volumes(task)
             && (task.is_live() || volume.emptied_at_ns == 0 || at(task) > volume.emptied_at_ns)
             // Other services had copies of their own.
             && (!volume.was_per_node || volume.declared || task.service_name == volume.service_name)
@@ -221,13 +227,19 @@ fn last_used_on<'a>(
 
 /// Returns the node that has the data of a volume from before its record: the slot's home, or the
 /// only node that reports a volume of this name.
-fn adopted<'a>(world: &'a World, name: &str, users: &[User<'_>]) -> Option<&'a Arc<Node>> {
-    let by_slot = users.iter().filter(|user| names_slot(&user.mount.source));
+fn node_with_existing_data<'a>(
+    world: &'a World,
+    name: &str,
+    users: &[VolumeUser<'_>],
+) -> Option<&'a Arc<Node>> {
+    let by_slot = users
+        .iter()
+        .filter(|user| varies_by_slot(&user.mount.source));
     let mut homes = by_slot.filter_map(|user| {
         // The home may be that of a volume which the slot mounted before.
         let mut records = world.tasks_in_slot(&slot_key(user.service.id(), user.slot));
         let is_its = records.all(|task| task.volumes.iter().any(|other| other == name));
-        let home = world.node(home::of(user.service, user.slot)?)?;
+        let home = world.node(home::slot_home(user.service, user.slot)?)?;
         (is_its && !home.lacks_volume(name)).then_some(home)
     });
     homes.next().or_else(|| {

@@ -7,12 +7,12 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{Availability, Node, NodeState, Service, SwarmVolume, VolumeMove};
 
-use crate::planner::addresses::wants_within;
-use crate::planner::explain_counts::in_use;
-use crate::planner::schedule::filter::Wants;
-use crate::planner::schedule::{Usage, name_of};
-use crate::state::service::{current_volumes, names_slot};
-use crate::state::volume::{holder, loss, owner};
+use crate::planner::addresses::requirements_with_encryption;
+use crate::planner::explain_counts::collect_usage;
+use crate::planner::schedule::filter::Requirements;
+use crate::planner::schedule::{Usage, display_name};
+use crate::state::service::{current_volumes, varies_by_slot};
+use crate::state::volume::{current_node_id, owner, unavailable_reason};
 use crate::state::{Nanos, World};
 
 /// Maximum volumes in one move. Each of them stores the names of all.
@@ -20,7 +20,7 @@ const VOLUMES_MAX: usize = 64;
 
 /// Volumes on one node that tasks mount together, with the services of these tasks.
 #[derive(Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct VolumeGroup {
     pub volumes: BTreeMap<String, Arc<SwarmVolume>>,
     pub services: BTreeMap<String, Arc<Service>>,
     /// Name of one of the tasks; empty if there is none.
@@ -41,22 +41,24 @@ pub(crate) enum Obstacle {
 }
 
 /// Name of the node that comes closest to taking a group, and its obstacle; `None` if there is no node.
-pub(crate) type Nearest = Option<(String, Obstacle)>;
+pub(crate) type NearestMiss = Option<(String, Obstacle)>;
 
 /// Requirements of a group's services, and what is in use on each node.
-pub(crate) struct Demand<'a> {
-    wants: Vec<Wants>,
+pub(crate) struct GroupDemand<'a> {
+    wants: Vec<Requirements>,
     usage: &'a Usage,
 }
 
-impl Group {
+impl VolumeGroup {
     /// Returns the group of a volume that has a current copy.
     pub fn containing(world: &World, first: &Arc<SwarmVolume>) -> Self {
         let mut group = Self::default();
         let mut open = vec![first.clone()];
         while let Some(volume) = open.pop() {
-            if holder(&volume) != holder(first) {
-                group.elsewhere.extend(holder(&volume).map(str::to_owned));
+            if current_node_id(&volume) != current_node_id(first) {
+                group
+                    .elsewhere
+                    .extend(current_node_id(&volume).map(str::to_owned));
                 continue;
             }
             if group.volumes.len() > VOLUMES_MAX || group.volumes.contains_key(&volume.name) {
@@ -77,7 +79,7 @@ impl Group {
                 beside.extend(current_volumes(service, volume.slot.max(1)).filter_map(
                     |(name, mount)| {
                         // A volume that all slots mount does not belong with those of the first one.
-                        let is_own = names_slot(&mount.source);
+                        let is_own = varies_by_slot(&mount.source);
                         (volume.slot != 0 || !is_own || service.replicas() <= 1).then_some(name)
                     },
                 ));
@@ -91,14 +93,13 @@ impl Group {
 
     /// Returns the group of a lost volume, which is recovered by itself: beside the other volumes of its
     /// tasks if these are intact, or have been recovered already.
-    pub fn lost(world: &World, volume: &Arc<SwarmVolume>) -> Self {
+    pub fn for_lost_volume(world: &World, volume: &Arc<SwarmVolume>) -> Self {
         let mut group = Self::containing(world, volume);
-        let intact = group
-            .volumes
-            .values()
-            .filter(|other| other.name != volume.name && loss(world, other).is_none());
+        let intact = group.volumes.values().filter(|other| {
+            other.name != volume.name && unavailable_reason(world, other).is_none()
+        });
         let beside: Vec<String> = intact
-            .filter_map(|other| holder(other).map(str::to_owned))
+            .filter_map(|other| current_node_id(other).map(str::to_owned))
             .collect();
         group.elsewhere.extend(beside);
         group.elsewhere.retain(|id| {
@@ -116,7 +117,7 @@ impl Group {
     }
 
     /// Returns why the volumes cannot be copied to any node; `None` if they can.
-    pub fn immovable(&self) -> Option<String> {
+    pub fn immovable_reason(&self) -> Option<String> {
         if self.volumes.len() > VOLUMES_MAX {
             return Some(format!(
                 "its tasks mount more than {VOLUMES_MAX} volumes together"
@@ -138,7 +139,7 @@ impl Group {
     }
 
     /// Returns a move of the group, at its first stage.
-    pub fn start(&self, id: String, from: &str, to: &str, now: Nanos) -> VolumeMove {
+    pub fn start_move(&self, id: String, from: &str, to: &str, now: Nanos) -> VolumeMove {
         VolumeMove {
             id,
             volumes: self.volumes.keys().cloned().collect(),
@@ -151,11 +152,11 @@ impl Group {
     }
 
     /// Returns the requirements of the services; `wants` gives those of one.
-    pub(in crate::planner) fn wants(
+    pub(in crate::planner) fn requirements(
         &self,
-        wants: impl FnMut(&Arc<Service>) -> Wants,
-    ) -> Vec<Wants> {
-        let mut all: Vec<Wants> = self.services.values().map(wants).collect();
+        wants: impl FnMut(&Arc<Service>) -> Requirements,
+    ) -> Vec<Requirements> {
+        let mut all: Vec<Requirements> = self.services.values().map(wants).collect();
         let comes_along = |name: &str| self.services.values().any(|s| s.name() == name);
         for wants in &mut all {
             wants
@@ -166,47 +167,59 @@ impl Group {
     }
 
     /// Calls `with` on the group's demand, outside the planner. Costs a pass over all tasks.
-    fn assess<T>(&self, world: &World, now: Nanos, with: impl FnOnce(Demand<'_>) -> T) -> T {
-        let (usage, affinities) = in_use(world, now);
-        let wants = self.wants(|service| {
-            let mut wants = wants_within(world, service, service.template_version);
+    fn with_demand<T>(
+        &self,
+        world: &World,
+        now: Nanos,
+        with: impl FnOnce(GroupDemand<'_>) -> T,
+    ) -> T {
+        let (usage, affinities) = collect_usage(world, now);
+        let wants = self.requirements(|service| {
+            let mut wants = requirements_with_encryption(world, service, service.template_version);
             wants.rules = affinities.rules(world, &usage, &wants);
             wants
         });
-        with(Demand::new(wants, &usage))
+        with(GroupDemand::new(wants, &usage))
     }
 
     /// Returns why the node cannot take the group; `None` if it can.
     pub fn obstacle_on(&self, world: &World, node: &Node, now: Nanos) -> Option<Obstacle> {
-        self.assess(world, now, |demand| demand.obstacle(self, node))
+        self.with_demand(world, now, |demand| demand.obstacle(self, node))
     }
 
     /// Returns the node that suits the group best.
-    pub fn best_node<'a>(&self, world: &'a World, now: Nanos) -> Result<&'a Arc<Node>, Nearest> {
-        self.assess(world, now, |demand| demand.best(world, self, "", ""))
+    pub fn best_node<'a>(
+        &self,
+        world: &'a World,
+        now: Nanos,
+    ) -> Result<&'a Arc<Node>, NearestMiss> {
+        self.with_demand(world, now, |demand| demand.best_node(world, self, "", ""))
     }
 }
 
-impl<'a> Demand<'a> {
-    pub(in crate::planner) fn new(wants: Vec<Wants>, usage: &'a Usage) -> Self {
+impl<'a> GroupDemand<'a> {
+    pub(in crate::planner) fn new(wants: Vec<Requirements>, usage: &'a Usage) -> Self {
         Self { wants, usage }
     }
 
-    fn obstacle(&self, group: &Group, node: &Node) -> Option<Obstacle> {
+    fn obstacle(&self, group: &VolumeGroup, node: &Node) -> Option<Obstacle> {
         if node.availability() != Availability::Active {
             return Some(Obstacle::Unsuitable("it is paused or drained".to_owned()));
         }
         if node.state() == NodeState::Down {
             return Some(Obstacle::Unsuitable("it is down".to_owned()));
         }
-        let refusal = |fit: &dyn Fn(&Wants) -> _| {
+        let refusal = |fit: &dyn Fn(&Requirements) -> _| {
             self.wants.iter().find_map(|wants| {
                 let refused: Result<(), _> = fit(wants);
-                Some(wants.reason(&refused.err()?, false))
+                Some(wants.describe_refusal(&refused.err()?, false))
             })
         };
-        if let Some(why) = refusal(&|wants| wants.suits(node).and_then(|()| wants.may_be_on(node)))
-        {
+        if let Some(why) = refusal(&|wants| {
+            wants
+                .check_constraints(node)
+                .and_then(|()| wants.check_permissions(node))
+        }) {
             return Some(Obstacle::Unsuitable(why));
         }
         if node.state() != NodeState::Ready {
@@ -217,7 +230,9 @@ impl<'a> Demand<'a> {
                 "its engine cannot be used: {error}"
             )));
         }
-        if let Some(why) = refusal(&|wants| wants.has_room(node, self.usage.of(node.id()))) {
+        if let Some(why) =
+            refusal(&|wants| wants.check_capacity(node, self.usage.for_node(node.id())))
+        {
             return Some(Obstacle::Busy(why));
         }
         let has_copy = |volume: &&Arc<SwarmVolume>| match volume.copy_on(node.id()) {
@@ -233,13 +248,13 @@ impl<'a> Demand<'a> {
     }
 
     /// Returns the best node other than `but`, and `shunned` only if there is no other.
-    pub(in crate::planner) fn best<'w>(
+    pub(in crate::planner) fn best_node<'w>(
         &self,
         world: &'w World,
-        group: &Group,
+        group: &VolumeGroup,
         but: &str,
         shunned: &str,
-    ) -> Result<&'w Arc<Node>, Nearest> {
+    ) -> Result<&'w Arc<Node>, NearestMiss> {
         // Moves under way count like the tasks that they bring.
         let mut incoming: BTreeMap<&str, (usize, u32)> = BTreeMap::new();
         for volume in world.busy_volumes() {
@@ -250,7 +265,7 @@ impl<'a> Demand<'a> {
             }
         }
         let rank = |node: &&Arc<Node>| {
-            let used = self.usage.of(node.id());
+            let used = self.usage.for_node(node.id());
             let (same, all) = incoming.get(node.id()).copied().unwrap_or_default();
             let of_service = |id: &String| used.live_of.get(&id.as_str().into()).copied();
             let here: u32 = group.services.keys().filter_map(of_service).sum();
@@ -270,7 +285,7 @@ impl<'a> Demand<'a> {
             let refusing =
                 candidates().filter_map(|node| Some((self.obstacle(group, node)?, node)));
             let nearest = refusing.min_by(|a, b| a.0.cmp(&b.0));
-            nearest.map(|(obstacle, node)| (name_of(node), obstacle))
+            nearest.map(|(obstacle, node)| (display_name(node), obstacle))
         })
     }
 }
@@ -285,7 +300,8 @@ impl Obstacle {
             ),
             Self::Busy(why) | Self::Unsuitable(why) => (
                 format!("its tasks cannot run on {node}: {why}"),
-                "free up capacity on another node, or add one: skep swarm join-token worker".to_owned(),
+                "free up capacity on another node, or add one: skep swarm join-token worker"
+                    .to_owned(),
             ),
         }
     }

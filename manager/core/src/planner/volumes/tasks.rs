@@ -11,17 +11,17 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{Service, SwarmVolume, Task, TaskPatch, TaskState};
 
 use super::fence::{fence_after_ns, fenced_until};
-use super::spot::excludes;
+use super::locality::excludes_node;
 use crate::planner::draft::Draft;
-use crate::planner::slot::{NewTask, counts};
+use crate::planner::slot::{NewTask, occupies_slot};
 use crate::planner::{Because, Planner, hold, update};
 use crate::state::service::named_volumes;
-use crate::state::volume::holder;
+use crate::state::volume::current_node_id;
 use crate::state::volume_move::is_frozen;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the sorted names of the volumes that a task mounts.
-fn mounted(service: &Service, task: &Task) -> Vec<String> {
+fn mounted_volume_names(service: &Service, task: &Task) -> Vec<String> {
     let template = service.template(task.template_version);
     let spec = template.and_then(|template| template.task.as_ref());
     let names = named_volumes(service, spec, task.slot).map(|(name, _)| name);
@@ -29,11 +29,16 @@ fn mounted(service: &Service, task: &Task) -> Vec<String> {
 }
 
 /// Completes a new task: its volumes, and its wait for a predecessor that may still write to them.
-pub(in crate::planner) fn prepare(world: &World, service: &Service, task: &mut Task, now: Nanos) {
-    if !world.knows_volumes() {
+pub(in crate::planner) fn prepare_task(
+    world: &World,
+    service: &Service,
+    task: &mut Task,
+    now: Nanos,
+) {
+    if !world.supports_volumes() {
         return;
     }
-    task.volumes = mounted(service, task);
+    task.volumes = mounted_volume_names(service, task);
     task.fence_after_ns = fence_after_ns(world, service, task);
     if fenced_until(world, service, task) > now {
         task.set_desired(TaskState::Ready);
@@ -41,29 +46,32 @@ pub(in crate::planner) fn prepare(world: &World, service: &Service, task: &mut T
 }
 
 /// Iterates over the task's volumes whose current copy is on its node.
-fn on_its_node<'a>(world: &'a World, task: &'a Task) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
+fn local_volumes<'a>(
+    world: &'a World,
+    task: &'a Task,
+) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
     let volumes = world.volumes_of_task(task);
-    volumes.filter(|volume| holder(volume) == Some(&task.node_id))
+    volumes.filter(|volume| current_node_id(volume) == Some(&task.node_id))
 }
 
 /// Whether the task's node has the only copy of one of its volumes.
 pub(in crate::planner) fn has_data_on_node(world: &World, task: &Task) -> bool {
-    on_its_node(world, task).next().is_some()
+    local_volumes(world, task).next().is_some()
 }
 
 /// Whether the task stays on its node when that is drained, until its data has moved.
 pub(in crate::planner) fn awaits_move(world: &World, task: &Task) -> bool {
     let is_stranded =
         |volume: &Arc<SwarmVolume>| volume.r#move.iter().any(|m| m.stage() == Stage::Stranded);
-    has_data_on_node(world, task) && !on_its_node(world, task).any(is_stranded)
+    has_data_on_node(world, task) && !local_volumes(world, task).any(is_stranded)
 }
 
 /// Whether a task may be placed on a drained or paused node, because its data could not be moved off it.
-pub(in crate::planner) fn may_linger(world: &World, task: &Task) -> bool {
+pub(in crate::planner) fn may_stay_on_drained_node(world: &World, task: &Task) -> bool {
     let stages = || {
         world.volumes_of_task(task).filter_map(|volume| {
             let moving = volume.r#move.as_ref()?;
-            (holder(volume) == Some(&moving.from_node_id)).then_some(moving)
+            (current_node_id(volume) == Some(&moving.from_node_id)).then_some(moving)
         })
     };
     task.slot != 0
@@ -79,7 +87,7 @@ pub(in crate::planner) fn reason_to_stop(world: &World, task: &Task) -> Option<B
     let has_left = || {
         let (service, node) = (world.service(&task.service_id)?, world.node(&task.node_id)?);
         let applies = !task.is_placed() || (task.slot == 0 && !service.is_job());
-        (applies && excludes(world, service, node)).then_some(Because::NodeUnfit)
+        (applies && excludes_node(world, service, node)).then_some(Because::NodeUnfit)
     };
     if let Some(because) = has_left() {
         return Some(because);
@@ -88,7 +96,7 @@ pub(in crate::planner) fn reason_to_stop(world: &World, task: &Task) -> Option<B
         return None;
     }
     world.volumes_of_task(task).find_map(|volume| {
-        let is_elsewhere = holder(volume).is_some_and(|id| id != task.node_id);
+        let is_elsewhere = current_node_id(volume).is_some_and(|id| id != task.node_id);
         let is_stale = volume
             .copy_on(&task.node_id)
             .is_some_and(|c| c.state() != State::Current);
@@ -102,22 +110,22 @@ pub(in crate::planner) fn reason_to_stop(world: &World, task: &Task) -> Option<B
 
 impl Planner {
     /// Brings a slot's tasks in line with their volumes.
-    pub(in crate::planner) fn follow_volumes(
+    pub(in crate::planner) fn reconcile_slot_volumes(
         &mut self,
         draft: &mut Draft,
         service: &Service,
         key: &SlotKey,
     ) {
-        if !draft.world.knows_volumes() {
+        if !draft.world.supports_volumes() {
             return;
         }
         let mut stopped = None;
-        for task in draft.records(key) {
-            self.annotate(draft, service, &task);
+        for task in draft.slot_records(key) {
+            self.annotate_task_volumes(draft, service, &task);
             if task.is_live()
                 && let Some(because) = reason_to_stop(&draft.world, &task)
             {
-                self.stop(draft, &task, TaskState::Shutdown, because);
+                self.stop_task(draft, &task, TaskState::Shutdown, because);
                 stopped = Some((task, because));
             }
         }
@@ -128,9 +136,9 @@ impl Planner {
         // and global services create theirs anyway.
         let is_wanted = key.slot != 0
             && !service.is_job()
-            && counts(service, &task)
-            && hold::until(service, key, draft.now).is_none();
-        if is_wanted && !draft.records(key).iter().any(|task| task.is_live()) {
+            && occupies_slot(service, &task)
+            && hold::hold_deadline(service, key, draft.now).is_none();
+        if is_wanted && !draft.slot_records(key).iter().any(|task| task.is_live()) {
             let template = update::template_for_restart(&draft.world, service, &task);
             let same = template == task.template_version;
             let new = NewTask {
@@ -140,16 +148,16 @@ impl Planner {
                 restarts: task.restarts.clone().filter(|_| same).unwrap_or_default(),
                 because,
             };
-            self.create(draft, service, key, new);
+            self.create_task(draft, service, key, new);
         }
     }
 
     /// Names the volumes of a task from before the state had any, and keeps its fence up to date.
-    fn annotate(&mut self, draft: &mut Draft, service: &Service, task: &Task) {
+    fn annotate_task_volumes(&mut self, draft: &mut Draft, service: &Service, task: &Task) {
         let mut patch = TaskPatch::default();
         let mut named = Cow::Borrowed(task);
         if task.volumes.is_empty() {
-            patch.volumes = mounted(service, task);
+            patch.volumes = mounted_volume_names(service, task);
             if patch.volumes.is_empty() {
                 return;
             }
@@ -161,7 +169,7 @@ impl Planner {
         }
         if !patch.volumes.is_empty() || patch.fence_after_ns.is_some() {
             task.id().clone_into(&mut patch.id);
-            let applied = draft.patch(patch);
+            let applied = draft.patch_task(patch);
             self.observe(&applied);
         }
     }

@@ -54,9 +54,9 @@ fn lab() -> Lab {
 fn with_db() -> Lab {
     let mut lab = lab();
     lab.has("n1", "copy1");
-    lab.service("db", 1, mount("data"));
-    lab.service("web", 3, on("n1"));
-    lab.obey();
+    lab.add_service("db", 1, mount("data"));
+    lab.add_service("web", 3, on("n1"));
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), ["n1"]);
     lab
 }
@@ -80,7 +80,7 @@ impl Lab {
 
     fn runs_on(&self, service: &str) -> Vec<String> {
         let running = self
-            .live(service)
+            .live_tasks(service)
             .into_iter()
             .filter(|t| t.state() == TaskState::Running);
         running.map(|task| task.node_id).collect()
@@ -121,7 +121,7 @@ impl Lab {
     fn copy(&mut self) {
         self.tell(Event::Began);
         self.tell(Event::Copied);
-        self.obey();
+        self.run_workers();
         assert_eq!(self.moving().stage(), Stage::Finishing);
         self.tell(Event::Finished);
     }
@@ -136,27 +136,27 @@ impl Lab {
 fn a_service_comes_back_to_its_data() {
     let mut lab = with_db();
     let steps: [fn(&mut Lab); 4] = [
-        |lab| lab.change("db", true, |_| {}),
+        |lab| lab.update_spec("db", true, |_| {}),
         |lab| {
             lab.scale("db", 0);
-            lab.obey();
+            lab.run_workers();
             lab.scale("db", 1);
         },
         |lab| {
             lab.set_stopped("db", true);
-            lab.obey();
+            lab.run_workers();
             lab.set_stopped("db", false);
         },
         |lab| {
             lab.remove(Kind::Service, "db");
-            lab.obey();
-            lab.service("db", 1, mount("data"));
+            lab.run_workers();
+            lab.add_service("db", 1, mount("data"));
         },
     ];
     for step in steps {
         let before = lab.task("db", 1);
         step(&mut lab);
-        lab.obey();
+        lab.run_workers();
         assert_ne!(lab.task("db", 1).id(), before.id());
         assert_eq!(lab.runs_on("db"), ["n1"]);
     }
@@ -165,17 +165,17 @@ fn a_service_comes_back_to_its_data() {
 #[test]
 fn all_tasks_that_mount_a_single_copy_run_where_it_is() {
     let mut lab = lab();
-    lab.service("db", 1, mount("data"));
-    lab.service("dump", 2, mount("data"));
-    lab.service("agent", 0, |spec| {
+    lab.add_service("db", 1, mount("data"));
+    lab.add_service("dump", 2, mount("data"));
+    lab.add_service("agent", 0, |spec| {
         global(spec);
         mount("data")(spec);
     });
-    lab.obey();
+    lab.run_workers();
     let home = lab.task("db", 1).node_id;
     assert_eq!(lab.runs_on("dump"), [&*home, &*home]);
     assert_eq!(
-        (lab.runs_on("agent"), lab.live("agent").len()),
+        (lab.runs_on("agent"), lab.live_tasks("agent").len()),
         (vec![home], 1)
     );
 }
@@ -183,11 +183,11 @@ fn all_tasks_that_mount_a_single_copy_run_where_it_is() {
 #[test]
 fn a_global_service_that_gains_a_single_volume_leaves_the_other_nodes() {
     let mut lab = with_db();
-    lab.service("agent", 0, global);
-    lab.obey();
-    assert_eq!(lab.live("agent").len(), 3);
-    lab.change("agent", true, mount("data"));
-    lab.obey();
+    lab.add_service("agent", 0, global);
+    lab.run_workers();
+    assert_eq!(lab.live_tasks("agent").len(), 3);
+    lab.update_spec("agent", true, mount("data"));
+    lab.run_workers();
     assert_eq!(lab.runs_on("agent"), ["n1"]);
 }
 
@@ -202,7 +202,7 @@ fn scaling_up_keeps_a_single_copy_and_says_so() {
         said.warnings[0].starts_with("volume data has a single copy, on n1"),
         "{said:?}"
     );
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), ["n1"; 3]);
 }
 
@@ -211,9 +211,9 @@ fn replicas_with_a_copy_each_return_to_the_nodes_that_have_one() {
     let mut lab = lab();
     lab.has("n1", "copy1");
     lab.has("n3", "copy3");
-    lab.service("web", 3, on("n1"));
-    lab.service("cache", 2, mount("data"));
-    lab.obey();
+    lab.add_service("web", 3, on("n1"));
+    lab.add_service("cache", 2, mount("data"));
+    lab.run_workers();
     let mut nodes = lab.runs_on("cache");
     nodes.sort();
     assert_eq!(nodes, ["n1", "n3"]);
@@ -221,8 +221,8 @@ fn replicas_with_a_copy_each_return_to_the_nodes_that_have_one() {
         lab.world.volume("data").unwrap().kind(),
         VolumeKind::PerNode
     );
-    lab.node_state("n1", NodeState::Down);
-    lab.obey();
+    lab.set_node_state("n1", NodeState::Down);
+    lab.run_workers();
     assert_eq!(lab.runs_on("cache").len(), 2, "it waits for no node");
 }
 
@@ -232,27 +232,27 @@ fn the_swarm_can_ignore_volumes() {
     let mut cluster = lab.cluster();
     cluster.spec.get_or_insert_default().ignore_volumes = true;
     lab.put(cluster);
-    lab.obey();
-    lab.node_state("n1", NodeState::Down);
-    lab.obey();
+    lab.run_workers();
+    lab.set_node_state("n1", NodeState::Down);
+    lab.run_workers();
     assert_eq!(lab.runs_on("db").len(), 1);
 }
 
 #[test]
 fn a_drain_takes_the_data_along() {
     let mut lab = with_db();
-    lab.availability("n1", Availability::Drain);
-    lab.obey();
+    lab.set_availability("n1", Availability::Drain);
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), ["n1"], "it runs during the copy");
     let to = lab.moving().to_node_id;
     lab.copy();
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), [&*to]);
     assert_eq!(
         lab.copies(),
         [("n1", State::Previous), (&*to, State::Current)]
     );
-    lab.pass(5 * SECOND);
+    lab.advance_time(5 * SECOND);
     assert_eq!(
         lab.copies(),
         [("n1", State::Discarded), (&*to, State::Current)]
@@ -262,14 +262,14 @@ fn a_drain_takes_the_data_along() {
 #[test]
 fn a_move_that_fails_leaves_the_task_on_its_copy() {
     let mut lab = with_db();
-    lab.availability("n1", Availability::Drain);
-    lab.obey();
+    lab.set_availability("n1", Availability::Drain);
+    lab.run_workers();
     lab.tell(Event::Began);
     lab.tell(Event::Copied);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), [""; 0]);
     lab.tell(Event::Failed);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), ["n1"]);
     assert!(
         lab.explained("").contains("disk full"),
@@ -277,7 +277,7 @@ fn a_move_that_fails_leaves_the_task_on_its_copy() {
         lab.explained("")
     );
     let failed = lab.moving();
-    lab.pass(failed.retry_at_ns - lab.now);
+    lab.advance_time(failed.retry_at_ns - lab.now);
     assert_ne!(
         lab.moving().to_node_id,
         failed.to_node_id,
@@ -288,25 +288,25 @@ fn a_move_that_fails_leaves_the_task_on_its_copy() {
 #[test]
 fn a_task_that_may_run_nowhere_else_stops_for_a_drain() {
     let mut lab = with_db();
-    lab.change("db", false, on("n1"));
-    lab.availability("n1", Availability::Drain);
-    lab.obey();
+    lab.update_spec("db", false, on("n1"));
+    lab.set_availability("n1", Availability::Drain);
+    lab.run_workers();
     assert_eq!(
         (lab.moving().stage(), lab.runs_on("db").len()),
         (Stage::Stranded, 0)
     );
-    lab.availability("n1", Availability::Active);
-    lab.obey();
+    lab.set_availability("n1", Availability::Active);
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), ["n1"]);
 }
 
 #[test]
 fn the_data_follows_a_new_constraint() {
     let mut lab = with_db();
-    lab.change("db", false, on("n3"));
-    lab.obey();
+    lab.update_spec("db", false, on("n3"));
+    lab.run_workers();
     lab.copy();
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), ["n3"]);
 }
 
@@ -322,11 +322,11 @@ fn a_slot_continues_with_the_old_copy_if_the_target_is_lost() {
     }))
     .unwrap();
     lab.copy();
-    lab.node_state("n2", NodeState::Down);
-    lab.obey();
+    lab.set_node_state("n2", NodeState::Down);
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), [""; 0]);
-    lab.pass(60 * SECOND);
-    lab.obey();
+    lab.advance_time(60 * SECOND);
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), ["n1"]);
     assert_eq!(
         lab.copies(),
@@ -349,8 +349,8 @@ fn a_lost_host_makes_the_task_wait_until_it_is_recovered() {
         ..VolumeBackupFile::default()
     };
     lab.ask(Action::NoteBackup(backup)).unwrap();
-    lab.node_state("n1", NodeState::Down);
-    lab.pass(3 * 3_600 * SECOND);
+    lab.set_node_state("n1", NodeState::Down);
+    lab.advance_time(3 * 3_600 * SECOND);
     for said in [lab.explained("db"), lab.explained("")] {
         for part in [
             "on n1, which is down",
@@ -363,14 +363,14 @@ fn a_lost_host_makes_the_task_wait_until_it_is_recovered() {
     }
     let node = lab.ask(recover()).unwrap().related.remove(0);
     lab.has(&node, "restored");
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), [""; 0], "the restore is not complete");
     lab.ask(Action::UseCopy(UseCopy { node: node.clone() }))
         .unwrap();
     lab.decide();
     // The old task still runs, and its replacement does not yet.
-    lab.node_state("n1", NodeState::Ready);
-    lab.obey();
+    lab.set_node_state("n1", NodeState::Ready);
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), [&*node]);
     assert_eq!(
         lab.copies(),
@@ -381,19 +381,19 @@ fn a_lost_host_makes_the_task_wait_until_it_is_recovered() {
 #[test]
 fn an_abandoned_copy_is_never_used_again() {
     let mut lab = with_db();
-    lab.change("db", false, on("n1"));
-    lab.node_state("n1", NodeState::Down);
-    lab.obey();
+    lab.update_spec("db", false, on("n1"));
+    lab.set_node_state("n1", NodeState::Down);
+    lab.run_workers();
     lab.ask(Action::Abandon(AbandonVolume::default())).unwrap();
-    lab.node_state("n1", NodeState::Ready);
-    lab.obey();
+    lab.set_node_state("n1", NodeState::Ready);
+    lab.run_workers();
     assert!(
         lab.explained("db").contains("skep volume rm n1/data"),
         "{}",
         lab.explained("db")
     );
-    lab.change("db", false, |spec| placement(spec).constraints.clear());
-    lab.obey();
+    lab.update_spec("db", false, |spec| placement(spec).constraints.clear());
+    lab.run_workers();
     assert!(matches!(lab.runs_on("db").as_slice(), [node] if node != "n1"));
 }
 
@@ -402,7 +402,7 @@ fn a_host_that_joins_again_is_recognised_by_its_copy() {
     let mut lab = with_db();
     // A node cannot claim the copy of one that lives, not even later.
     lab.has("n2", "copy1");
-    lab.obey();
+    lab.run_workers();
     let said = lab.ok(Verb::RemoveNode(RemoveNode {
         node: "n1".into(),
         force: true,
@@ -412,11 +412,11 @@ fn a_host_that_joins_again_is_recognised_by_its_copy() {
         "{said:?}"
     );
     lab.has("n3", "another");
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), [""; 0]);
     lab.put(node("n4"));
     lab.has("n4", "copy1");
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), ["n4"]);
 }
 
@@ -424,17 +424,17 @@ fn a_host_that_joins_again_is_recognised_by_its_copy() {
 fn a_volume_that_the_engine_lost_is_not_created_again_unasked() {
     let mut lab = with_db();
     lab.scale("db", 0);
-    lab.obey();
+    lab.run_workers();
     lab.has("n1", "");
     lab.scale("db", 1);
-    lab.obey();
+    lab.run_workers();
     assert!(lab.explained("db").contains("the engine no longer has it"));
     lab.has("n1", "recreated");
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), [""; 0]);
     lab.remove(Kind::Service, "db");
     lab.has("n1", "");
-    lab.obey();
+    lab.run_workers();
     assert_eq!(
         lab.world.volume("data"),
         None,
@@ -453,10 +453,10 @@ fn a_removed_volume_is_deleted_before_its_next_task_starts() {
     };
     assert!(lab.ask(discard(false)).is_err());
     lab.ask(discard(true)).unwrap();
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.copies(), [("n1", State::Current)]);
-    lab.change("db", true, on("n1"));
-    lab.obey();
+    lab.update_spec("db", true, on("n1"));
+    lab.run_workers();
     assert_eq!(
         (lab.copies(), lab.runs_on("db").len()),
         (vec![("n1", State::Discarded)], 0)
@@ -468,56 +468,60 @@ fn a_removed_volume_is_deleted_before_its_next_task_starts() {
         ..ReportVolume::default()
     };
     lab.ok(Verb::ReportVolume(deleted));
-    lab.obey();
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), ["n1"]);
 }
 
 #[test]
 fn the_replacement_on_a_shared_volume_waits_for_the_fence() {
     let mut lab = lab();
-    lab.service("db", 1, nfs);
-    lab.obey();
+    lab.add_service("db", 1, nfs);
+    lab.run_workers();
     let old = lab.task("db", 1);
     assert_eq!(old.fence_after_ns, 15 * SECOND);
-    lab.node_state(&old.node_id, NodeState::Down);
-    lab.obey();
+    lab.set_node_state(&old.node_id, NodeState::Down);
+    lab.run_workers();
     // Nor does a new service of the same name start earlier.
     let spec = lab.world.service("db").unwrap().spec.clone().unwrap();
     lab.remove(Kind::Service, "db");
     lab.put(crate::testing::service("db2", spec, 1));
-    lab.pass(29 * SECOND);
-    lab.obey();
+    lab.advance_time(29 * SECOND);
+    lab.run_workers();
     assert_eq!(lab.runs_on("db2"), [""; 0]);
     assert!(
         lab.explained("db2").contains("may still write"),
         "{}",
         lab.explained("db2")
     );
-    lab.pass(SECOND);
-    lab.obey();
+    lab.advance_time(SECOND);
+    lab.run_workers();
     assert_eq!(lab.runs_on("db2").len(), 1);
     lab.ok(Verb::ScaleService(ScaleService {
         service: "db".into(),
         replicas: 2,
     }));
-    lab.obey();
-    assert!(lab.live("db2").iter().all(|task| task.fence_after_ns == 0));
+    lab.run_workers();
+    assert!(
+        lab.live_tasks("db2")
+            .iter()
+            .all(|task| task.fence_after_ns == 0)
+    );
 }
 
 #[test]
 fn the_fence_of_a_node_without_an_engine_is_not_relied_on() {
     let mut lab = lab();
-    lab.service("db", 1, nfs);
-    lab.obey();
+    lab.add_service("db", 1, nfs);
+    lab.run_workers();
     let old = lab.task("db", 1);
     let mut node = lab.node(&old.node_id);
     let description = node.description.as_mut().unwrap();
     description.engine.get_or_insert_default().error = "no answer".into();
     lab.put(node);
-    lab.node_state(&old.node_id, NodeState::Down);
-    lab.obey();
-    lab.pass(3_600 * SECOND);
-    lab.obey();
+    lab.set_node_state(&old.node_id, NodeState::Down);
+    lab.run_workers();
+    lab.advance_time(3_600 * SECOND);
+    lab.run_workers();
     assert_eq!(lab.runs_on("db"), [""; 0]);
     assert!(lab.explained("db").contains("has stopped writing"));
 }
@@ -526,8 +530,8 @@ fn the_fence_of_a_node_without_an_engine_is_not_relied_on() {
 fn other_driver_options_are_refused() {
     let mut lab = lab();
     lab.has("n1", "copy1");
-    lab.service("db", 1, nfs);
-    lab.obey();
+    lab.add_service("db", 1, nfs);
+    lab.run_workers();
     let service = lab.world.service("db").unwrap().clone();
     let mut spec = service.spec.clone().unwrap();
     first_mount(&mut spec)
@@ -549,17 +553,17 @@ fn other_driver_options_are_refused() {
 #[test]
 fn an_upgrade_adopts_volumes_and_replaces_no_task() {
     let mut lab = Lab::new(3);
-    lab.service("db", 1, mount("data"));
-    lab.service("slots", 3, mount("own-{{.Task.Slot}}"));
-    lab.service("asleep", 1, mount("kept"));
+    lab.add_service("db", 1, mount("data"));
+    lab.add_service("slots", 3, mount("own-{{.Task.Slot}}"));
+    lab.add_service("asleep", 1, mount("kept"));
     // Two services that have had a volume each, under one name.
     for (name, node) in [("left", "n1"), ("right", "n2")] {
-        lab.service(name, 1, |spec| {
+        lab.add_service(name, 1, |spec| {
             mount("twin")(spec);
             on(node)(spec);
         });
     }
-    lab.obey();
+    lab.run_workers();
     let mut last = lab.task("asleep", 1);
     let slept_on = last.node_id.clone();
     lab.set_stopped("asleep", true);
@@ -567,13 +571,13 @@ fn an_upgrade_adopts_volumes_and_replaces_no_task() {
     status.set_state(TaskState::Shutdown);
     status.container.get_or_insert_default().exit_code = Some(0);
     lab.put(last);
-    lab.obey();
+    lab.run_workers();
     assert_eq!(
         (lab.world.volumes().count(), lab.world.level_for_volumes()),
         (0, Some(3))
     );
     lab.ok(Verb::RaiseLevel(RaiseLevel { level: 3 }));
-    assert_eq!(lab.obey(), "");
+    assert_eq!(lab.run_workers(), "");
     let holder = |name: &str| Some(lab.world.volume(name).unwrap().current()?.node_id.clone());
     assert_eq!(holder("data"), Some(lab.task("db", 1).node_id));
     assert_eq!(holder("own-2"), Some(lab.task("slots", 2).node_id));

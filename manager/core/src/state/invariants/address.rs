@@ -69,7 +69,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
         owned(format!("task {}", task.name()), &task.addresses);
     }
     for node in world.nodes() {
-        for container in attached::of(node) {
+        for container in attached::containers_on(node) {
             let address = NetworkAddress {
                 network_id: container.network_id.clone(),
                 addrs: container.addrs.clone(),
@@ -90,19 +90,28 @@ pub(super) fn check(world: &World) -> Vec<String> {
                 .is_some_and(|s| s.id() == service.id())
         };
         if !index(&service.virtual_addresses, &finds) {
-            wrong.push(format!("service {} is missing from the address index", service.name()));
+            wrong.push(format!(
+                "service {} is missing from the address index",
+                service.name()
+            ));
         }
     }
     for task in world.tasks() {
         let finds = |addr| world.task_at(addr).is_some_and(|t| t.id() == task.id());
-        if !index(task.held(), &finds) {
-            wrong.push(format!("task {} is missing from the address index", task.name()));
+        if !index(task.held_addresses(), &finds) {
+            wrong.push(format!(
+                "task {} is missing from the address index",
+                task.name()
+            ));
         }
     }
     let mut numbers = BTreeMap::new();
     for node in world.nodes().filter(|node| node.number != 0) {
         if let Some(other) = numbers.insert(node.number, node.id()) {
-            wrong.push(format!("nodes {other} and {} have the same number", node.id()));
+            wrong.push(format!(
+                "nodes {other} and {} have the same number",
+                node.id()
+            ));
         }
     }
     for task in world.tasks().filter(|t| t.is_live() && t.is_placed()) {

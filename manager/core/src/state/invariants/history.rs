@@ -15,7 +15,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
     let mut slots: BTreeMap<(SlotKey, u64), (usize, usize)> = BTreeMap::new();
     for task in world.tasks() {
         let (all, over) = slots
-            .entry((SlotKey::of(task), task.job_iteration))
+            .entry((SlotKey::for_task(task), task.job_iteration))
             .or_default();
         *all += 1;
         // The record of a job's completed task keeps it from running again, even if the task

@@ -26,19 +26,22 @@ pub(super) fn check(world: &World) -> Vec<String> {
         if runs > job::RUNS_MAX {
             wrong.push(format!("{} has {runs} recorded runs", service.name()));
         }
-        let active = job::active(service);
+        let active = job::active_runs(service);
         let kept = |t: &&std::sync::Arc<skep_proto::v1::Task>| t.desired() != TaskState::Remove;
         let done: BTreeSet<(SlotKey, u64)> = tasks()
             .filter(kept)
             .filter(|t| t.state() == TaskState::Complete)
-            .map(|t| (SlotKey::of(t), t.job_iteration))
+            .map(|t| (SlotKey::for_task(t), t.job_iteration))
             .collect();
         for task in tasks().filter(|t| t.is_live()) {
             if !active.contains(&task.job_iteration) {
                 wrong.push(format!("{} is live, but its run has ended", task.name()));
             }
-            if done.contains(&(SlotKey::of(task), task.job_iteration)) {
-                wrong.push(format!("{} is live, but its slot has already completed this run", task.name()));
+            if done.contains(&(SlotKey::for_task(task), task.job_iteration)) {
+                wrong.push(format!(
+                    "{} is live, but its slot has already completed this run",
+                    task.name()
+                ));
             }
         }
     }

@@ -33,9 +33,9 @@ impl fmt::Display for Violation {
     }
 }
 
-type Property = (&'static str, fn(&World) -> Vec<String>);
+type InvariantCheck = (&'static str, fn(&World) -> Vec<String>);
 
-const PROPERTIES: &[Property] = &[
+const PROPERTIES: &[InvariantCheck] = &[
     ("slot", slot::check),
     ("node", node::check),
     ("capacity", capacity::check),
@@ -52,7 +52,7 @@ const PROPERTIES: &[Property] = &[
 
 /// Returns all violated invariants of a state between two transactions.
 pub fn check(world: &World) -> Vec<Violation> {
-    let violations = |(property, check): &Property| {
+    let violations = |(property, check): &InvariantCheck| {
         let found = check(world).into_iter();
         let property = *property;
         found

@@ -1,6 +1,6 @@
 //! Every referenced object exists.
 
-use skep_proto::objects::{Filed, Identified};
+use skep_proto::objects::{Identified, SecretOrConfig};
 
 use crate::state::{World, file};
 
@@ -33,7 +33,10 @@ pub(super) fn check(world: &World) -> Vec<String> {
     for task in world.tasks() {
         let Some(service) = world.service(&task.service_id) else {
             if task.is_live() {
-                wrong.push(format!("task {} is live, but its service no longer exists", task.id()));
+                wrong.push(format!(
+                    "task {} is live, but its service no longer exists",
+                    task.id()
+                ));
             }
             continue;
         };

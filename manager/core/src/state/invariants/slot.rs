@@ -12,7 +12,7 @@ pub(super) fn check(world: &World) -> Vec<String> {
     let mut slots: BTreeMap<(SlotKey, u64), Vec<&Arc<Task>>> = BTreeMap::new();
     for task in world.tasks().filter(|t| t.is_live()) {
         // Each run of a job has its own slots.
-        let key = (SlotKey::of(task), task.job_iteration);
+        let key = (SlotKey::for_task(task), task.job_iteration);
         slots.entry(key).or_default().push(task);
     }
     let mut wrong = Vec::new();

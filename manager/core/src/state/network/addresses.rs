@@ -3,19 +3,19 @@
 
 use imbl::OrdMap;
 
-use super::Room;
+use super::AddressRange;
 
 /// Addresses per bitmap entry; an address's remainder selects the bit.
 const BITS: u32 = 64;
 
 /// Sparse bitmap: entry number to 64 bits.
-type Bits = OrdMap<u32, u64>;
+type SparseBitmap = OrdMap<u32, u64>;
 
 /// Allocated addresses, and reserved ones.
 #[derive(Debug, Clone, Default)]
-pub struct Addresses(Bits, Bits);
+pub struct Addresses(SparseBitmap, SparseBitmap);
 
-fn set(all: &mut Bits, addr: u32, is_in: bool) {
+fn set_bit(all: &mut SparseBitmap, addr: u32, is_in: bool) {
     let (entry, bit) = (addr / BITS, 1 << (addr % BITS));
     if is_in {
         *all.entry(entry).or_default() |= bit;
@@ -30,24 +30,24 @@ fn set(all: &mut Bits, addr: u32, is_in: bool) {
 impl Addresses {
     /// Toggles whether an address is allocated. It is a toggle because one transaction may move
     /// an address from one task to another, and apply the release after the new allocation.
-    pub(in crate::state) fn flip(&mut self, addr: u32) {
-        let is_given = self.is_given(addr);
-        set(&mut self.0, addr, !is_given);
+    pub(in crate::state) fn toggle_allocated(&mut self, addr: u32) {
+        let is_given = self.is_allocated(addr);
+        set_bit(&mut self.0, addr, !is_given);
     }
 
     /// Reserves an address for the service that names it, or ends the reservation.
-    pub(in crate::state) fn choose(&mut self, addr: u32, chosen: bool) {
-        set(&mut self.1, addr, chosen);
+    pub(in crate::state) fn set_reserved(&mut self, addr: u32, chosen: bool) {
+        set_bit(&mut self.1, addr, chosen);
     }
 
     /// Whether the address is allocated.
-    pub fn is_given(&self, addr: u32) -> bool {
+    pub fn is_allocated(&self, addr: u32) -> bool {
         let bits = self.0.get(&(addr / BITS));
         bits.is_some_and(|bits| bits & 1 << (addr % BITS) != 0)
     }
 
     /// Whether any of a network's addresses is allocated.
-    pub fn any(&self, room: &Room) -> bool {
+    pub fn any_allocated(&self, room: &AddressRange) -> bool {
         let first = room.first / BITS;
         let last = room.last / BITS;
         self.0.range(first..=last).any(|(entry, bits)| {
@@ -63,19 +63,19 @@ impl Addresses {
     }
 
     /// Returns the next free address at or after `from`, wrapping around at the end.
-    pub fn free(&self, room: &Room, from: u32) -> Option<u32> {
+    pub fn next_free(&self, room: &AddressRange, from: u32) -> Option<u32> {
         let within = (room.first..=room.last).contains(&from);
         let from = if within { from } else { room.first };
-        self.between(room, from, room.last)
-            .or_else(|| self.between(room, room.first, from))
+        self.first_free_between(room, from, room.last)
+            .or_else(|| self.first_free_between(room, room.first, from))
     }
 
     /// Counts free addresses, up to `most`.
-    pub fn count_free(&self, room: &Room, most: usize) -> usize {
+    pub fn count_free(&self, room: &AddressRange, most: usize) -> usize {
         let mut count = 0;
         let mut from = room.first;
         while count < most
-            && let Some(found) = self.between(room, from, room.last)
+            && let Some(found) = self.first_free_between(room, from, room.last)
         {
             count += 1;
             from = found + 1;
@@ -85,7 +85,7 @@ impl Addresses {
 
     /// Returns where allocation continues, behind the last allocated address. This is only
     /// a hint, because a bitmap entry shared with the next subnet may hide addresses.
-    pub fn behind_last(&self, room: &Room) -> u32 {
+    pub fn after_last_allocated(&self, room: &AddressRange) -> u32 {
         let range = self.0.range(room.first / BITS..=room.last / BITS);
         let last = range.rev().find_map(|(entry, bits)| {
             let last = entry * BITS + (BITS - 1 - bits.leading_zeros());
@@ -94,11 +94,11 @@ impl Addresses {
         last.map_or(room.first, |last| last + 1)
     }
 
-    fn between(&self, room: &Room, first: u32, last: u32) -> Option<u32> {
+    fn first_free_between(&self, room: &AddressRange, first: u32, last: u32) -> Option<u32> {
         let mut at = first;
         while at <= last {
             let entry = at / BITS;
-            let bits = |all: &Bits| all.get(&entry).copied().unwrap_or_default();
+            let bits = |all: &SparseBitmap| all.get(&entry).copied().unwrap_or_default();
             let given = bits(&self.0) | bits(&self.1);
             let free = !given & (u64::MAX << (at % BITS));
             if free == 0 {
@@ -106,7 +106,7 @@ impl Addresses {
                 continue;
             }
             at = at / BITS * BITS + free.trailing_zeros();
-            if at <= last && room.has(at) {
+            if at <= last && room.contains(at) {
                 return Some(at);
             }
             at += 1;
@@ -133,20 +133,20 @@ mod tests {
             steps in prop::collection::vec((90_u32..720, any::<bool>()), 0..400),
             from in 80_u32..750,
         ) {
-            let room = Room { first, last: first + len, kept: kept.iter().copied().collect() };
+            let room = AddressRange { first, last: first + len, kept: kept.iter().copied().collect() };
             let mut addresses = Addresses::default();
             let mut given = BTreeSet::new();
             for (addr, give) in steps {
                 let is_new = if give { given.insert(addr) } else { given.remove(&addr) };
-                if is_new { addresses.flip(addr); }
+                if is_new { addresses.toggle_allocated(addr); }
             }
             let within = |a: &u32| (room.first..=room.last).contains(a);
             let free: Vec<u32> = (room.first..=room.last)
                 .filter(|a| !given.contains(a) && !kept.contains(a))
                 .collect();
-            prop_assert_eq!(addresses.any(&room), given.iter().any(within));
+            prop_assert_eq!(addresses.any_allocated(&room), given.iter().any(within));
             let next = free.iter().find(|a| **a >= from).or(free.first());
-            prop_assert_eq!(addresses.free(&room, from), next.copied());
+            prop_assert_eq!(addresses.next_free(&room, from), next.copied());
             prop_assert_eq!(addresses.count_free(&room, 1_000), free.len());
             prop_assert_eq!(addresses.count_free(&room, 3), free.len().min(3));
         }

@@ -12,7 +12,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{AttachedContainer, AttachedContainers, Network, Node, Subnet};
 use skep_proto::{Error, Result};
 
-use super::ipv6::beside;
+use super::ipv6::matching_range;
+pub use crate::compat::state_network_attached::*;
 use crate::state::World;
 use crate::state::id::Id;
 
@@ -27,7 +28,7 @@ const NAME_LEN_MAX: usize = 253;
 
 /// Returns the part of an attachable network's subnet that is divided
 /// among the nodes, which is the upper half of the assignable range.
-pub(super) fn shared(field: &str, subnet: &Subnet) -> Result<String> {
+pub(super) fn standalone_range(field: &str, subnet: &Subnet) -> Result<String> {
     let all = match subnet.range.as_str() {
         "" => subnet.subnet.as_str(),
         range => range,
@@ -50,7 +51,7 @@ pub(super) fn shared(field: &str, subnet: &Subnet) -> Result<String> {
 
 /// Returns the range from which the node with this number assigns addresses to standalone
 /// containers; `None` if the network is not attachable or has too few parts for this node.
-pub fn part(subnet: &Subnet, number: u32) -> Option<Ipv4Net> {
+pub fn node_range(subnet: &Subnet, number: u32) -> Option<Ipv4Net> {
     let all: Ipv4Net = subnet.containers.parse().ok()?;
     let bits = 32 - all.prefix_len();
     // For example, 128 addresses make 16 parts of 8; 2,048 make 128 parts of 16.
@@ -64,22 +65,22 @@ pub fn part(subnet: &Subnet, number: u32) -> Option<Ipv4Net> {
 }
 
 /// Returns the node's range in each IP family of the network.
-pub fn parts(network: &Network, number: u32) -> Vec<IpNet> {
-    let ipv4 = network.subnets.first().and_then(|s| part(s, number));
-    let ipv6 = ipv4.and_then(|part| beside(network, part));
+pub fn node_ranges(network: &Network, number: u32) -> Vec<IpNet> {
+    let ipv4 = network.subnets.first().and_then(|s| node_range(s, number));
+    let ipv6 = ipv4.and_then(|part| matching_range(network, part));
     let ipv6 = ipv6.map(IpNet::from).into_iter();
     ipv4.into_iter().map(IpNet::from).chain(ipv6).collect()
 }
 
 /// Filters a node's report of its containers: drops addresses outside the node's range,
 /// networks that are not attachable, and names that cannot be looked up.
-pub fn admitted(world: &World, number: u32, said: &AttachedContainers) -> AttachedContainers {
+pub fn filter_report(world: &World, number: u32, said: &AttachedContainers) -> AttachedContainers {
     let mut taken = BTreeSet::new();
     let mut admitted = said.clone();
     admitted.containers.retain_mut(|container| {
         let network = world.network(&container.network_id);
         let network = network.filter(|network| is_attachable(network));
-        let parts = network.map(|n| parts(n, number)).unwrap_or_default();
+        let parts = network.map(|n| node_ranges(n, number)).unwrap_or_default();
         container.aliases.truncate(NAMES_MAX);
         container.aliases.retain(|name| name.len() <= NAME_LEN_MAX);
         let own = |addr: &String| {
@@ -99,7 +100,7 @@ fn is_attachable(network: &Network) -> bool {
 }
 
 /// Iterates over a node's standalone containers, once per network.
-pub fn of(node: &Node) -> impl Iterator<Item = &AttachedContainer> {
+pub fn containers_on(node: &Node) -> impl Iterator<Item = &AttachedContainer> {
     let description = node.description.as_ref();
     let attached = description.and_then(|description| description.attached.as_ref());
     attached.into_iter().flat_map(|all| &all.containers)
@@ -108,15 +109,19 @@ pub fn of(node: &Node) -> impl Iterator<Item = &AttachedContainer> {
 /// Index of attachable networks, of the nodes with standalone containers on them, and of node
 /// numbers.
 #[derive(Debug, Clone, Default)]
-pub struct Attached {
+pub struct AttachmentIndex {
     attachable: OrdSet<Id>,
     /// (network, node) pairs with standalone containers of the node on the network.
     on: OrdSet<(Id, Id)>,
     numbers: OrdMap<u32, Id>,
 }
 
-impl Attached {
-    pub(in crate::state) fn network(&mut self, before: Option<&Network>, after: Option<&Network>) {
+impl AttachmentIndex {
+    pub(in crate::state) fn update_network(
+        &mut self,
+        before: Option<&Network>,
+        after: Option<&Network>,
+    ) {
         if let Some(old) = before.filter(|n| is_attachable(n)) {
             self.attachable.remove(&Id::from(old.id()));
         }
@@ -125,7 +130,7 @@ impl Attached {
         }
     }
 
-    pub(in crate::state) fn node(&mut self, before: Option<&Node>, after: Option<&Node>) {
+    pub(in crate::state) fn update_node(&mut self, before: Option<&Node>, after: Option<&Node>) {
         let number = |node: Option<&Node>| node.map_or(0, |node| node.number);
         let Some(id) = after.or(before).map(|node| Id::from(node.id())) else {
             return;
@@ -137,7 +142,7 @@ impl Attached {
             }
         }
         let containers = |node: Option<&'_ Node>| -> BTreeSet<Id> {
-            let containers = node.into_iter().flat_map(of);
+            let containers = node.into_iter().flat_map(containers_on);
             containers.map(|c| c.network_id.as_str().into()).collect()
         };
         let (old, new) = (containers(before), containers(after));
@@ -177,7 +182,7 @@ impl Attached {
 }
 
 /// Returns one standalone container on the network, with its node, if there is any.
-pub fn first_on<'a>(
+pub fn first_container_on<'a>(
     world: &'a World,
     network_id: &'a str,
 ) -> Option<(&'a Arc<Node>, &'a AttachedContainer)> {
@@ -185,7 +190,7 @@ pub fn first_on<'a>(
     nodes.find_map(|id| {
         let node = world.node(id)?;
         let on_it = |container: &&AttachedContainer| container.network_id == network_id;
-        Some((node, of(node).find(on_it)?))
+        Some((node, containers_on(node).find(on_it)?))
     })
 }
 

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use skep_proto::v1::{Change, Meta, NetworkSpec, NodeDescription, change};
 
 use super::*;
-use crate::state::network::Room;
+use crate::state::network::AddressRange;
 
 fn subnet(text: &str, range: &str) -> Subnet {
     let mut subnet = Subnet {
@@ -10,7 +10,7 @@ fn subnet(text: &str, range: &str) -> Subnet {
         range: range.to_owned(),
         ..Subnet::default()
     };
-    subnet.containers = shared("s", &subnet).unwrap();
+    subnet.containers = standalone_range("s", &subnet).unwrap();
     subnet
 }
 
@@ -71,14 +71,17 @@ fn node(id: &str, number: u32, containers: Vec<AttachedContainer>) -> Node {
 fn each_node_has_a_part_of_what_tasks_do_not_get() {
     let back = subnet("10.9.0.0/24", "");
     assert_eq!(back.containers, "10.9.0.128/25");
-    let of = |number| part(&back, number).map(|part| part.to_string());
+    let of = |number| node_range(&back, number).map(|part| part.to_string());
     assert_eq!(of(0), None, "who has yet to come");
     assert_eq!(of(1).unwrap(), "10.9.0.128/29");
     assert_eq!(of(16).unwrap(), "10.9.0.248/29");
     assert_eq!(of(17), None, "there is no room for more");
     assert_eq!(of(u32::MAX), None);
     let large = subnet("10.9.0.0/20", "");
-    assert_eq!(part(&large, 128).unwrap().to_string(), "10.9.15.240/28");
+    assert_eq!(
+        node_range(&large, 128).unwrap().to_string(),
+        "10.9.15.240/28"
+    );
     // Nodes get a part of the assignable range only, not of the whole subnet.
     assert_eq!(
         subnet("10.9.0.0/24", "10.9.0.64/26").containers,
@@ -89,7 +92,7 @@ fn each_node_has_a_part_of_what_tasks_do_not_get() {
         range: "10.9.0.8/30".to_owned(),
         ..Subnet::default()
     };
-    assert_eq!(shared("s", &tiny).unwrap_err().field, "s.range");
+    assert_eq!(standalone_range("s", &tiny).unwrap_err().field, "s.range");
 }
 
 #[test]
@@ -110,7 +113,7 @@ fn a_node_is_believed_about_its_own_addresses_on_attachable_networks() {
             },
         ],
     };
-    let admitted = admitted(&world, 2, &said).containers;
+    let admitted = filter_report(&world, 2, &said).containers;
     assert_eq!(admitted, [container("back", "10.9.0.137")]);
 }
 
@@ -127,7 +130,7 @@ fn it_is_known_where_containers_are_and_which_numbers_are_free() {
     put(&mut world, node("b", 3, Vec::new()));
     assert_eq!(world.attached().free_number(), 2);
     assert_eq!(world.attached().nodes_on("back").collect::<Vec<_>>(), ["a"]);
-    let (host, found) = first_on(&world, "back").unwrap();
+    let (host, found) = first_container_on(&world, "back").unwrap();
     assert_eq!((host.id(), found.name.as_str()), ("a", "tool"));
     put(&mut world, node("a", 1, Vec::new()));
     assert_eq!(world.attached().nodes_on("back").count(), 0);
@@ -151,12 +154,12 @@ proptest! {
         let range = Ipv4Net::new(net.network(), (bits + range_bits).min(29)).unwrap();
         let range = if range_bits == 0 { String::new() } else { range.to_string() };
         let subnet = subnet(&net.to_string(), &range);
-        let room = Room::of(&subnet).unwrap();
+        let room = AddressRange::for_subnet(&subnet).unwrap();
         prop_assert!(room.first <= room.last);
-        prop_assert!(part(&subnet, 1).is_some(), "there is one at least");
-        if let Some(part) = part(&subnet, one) {
+        prop_assert!(node_range(&subnet, 1).is_some(), "there is one at least");
+        if let Some(part) = node_range(&subnet, one) {
             prop_assert!(net.contains(&part) && u32::from(part.network()) > room.last);
-            if let Some(other) = self::part(&subnet, other).filter(|_| one != other) {
+            if let Some(other) = self::node_range(&subnet, other).filter(|_| one != other) {
                 prop_assert!(!part.contains(&other) && !other.contains(&part));
             }
         }

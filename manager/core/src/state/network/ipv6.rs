@@ -12,7 +12,7 @@ use skep_proto::v1::{Network, Subnet};
 use skep_proto::{Code, Error, Result};
 
 use super::pool::host_addrs;
-use super::subnet::{cidr, completed};
+use super::subnet::{parse_cidr, with_gateway};
 use crate::state::World;
 use crate::state::seed::fnv1a;
 
@@ -36,7 +36,7 @@ pub fn is_ipv6(subnet: &Subnet) -> bool {
 /// request, for errors.
 pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
-    let net: Ipv6Net = cidr(&at, &wanted.subnet, EXAMPLE)?;
+    let net: Ipv6Net = parse_cidr(&at, &wanted.subnet, EXAMPLE)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
         return Err(Error::invalid(
             at,
@@ -53,12 +53,12 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
             ),
         );
     }
-    completed(field, wanted, net.into(), EXAMPLE)
+    with_gateway(field, wanted, net.into(), EXAMPLE)
 }
 
 /// Fails if the IPv6 subnet has fewer addresses than the network's IPv4 subnet.
-pub(super) fn fits(field: &str, ipv6: &Subnet, ipv4: &Subnet) -> Result<()> {
-    let (Some(given), Ok(beside)) = (given_from(ipv6), ipv4.subnet.parse::<Ipv4Net>()) else {
+pub(super) fn check_size(field: &str, ipv6: &Subnet, ipv4: &Subnet) -> Result<()> {
+    let (Some(given), Ok(beside)) = (assignable_range(ipv6), ipv4.subnet.parse::<Ipv4Net>()) else {
         return Ok(());
     };
     if 128 - given.prefix_len() >= 32 - beside.prefix_len() {
@@ -72,7 +72,7 @@ pub(super) fn fits(field: &str, ipv6: &Subnet, ipv4: &Subnet) -> Result<()> {
 }
 
 /// Returns the range that addresses are assigned from.
-fn given_from(subnet: &Subnet) -> Option<Ipv6Net> {
+fn assignable_range(subnet: &Subnet) -> Option<Ipv6Net> {
     let range = subnet.range.parse();
     range.or_else(|_| subnet.subnet.parse()).ok()
 }
@@ -80,14 +80,14 @@ fn given_from(subnet: &Subnet) -> Option<Ipv6Net> {
 /// Returns the first free subnet of the swarm's own site prefix. Other swarms have other
 /// prefixes, so that networks of two swarms can be joined one day.
 pub(super) fn free_subnet(world: &World) -> Result<Subnet> {
-    let site = site(world.cluster().map_or("", |cluster| cluster.id()));
+    let site = site_prefix(world.cluster().map_or("", |cluster| cluster.id()));
     let networks = world.networks().flat_map(|network| &network.subnets);
     let taken = networks.filter_map(|subnet| subnet.subnet.parse::<Ipv6Net>().ok());
     let hosts = world.nodes().flat_map(|node| host_addrs(node));
-    let hosts = hosts.filter_map(|addr| Some(Ipv6Net::from(ipv6(addr)?)));
+    let hosts = hosts.filter_map(|addr| Some(Ipv6Net::from(as_ipv6(addr)?)));
     let taken: BTreeSet<u16> = taken
         .chain(hosts)
-        .flat_map(|net| parts(&site, &net))
+        .flat_map(|net| overlapping_subnets(&site, &net))
         .collect();
     let free = (0..=u16::MAX).find(|part| !taken.contains(part));
     let subnet = free.map(|part| {
@@ -109,14 +109,14 @@ pub(super) fn free_subnet(world: &World) -> Result<Subnet> {
 
 /// Returns the swarm's site prefix. RFC 4193 wants 40 random bits after `fd`; a hash of the
 /// cluster's random id supplies them.
-fn site(cluster_id: &str) -> Ipv6Net {
+fn site_prefix(cluster_id: &str) -> Ipv6Net {
     let hash = fnv1a(cluster_id);
     let drawn = (hash ^ (hash >> 40)) & 0xff_ffff_ffff;
     let first = (0xfd << 40 | u128::from(drawn)) << 80;
     Ipv6Net::new_assert(first.into(), SITE_BITS)
 }
 
-fn ipv6(addr: std::net::IpAddr) -> Option<Ipv6Addr> {
+fn as_ipv6(addr: std::net::IpAddr) -> Option<Ipv6Addr> {
     match addr {
         std::net::IpAddr::V6(addr) => Some(addr),
         std::net::IpAddr::V4(_) => None,
@@ -124,7 +124,7 @@ fn ipv6(addr: std::net::IpAddr) -> Option<Ipv6Addr> {
 }
 
 /// Returns the numbers of the site's subnets that overlap with `net`.
-fn parts(site: &Ipv6Net, net: &Ipv6Net) -> impl Iterator<Item = u16> + use<> {
+fn overlapping_subnets(site: &Ipv6Net, net: &Ipv6Net) -> impl Iterator<Item = u16> + use<> {
     let meet = site.contains(net) || net.contains(site);
     let first = net.network().max(site.network()).segments()[3];
     let last = net.broadcast().min(site.broadcast()).segments()[3];
@@ -132,10 +132,10 @@ fn parts(site: &Ipv6Net, net: &Ipv6Net) -> impl Iterator<Item = u16> + use<> {
 }
 
 /// Returns an IPv4 address together with its IPv6 counterpart, if the network has IPv6.
-pub fn pair(network: &Network, addr: u32) -> Vec<String> {
+pub fn dual_stack_addrs(network: &Network, addr: u32) -> Vec<String> {
     let mut addrs = vec![Ipv4Addr::from(addr).to_string()];
     let ipv6 = || {
-        let (first, base) = bases(network)?;
+        let (first, base) = base_addresses(network)?;
         let number = u128::from(addr.checked_sub(first)?);
         Some(Ipv6Addr::from(base + number).to_string())
     };
@@ -144,8 +144,8 @@ pub fn pair(network: &Network, addr: u32) -> Vec<String> {
 }
 
 /// Returns the IPv6 range that corresponds to an IPv4 range of the network.
-pub(super) fn beside(network: &Network, part: Ipv4Net) -> Option<Ipv6Net> {
-    let (first, base) = bases(network)?;
+pub(super) fn matching_range(network: &Network, part: Ipv4Net) -> Option<Ipv6Net> {
+    let (first, base) = base_addresses(network)?;
     let number = u128::from(u32::from(part.network()).checked_sub(first)?);
     let bits = 32 - part.prefix_len();
     Ipv6Net::new(Ipv6Addr::from(base + number), 128 - bits).ok()
@@ -153,9 +153,9 @@ pub(super) fn beside(network: &Network, part: Ipv4Net) -> Option<Ipv6Net> {
 
 /// Returns the IPv4 addresses that must not be assigned because their IPv6 counterparts are
 /// reserved.
-pub(super) fn kept(network: &Network) -> Vec<u32> {
+pub(super) fn reserved_ipv4_addrs(network: &Network) -> Vec<u32> {
     let subnet = network.subnets.iter().find(|subnet| is_ipv6(subnet));
-    let (Some((first, base)), Some(subnet)) = (bases(network), subnet) else {
+    let (Some((first, base)), Some(subnet)) = (base_addresses(network), subnet) else {
         return Vec::new();
     };
     let kept = subnet.reserved.values().chain([&subnet.gateway]);
@@ -168,11 +168,14 @@ pub(super) fn kept(network: &Network) -> Vec<u32> {
 }
 
 /// Returns the first address of the network's IPv4 subnet, and of its IPv6 subnet.
-fn bases(network: &Network) -> Option<(u32, u128)> {
+fn base_addresses(network: &Network) -> Option<(u32, u128)> {
     let ipv4 = network.subnets.iter().find(|subnet| !is_ipv6(subnet))?;
     let ipv4: Ipv4Net = ipv4.subnet.parse().ok()?;
     let ipv6 = network.subnets.iter().find(|subnet| is_ipv6(subnet))?;
-    Some((ipv4.network().into(), given_from(ipv6)?.network().into()))
+    Some((
+        ipv4.network().into(),
+        assignable_range(ipv6)?.network().into(),
+    ))
 }
 
 #[cfg(test)]

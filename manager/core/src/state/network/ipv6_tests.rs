@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use skep_proto::v1::{Change, Cluster, Meta, NetworkSpec, change};
 
-use super::super::{Room, ingress, subnets, validate};
+use super::super::{AddressRange, ingress, subnets, validate};
 use super::*;
 
 fn subnet(subnet: &str) -> Subnet {
@@ -158,16 +158,16 @@ proptest! {
         };
         let ipv6 = canonical("s", &wanted).unwrap();
         let network = network("n", vec![ipv4, ipv6]);
-        let room = Room::on(&network).unwrap();
+        let room = AddressRange::for_network(&network).unwrap();
         let base = room.first - 1;
-        let one = pair(&network, base + first);
-        let other = pair(&network, base + second);
+        let one = dual_stack_addrs(&network, base + first);
+        let other = dual_stack_addrs(&network, base + second);
         prop_assert_eq!(one.len(), 2);
         prop_assert_eq!(one[0] == other[0], one[1] == other[1]);
         let within: Ipv6Net = if range { "fd00::100/120" } else { "fd00::/64" }.parse().unwrap();
         let addr: Ipv6Addr = one[1].parse().unwrap();
         prop_assert!(within.contains(&addr));
         let is_gateway = addr == wanted.gateway.parse::<Ipv6Addr>().unwrap();
-        prop_assert!(!(is_gateway && room.has(base + first)));
+        prop_assert!(!(is_gateway && room.contains(base + first)));
     }
 }

@@ -3,9 +3,9 @@
 
 mod addresses;
 pub mod attached;
-pub mod chosen;
 mod ipv6;
 mod pool;
+pub mod static_addresses;
 mod subnet;
 
 use std::collections::BTreeSet;
@@ -18,12 +18,13 @@ use skep_proto::{Code, Error, Result};
 
 use super::{World, check};
 
+pub use crate::compat::state_network::*;
 pub use addresses::Addresses;
-pub use ipv6::{is_ipv6, pair};
+pub use ipv6::{dual_stack_addrs, is_ipv6};
 pub use pool::{
     ADDRESS_POOL_DEFAULT, DATA_PATH_PORT_DEFAULT, SUBNET_BITS_DEFAULT, free_subnet, validate_pools,
 };
-pub use subnet::{Room, overlapping};
+pub use subnet::{AddressRange, check_overlap};
 
 /// Name of the ingress network, which carries traffic to published ports.
 pub const INGRESS: &str = "ingress";
@@ -55,7 +56,7 @@ pub fn ingress() -> NetworkSpec {
 /// Validates a network's spec. Returns warnings about settings without effect.
 pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
     check::dns_name("spec.name", &spec.name)?;
-    if is_of_the_engine(&spec.name) {
+    if is_predefined(&spec.name) {
         return Err(Error::invalid(
             "spec.name",
             format!(
@@ -85,7 +86,9 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
         };
         return Err(Error::invalid(
             field,
-            format!("an ingress network cannot be {what}: it only carries traffic for published ports"),
+            format!(
+                "an ingress network cannot be {what}: it only carries traffic for published ports"
+            ),
         ));
     }
     for (i, wanted) in spec.subnets.iter().enumerate() {
@@ -100,10 +103,10 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
         }
         canonical_subnet(&field, wanted)?;
     }
-    options(spec)
+    validate_options(spec)
 }
 
-fn options(spec: &NetworkSpec) -> Result<Vec<String>> {
+fn validate_options(spec: &NetworkSpec) -> Result<Vec<String>> {
     check::labels("spec.options", &spec.options)?;
     let mut warnings = Vec::new();
     let least = if canonical(spec).ipv6 {
@@ -162,7 +165,7 @@ pub fn subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>> {
         };
         let field = format!("spec.subnets[{i}]");
         let subnet = canonical_subnet(&field, wanted)?;
-        overlapping(world, &subnet, &format!("{field}.subnet"))?;
+        check_overlap(world, &subnet, &format!("{field}.subnet"))?;
         Ok(Some((field, subnet)))
     };
     let (field, mut ipv4) = match given(false)? {
@@ -170,14 +173,14 @@ pub fn subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>> {
         None => ("spec.subnets".to_owned(), free_subnet(world)?),
     };
     if spec.attachable {
-        ipv4.containers = attached::shared(&field, &ipv4)?;
+        ipv4.containers = attached::standalone_range(&field, &ipv4)?;
     }
     if !canonical(spec).ipv6 {
         return Ok(vec![ipv4]);
     }
     let ipv6 = match given(true)? {
         Some((field, subnet)) => {
-            ipv6::fits(&format!("{field}.subnet"), &subnet, &ipv4)?;
+            ipv6::check_size(&format!("{field}.subnet"), &subnet, &ipv4)?;
             subnet
         }
         None => ipv6::free_subnet(world)?,
@@ -186,7 +189,7 @@ pub fn subnets(world: &World, spec: &NetworkSpec) -> Result<Vec<Subnet>> {
 }
 
 /// Whether an attachment names one of Docker Engine's predefined networks.
-pub fn is_of_the_engine(network: &str) -> bool {
+pub fn is_predefined(network: &str) -> bool {
     OF_THE_ENGINE.contains(&network)
 }
 
@@ -200,7 +203,7 @@ pub fn attached_to(task: &TaskSpec) -> impl Iterator<Item = &str> {
     let networks = task.networks.iter();
     networks
         .map(|attachment| attachment.network.as_str())
-        .filter(|id| !is_of_the_engine(id))
+        .filter(|id| !is_predefined(id))
 }
 
 /// Whether any port is published in ingress mode.
@@ -211,7 +214,7 @@ pub fn has_ingress_port(endpoint: Option<&EndpointSpec>) -> bool {
 
 /// Services that use a network.
 #[derive(Debug, Default)]
-pub struct Users {
+pub struct NetworkUsers {
     /// Names of services whose tasks are attached to the network.
     pub now: BTreeSet<String>,
     /// Names of services that return to the network if their update in progress fails.
@@ -220,9 +223,9 @@ pub struct Users {
     pub before: BTreeSet<String>,
 }
 
-impl Users {
+impl NetworkUsers {
     /// Finds a network's users by scanning all services; meant for operators' requests only.
-    pub fn of(world: &World, network: &Network) -> Self {
+    pub fn find(world: &World, network: &Network) -> Self {
         use skep_proto::v1::update_status::State;
         let uses = |spec: &ServiceSpec| {
             attached(spec).any(|id| id == network.id())
@@ -261,7 +264,7 @@ pub fn in_use(world: &World) -> BTreeSet<&str> {
 }
 
 /// Returns the first network of `spec` that was removed.
-pub fn missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a str> {
+pub fn first_missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a str> {
     attached(spec).find(|id| world.network(id).is_none_or(|network| network.removed))
 }
 

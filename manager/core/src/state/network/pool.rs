@@ -44,15 +44,13 @@ pub fn validate_pools(spec: &ClusterSpec) -> Result<()> {
     let mut before: Vec<Ipv4Net> = Vec::new();
     for (i, text) in spec.address_pools.iter().enumerate() {
         let at = format!("address_pools[{i}]");
-        let pool = subnet::network(&at, text)?;
+        let pool = subnet::parse_ipv4_cidr(&at, text)?;
         if u32::from(pool.prefix_len()) > bits {
             return Err(Error::invalid(
                 at,
                 format!("invalid CIDR: {text:?}. Subnet size is too small for pool: {bits}"),
             )
-            .hint(
-                "use a larger pool, or smaller subnets: --default-addr-pool-mask-length",
-            ));
+            .hint("use a larger pool, or smaller subnets: --default-addr-pool-mask-length"));
         }
         if let Some(other) = before
             .iter()

@@ -22,7 +22,7 @@ pub(super) const BITS_MIN: u8 = 8;
 /// request, for errors.
 pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
-    let net = network(&at, &wanted.subnet)?;
+    let net = parse_ipv4_cidr(&at, &wanted.subnet)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
         return Err(Error::invalid(
             at,
@@ -40,18 +40,26 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
                 .hint("use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"),
         );
     }
-    completed(field, wanted, net.into(), EXAMPLE)
+    with_gateway(field, wanted, net.into(), EXAMPLE)
 }
 
 /// Returns a subnet of either family in canonical form, with its gateway. `net` is its parsed
 /// CIDR.
-pub(super) fn completed(field: &str, wanted: &Subnet, net: IpNet, example: &str) -> Result<Subnet> {
+pub(super) fn with_gateway(
+    field: &str,
+    wanted: &Subnet,
+    net: IpNet,
+    example: &str,
+) -> Result<Subnet> {
     let family = if net.addr().is_ipv4() { "IPv4" } else { "IPv6" };
     let inside = |field: String, text: &str| -> Result<IpAddr> {
         let addr = text.parse::<IpAddr>().ok();
         let addr = addr.filter(|addr| addr.is_ipv4() == net.addr().is_ipv4());
         let addr = addr.ok_or_else(|| {
-            Error::invalid(field.as_str(), format!("{text:?} is not an {family} address"))
+            Error::invalid(
+                field.as_str(),
+                format!("{text:?} is not an {family} address"),
+            )
         })?;
         let is_broadcast = addr.is_ipv4() && addr == net.broadcast();
         if !net.contains(&addr) || addr == net.network() || is_broadcast {
@@ -72,8 +80,8 @@ pub(super) fn completed(field: &str, wanted: &Subnet, net: IpNet, example: &str)
         (given, net) => {
             let at = format!("{field}.range");
             let range: IpNet = match net {
-                IpNet::V4(_) => cidr::<Ipv4Net>(&at, given, example)?.into(),
-                IpNet::V6(_) => cidr::<Ipv6Net>(&at, given, example)?.into(),
+                IpNet::V4(_) => parse_cidr::<Ipv4Net>(&at, given, example)?.into(),
+                IpNet::V6(_) => parse_cidr::<Ipv6Net>(&at, given, example)?.into(),
             };
             if !net.contains(&range) {
                 return Err(Error::invalid(at, format!("{range} is not within {net}")));
@@ -97,19 +105,18 @@ pub(super) fn completed(field: &str, wanted: &Subnet, net: IpNet, example: &str)
 }
 
 /// Parses an IPv4 CIDR, which must name a network and not a host in it.
-pub(super) fn network(field: &str, text: &str) -> Result<Ipv4Net> {
-    cidr(field, text, EXAMPLE)
+pub(super) fn parse_ipv4_cidr(field: &str, text: &str) -> Result<Ipv4Net> {
+    parse_cidr(field, text, EXAMPLE)
 }
 
 /// Parses a CIDR of either family, which must name a network and not a host in it.
-pub(super) fn cidr<N>(field: &str, text: &str, example: &str) -> Result<N>
+pub(super) fn parse_cidr<N>(field: &str, text: &str, example: &str) -> Result<N>
 where
     N: Copy + FromStr + Into<IpNet>,
 {
     let net: N = text.parse().map_err(|_| {
-        Error::invalid(field, format!("{text:?} is not a valid subnet")).hint(format!(
-            "use CIDR notation: {example}"
-        ))
+        Error::invalid(field, format!("{text:?} is not a valid subnet"))
+            .hint(format!("use CIDR notation: {example}"))
     })?;
     let (said, whole) = (net.into(), net.into().trunc());
     if said != whole {
@@ -122,7 +129,7 @@ where
 }
 
 /// Fails if the subnet overlaps with another network or contains a host's address.
-pub fn overlapping(world: &World, subnet: &Subnet, field: &str) -> Result<()> {
+pub fn check_overlap(world: &World, subnet: &Subnet, field: &str) -> Result<()> {
     let Ok(net) = subnet.subnet.parse::<IpNet>() else {
         return Ok(());
     };
@@ -159,7 +166,7 @@ pub fn overlapping(world: &World, subnet: &Subnet, field: &str) -> Result<()> {
 
 /// Range of IPv4 addresses, as numbers, that a network assigns to tasks and services.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Room {
+pub struct AddressRange {
     /// First address of the range, inclusive.
     pub first: u32,
     /// Last address of the range, inclusive.
@@ -168,19 +175,19 @@ pub struct Room {
     pub kept: Vec<u32>,
 }
 
-impl Room {
+impl AddressRange {
     /// Returns the range of a network. Excludes addresses whose IPv6 counterparts are
     /// reserved.
-    pub fn on(network: &Network) -> Option<Self> {
-        let mut room = network.subnets.iter().find_map(Self::of)?;
-        room.kept.extend(ipv6::kept(network));
+    pub fn for_network(network: &Network) -> Option<Self> {
+        let mut room = network.subnets.iter().find_map(Self::for_subnet)?;
+        room.kept.extend(ipv6::reserved_ipv4_addrs(network));
         room.kept.sort_unstable();
         room.kept.dedup();
         Some(room)
     }
 
     /// Returns the range of an IPv4 subnet as it is stored in a network.
-    pub fn of(subnet: &Subnet) -> Option<Self> {
+    pub fn for_subnet(subnet: &Subnet) -> Option<Self> {
         let net: Ipv4Net = subnet.subnet.parse().ok()?;
         let range = subnet.range.parse().unwrap_or(net);
         // The upper half is reserved for the nodes' standalone containers.
@@ -220,7 +227,7 @@ impl Room {
     }
 
     /// Whether the address is assignable at all.
-    pub fn has(&self, addr: u32) -> bool {
+    pub fn contains(&self, addr: u32) -> bool {
         (self.first..=self.last).contains(&addr) && self.kept.binary_search(&addr).is_err()
     }
 }

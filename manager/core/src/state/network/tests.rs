@@ -134,10 +134,10 @@ fn a_subnet_is_completed_and_its_parts_lie_within() {
     };
     let subnet = subnet::canonical("s", &wanted).unwrap();
     assert_eq!(subnet.gateway, "10.9.0.1");
-    let room = Room::of(&subnet).unwrap();
+    let room = AddressRange::for_subnet(&subnet).unwrap();
     let addr = |last: u8| u32::from(std::net::Ipv4Addr::new(10, 9, 0, last));
     assert_eq!((room.first, room.last), (addr(128), addr(254)));
-    assert!(room.has(addr(129)) && !room.has(addr(200)) && !room.has(addr(2)));
+    assert!(room.contains(addr(129)) && !room.contains(addr(200)) && !room.contains(addr(2)));
     for (change, field) in [
         (
             (|s| s.gateway = "10.8.0.1".into()) as fn(&mut Subnet),

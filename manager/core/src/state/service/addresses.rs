@@ -10,6 +10,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
+pub use crate::compat::state_service_addresses::*;
 use crate::state::network;
 
 /// Fails on invalid addresses, and on addresses that only some of the tasks could have.
@@ -20,7 +21,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<()> {
         if attachment.virtual_addr.is_empty() && attachment.addrs.is_empty() {
             continue;
         }
-        if network::is_of_the_engine(&attachment.network) {
+        if network::is_predefined(&attachment.network) {
             let what = format!(
                 "addresses on the engine's network {} are assigned by the engine",
                 attachment.network
@@ -41,7 +42,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<()> {
                 format!("{at}.virtual_addr"),
                 &attachment.virtual_addr,
             )?);
-            own(&at, spec)?;
+            validate_virtual_addr(&at, spec)?;
         }
         for (j, text) in attachment.addrs.iter().enumerate() {
             all.push(addr(format!("{at}.addrs[{j}]"), text)?);
@@ -52,13 +53,13 @@ pub fn validate(spec: &ServiceSpec) -> Result<()> {
             }
         }
         if !attachment.addrs.is_empty() {
-            of_tasks(&at, attachment, spec)?;
+            validate_task_addrs(&at, attachment, spec)?;
         }
     }
     Ok(())
 }
 
-fn own(at: &str, spec: &ServiceSpec) -> Result<()> {
+fn validate_virtual_addr(at: &str, spec: &ServiceSpec) -> Result<()> {
     let mode = spec.endpoint.as_ref().map(|endpoint| endpoint.mode());
     if mode != Some(EndpointMode::Dnsrr) {
         return Ok(());
@@ -70,7 +71,7 @@ fn own(at: &str, spec: &ServiceSpec) -> Result<()> {
     .hint("set task addresses instead (ip), or omit the mode"))
 }
 
-fn of_tasks(at: &str, attachment: &NetworkAttachment, spec: &ServiceSpec) -> Result<()> {
+fn validate_task_addrs(at: &str, attachment: &NetworkAttachment, spec: &ServiceSpec) -> Result<()> {
     let field = format!("{at}.addrs");
     if !matches!(spec.mode, None | Some(Mode::Replicated(_))) {
         return Err(Error::invalid(
@@ -114,7 +115,7 @@ fn of_tasks(at: &str, attachment: &NetworkAttachment, spec: &ServiceSpec) -> Res
 
 /// Whether any task's static address changes. Adding or removing addresses at the end does
 /// not affect tasks that keep theirs.
-pub(super) fn move_tasks(old: &TaskSpec, new: &TaskSpec) -> bool {
+pub(super) fn task_addrs_differ(old: &TaskSpec, new: &TaskSpec) -> bool {
     new.networks.iter().any(|new| {
         let old = old.networks.iter().find(|old| old.network == new.network);
         let old = old.map_or(&[][..], |old| old.addrs.as_slice());
@@ -124,7 +125,7 @@ pub(super) fn move_tasks(old: &TaskSpec, new: &TaskSpec) -> bool {
 }
 
 /// Whether slots have static addresses, which pass from the old task of a slot to the new one.
-pub fn are_chosen(spec: &ServiceSpec) -> bool {
+pub fn has_static_addrs(spec: &ServiceSpec) -> bool {
     let mut attachments = spec.task.iter().flat_map(|task| &task.networks);
     attachments.any(|attachment| !attachment.addrs.is_empty())
 }
@@ -205,9 +206,9 @@ mod tests {
     fn tasks_are_replaced_for_another_address_and_not_for_more_of_them() {
         let task = |addrs: &[&str]| spec(1, "", addrs).task.unwrap();
         let one = task(&["10.9.0.5"]);
-        assert!(!move_tasks(&one, &task(&["10.9.0.5", "10.9.0.6"])));
-        assert!(!move_tasks(&one, &task(&[])));
-        assert!(move_tasks(&one, &task(&["10.9.0.6"])));
-        assert!(move_tasks(&task(&[]), &one));
+        assert!(!task_addrs_differ(&one, &task(&["10.9.0.5", "10.9.0.6"])));
+        assert!(!task_addrs_differ(&one, &task(&[])));
+        assert!(task_addrs_differ(&one, &task(&["10.9.0.6"])));
+        assert!(task_addrs_differ(&task(&[]), &one));
     }
 }

@@ -11,7 +11,7 @@ use skep_proto::v1::{
 };
 
 use super::addresses;
-use super::endpoint::of_tasks;
+use super::endpoint::task_port_settings;
 use super::security::is_cdi_name;
 use super::{STOP_GRACE_PERIOD_NS_DEFAULT, depend, files, job, placeholder, volume_backup};
 use crate::state::check;
@@ -50,7 +50,7 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
         let ports = &mut endpoint.virtual_ports;
         ports.sort_by_key(|port| (port.published_port, port.protocol));
     }
-    absent_if_default(&mut spec.endpoint);
+    clear_if_default(&mut spec.endpoint);
     job::canonical(&mut spec);
     depend::canonical(&mut spec);
     volume_backup::canonical(&mut spec);
@@ -59,7 +59,10 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
 
 /// Returns the spec as it was written, to be kept beside its canonical form; `None` if both
 /// are equal. Drops registry credentials.
-pub fn wording(mut written: ServiceSpec, canonical: &ServiceSpec) -> Option<Box<ServiceSpec>> {
+pub fn original_spec(
+    mut written: ServiceSpec,
+    canonical: &ServiceSpec,
+) -> Option<Box<ServiceSpec>> {
     if written == *canonical {
         return None;
     }
@@ -71,7 +74,7 @@ pub fn wording(mut written: ServiceSpec, canonical: &ServiceSpec) -> Option<Box<
 
 /// Returns a new spec for `service` with the parts that it leaves unchanged as they were written.
 /// Skep's own clients edit the canonical form, and Docker's clients still expect what they wrote.
-pub(crate) fn with_old_wording(service: &Service, mut new: ServiceSpec) -> ServiceSpec {
+pub(crate) fn keep_original_form(service: &Service, mut new: ServiceSpec) -> ServiceSpec {
     macro_rules! keep {
         ($new:ident, $old:ident, $written:ident: $($part:ident)+) => {$(
             if $new.$part == $old.$part {
@@ -105,13 +108,13 @@ pub fn replaces_tasks(
     old: (Option<&TaskSpec>, Option<&EndpointSpec>),
     new: (Option<&TaskSpec>, Option<&EndpointSpec>),
 ) -> bool {
-    of_tasks(old.1) != of_tasks(new.1)
-        || old.0.map(essence) != new.0.map(essence)
-        || matches!((old.0, new.0), (Some(old), Some(new)) if addresses::move_tasks(old, new))
+    task_port_settings(old.1) != task_port_settings(new.1)
+        || old.0.map(comparable_task_spec) != new.0.map(comparable_task_spec)
+        || matches!((old.0, new.0), (Some(old), Some(new)) if addresses::task_addrs_differ(old, new))
 }
 
 /// Returns a capability's full name: `net_admin` becomes `CAP_NET_ADMIN`; `ALL` stays.
-pub(super) fn capability(name: &str) -> String {
+pub(super) fn canonical_capability(name: &str) -> String {
     let name = name.to_ascii_uppercase();
     if name == "ALL" || name.starts_with("CAP_") {
         name
@@ -120,7 +123,7 @@ pub(super) fn capability(name: &str) -> String {
     }
 }
 
-fn essence(task: &TaskSpec) -> TaskSpec {
+fn comparable_task_spec(task: &TaskSpec) -> TaskSpec {
     let mut task = task.clone();
     task.restart = None;
     task.placement = None;
@@ -152,50 +155,50 @@ fn canonical_task(task: &mut TaskSpec) {
     for companion in &mut task.companions {
         canonical_resources(&mut companion.resources);
     }
-    absent_if_default(&mut task.restart);
+    clear_if_default(&mut task.restart);
     if let Some(placement) = &mut task.placement {
         canonical_placement(placement);
     }
-    absent_if_default(&mut task.placement);
-    absent_if_default(&mut task.log_driver);
+    clear_if_default(&mut task.placement);
+    clear_if_default(&mut task.log_driver);
     for attachment in &mut task.networks {
-        sort(&mut attachment.aliases);
+        sort_and_dedup(&mut attachment.aliases);
     }
     task.networks.sort_by(|a, b| a.network.cmp(&b.network));
     for resource in &mut task.generic_resources {
-        sort(&mut resource.names);
+        sort_and_dedup(&mut resource.names);
     }
     task.generic_resources.sort_by(|a, b| a.kind.cmp(&b.kind));
     if let Some(gpus) = &mut task.gpus {
-        sort(&mut gpus.ids);
+        sort_and_dedup(&mut gpus.ids);
     }
 }
 
 fn canonical_resources(resources: &mut Option<ResourceRequirements>) {
     if let Some(resources) = resources {
-        absent_if_default(&mut resources.limits);
-        absent_if_default(&mut resources.reservations);
+        clear_if_default(&mut resources.limits);
+        clear_if_default(&mut resources.reservations);
     }
-    absent_if_default(resources);
+    clear_if_default(resources);
 }
 
 fn canonical_container(container: &mut ContainerSpec) {
-    container.env = last_of_each_name(&container.env);
+    container.env = dedup_env(&container.env);
     for list in [&mut container.cap_add, &mut container.cap_drop] {
         for name in list.iter_mut() {
-            *name = capability(name);
+            *name = canonical_capability(name);
         }
-        sort(list);
+        sort_and_dedup(list);
     }
     for line in &mut container.hosts {
         *line = line.split_whitespace().collect::<Vec<_>>().join(" ");
     }
-    sort(&mut container.hosts);
-    sort(&mut container.groups);
+    sort_and_dedup(&mut container.hosts);
+    sort_and_dedup(&mut container.groups);
     container.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
     for mount in &mut container.mounts {
         // Paths with placeholders stay as written, because label keys may contain slashes.
-        if !placeholder::has_any(&mount.target) {
+        if !placeholder::has_placeholder(&mount.target) {
             mount.target = check::clean_path(&mount.target);
         }
     }
@@ -214,14 +217,14 @@ fn canonical_container(container: &mut ContainerSpec) {
     }
     container.shm_size_bytes = container.shm_size_bytes.filter(|size| *size != 0);
     if let Some(privileges) = &mut container.privileges {
-        absent_if_default(&mut privileges.seccomp);
-        absent_if_default(&mut privileges.apparmor);
-        absent_if_default(&mut privileges.selinux);
+        clear_if_default(&mut privileges.seccomp);
+        clear_if_default(&mut privileges.apparmor);
+        clear_if_default(&mut privileges.selinux);
     }
-    absent_if_default(&mut container.privileges);
+    clear_if_default(&mut container.privileges);
     files::canonical(container);
-    absent_if_default(&mut container.dns);
-    absent_if_default(&mut container.health);
+    clear_if_default(&mut container.dns);
+    clear_if_default(&mut container.health);
 }
 
 /// Removes options equal to their default.
@@ -262,7 +265,7 @@ fn canonical_device(device: &mut Device) {
 }
 
 /// Keeps the last value of each variable, as a shell does.
-fn last_of_each_name(env: &[String]) -> Vec<String> {
+fn dedup_env(env: &[String]) -> Vec<String> {
     let by_name: BTreeMap<&str, &String> = env
         .iter()
         .map(|variable| (variable.split('=').next().unwrap_or_default(), variable))
@@ -272,9 +275,9 @@ fn last_of_each_name(env: &[String]) -> Vec<String> {
 
 fn canonical_placement(placement: &mut Placement) {
     for constraint in &mut placement.constraints {
-        *constraint = spaceless(constraint);
+        *constraint = trim_constraint(constraint);
     }
-    sort(&mut placement.constraints);
+    sort_and_dedup(&mut placement.constraints);
     placement
         .platforms
         .sort_by(|a, b| (&a.os, &a.architecture).cmp(&(&b.os, &b.architecture)));
@@ -289,7 +292,7 @@ fn canonical_placement(placement: &mut Placement) {
 }
 
 /// Removes the spaces around a constraint's operator: `node.role==manager`.
-fn spaceless(constraint: &str) -> String {
+fn trim_constraint(constraint: &str) -> String {
     let at = ["==", "!="]
         .iter()
         .filter_map(|operator| constraint.find(operator).map(|at| (at, *operator)))
@@ -304,12 +307,12 @@ fn spaceless(constraint: &str) -> String {
     }
 }
 
-fn sort(list: &mut Vec<String>) {
+fn sort_and_dedup(list: &mut Vec<String>) {
     list.sort();
     list.dedup();
 }
 
-fn absent_if_default<T: Default + PartialEq>(message: &mut Option<T>) {
+fn clear_if_default<T: Default + PartialEq>(message: &mut Option<T>) {
     if message.as_ref().is_some_and(|m| *m == T::default()) {
         *message = None;
     }

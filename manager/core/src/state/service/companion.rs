@@ -34,22 +34,27 @@ pub(super) fn validate(task: &TaskSpec, warnings: &mut Vec<String>) -> Result<()
                 format!("duplicate container name {}", companion.name),
             ));
         }
-        one(&field, companion, warnings)?;
+        validate_companion(&field, companion, warnings)?;
     }
     Ok(())
 }
 
-fn one(field: &str, companion: &Companion, warnings: &mut Vec<String>) -> Result<()> {
-    let kind: CompanionKind = check::known(&format!("{field}.kind"), companion.kind)?;
+fn validate_companion(
+    field: &str,
+    companion: &Companion,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    let kind: CompanionKind = check::parse_enum(&format!("{field}.kind"), companion.kind)?;
     let at = format!("{field}.container");
-    let spec = companion.container.as_ref().ok_or_else(|| {
-        Error::invalid(&at, "is missing").hint("specify at least an image")
-    })?;
+    let spec = companion
+        .container
+        .as_ref()
+        .ok_or_else(|| Error::invalid(&at, "is missing").hint("specify at least an image"))?;
     container::validate(&at, spec, warnings)?;
     if let Some(wanted) = &companion.resources {
-        policy::resources(&format!("{field}.resources"), wanted, warnings)?;
+        policy::validate_resources(&format!("{field}.resources"), wanted, warnings)?;
     }
-    if let Some(name) = of_the_main_one(spec) {
+    if let Some(name) = main_only_field(spec) {
         return Err(Error::invalid(
             format!("{at}.{name}"),
             "can only be set on the main container, and applies to all containers in the task",
@@ -67,7 +72,7 @@ fn one(field: &str, companion: &Companion, warnings: &mut Vec<String>) -> Result
 
 /// Returns a setting that only the main container can have, because all containers of a task share
 /// its network namespace and leave load balancing together.
-fn of_the_main_one(spec: &ContainerSpec) -> Option<&'static str> {
+fn main_only_field(spec: &ContainerSpec) -> Option<&'static str> {
     let has_dns = spec
         .dns
         .as_ref()

@@ -30,9 +30,9 @@ pub(super) fn validate(
     let at = |name: &str| format!("{field}.{name}");
     image::validate(&at("image"), &spec.image)?;
     image::validate_id(&at("image_id"), &spec.image_id)?;
-    texts(&at("command"), &spec.command)?;
-    texts(&at("args"), &spec.args)?;
-    env(&at("env"), &spec.env)?;
+    validate_texts(&at("command"), &spec.command)?;
+    validate_texts(&at("args"), &spec.args)?;
+    validate_env(&at("env"), &spec.env)?;
     if !spec.dir.is_empty() && !spec.dir.starts_with('/') {
         return Err(Error::invalid(
             at("dir"),
@@ -43,45 +43,45 @@ pub(super) fn validate(
         ));
     }
     check::text(&at("dir"), &spec.dir)?;
-    user(&at("user"), &spec.user)?;
-    words(&at("groups"), &spec.groups)?;
-    hostname(&at("hostname"), &spec.hostname)?;
+    validate_user(&at("user"), &spec.user)?;
+    validate_words(&at("groups"), &spec.groups)?;
+    validate_hostname(&at("hostname"), &spec.hostname)?;
     check::labels(&at("labels"), &spec.labels)?;
-    stop_signal(&at("stop_signal"), &spec.stop_signal)?;
+    validate_stop_signal(&at("stop_signal"), &spec.stop_signal)?;
     check::duration(
         &at("stop_grace_period_ns"),
         spec.stop_grace_period_ns.unwrap_or(0),
     )?;
-    super::rollout::drain_period(field, spec)?;
+    super::rollout::validate_drain_period(field, spec)?;
     if let Some(config) = &spec.health {
-        health(&at("health"), config)?;
+        validate_health_check(&at("health"), config)?;
     }
-    hosts(&at("hosts"), &spec.hosts)?;
+    validate_hosts(&at("hosts"), &spec.hosts)?;
     if let Some(config) = &spec.dns {
-        dns(&at("dns"), config)?;
+        validate_dns(&at("dns"), config)?;
     }
     mount::validate(&at("mounts"), &spec.mounts)?;
-    shared_memory(field, spec)?;
+    validate_shm_size(field, spec)?;
     security::validate(field, spec, warnings)?;
     files::validate(field, spec)?;
-    registry_auth(&at("registry_auth"), &spec.registry_auth)
+    validate_registry_auth(&at("registry_auth"), &spec.registry_auth)
 }
 
-fn texts(field: &str, values: &[String]) -> Result<()> {
+fn validate_texts(field: &str, values: &[String]) -> Result<()> {
     for (i, value) in values.iter().enumerate() {
         check::text(&format!("{field}[{i}]"), value)?;
     }
     Ok(())
 }
 
-fn words(field: &str, values: &[String]) -> Result<()> {
+fn validate_words(field: &str, values: &[String]) -> Result<()> {
     for (i, value) in values.iter().enumerate() {
         check::word(&format!("{field}[{i}]"), value)?;
     }
     Ok(())
 }
 
-fn env(field: &str, env: &[String]) -> Result<()> {
+fn validate_env(field: &str, env: &[String]) -> Result<()> {
     for (i, variable) in env.iter().enumerate() {
         let at = format!("{field}[{i}]");
         check::text(&at, variable)?;
@@ -97,20 +97,22 @@ fn env(field: &str, env: &[String]) -> Result<()> {
 }
 
 /// Checks `USER` or `USER:GROUP`. Whether they exist depends on the image.
-fn user(field: &str, user: &str) -> Result<()> {
+fn validate_user(field: &str, user: &str) -> Result<()> {
     if user.is_empty() {
         return Ok(());
     }
     check::word(field, user)?;
     let (name, group) = user.split_once(':').unwrap_or((user, "0"));
     if name.is_empty() || group.is_empty() || group.contains(':') {
-        return Err(Error::invalid(field, format!("{user:?} is not a valid user"))
-            .hint("use a name or UID, optionally followed by a colon and a group or GID"));
+        return Err(
+            Error::invalid(field, format!("{user:?} is not a valid user"))
+                .hint("use a name or UID, optionally followed by a colon and a group or GID"),
+        );
     }
     Ok(())
 }
 
-fn shared_memory(field: &str, spec: &ContainerSpec) -> Result<()> {
+fn validate_shm_size(field: &str, spec: &ContainerSpec) -> Result<()> {
     let at = format!("{field}.shm_size_bytes");
     let Some(size) = spec.shm_size_bytes else {
         return Ok(());
@@ -132,10 +134,10 @@ fn shared_memory(field: &str, spec: &ContainerSpec) -> Result<()> {
     }
 }
 
-fn hostname(field: &str, hostname: &str) -> Result<()> {
+fn validate_hostname(field: &str, hostname: &str) -> Result<()> {
     check::text(field, hostname)?;
     placeholder::validate(field, hostname)?;
-    if hostname.is_empty() || placeholder::has_any(hostname) {
+    if hostname.is_empty() || placeholder::has_placeholder(hostname) {
         return Ok(());
     }
     let label = |label: &str| {
@@ -156,7 +158,7 @@ fn hostname(field: &str, hostname: &str) -> Result<()> {
     Ok(())
 }
 
-fn stop_signal(field: &str, signal: &str) -> Result<()> {
+fn validate_stop_signal(field: &str, signal: &str) -> Result<()> {
     if signal.is_empty() {
         return Ok(());
     }
@@ -186,7 +188,7 @@ fn stop_signal(field: &str, signal: &str) -> Result<()> {
 }
 
 /// Checks a test that the node makes itself, by a connection to a port of the container.
-fn from_outside(field: &str, test: &[String]) -> Result<()> {
+fn validate_network_probe(field: &str, test: &[String]) -> Result<()> {
     let is_port = |word: &str| word.parse::<u16>().is_ok_and(|port| port > 0);
     let is_path = |word: &str| word.starts_with('/') && word.bytes().all(|b| b.is_ascii_graphic());
     let words: Vec<&str> = test.iter().map(String::as_str).collect();
@@ -201,8 +203,8 @@ fn from_outside(field: &str, test: &[String]) -> Result<()> {
     }
 }
 
-fn health(field: &str, health: &HealthCheck) -> Result<()> {
-    texts(&format!("{field}.test"), &health.test)?;
+fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
+    validate_texts(&format!("{field}.test"), &health.test)?;
     let at = format!("{field}.test");
     match (health.test.first().map(String::as_str), health.test.len()) {
         (None, _) | (Some("NONE"), 1) => {}
@@ -216,7 +218,7 @@ fn health(field: &str, health: &HealthCheck) -> Result<()> {
         }
         (Some("CMD"), 2..) => {}
         (Some("CMD"), _) => return Err(Error::invalid(at, "CMD must be followed by a command")),
-        (Some("HTTP" | "TCP"), _) => from_outside(&at, &health.test)?,
+        (Some("HTTP" | "TCP"), _) => validate_network_probe(&at, &health.test)?,
         (Some(other), _) => {
             return Err(Error::invalid(
                 format!("{at}[0]"),
@@ -231,15 +233,18 @@ fn health(field: &str, health: &HealthCheck) -> Result<()> {
         ("start_period_ns", health.start_period_ns),
         ("start_interval_ns", health.start_interval_ns),
     ] {
-        check::duration_from(&format!("{field}.{name}"), value, HEALTH_DURATION_NS_MIN)?;
+        check::duration_at_least(&format!("{field}.{name}"), value, HEALTH_DURATION_NS_MIN)?;
     }
     if !(0..=i64::from(i32::MAX)).contains(&health.retries) {
-        return Err(Error::invalid(format!("{field}.retries"), "must not be negative"));
+        return Err(Error::invalid(
+            format!("{field}.retries"),
+            "must not be negative",
+        ));
     }
     Ok(())
 }
 
-fn hosts(field: &str, hosts: &[String]) -> Result<()> {
+fn validate_hosts(field: &str, hosts: &[String]) -> Result<()> {
     for (i, line) in hosts.iter().enumerate() {
         let at = format!("{field}[{i}]");
         check::text(&at, line)?;
@@ -247,16 +252,17 @@ fn hosts(field: &str, hosts: &[String]) -> Result<()> {
         let address = parts.next().unwrap_or_default();
         let valid = address == "host-gateway" || address.parse::<IpAddr>().is_ok();
         if !valid || parts.next().is_none() || line.chars().any(char::is_control) {
-            return Err(
-                Error::invalid(at, format!("expected an address and a host name, got {line:?}"))
-                    .hint("for example \"10.0.0.7 db\""),
-            );
+            return Err(Error::invalid(
+                at,
+                format!("expected an address and a host name, got {line:?}"),
+            )
+            .hint("for example \"10.0.0.7 db\""));
         }
     }
     Ok(())
 }
 
-fn dns(field: &str, dns: &DnsConfig) -> Result<()> {
+fn validate_dns(field: &str, dns: &DnsConfig) -> Result<()> {
     for (i, server) in dns.nameservers.iter().enumerate() {
         if server.parse::<IpAddr>().is_err() {
             return Err(Error::invalid(
@@ -265,12 +271,12 @@ fn dns(field: &str, dns: &DnsConfig) -> Result<()> {
             ));
         }
     }
-    words(&format!("{field}.search"), &dns.search)?;
-    words(&format!("{field}.options"), &dns.options)
+    validate_words(&format!("{field}.search"), &dns.search)?;
+    validate_words(&format!("{field}.options"), &dns.options)
 }
 
 /// Checks registry credentials. Errors never contain them.
-fn registry_auth(field: &str, auth: &str) -> Result<()> {
+fn validate_registry_auth(field: &str, auth: &str) -> Result<()> {
     if auth.is_empty() {
         return Ok(());
     }
@@ -285,8 +291,9 @@ fn registry_auth(field: &str, auth: &str) -> Result<()> {
     if is_object && auth.len() <= REGISTRY_AUTH_BYTES_MAX {
         return Ok(());
     }
-    Err(
-        Error::invalid(field, "is not a base64-encoded JSON object with credentials")
-            .hint("use the format of Docker's X-Registry-Auth header"),
+    Err(Error::invalid(
+        field,
+        "is not a base64-encoded JSON object with credentials",
     )
+    .hint("use the format of Docker's X-Registry-Auth header"))
 }

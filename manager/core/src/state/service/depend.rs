@@ -24,7 +24,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     for (i, dependency) in all.iter().enumerate() {
         let field = format!("depends_on[{i}]");
         check::dns_name(&format!("{field}.service"), &dependency.service)?;
-        check::known::<Condition>(&format!("{field}.condition"), dependency.condition)?;
+        check::parse_enum::<Condition>(&format!("{field}.condition"), dependency.condition)?;
         check::duration(&format!("{field}.timeout_ns"), dependency.timeout_ns)?;
         let same = |d: &Dependency| d.service.eq_ignore_ascii_case(&dependency.service);
         if let Some(first) = all.iter().take(i).position(same) {
@@ -35,7 +35,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
             ));
         }
         if dependency.service.eq_ignore_ascii_case(&spec.name) {
-            return Err(circle(&[&spec.name, &dependency.service]));
+            return Err(cycle_error(&[&spec.name, &dependency.service]));
         }
     }
     Ok(())
@@ -50,7 +50,7 @@ pub(super) fn canonical(spec: &mut ServiceSpec) {
 /// # Errors
 /// If following `depends_on` from `spec` leads back to it.
 pub fn check_order(world: &World, spec: &ServiceSpec) -> Result<Vec<String>> {
-    follow(world, spec)?;
+    detect_cycle(world, spec)?;
     let missing = spec
         .depends_on
         .iter()
@@ -66,7 +66,7 @@ pub fn check_order(world: &World, spec: &ServiceSpec) -> Result<Vec<String>> {
 }
 
 /// Depth-first search through the dependencies of `spec`, visiting each service once.
-fn follow(world: &World, spec: &ServiceSpec) -> Result<()> {
+fn detect_cycle(world: &World, spec: &ServiceSpec) -> Result<()> {
     let mut path = vec![spec.name.clone()];
     let mut seen = BTreeSet::new();
     let mut stack: Vec<(usize, String)> = Vec::new();
@@ -79,7 +79,7 @@ fn follow(world: &World, spec: &ServiceSpec) -> Result<()> {
         path.push(name.clone());
         if name.eq_ignore_ascii_case(&spec.name) {
             let path: Vec<&str> = path.iter().map(String::as_str).collect();
-            return Err(circle(&path));
+            return Err(cycle_error(&path));
         }
         if !seen.insert(name.to_lowercase()) {
             continue;
@@ -92,7 +92,7 @@ fn follow(world: &World, spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-fn circle(path: &[&str]) -> Error {
+fn cycle_error(path: &[&str]) -> Error {
     Error::invalid(
         "depends_on",
         format!("dependency cycle between services: {}", path.join(" -> ")),

@@ -33,18 +33,21 @@ pub(super) fn validate(
     endpoint: &EndpointSpec,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let resolution: EndpointMode = check::known(&format!("{field}.mode"), endpoint.mode)?;
+    let resolution: EndpointMode = check::parse_enum(&format!("{field}.mode"), endpoint.mode)?;
     let mut published: BTreeMap<(u32, PortProtocol), String> = BTreeMap::new();
     let mut chosen: BTreeMap<PortProtocol, usize> = BTreeMap::new();
     for (i, port) in endpoint.ports.iter().enumerate() {
         let at = format!("{field}.ports[{i}]");
         check::text(&format!("{at}.name"), &port.name)?;
-        let protocol: PortProtocol = check::known(&format!("{at}.protocol"), port.protocol)?;
-        let mode: PortMode = check::known(&format!("{at}.mode"), port.mode)?;
+        let protocol: PortProtocol = check::parse_enum(&format!("{at}.protocol"), port.protocol)?;
+        let mode: PortMode = check::parse_enum(&format!("{at}.mode"), port.mode)?;
         if !(1..=PORT_MAX).contains(&port.target_port) {
             return Err(Error::invalid(
                 format!("{at}.target_port"),
-                format!("{} is not a valid port: must be 1 to {PORT_MAX}", port.target_port),
+                format!(
+                    "{} is not a valid port: must be 1 to {PORT_MAX}",
+                    port.target_port
+                ),
             ));
         }
         if port.published_port > PORT_MAX {
@@ -66,11 +69,11 @@ pub(super) fn validate(
                 port.target_port, port.published_port
             )));
         }
-        bind(&format!("{at}.bind"), &port.bind, mode)?;
+        validate_bind(&format!("{at}.bind"), &port.bind, mode)?;
         if mode == PortMode::Ingress && port.published_port == 0 {
             *chosen.entry(protocol).or_default() += 1;
         }
-        proxy_protocol(&format!("{at}.proxy_protocol"), port)?;
+        validate_proxy_protocol(&format!("{at}.proxy_protocol"), port)?;
         if port.published_port == 0 {
             continue;
         }
@@ -104,15 +107,19 @@ pub(super) fn validate(
         )
         .hint("specify the published ports"));
     }
-    virtual_ports(field, endpoint, resolution)
+    validate_virtual_ports(field, endpoint, resolution)
 }
 
 /// Checks the ports of the virtual address that lead to another port of the tasks.
-fn virtual_ports(field: &str, endpoint: &EndpointSpec, resolution: EndpointMode) -> Result<()> {
+fn validate_virtual_ports(
+    field: &str,
+    endpoint: &EndpointSpec,
+    resolution: EndpointMode,
+) -> Result<()> {
     let mut known: BTreeMap<(u32, PortProtocol), String> = BTreeMap::new();
     for (i, port) in endpoint.virtual_ports.iter().enumerate() {
         let at = format!("{field}.virtual_ports[{i}]");
-        let protocol: PortProtocol = check::known(&format!("{at}.protocol"), port.protocol)?;
+        let protocol: PortProtocol = check::parse_enum(&format!("{at}.protocol"), port.protocol)?;
         if resolution == EndpointMode::Dnsrr {
             let what = "a service in mode dnsrr has no virtual address";
             return Err(Error::invalid(at, what)
@@ -146,7 +153,7 @@ fn virtual_ports(field: &str, endpoint: &EndpointSpec, resolution: EndpointMode)
     Ok(())
 }
 
-fn proxy_protocol(field: &str, port: &PortConfig) -> Result<()> {
+fn validate_proxy_protocol(field: &str, port: &PortConfig) -> Result<()> {
     let wrong = |what: &str, hint: &str| Err(Error::invalid(field, what).hint(hint));
     match port.proxy_protocol {
         0 => Ok(()),
@@ -165,7 +172,7 @@ fn proxy_protocol(field: &str, port: &PortConfig) -> Result<()> {
 
 /// Checks a bind address: an address, a CIDR or an interface name. Anything else is refused,
 /// because a host might open the port on more of its addresses than was meant.
-fn bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
+fn validate_bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
     if bind.is_empty() {
         return Ok(());
     }
@@ -199,13 +206,13 @@ fn bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
     }
     if let Some(net) = net {
         return if net == net.trunc() {
-Ok(())
-} else {
-wrong(
+            Ok(())
+        } else {
+            wrong(
                 format!("{net} is a host address in {}", net.trunc()),
                 format!("use {} or {}", net.addr(), net.trunc()),
             )
-};
+        };
     }
     let hint = "use an address, a CIDR (10.0.0.0/8, 2001:db8::/32), or an interface name";
     let is_name = bind.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -224,7 +231,7 @@ wrong(
 }
 
 /// Whether a failing update may roll back to the previous spec.
-pub fn may_go_back(service: &Service) -> bool {
+pub fn may_roll_back(service: &Service) -> bool {
     matches!(
         service.update_status.as_ref().map(UpdateStatus::state),
         Some(State::Updating | State::Paused | State::Canary)
@@ -233,11 +240,11 @@ pub fn may_go_back(service: &Service) -> bool {
 
 /// Returns the ports that a service owns, in either mode: those in its spec, those assigned
 /// to it, and those that it needs again after a rollback.
-pub(in crate::state) fn held(service: &Service) -> BTreeSet<PublishedPort> {
+pub(in crate::state) fn owned_ports(service: &Service) -> BTreeSet<PublishedPort> {
     let previous = service
         .previous_spec
         .iter()
-        .filter(|_| may_go_back(service));
+        .filter(|_| may_roll_back(service));
     let specs = service.spec.iter().chain(previous);
     specs
         .flat_map(|spec| &spec.endpoint)
@@ -250,7 +257,7 @@ pub(in crate::state) fn held(service: &Service) -> BTreeSet<PublishedPort> {
 
 /// Fails if another service or the hosts themselves use one of the ports.
 /// Conflicts on single nodes are left to the scheduler, which avoids them.
-pub fn free_to_publish(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
+pub fn check_ports_free(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
     let ports = spec
         .endpoint
         .as_ref()
@@ -262,13 +269,15 @@ pub fn free_to_publish(world: &World, id: &str, spec: &ServiceSpec) -> Result<()
         }
         let at = format!("endpoint.ports[{i}].published_port");
         if port.mode() == PortMode::Ingress {
-            of_hosts(world, &at, port)?;
+            check_not_reserved(world, &at, port)?;
         }
         let number = (port.protocol, port.published_port);
         let others = world.publishers(number);
         for other in others.filter(|other| other.id() != id) {
             let ports = in_ingress.entry(other.id());
-            let everywhere = ports.or_insert_with(|| ingress(other)).contains(&number);
+            let everywhere = ports
+                .or_insert_with(|| ingress_ports(other))
+                .contains(&number);
             if port.mode() != PortMode::Ingress && !everywhere {
                 continue;
             }
@@ -301,7 +310,7 @@ pub fn free_to_publish(world: &World, id: &str, spec: &ServiceSpec) -> Result<()
 }
 
 /// Returns the ports that a service publishes in mode ingress, before its last update or since.
-fn ingress(service: &Service) -> BTreeSet<PublishedPort> {
+fn ingress_ports(service: &Service) -> BTreeSet<PublishedPort> {
     let specs = service.spec.iter().chain(&service.previous_spec);
     let published = specs
         .flat_map(|spec| &spec.endpoint)
@@ -315,7 +324,7 @@ fn ingress(service: &Service) -> BTreeSet<PublishedPort> {
 
 /// Fails if the hosts use the port, because publishing the managers'
 /// own port would disconnect the swarm's nodes from each other.
-fn of_hosts(world: &World, at: &str, port: &PortConfig) -> Result<()> {
+fn check_not_reserved(world: &World, at: &str, port: &PortConfig) -> Result<()> {
     let taken = match port.protocol() {
         PortProtocol::Tcp => {
             let number = format!(":{}", port.published_port);
@@ -350,7 +359,7 @@ fn of_hosts(world: &World, at: &str, port: &PortConfig) -> Result<()> {
 
 /// Returns the settings of an endpoint that a running task depends on: ports opened on its own
 /// node, and whether it is on the ingress network. The others only concern load balancing.
-pub fn of_tasks(endpoint: Option<&EndpointSpec>) -> (Vec<&PortConfig>, bool) {
+pub fn task_port_settings(endpoint: Option<&EndpointSpec>) -> (Vec<&PortConfig>, bool) {
     let ports = endpoint.map_or(&[][..], |e| e.ports.as_slice());
     let (own, everywhere): (Vec<&PortConfig>, Vec<&PortConfig>) =
         ports.iter().partition(|p| p.mode() == PortMode::Host);

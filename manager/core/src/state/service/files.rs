@@ -36,8 +36,8 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         }
         for (i, reference) in references.iter().enumerate() {
             let at = format!("{field}.{list}[{i}]");
-            one(&at, reference)?;
-            let path = check::clean_path(&path(word, reference));
+            validate_reference(&at, reference)?;
+            let path = check::clean_path(&target_path(word, reference));
             let target = format!("{at}.target");
             if path == "/" {
                 return Err(Error::invalid(target, "has no file name"));
@@ -82,7 +82,7 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
     Ok(())
 }
 
-fn path(word: &str, reference: &FileReference) -> String {
+fn target_path(word: &str, reference: &FileReference) -> String {
     if word == "secret" {
         reference.secret_path()
     } else {
@@ -90,7 +90,7 @@ fn path(word: &str, reference: &FileReference) -> String {
     }
 }
 
-fn one(at: &str, reference: &FileReference) -> Result<()> {
+fn validate_reference(at: &str, reference: &FileReference) -> Result<()> {
     if reference.id.is_empty() && reference.name.is_empty() {
         return Err(Error::invalid(
             format!("{at}.name"),

@@ -17,10 +17,11 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
         return Ok(());
     }
     if spec.follow_image_ns < INTERVAL_NS_MIN {
-        return Err(
-            Error::invalid(field, "must be at least 30 s, or registries may refuse the requests")
-                .hint("10m checks every ten minutes; 0 disables checking"),
-        );
+        return Err(Error::invalid(
+            field,
+            "must be at least 30 s, or registries may refuse the requests",
+        )
+        .hint("10m checks every ten minutes; 0 disables checking"));
     }
     if spec.is_job() && spec.schedule.is_none() {
         return Err(Error::invalid(

@@ -9,7 +9,8 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::REPLICAS_MAX;
-use super::cron::{Timetable, Unreadable, zone_name};
+use super::cron::{ScheduleError, Timetable, zone_name};
+pub use crate::compat::state_service_job::*;
 use crate::state::{Nanos, check};
 
 /// Default number of finished runs whose tasks are kept.
@@ -64,8 +65,8 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
 }
 
 fn validate_schedule(field: &str, schedule: &Schedule) -> Result<()> {
-    check::known::<Concurrency>(&format!("{field}.concurrency"), schedule.concurrency)?;
-    check::known::<MissedRuns>(&format!("{field}.missed"), schedule.missed)?;
+    check::parse_enum::<Concurrency>(&format!("{field}.concurrency"), schedule.concurrency)?;
+    check::parse_enum::<MissedRuns>(&format!("{field}.missed"), schedule.missed)?;
     if schedule
         .history_limit
         .is_some_and(|n| n > HISTORY_LIMIT_MAX)
@@ -78,18 +79,19 @@ fn validate_schedule(field: &str, schedule: &Schedule) -> Result<()> {
             ),
         ));
     }
-    timetable(field, &schedule.cron, &schedule.timezone).map(drop)
+    parse_timetable(field, &schedule.cron, &schedule.timezone).map(drop)
 }
 
 /// Parses a schedule. `field` is its path in the spec, for errors.
-pub(in crate::state) fn timetable(field: &str, cron: &str, zone: &str) -> Result<Timetable> {
+pub(in crate::state) fn parse_timetable(field: &str, cron: &str, zone: &str) -> Result<Timetable> {
     Timetable::parse(cron, zone).map_err(|unreadable| match unreadable {
-        Unreadable::Cron(why) => Error::invalid(format!("{field}.cron"), format!("{cron:?} {why}"))
-            .hint(
+        ScheduleError::Cron(why) => {
+            Error::invalid(format!("{field}.cron"), format!("{cron:?} {why}")).hint(
                 "use five fields such as \"0 3 * * *\" (minute, hour, day, month, weekday), or \
                  @daily",
-            ),
-        Unreadable::Zone => Error::invalid(
+            )
+        }
+        ScheduleError::Zone => Error::invalid(
             format!("{field}.timezone"),
             format!("unknown time zone {zone:?}"),
         )
@@ -144,7 +146,7 @@ pub fn open_runs(service: &Service) -> impl Iterator<Item = &JobRun> {
 
 /// Returns the job runs that may have tasks: those in progress and, for a global job without a
 /// schedule, the last run, because nodes may join later.
-pub fn active(service: &Service) -> BTreeSet<u64> {
+pub fn active_runs(service: &Service) -> BTreeSet<u64> {
     if service.is_stopped() {
         return BTreeSet::new();
     }
@@ -169,7 +171,7 @@ pub fn begin_run(service: &mut Service, planned_at_ns: Nanos, now: Nanos) {
         started_at_ns: now,
         ..JobRun::default()
     });
-    trim(service);
+    trim_history(service);
 }
 
 /// Ends all job runs in progress as unfinished; their remaining tasks are to be stopped.
@@ -180,11 +182,11 @@ pub fn abandon_runs(service: &mut Service, now: Nanos) {
             run.ended_at_ns = now;
         }
     }
-    trim(service);
+    trim_history(service);
 }
 
 /// Drops the oldest finished job runs beyond the history limit. Always keeps the newest run.
-pub fn trim(service: &mut Service) {
+pub fn trim_history(service: &mut Service) {
     let limit = schedule(service)
         .and_then(|s| s.history_limit)
         .unwrap_or(HISTORY_LIMIT_DEFAULT);
@@ -205,7 +207,7 @@ pub fn trim(service: &mut Service) {
 
 /// Computes the time of the next scheduled run, unless
 /// the schedule is suspended or the job is stopped.
-pub fn plan(service: &mut Service, now: Nanos) {
+pub fn plan_next_run(service: &mut Service, now: Nanos) {
     let next = match schedule(service) {
         Some(s) if !s.suspended && !service.is_stopped() => next_after(s, now),
         _ => None,
@@ -221,7 +223,7 @@ fn next_after(schedule: &Schedule, after: Nanos) -> Option<Nanos> {
 
 /// Outcome of a due schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fired {
+pub enum TriggerOutcome {
     /// A run began.
     Began,
     /// A run began and replaced the one in progress.
@@ -233,7 +235,7 @@ pub enum Fired {
 }
 
 /// Begins a run if the schedule is due; `None` if it is not.
-pub fn fire(service: &mut Service, now: Nanos) -> Option<Fired> {
+pub fn fire(service: &mut Service, now: Nanos) -> Option<TriggerOutcome> {
     let planned = service.schedule_status.as_ref()?.next_at_ns;
     let schedule = schedule(service)?.clone();
     if planned == 0 || planned > now || schedule.suspended || service.is_stopped() {
@@ -254,36 +256,40 @@ pub fn fire(service: &mut Service, now: Nanos) -> Option<Fired> {
     let in_time = now.saturating_sub(last) <= LATE_NS_MAX;
     let open = open_runs(service).count();
     let fired = match (in_time, schedule.missed(), schedule.concurrency()) {
-        (false, MissedRuns::Skip, _) => Fired::Missed,
-        (_, _, Concurrency::Forbid) if open > 0 => Fired::Skipped,
-        (_, _, Concurrency::Allow) if open >= OPEN_RUNS_MAX => Fired::Skipped,
-        (_, _, Concurrency::Replace) if open > 0 => Fired::Replaced,
-        _ => Fired::Began,
+        (false, MissedRuns::Skip, _) => TriggerOutcome::Missed,
+        (_, _, Concurrency::Forbid) if open > 0 => TriggerOutcome::Skipped,
+        (_, _, Concurrency::Allow) if open >= OPEN_RUNS_MAX => TriggerOutcome::Skipped,
+        (_, _, Concurrency::Replace) if open > 0 => TriggerOutcome::Replaced,
+        _ => TriggerOutcome::Began,
     };
     let status = service.schedule_status.get_or_insert_default();
     status.next_at_ns = next.unwrap_or(0);
-    let missed = if fired == Fired::Missed { due } else { due - 1 };
+    let missed = if fired == TriggerOutcome::Missed {
+        due
+    } else {
+        due - 1
+    };
     status.missed = status.missed.saturating_add(missed);
     match fired {
-        Fired::Missed => {}
-        Fired::Skipped => status.skipped = status.skipped.saturating_add(1),
-        Fired::Replaced => {
+        TriggerOutcome::Missed => {}
+        TriggerOutcome::Skipped => status.skipped = status.skipped.saturating_add(1),
+        TriggerOutcome::Replaced => {
             abandon_runs(service, now);
             begin_run(service, last, now);
         }
-        Fired::Began => begin_run(service, last, now),
+        TriggerOutcome::Began => begin_run(service, last, now),
     }
     Some(fired)
 }
 
 /// Starts a job that was created or started again. Begins its
 /// first run or, with a schedule, computes when it is due.
-pub fn set_off(service: &mut Service, now: Nanos) {
+pub fn start(service: &mut Service, now: Nanos) {
     if !service.is_job() {
         return;
     }
     if schedule(service).is_some() || service.is_stopped() {
-        plan(service, now);
+        plan_next_run(service, now);
     } else {
         abandon_runs(service, now);
         begin_run(service, 0, now);
@@ -292,19 +298,19 @@ pub fn set_off(service: &mut Service, now: Nanos) {
 
 /// Handles an update of a job. Without a schedule the job runs again, as in Swarm;
 /// with one, the next due time is recomputed if the schedule differs from `before`.
-pub fn updated(service: &mut Service, before: Option<&Schedule>, now: Nanos) {
+pub fn handle_update(service: &mut Service, before: Option<&Schedule>, now: Nanos) {
     if !service.is_job() || service.is_stopped() {
         return;
     }
     match schedule(service) {
         None => {
-            plan(service, now);
-            set_off(service, now);
+            plan_next_run(service, now);
+            start(service, now);
         }
-        Some(new) if before.is_none_or(|b| timing(b) != timing(new)) => plan(service, now),
+        Some(new) if before.is_none_or(|b| timing(b) != timing(new)) => plan_next_run(service, now),
         Some(_) => {}
     }
-    trim(service);
+    trim_history(service);
 }
 
 fn timing(schedule: &Schedule) -> (&str, &str, bool) {
@@ -312,10 +318,10 @@ fn timing(schedule: &Schedule) -> (&str, &str, bool) {
 }
 
 /// Stops a job, whose runs in progress end as unfinished.
-pub fn halted(service: &mut Service, now: Nanos) {
+pub fn stop(service: &mut Service, now: Nanos) {
     if service.is_job() {
         abandon_runs(service, now);
-        plan(service, now);
+        plan_next_run(service, now);
     }
 }
 

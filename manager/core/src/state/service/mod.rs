@@ -26,19 +26,20 @@ pub mod sleep;
 mod volume_backup;
 mod volumes;
 
-pub(crate) use canonical::with_old_wording;
-pub use canonical::{canonical, replaces_tasks, wording};
-pub(in crate::state) use endpoint::held;
+pub(crate) use canonical::keep_original_form;
+pub use canonical::{canonical, original_spec, replaces_tasks};
+pub(in crate::state) use endpoint::owned_ports;
 pub use endpoint::{
-    CHOSEN_PORTS, HOST_PORTS_MAX, PublishedPort, free_to_publish, may_go_back, of_tasks,
+    CHOSEN_PORTS, HOST_PORTS_MAX, PublishedPort, check_ports_free, may_roll_back,
+    task_port_settings,
 };
 pub use image::registry;
 pub use placement::{GENERIC_COUNT_MAX, PRIORITY_MAX};
-pub use policy::log_driver;
+pub use policy::validate_log_driver;
 pub use volume_backup::{SLOT_BACKUPS_MAX, slot_backups};
 pub(crate) use volumes::{current_volumes, is_singleton, is_tracked, named_volumes};
 pub use volumes::{
-    has_homes, has_local_data, has_volume_per_slot, is_per_slot, name_on, names_slot,
+    has_homes, has_local_data, has_volume_per_slot, is_per_slot, varies_by_slot, volume_name_on,
 };
 
 use prost::Message;
@@ -50,6 +51,7 @@ use skep_proto::v1::ServiceSpec;
 use skep_proto::{Error, Result, template};
 
 use super::check;
+pub use crate::compat::state_service::*;
 
 /// Maximum replicas per service.
 pub const REPLICAS_MAX: u64 = 100_000;
@@ -68,7 +70,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
             format!("the spec has {bytes} bytes; at most {SPEC_BYTES_MAX} are allowed"),
         ));
     }
-    let _allowance = template::Allowance::begin();
+    let _allowance = template::TimeBudget::begin();
     check::dns_name("name", &spec.name)?;
     check::labels("labels", &spec.labels)?;
     if spec.replicas() > REPLICAS_MAX {
@@ -77,31 +79,32 @@ pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
             format!("is {}; at most {REPLICAS_MAX} are allowed", spec.replicas()),
         ));
     }
-    let task = spec.task.as_ref().ok_or_else(|| {
-        Error::invalid("task", "is missing").hint("specify at least an image")
-    })?;
+    let task = spec
+        .task
+        .as_ref()
+        .ok_or_else(|| Error::invalid("task", "is missing").hint("specify at least an image"))?;
     let container = task.container.as_ref().ok_or_else(|| {
         Error::invalid("task.container", "is missing").hint("specify at least an image")
     })?;
     let mut warnings = Vec::new();
     container::validate("task.container", container, &mut warnings)?;
-    policy::task(task, spec.is_global(), &mut warnings)?;
+    policy::validate_task(task, spec.is_global(), &mut warnings)?;
     companion::validate(task, &mut warnings)?;
     networks::validate("task.networks", &task.networks)?;
     addresses::validate(spec)?;
-    networks::ports(&task.networks, spec.endpoint.as_ref(), &mut warnings)?;
+    networks::validate_ports(&task.networks, spec.endpoint.as_ref(), &mut warnings)?;
     job::validate(spec)?;
     depend::validate(spec)?;
     if let Some(update) = &spec.update {
-        rollout::update("update", update)?;
+        rollout::validate_update("update", update)?;
     }
     if let Some(rollback) = &spec.rollback {
-        rollout::rollback("rollback", rollback)?;
+        rollout::validate_rollback("rollback", rollback)?;
     }
     if let Some(endpoint) = &spec.endpoint {
         endpoint::validate("endpoint", endpoint, &mut warnings)?;
     }
-    rollout::warn(spec, container, &mut warnings);
+    rollout::collect_warnings(spec, container, &mut warnings);
     moves::validate(spec)?;
     scaling::validate(spec)?;
     follow::validate(spec, &mut warnings)?;

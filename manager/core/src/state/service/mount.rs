@@ -42,7 +42,7 @@ pub(super) fn validate(field: &str, mounts: &[Mount]) -> Result<()> {
     let mut targets: BTreeMap<String, String> = BTreeMap::new();
     for (i, mount) in mounts.iter().enumerate() {
         let at = format!("{field}[{i}]");
-        one(&at, mount)?;
+        validate_mount(&at, mount)?;
         let target = check::clean_path(&mount.target);
         let at = format!("{at}.target");
         if let Some(other) = targets.get(&target) {
@@ -57,7 +57,7 @@ pub(super) fn validate(field: &str, mounts: &[Mount]) -> Result<()> {
     Ok(())
 }
 
-fn one(at: &str, mount: &Mount) -> Result<()> {
+fn validate_mount(at: &str, mount: &Mount) -> Result<()> {
     let (source, target) = (format!("{at}.source"), format!("{at}.target"));
     let Ok(kind) = MountType::try_from(mount.r#type) else {
         return Err(Error::invalid(
@@ -77,17 +77,18 @@ fn one(at: &str, mount: &Mount) -> Result<()> {
     check::text(&source, &mount.source)?;
     placeholder::validate(&source, &mount.source)?;
     match kind {
-        MountType::Bind => bind_source(&source, &mount.source)?,
-        MountType::Volume => volume_source(&source, &mount.source)?,
+        MountType::Bind => validate_bind_source(&source, &mount.source)?,
+        MountType::Volume => validate_volume_source(&source, &mount.source)?,
         MountType::Tmpfs if !mount.source.is_empty() => {
-            return Err(Error::invalid(source, "a tmpfs mount cannot have a source").hint("omit the source"));
+            return Err(Error::invalid(source, "a tmpfs mount cannot have a source")
+                .hint("omit the source"));
         }
         MountType::Tmpfs => {}
     }
-    options(at, kind, mount)
+    reject_foreign_options(at, kind, mount)
 }
 
-fn bind_source(field: &str, source: &str) -> Result<()> {
+fn validate_bind_source(field: &str, source: &str) -> Result<()> {
     // Only the worker knows the value of a placeholder.
     if source.starts_with("{{") {
         return Ok(());
@@ -102,8 +103,8 @@ fn bind_source(field: &str, source: &str) -> Result<()> {
     Ok(())
 }
 
-fn volume_source(field: &str, source: &str) -> Result<()> {
-    if source.is_empty() || placeholder::has_any(source) {
+fn validate_volume_source(field: &str, source: &str) -> Result<()> {
+    if source.is_empty() || placeholder::has_placeholder(source) {
         return Ok(());
     }
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-');
@@ -116,12 +117,15 @@ fn volume_source(field: &str, source: &str) -> Result<()> {
     if fits {
         return Ok(());
     }
-    Err(Error::invalid(field, format!("{source:?} is not a valid volume name"))
-        .hint("a volume name is two or more letters, digits, _ . or -; for a path use type=bind"))
+    Err(
+        Error::invalid(field, format!("{source:?} is not a valid volume name")).hint(
+            "a volume name is two or more letters, digits, _ . or -; for a path use type=bind",
+        ),
+    )
 }
 
 /// Fails on options of another type of mount, which must be mistakes.
-fn options(at: &str, kind: MountType, mount: &Mount) -> Result<()> {
+fn reject_foreign_options(at: &str, kind: MountType, mount: &Mount) -> Result<()> {
     let bind = [
         ("propagation", !mount.propagation.is_empty()),
         ("non_recursive", mount.non_recursive),
@@ -166,13 +170,13 @@ fn options(at: &str, kind: MountType, mount: &Mount) -> Result<()> {
         .hint("valid values: default, consistent, cached, delegated"));
     }
     match kind {
-        MountType::Bind => bind_options(at, mount),
-        MountType::Volume => volume_options(at, mount),
-        MountType::Tmpfs => tmpfs_options(at, mount),
+        MountType::Bind => validate_bind_options(at, mount),
+        MountType::Volume => validate_volume_options(at, mount),
+        MountType::Tmpfs => validate_tmpfs_options(at, mount),
     }
 }
 
-fn bind_options(at: &str, mount: &Mount) -> Result<()> {
+fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
     if !PROPAGATIONS.contains(&mount.propagation.as_str()) {
         return Err(Error::invalid(
             format!("{at}.propagation"),
@@ -187,7 +191,7 @@ fn bind_options(at: &str, mount: &Mount) -> Result<()> {
     );
     for (one, other) in [(non, writable), (non, force), (writable, force)] {
         if one.1 && other.1 {
-            return Err(check::pair(
+            return Err(check::contradiction(
                 &format!("{at}.{}", other.0),
                 &format!("{at}.{}", one.0),
                 "sets a different mode for submounts",
@@ -196,7 +200,7 @@ fn bind_options(at: &str, mount: &Mount) -> Result<()> {
     }
     for (name, set) in [writable, force] {
         if set && !mount.read_only {
-            return Err(check::pair(
+            return Err(check::contradiction(
                 &format!("{at}.{name}"),
                 &format!("{at}.read_only"),
                 "requires a read-only mount",
@@ -204,7 +208,7 @@ fn bind_options(at: &str, mount: &Mount) -> Result<()> {
         }
     }
     if force.1 && !["", "rprivate"].contains(&mount.propagation.as_str()) {
-        return Err(check::pair(
+        return Err(check::contradiction(
             &format!("{at}.read_only_force_recursive"),
             &format!("{at}.propagation"),
             "requires rprivate propagation",
@@ -213,15 +217,14 @@ fn bind_options(at: &str, mount: &Mount) -> Result<()> {
     Ok(())
 }
 
-fn volume_options(at: &str, mount: &Mount) -> Result<()> {
+fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
     let kind = format!("{at}.volume_kind");
     match VolumeKind::try_from(mount.volume_kind) {
         Err(_) => {
-            return Err(Error::invalid(
-                kind,
-                format!("unknown volume kind {}", mount.volume_kind),
-            )
-            .hint("valid values: single, per-node, shared"));
+            return Err(
+                Error::invalid(kind, format!("unknown volume kind {}", mount.volume_kind))
+                    .hint("valid values: single, per-node, shared"),
+            );
         }
         Ok(VolumeKind::Single | VolumeKind::Shared) if !is_tracked(mount) => {
             return Err(Error::invalid(
@@ -260,7 +263,7 @@ fn volume_options(at: &str, mount: &Mount) -> Result<()> {
         .hint("use a relative path without .."));
     }
     if mount.source.is_empty() {
-        return Err(check::pair(
+        return Err(check::contradiction(
             &at_subpath,
             &format!("{at}.source"),
             "requires a named volume, as an anonymous one starts empty for each task",
@@ -269,7 +272,7 @@ fn volume_options(at: &str, mount: &Mount) -> Result<()> {
     Ok(())
 }
 
-fn tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
+fn validate_tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
     if !(0..=TMPFS_BYTES_MAX).contains(&mount.tmpfs_size_bytes) {
         return Err(Error::invalid(
             format!("{at}.tmpfs_size_bytes"),
@@ -297,13 +300,11 @@ fn tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
         };
         if !known {
             return Err(
-                Error::invalid(field, format!("unknown tmpfs option {option:?}")).hint(
-                    format!(
-                        "valid values: {}, and with a number {}; size and mode are separate fields",
-                        TMPFS_FLAGS.join(", "),
-                        TMPFS_NUMBERS.join(", ")
-                    ),
-                ),
+                Error::invalid(field, format!("unknown tmpfs option {option:?}")).hint(format!(
+                    "valid values: {}, and with a number {}; size and mode are separate fields",
+                    TMPFS_FLAGS.join(", "),
+                    TMPFS_NUMBERS.join(", ")
+                )),
             );
         }
     }

@@ -7,12 +7,12 @@ use super::REPLICAS_MAX;
 use crate::state::check;
 
 pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
-    max_unavailable(spec)?;
-    disconnect(spec)
+    validate_max_unavailable(spec)?;
+    validate_disconnect(spec)
 }
 
 /// Returns the mode of a service that is not replicated, for errors; `None` if it is.
-fn other_mode(spec: &ServiceSpec) -> Option<&'static str> {
+fn non_replicated_mode(spec: &ServiceSpec) -> Option<&'static str> {
     match (spec.is_global(), spec.is_job()) {
         (false, false) => None,
         (true, false) => Some("global"),
@@ -21,7 +21,7 @@ fn other_mode(spec: &ServiceSpec) -> Option<&'static str> {
     }
 }
 
-fn max_unavailable(spec: &ServiceSpec) -> Result<()> {
+fn validate_max_unavailable(spec: &ServiceSpec) -> Result<()> {
     let field = "max_unavailable";
     let Some(most) = spec.max_unavailable else {
         return Ok(());
@@ -32,7 +32,7 @@ fn max_unavailable(spec: &ServiceSpec) -> Result<()> {
             format!("is {most}; at most {REPLICAS_MAX} are allowed"),
         ));
     }
-    if let Some(mode) = other_mode(spec) {
+    if let Some(mode) = non_replicated_mode(spec) {
         let what = "controls how the service's tasks leave a node";
         return Err(check::conflict(field, mode, what));
     }
@@ -46,11 +46,11 @@ fn max_unavailable(spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-fn disconnect(spec: &ServiceSpec) -> Result<()> {
+fn validate_disconnect(spec: &ServiceSpec) -> Result<()> {
     let Some(policy) = &spec.disconnect else {
         return Ok(());
     };
-    check::known::<WhenBack>("disconnect.when_back", policy.when_back)?;
+    check::parse_enum::<WhenBack>("disconnect.when_back", policy.when_back)?;
     let after = policy.replace_after_ns.unwrap_or(0);
     check::duration("disconnect.replace_after_ns", after)?;
     if policy.never_replace && policy.replace_after_ns.is_some() {
@@ -60,7 +60,7 @@ fn disconnect(spec: &ServiceSpec) -> Result<()> {
             "controls when tasks on an unreachable node are replaced",
         ));
     }
-    if let Some(mode) = other_mode(spec) {
+    if let Some(mode) = non_replicated_mode(spec) {
         let what = "controls what happens to tasks on an unreachable node";
         return Err(check::conflict("disconnect", mode, what));
     }

@@ -37,7 +37,7 @@ pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result
             )
             .hint("remove one of them"));
         }
-        if network::is_of_the_engine(name) && !attachment.aliases.is_empty() {
+        if network::is_predefined(name) && !attachment.aliases.is_empty() {
             return Err(Error::invalid(
                 format!("{at}.aliases"),
                 format!("the engine's network {name} does not support aliases"),
@@ -50,7 +50,7 @@ pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result
             ));
         }
         for (j, alias) in attachment.aliases.iter().enumerate() {
-            alias_name(&format!("{at}.aliases[{j}]"), alias)?;
+            validate_alias(&format!("{at}.aliases[{j}]"), alias)?;
         }
         check::labels(&format!("{at}.options"), &attachment.options)?;
     }
@@ -59,7 +59,7 @@ pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result
 
 /// Fails on ports published in ingress mode for tasks on the network `host` or
 /// `none`, which have no address to forward to. Warns of other published ports.
-pub(super) fn ports(
+pub(super) fn validate_ports(
     attachments: &[NetworkAttachment],
     endpoint: Option<&EndpointSpec>,
     warnings: &mut Vec<String>,
@@ -90,7 +90,7 @@ pub(super) fn ports(
 }
 
 /// Checks an alias, which may contain dots: `db.internal`.
-fn alias_name(field: &str, alias: &str) -> Result<()> {
+fn validate_alias(field: &str, alias: &str) -> Result<()> {
     if alias.len() > 253 {
         return Err(Error::invalid(field, "has more than 253 characters"));
     }

@@ -4,8 +4,8 @@
 use skep_proto::{Error, Result, template};
 
 /// Whether `text` contains a placeholder, valid or not.
-pub(super) fn has_any(text: &str) -> bool {
-    template::has_any(text)
+pub(super) fn has_placeholder(text: &str) -> bool {
+    template::has_placeholder(text)
 }
 
 /// Fails on a Go template that no worker could expand.

@@ -21,7 +21,7 @@ const GENERIC_MAX: usize = 100;
 pub const GENERIC_COUNT_MAX: i64 = 1_000_000_000;
 const GPUS_MAX: i64 = 1_000;
 
-pub(super) fn placement(
+pub(super) fn validate(
     field: &str,
     wanted: &Placement,
     global: bool,
@@ -59,17 +59,17 @@ pub(super) fn placement(
             ),
         ));
     }
-    check::known::<PlacementStrategy>(&format!("{field}.strategy"), wanted.strategy)?;
-    preferences(
+    check::parse_enum::<PlacementStrategy>(&format!("{field}.strategy"), wanted.strategy)?;
+    validate_preferences(
         &format!("{field}.spread_over"),
         &wanted.spread_over,
         warnings,
     )?;
-    affinities(&format!("{field}.affinities"), &wanted.affinities)?;
-    contradictions(field, &wanted.constraints)
+    validate_affinities(&format!("{field}.affinities"), &wanted.affinities)?;
+    check_contradictions(field, &wanted.constraints)
 }
 
-fn at_most(field: &str, count: usize, most: usize) -> Result<()> {
+fn check_count(field: &str, count: usize, most: usize) -> Result<()> {
     if count > most {
         return Err(Error::invalid(
             field,
@@ -81,12 +81,16 @@ fn at_most(field: &str, count: usize, most: usize) -> Result<()> {
 
 /// Checks spread preferences. Swarm accepts any text and ignores
 /// it if it is not a label, so here that only causes a warning.
-fn preferences(field: &str, descriptors: &[String], warnings: &mut Vec<String>) -> Result<()> {
-    at_most(field, descriptors.len(), PREFERENCES_MAX)?;
+fn validate_preferences(
+    field: &str,
+    descriptors: &[String],
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    check_count(field, descriptors.len(), PREFERENCES_MAX)?;
     for (i, descriptor) in descriptors.iter().enumerate() {
         let at = format!("{field}[{i}]");
         check::text(&at, descriptor)?;
-        if !names_label(descriptor) && !is_node(descriptor) {
+        if !is_label_key(descriptor) && !is_per_node(descriptor) {
             warnings.push(format!(
                 "{at} has no effect: {descriptor:?} is not a node label; use node.labels.NAME or \
                  engine.labels.NAME"
@@ -99,11 +103,11 @@ fn preferences(field: &str, descriptors: &[String], warnings: &mut Vec<String>) 
 }
 
 /// Whether the preference spreads tasks over single nodes.
-fn is_node(text: &str) -> bool {
+fn is_per_node(text: &str) -> bool {
     ["node.hostname", "node.id"].contains(&text.to_ascii_lowercase().as_str())
 }
 
-fn names_label(text: &str) -> bool {
+fn is_label_key(text: &str) -> bool {
     let lower = text.to_ascii_lowercase();
     ["node.labels.", "engine.labels."]
         .iter()
@@ -111,9 +115,9 @@ fn names_label(text: &str) -> bool {
 }
 
 /// Checks a label's name, such as `node.labels.zone` or `engine.labels.x`.
-fn label(field: &str, text: &str) -> Result<()> {
+fn validate_label_key(field: &str, text: &str) -> Result<()> {
     check::text(field, text)?;
-    if names_label(text) && !text.chars().any(|c| c.is_whitespace() || c.is_control()) {
+    if is_label_key(text) && !text.chars().any(|c| c.is_whitespace() || c.is_control()) {
         return Ok(());
     }
     Err(
@@ -122,14 +126,14 @@ fn label(field: &str, text: &str) -> Result<()> {
     )
 }
 
-fn affinities(field: &str, rules: &[Affinity]) -> Result<()> {
-    at_most(field, rules.len(), AFFINITIES_MAX)?;
+fn validate_affinities(field: &str, rules: &[Affinity]) -> Result<()> {
+    check_count(field, rules.len(), AFFINITIES_MAX)?;
     let mut seen: BTreeMap<(String, &str), (usize, bool)> = BTreeMap::new();
     for (i, rule) in rules.iter().enumerate() {
         let at = format!("{field}[{i}]");
         check::dns_name(&format!("{at}.service"), &rule.service)?;
         if !rule.topology.is_empty() && rule.topology != "node.hostname" {
-            label(&format!("{at}.topology"), &rule.topology)?;
+            validate_label_key(&format!("{at}.topology"), &rule.topology)?;
         }
         let topology = match rule.topology.as_str() {
             "node.hostname" => "",
@@ -153,13 +157,13 @@ fn affinities(field: &str, rules: &[Affinity]) -> Result<()> {
 }
 
 /// Validates generic resources, which a task has exclusively.
-pub(super) fn generic(task: &TaskSpec) -> Result<()> {
+pub(super) fn validate_generic(task: &TaskSpec) -> Result<()> {
     let field = "task.generic_resources";
-    at_most(field, task.generic_resources.len(), GENERIC_MAX)?;
+    check_count(field, task.generic_resources.len(), GENERIC_MAX)?;
     let mut kinds = BTreeSet::new();
     for (i, wanted) in task.generic_resources.iter().enumerate() {
         let at = format!("{field}[{i}]");
-        kind(&format!("{at}.kind"), &wanted.kind)?;
+        validate_resource_kind(&format!("{at}.kind"), &wanted.kind)?;
         if !kinds.insert(&wanted.kind) {
             return Err(Error::invalid(
                 format!("{at}.kind"),
@@ -167,7 +171,7 @@ pub(super) fn generic(task: &TaskSpec) -> Result<()> {
             ));
         }
         if !wanted.names.is_empty() {
-            names(&at, wanted)?;
+            validate_resource_names(&at, wanted)?;
             if wanted.count == 0 {
                 continue;
             }
@@ -192,13 +196,13 @@ pub(super) fn generic(task: &TaskSpec) -> Result<()> {
             format!("requests resources of kind {GPU_KIND}"),
         ));
     }
-    self::gpus("task.gpus", gpus)
+    self::validate_gpus("task.gpus", gpus)
 }
 
 /// Checks requested resources that are given by name.
-fn names(field: &str, wanted: &GenericResource) -> Result<()> {
+fn validate_resource_names(field: &str, wanted: &GenericResource) -> Result<()> {
     let at = format!("{field}.names");
-    at_most(&at, wanted.names.len(), GENERIC_MAX)?;
+    check_count(&at, wanted.names.len(), GENERIC_MAX)?;
     for (i, name) in wanted.names.iter().enumerate() {
         let at = format!("{at}[{i}]");
         check::word(&at, name)?;
@@ -209,7 +213,7 @@ fn names(field: &str, wanted: &GenericResource) -> Result<()> {
     Ok(())
 }
 
-fn gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
+fn validate_gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
     let hint = "use a number, all, or device ids: device=0,1";
     if wanted.ids.is_empty() {
         if wanted.count == -1 || (1..=GPUS_MAX).contains(&wanted.count) {
@@ -231,7 +235,7 @@ fn gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
             "selects the GPUs",
         ));
     }
-    at_most(&format!("{field}.ids"), wanted.ids.len(), 64)?;
+    check_count(&format!("{field}.ids"), wanted.ids.len(), 64)?;
     for (i, id) in wanted.ids.iter().enumerate() {
         let at = format!("{field}.ids[{i}]");
         check::word(&at, id)?;
@@ -243,7 +247,7 @@ fn gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
 }
 
 /// Checks a kind of generic resource, which becomes part of an environment variable's name.
-fn kind(field: &str, text: &str) -> Result<()> {
+fn validate_resource_kind(field: &str, text: &str) -> Result<()> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if !text.is_empty() && text.len() <= check::NAME_LEN_MAX && text.chars().all(fits) {
         return Ok(());
@@ -258,7 +262,7 @@ fn kind(field: &str, text: &str) -> Result<()> {
 
 /// Fails on two constraints that no node can meet together. Skips addresses, whose ranges may
 /// overlap.
-fn contradictions(field: &str, constraints: &[String]) -> Result<()> {
+fn check_contradictions(field: &str, constraints: &[String]) -> Result<()> {
     let mut equal: BTreeMap<String, (String, String)> = BTreeMap::new();
     let parts = |text: &str| {
         let (key, value) = text.split_once("==")?;
@@ -314,7 +318,7 @@ mod tests {
         let with = |change: &dyn Fn(&mut Placement)| {
             let mut wanted = Placement::default();
             change(&mut wanted);
-            placement("p", &wanted, false, &mut Vec::new())
+            validate("p", &wanted, false, &mut Vec::new())
         };
         assert_eq!(refused(with(&|p| p.priority = 1_001)), "p.priority");
         assert_eq!(refused(with(&|p| p.priority = -1_001)), "p.priority");
@@ -354,7 +358,7 @@ mod tests {
                 ..Placement::default()
             };
             let mut warnings = Vec::new();
-            placement("p", &wanted, false, &mut warnings).unwrap();
+            validate("p", &wanted, false, &mut warnings).unwrap();
             warnings
         };
         let good = ["node.labels.zone", "Engine.Labels.x", "node.hostname"];
@@ -371,7 +375,7 @@ mod tests {
     #[test]
     fn an_invalid_generic_resource_is_reported() {
         let with = |resources: &[(&str, i64, &[&str])]| {
-            generic(&TaskSpec {
+            validate_generic(&TaskSpec {
                 generic_resources: resources
                     .iter()
                     .map(|(kind, count, names)| GenericResource {
@@ -408,7 +412,7 @@ mod tests {
     #[test]
     fn gpus_are_a_number_or_ids() {
         let with = |count, ids: &[&str]| {
-            generic(&TaskSpec {
+            validate_generic(&TaskSpec {
                 gpus: Some(GpuRequest {
                     count,
                     ids: ids.iter().map(|i| (*i).to_owned()).collect(),
@@ -436,6 +440,6 @@ mod tests {
             }),
             ..TaskSpec::default()
         };
-        assert_eq!(refused(generic(&both)), "task.gpus");
+        assert_eq!(refused(validate_generic(&both)), "task.gpus");
     }
 }

@@ -5,7 +5,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::placement::{generic, placement};
+use super::placement::{validate, validate_generic};
 use super::rollout;
 use crate::state::check;
 
@@ -20,25 +20,29 @@ const PIDS_MAX: i64 = 1 << 22;
 /// Maximum restart attempts, because a task record stores the time of each.
 const RESTART_ATTEMPTS_MAX: u64 = 10_000;
 
-pub(super) fn task(task: &TaskSpec, global: bool, warnings: &mut Vec<String>) -> Result<()> {
+pub(super) fn validate_task(
+    task: &TaskSpec,
+    global: bool,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
     if let Some(wanted) = &task.resources {
-        resources("task.resources", wanted, warnings)?;
+        validate_resources("task.resources", wanted, warnings)?;
     }
     if let Some(policy) = &task.restart {
-        restart("task.restart", policy)?;
+        validate_restart("task.restart", policy)?;
     }
     if let Some(wanted) = &task.placement {
-        placement("task.placement", wanted, global, warnings)?;
+        validate("task.placement", wanted, global, warnings)?;
     }
-    generic(task)?;
+    validate_generic(task)?;
     if let Some(driver) = &task.log_driver {
-        log_driver("task.log_driver", driver)?;
+        validate_log_driver("task.log_driver", driver)?;
     }
     Ok(())
 }
 
 /// Validates a log driver with its options, of a task or of the swarm.
-pub fn log_driver(field: &str, driver: &LogDriver) -> Result<()> {
+pub fn validate_log_driver(field: &str, driver: &LogDriver) -> Result<()> {
     let name = format!("{field}.name");
     if driver.name.is_empty() {
         if driver.options.is_empty() {
@@ -52,15 +56,15 @@ pub fn log_driver(field: &str, driver: &LogDriver) -> Result<()> {
 }
 
 /// Validates the resources of one container.
-pub(super) fn resources(
+pub(super) fn validate_resources(
     field: &str,
     wanted: &ResourceRequirements,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     let mut limit = (0, 0);
     if let Some(limits) = &wanted.limits {
-        cpus(&format!("{field}.limits.nano_cpus"), limits.nano_cpus)?;
-        memory(&format!("{field}.limits.memory_bytes"), limits.memory_bytes)?;
+        validate_cpus(&format!("{field}.limits.nano_cpus"), limits.nano_cpus)?;
+        validate_memory(&format!("{field}.limits.memory_bytes"), limits.memory_bytes)?;
         if !(0..=PIDS_MAX).contains(&limits.pids) {
             return Err(Error::invalid(
                 format!("{field}.limits.pids"),
@@ -70,17 +74,17 @@ pub(super) fn resources(
                 ),
             ));
         }
-        swap(&format!("{field}.limits"), limits)?;
+        validate_swap(&format!("{field}.limits"), limits)?;
         limit = (limits.nano_cpus, limits.memory_bytes);
     }
     let Some(reserved) = &wanted.reservations else {
         return Ok(());
     };
-    cpus(
+    validate_cpus(
         &format!("{field}.reservations.nano_cpus"),
         reserved.nano_cpus,
     )?;
-    memory(
+    validate_memory(
         &format!("{field}.reservations.memory_bytes"),
         reserved.memory_bytes,
     )?;
@@ -99,7 +103,7 @@ pub(super) fn resources(
 }
 
 /// Checks the swap limit, which needs a memory limit because swap is granted on top of it.
-fn swap(field: &str, limits: &ResourceLimits) -> Result<()> {
+fn validate_swap(field: &str, limits: &ResourceLimits) -> Result<()> {
     let at = format!("{field}.swap_bytes");
     if let Some(bytes) = limits.swap_bytes {
         if !(-1..=MEMORY_BYTES_MAX).contains(&bytes) {
@@ -109,7 +113,7 @@ fn swap(field: &str, limits: &ResourceLimits) -> Result<()> {
             ));
         }
         if limits.memory_bytes == 0 {
-            return Err(check::pair(
+            return Err(check::contradiction(
                 &at,
                 &format!("{field}.memory_bytes"),
                 "requires a memory limit",
@@ -125,7 +129,7 @@ fn swap(field: &str, limits: &ResourceLimits) -> Result<()> {
     }
 }
 
-fn cpus(field: &str, value: i64) -> Result<()> {
+fn validate_cpus(field: &str, value: i64) -> Result<()> {
     if value == 0 || (NANO_CPUS_MIN..=NANO_CPUS_MAX).contains(&value) {
         return Ok(());
     }
@@ -136,13 +140,13 @@ fn cpus(field: &str, value: i64) -> Result<()> {
     };
     Err(Error::invalid(
         field,
-        format!("invalid cpu value {}: {at_least}", billionths(value)),
+        format!("invalid cpu value {}: {at_least}", format_billionths(value)),
     ))
 }
 
 /// Formats billionths as a decimal: `1500000` becomes `0.0015`. Avoids floats, whose text
 /// could differ between hosts.
-fn billionths(value: i64) -> String {
+fn format_billionths(value: i64) -> String {
     let sign = if value < 0 { "-" } else { "" };
     let value = value.unsigned_abs();
     let text = format!(
@@ -153,7 +157,7 @@ fn billionths(value: i64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-fn memory(field: &str, value: i64) -> Result<()> {
+fn validate_memory(field: &str, value: i64) -> Result<()> {
     if value == 0 || (MEMORY_BYTES_MIN..=MEMORY_BYTES_MAX).contains(&value) {
         return Ok(());
     }
@@ -168,11 +172,11 @@ fn memory(field: &str, value: i64) -> Result<()> {
     ))
 }
 
-fn restart(field: &str, policy: &RestartPolicy) -> Result<()> {
-    check::known::<RestartCondition>(&format!("{field}.condition"), policy.condition)?;
+fn validate_restart(field: &str, policy: &RestartPolicy) -> Result<()> {
+    check::parse_enum::<RestartCondition>(&format!("{field}.condition"), policy.condition)?;
     check::duration(&format!("{field}.delay_ns"), policy.delay_ns.unwrap_or(0))?;
     check::duration(&format!("{field}.window_ns"), policy.window_ns)?;
-    rollout::restart_delays(field, policy)?;
+    rollout::validate_restart_delays(field, policy)?;
     if policy.max_attempts > RESTART_ATTEMPTS_MAX {
         return Err(Error::invalid(
             format!("{field}.max_attempts"),

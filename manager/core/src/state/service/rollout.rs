@@ -14,9 +14,9 @@ use crate::state::{Nanos, check};
 /// Maximum time between removal from load balancing and the stop signal.
 const DRAIN_PERIOD_NS_MAX: Nanos = 3_600_000_000_000;
 
-pub(super) fn update(field: &str, config: &UpdateConfig) -> Result<()> {
-    check::known::<FailureAction>(&format!("{field}.failure_action"), config.failure_action)?;
-    check::known::<UpdateOrder>(&format!("{field}.order"), config.order)?;
+pub(super) fn validate_update(field: &str, config: &UpdateConfig) -> Result<()> {
+    check::parse_enum::<FailureAction>(&format!("{field}.failure_action"), config.failure_action)?;
+    check::parse_enum::<UpdateOrder>(&format!("{field}.order"), config.order)?;
     check::duration(&format!("{field}.delay_ns"), config.delay_ns)?;
     check::duration(
         &format!("{field}.monitor_ns"),
@@ -36,8 +36,8 @@ pub(super) fn update(field: &str, config: &UpdateConfig) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn rollback(field: &str, config: &UpdateConfig) -> Result<()> {
-    update(field, config)?;
+pub(super) fn validate_rollback(field: &str, config: &UpdateConfig) -> Result<()> {
+    validate_update(field, config)?;
     if config.failure_action() == FailureAction::Rollback {
         return Err(Error::invalid(
             format!("{field}.failure_action"),
@@ -65,7 +65,7 @@ pub(super) fn rollback(field: &str, config: &UpdateConfig) -> Result<()> {
 }
 
 /// Checks the restart delay and its upper bound.
-pub(super) fn restart_delays(field: &str, policy: &RestartPolicy) -> Result<()> {
+pub(super) fn validate_restart_delays(field: &str, policy: &RestartPolicy) -> Result<()> {
     let Some(max) = policy.max_delay_ns else {
         return Ok(());
     };
@@ -77,8 +77,8 @@ pub(super) fn restart_delays(field: &str, policy: &RestartPolicy) -> Result<()> 
             at,
             format!(
                 "is {}, which is below {field}.delay_ns, {}",
-                span(max),
-                span(delay)
+                format_duration(max),
+                format_duration(delay)
             ),
         )
         .hint("raise it or lower the delay; if the two are equal, the delay never grows"));
@@ -86,7 +86,7 @@ pub(super) fn restart_delays(field: &str, policy: &RestartPolicy) -> Result<()> 
     Ok(())
 }
 
-pub(super) fn drain_period(field: &str, container: &ContainerSpec) -> Result<()> {
+pub(super) fn validate_drain_period(field: &str, container: &ContainerSpec) -> Result<()> {
     let at = format!("{field}.drain_period_ns");
     check::duration(&at, container.drain_period_ns)?;
     if container.drain_period_ns > DRAIN_PERIOD_NS_MAX {
@@ -94,8 +94,8 @@ pub(super) fn drain_period(field: &str, container: &ContainerSpec) -> Result<()>
             at,
             format!(
                 "is {}; at most {} are allowed",
-                span(container.drain_period_ns),
-                span(DRAIN_PERIOD_NS_MAX)
+                format_duration(container.drain_period_ns),
+                format_duration(DRAIN_PERIOD_NS_MAX)
             ),
         ));
     }
@@ -103,13 +103,17 @@ pub(super) fn drain_period(field: &str, container: &ContainerSpec) -> Result<()>
 }
 
 /// Collects warnings about settings that are allowed but probably mistakes.
-pub(super) fn warn(spec: &ServiceSpec, container: &ContainerSpec, warnings: &mut Vec<String>) {
+pub(super) fn collect_warnings(
+    spec: &ServiceSpec,
+    container: &ContainerSpec,
+    warnings: &mut Vec<String>,
+) {
     if let Some(health) = container.health.as_ref().filter(|_| !spec.is_job()) {
-        warn_of_health(spec, health, warnings);
+        warn_about_health(spec, health, warnings);
     }
     for (name, config) in [("update", &spec.update), ("rollback", &spec.rollback)] {
         if let Some(config) = config {
-            warn_of_order(name, config, spec, warnings);
+            warn_about_order(name, config, spec, warnings);
         }
     }
     if spec.update.is_some_and(|u| u.auto_promote && u.canary == 0) {
@@ -120,7 +124,7 @@ pub(super) fn warn(spec: &ServiceSpec, container: &ContainerSpec, warnings: &mut
 /// Warns if a monitor period that was set is too short for the health check. Monitoring
 /// starts once a task is healthy, so the period must cover the time that the check takes to
 /// find it unhealthy again.
-fn warn_of_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<String>) {
+fn warn_about_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<String>) {
     let Some((interval, retries)) = health.probes() else {
         return;
     };
@@ -131,9 +135,9 @@ fn warn_of_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<S
             "update.monitor_ns is {}, but the health check takes {} to mark a container unhealthy \
              ({retries} probes, {} apart): an update may complete with tasks that are about to \
              fail; {}s is enough",
-            span(monitor),
-            span(needs),
-            span(interval),
+            format_duration(monitor),
+            format_duration(needs),
+            format_duration(interval),
             needs / 1_000_000_000 + 1,
         ));
     }
@@ -146,15 +150,15 @@ fn warn_of_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Vec<S
             "update.progress_deadline_ns is {}, but a container may take {} to pass or fail its \
              health check (start period and {retries} probes): slow containers count as failures; \
              {}s is enough",
-            span(deadline),
-            span(start),
+            format_duration(deadline),
+            format_duration(start),
             start / 1_000_000_000 + 1,
         ));
     }
 }
 
 /// Warns about start-first updates if the old and new task cannot run side by side.
-fn warn_of_order(
+fn warn_about_order(
     name: &str,
     config: &UpdateConfig,
     spec: &ServiceSpec,
@@ -199,7 +203,7 @@ fn warn_of_order(
 }
 
 /// Formats a duration: `90 s`, `1.5 s`, `250 ms`.
-fn span(ns: Nanos) -> String {
+fn format_duration(ns: Nanos) -> String {
     let ms = ns / 1_000_000;
     match (ms / 1_000, ms % 1_000) {
         (0, ms) => format!("{ms} ms"),

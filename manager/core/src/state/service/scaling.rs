@@ -34,21 +34,26 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     };
     if !matches!(spec.mode, Some(Mode::Replicated(_)) | None) {
         let what = "determines the number of replicas";
-        return Err(check::conflict("scaling", "mode", what)
-            .hint(format!("a {} service cannot be autoscaled", spec.mode_word())));
+        return Err(check::conflict("scaling", "mode", what).hint(format!(
+            "a {} service cannot be autoscaled",
+            spec.mode_word()
+        )));
     }
-    bounds(scaling)?;
-    measures(scaling, spec)?;
+    validate_bounds(scaling)?;
+    validate_metrics(scaling, spec)?;
     check::duration("scaling.window_ns", scaling.window_ns.unwrap_or(0))?;
     if scaling.window_ns.unwrap_or(0) > WINDOW_NS_MAX {
-        return Err(Error::invalid("scaling.window_ns", "must be at most one day"));
+        return Err(Error::invalid(
+            "scaling.window_ns",
+            "must be at most one day",
+        ));
     }
-    to_zero(scaling, spec)?;
-    peaks(scaling)
+    validate_scale_to_zero(scaling, spec)?;
+    validate_peaks(scaling)
 }
 
 /// Validates the settings for scaling to zero and back.
-fn to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
+fn validate_scale_to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     let idle_ns = scaling.idle_ns.unwrap_or(IDLE_NS_MIN);
     check::duration("scaling.idle_ns", idle_ns)?;
     if idle_ns < IDLE_NS_MIN {
@@ -93,7 +98,7 @@ pub fn hold_ns(spec: &ServiceSpec) -> Option<Nanos> {
     })
 }
 
-fn bounds(scaling: &Scaling) -> Result<()> {
+fn validate_bounds(scaling: &Scaling) -> Result<()> {
     if scaling.max == 0 && scaling.min == 0 {
         // `min` and `max` are unset; the canonical form sets `max` to 1.
         return Ok(());
@@ -121,7 +126,7 @@ fn bounds(scaling: &Scaling) -> Result<()> {
     Ok(())
 }
 
-fn measures(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
+fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     for (field, percent) in [
         ("scaling.cpu_percent", scaling.cpu_percent),
         ("scaling.memory_percent", scaling.memory_percent),
@@ -159,9 +164,10 @@ fn measures(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
         };
         if measure.url.contains('@') {
             let what = "must not contain credentials: the URL is visible to everyone";
-            return Err(Error::invalid(field("url"), what)
-                .hint("use user=NAME and secret=SECRET, after creating the secret with skep secret \
-                     create"));
+            return Err(Error::invalid(field("url"), what).hint(
+                "use user=NAME and secret=SECRET, after creating the secret with skep secret \
+                     create",
+            ));
         }
         if !host.iter().flatten().any(|host| is_plain(host)) || measure.url.contains(['?', '#']) {
             return Err(Error::invalid(
@@ -215,7 +221,7 @@ fn measures(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     Ok(())
 }
 
-fn peaks(scaling: &Scaling) -> Result<()> {
+fn validate_peaks(scaling: &Scaling) -> Result<()> {
     if scaling.peaks.len() > PEAKS_MAX {
         return Err(Error::invalid(
             "scaling.peaks",
@@ -227,7 +233,7 @@ fn peaks(scaling: &Scaling) -> Result<()> {
     }
     for (i, peak) in scaling.peaks.iter().enumerate() {
         let field = format!("scaling.peaks[{i}]");
-        job::timetable(&field, &peak.cron, &peak.timezone)?;
+        job::parse_timetable(&field, &peak.cron, &peak.timezone)?;
         // Without a maximum, a service that may scale to zero has a maximum of 1.
         if !(scaling.min..=scaling.max.max(1)).contains(&peak.min) {
             return Err(Error::invalid(

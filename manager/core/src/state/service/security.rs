@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use skep_proto::v1::{ContainerSpec, Device, Privileges, Ulimit, app_armor, seccomp};
 use skep_proto::{Code, Error, Result};
 
-use super::canonical::capability;
+use super::canonical::canonical_capability;
 use crate::state::check;
 
 /// Range of OOM score adjustments that the kernel accepts.
@@ -93,29 +93,29 @@ pub(super) fn validate(
     warnings: &mut Vec<String>,
 ) -> Result<()> {
     let at = |name: &str| format!("{field}.{name}");
-    capabilities(field, spec)?;
-    sysctls(&at("sysctls"), &spec.sysctls, warnings)?;
-    ulimits(&at("ulimits"), &spec.ulimits)?;
+    validate_capabilities(field, spec)?;
+    validate_sysctls(&at("sysctls"), &spec.sysctls, warnings)?;
+    validate_ulimits(&at("ulimits"), &spec.ulimits)?;
     if !OOM_SCORE_ADJ.contains(&spec.oom_score_adj) {
         return Err(Error::invalid(
             at("oom_score_adj"),
             format!("{} is not between -1000 and 1000", spec.oom_score_adj),
         ));
     }
-    isolation(&at("isolation"), &spec.isolation)?;
-    devices(&at("devices"), &spec.devices)?;
+    validate_isolation(&at("isolation"), &spec.isolation)?;
+    validate_devices(&at("devices"), &spec.devices)?;
     if let Some(privileges) = &spec.privileges {
-        confinement(&at("privileges"), privileges)?;
+        validate_privileges(&at("privileges"), privileges)?;
     }
     if spec.privileged {
-        contradictions(field, spec)?;
+        check_contradictions(field, spec)?;
     }
     Ok(())
 }
 
 /// Fails on a privileged container with security restrictions.
 /// Privileged mode disables them, so one of the two is a mistake.
-fn contradictions(field: &str, spec: &ContainerSpec) -> Result<()> {
+fn check_contradictions(field: &str, spec: &ContainerSpec) -> Result<()> {
     let privileges = spec.privileges.clone().unwrap_or_default();
     let profile = privileges
         .seccomp
@@ -131,7 +131,7 @@ fn contradictions(field: &str, spec: &ContainerSpec) -> Result<()> {
         ("privileges.selinux", label),
     ] {
         if set {
-            return Err(check::pair(
+            return Err(check::contradiction(
                 &format!("{field}.{name}"),
                 &format!("{field}.privileged"),
                 "cannot restrict a privileged container",
@@ -141,7 +141,7 @@ fn contradictions(field: &str, spec: &ContainerSpec) -> Result<()> {
     Ok(())
 }
 
-fn isolation(field: &str, isolation: &str) -> Result<()> {
+fn validate_isolation(field: &str, isolation: &str) -> Result<()> {
     match isolation.to_ascii_lowercase().as_str() {
         "" | "default" => Ok(()),
         "process" | "hyperv" => Err(Error::new(
@@ -157,12 +157,12 @@ fn isolation(field: &str, isolation: &str) -> Result<()> {
     }
 }
 
-fn capabilities(field: &str, spec: &ContainerSpec) -> Result<()> {
+fn validate_capabilities(field: &str, spec: &ContainerSpec) -> Result<()> {
     let mut added: BTreeMap<String, String> = BTreeMap::new();
     for (list, names) in [("cap_add", &spec.cap_add), ("cap_drop", &spec.cap_drop)] {
         for (i, name) in names.iter().enumerate() {
             let at = format!("{field}.{list}[{i}]");
-            let full = capability(name);
+            let full = canonical_capability(name);
             let known = full == "ALL"
                 || full
                     .strip_prefix("CAP_")
@@ -181,7 +181,7 @@ fn capabilities(field: &str, spec: &ContainerSpec) -> Result<()> {
     Ok(())
 }
 
-fn sysctls(
+fn validate_sysctls(
     field: &str,
     sysctls: &BTreeMap<String, String>,
     warnings: &mut Vec<String>,
@@ -215,7 +215,7 @@ fn sysctls(
     Ok(())
 }
 
-fn ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
+fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
     let mut named: BTreeMap<&str, String> = BTreeMap::new();
     for (i, ulimit) in ulimits.iter().enumerate() {
         let at = format!("{field}[{i}]");
@@ -252,11 +252,14 @@ fn ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
     Ok(())
 }
 
-fn devices(field: &str, devices: &[Device]) -> Result<()> {
+fn validate_devices(field: &str, devices: &[Device]) -> Result<()> {
     if devices.len() > DEVICES_MAX {
         return Err(Error::invalid(
             field,
-            format!("has {} entries; at most {DEVICES_MAX} are allowed", devices.len()),
+            format!(
+                "has {} entries; at most {DEVICES_MAX} are allowed",
+                devices.len()
+            ),
         ));
     }
     let mut targets: BTreeMap<String, String> = BTreeMap::new();
@@ -338,7 +341,7 @@ pub(super) fn is_cdi_name(text: &str) -> bool {
     word(vendor, "_-.") && word(class, "_-") && word(name, "_-.:")
 }
 
-fn confinement(field: &str, privileges: &Privileges) -> Result<()> {
+fn validate_privileges(field: &str, privileges: &Privileges) -> Result<()> {
     if let Some(wanted) = &privileges.seccomp {
         let at = format!("{field}.seccomp.mode");
         let Ok(mode) = seccomp::Mode::try_from(wanted.mode) else {
@@ -347,7 +350,7 @@ fn confinement(field: &str, privileges: &Privileges) -> Result<()> {
                     .hint("valid values: default, unconfined, custom"),
             );
         };
-        profile(field, mode, &wanted.profile)?;
+        validate_seccomp_profile(field, mode, &wanted.profile)?;
     }
     if let Some(wanted) = &privileges.apparmor
         && app_armor::Mode::try_from(wanted.mode).is_err()
@@ -373,7 +376,7 @@ fn confinement(field: &str, privileges: &Privileges) -> Result<()> {
         let at = format!("{field}.selinux.{name}");
         check::word(&at, value)?;
         if label.disable {
-            return Err(check::pair(
+            return Err(check::contradiction(
                 &at,
                 &format!("{field}.selinux.disable"),
                 "cannot be set when labelling is disabled",
@@ -383,13 +386,13 @@ fn confinement(field: &str, privileges: &Privileges) -> Result<()> {
     Ok(())
 }
 
-fn profile(field: &str, mode: seccomp::Mode, profile: &[u8]) -> Result<()> {
+fn validate_seccomp_profile(field: &str, mode: seccomp::Mode, profile: &[u8]) -> Result<()> {
     let at = format!("{field}.seccomp.profile");
     if mode != seccomp::Mode::Custom {
         if profile.is_empty() {
             return Ok(());
         }
-        return Err(check::pair(
+        return Err(check::contradiction(
             &at,
             &format!("{field}.seccomp.mode"),
             "requires mode custom",

@@ -8,19 +8,19 @@ use super::scaling::hold_ns;
 use crate::state::Nanos;
 
 /// Whether hosts hold connections to the service while it has no ready task.
-fn holds(service: &Service) -> bool {
+fn holds_connections(service: &Service) -> bool {
     service.spec.as_ref().and_then(hold_ns).is_some()
 }
 
 /// Whether the service has no replicas, and the next connection starts one.
 pub fn is_asleep(service: &Service) -> bool {
-    holds(service) && service.replicas() == 0
+    holds_connections(service) && service.replicas() == 0
 }
 
 /// Whether the service's tasks get no new connections, because it is about to sleep.
 pub fn is_closing(service: &Service) -> bool {
     let is_marked = service.sleep.as_ref().is_some_and(|sleep| sleep.closing);
-    is_marked && holds(service) && service.replicas() > 0
+    is_marked && holds_connections(service) && service.replicas() > 0
 }
 
 /// Returns when the service last went to sleep; 0 if it never did.
@@ -29,7 +29,7 @@ pub(crate) fn slept_at(service: &Service) -> Nanos {
 }
 
 /// Returns why no task was ready when the service went to sleep, as long as it sleeps.
-pub(crate) fn failure(service: &Service) -> Option<&str> {
+pub(crate) fn wake_failure(service: &Service) -> Option<&str> {
     let failure = service.sleep.as_ref()?.failure.as_str();
     (!failure.is_empty() && is_asleep(service)).then_some(failure)
 }

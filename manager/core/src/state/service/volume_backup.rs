@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::v1::{MountType, ServiceSpec};
 use skep_proto::{Error, Result};
 
-use super::job::{canonical_time, timetable};
-use super::volumes::{is_constant, is_ephemeral};
+use super::job::{canonical_time, parse_timetable};
+use super::volumes::{has_stable_name, is_ephemeral};
 use crate::state::backup::KEEP_MAX;
 use crate::state::check;
 
@@ -48,10 +48,12 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
             )
             .hint("use the name from task.container.mounts.source"));
         };
-        if is_ephemeral(mount) || !is_constant(&mount.source) {
+        if is_ephemeral(mount) || !has_stable_name(&mount.source) {
             return Err(Error::invalid(
                 at,
-                format!("{volume} is a different volume for each task, so there is nothing to back up"),
+                format!(
+                    "{volume} is a different volume for each task, so there is nothing to back up"
+                ),
             )
             .hint("name it by slot, as in data-{{.Task.Slot}}"));
         }
@@ -60,7 +62,7 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
                 Error::invalid(at, format!("{volume} has two schedules")).hint("keep one of them")
             );
         }
-        timetable(&field, &backup.cron, &backup.timezone)?;
+        parse_timetable(&field, &backup.cron, &backup.timezone)?;
         if let Some(keep) = backup.keep.filter(|keep| !(1..=KEEP_MAX).contains(keep)) {
             return Err(Error::invalid(
                 format!("{field}.keep"),

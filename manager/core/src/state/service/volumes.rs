@@ -2,7 +2,7 @@
 
 use skep_proto::names::EPHEMERAL_LABEL;
 use skep_proto::objects::Identified;
-use skep_proto::template::{self, Facts};
+use skep_proto::template::{self, TemplateContext};
 use skep_proto::v1::{
     ContainerSpec, Mount, MountType, Node, Service, ServiceSpec, TaskSpec, VolumeKind,
 };
@@ -16,11 +16,11 @@ fn is_local(mount: &Mount) -> bool {
 /// Whether each slot has a volume of its own for this mount, through a source such as
 /// `data-{{.Task.Slot}}`. Its data is on the node where the slot last ran.
 pub fn is_per_slot(mount: &Mount) -> bool {
-    mount.r#type() == MountType::Volume && is_local(mount) && names_slot(&mount.source)
+    mount.r#type() == MountType::Volume && is_local(mount) && varies_by_slot(&mount.source)
 }
 
 /// Whether a source such as `data-{{.Task.Slot}}` names another volume for each slot.
-pub fn names_slot(source: &str) -> bool {
+pub fn varies_by_slot(source: &str) -> bool {
     let numbers = [".Task.Slot", ".Task.Index"];
     source.contains("{{") && numbers.iter().any(|number| source.contains(number))
 }
@@ -48,7 +48,7 @@ pub fn has_local_data(container: &ContainerSpec) -> bool {
 
 /// Whether all tasks of a slot have the same volume. One that is named after the task is another one
 /// for each.
-pub(super) fn is_constant(source: &str) -> bool {
+pub(super) fn has_stable_name(source: &str) -> bool {
     ![".Task.ID", ".Task.Name"]
         .iter()
         .any(|part| source.contains(part))
@@ -56,8 +56,8 @@ pub(super) fn is_constant(source: &str) -> bool {
 
 /// Returns the name that the volume of a mount with this source has for a slot on a node; `None` if
 /// each task has another one. Slot 0 is that of a global service.
-pub fn name_on(service: &Service, slot: u64, node: &Node, source: &str) -> Option<String> {
-    if !template::has_any(source) {
+pub fn volume_name_on(service: &Service, slot: u64, node: &Node, source: &str) -> Option<String> {
+    if !template::has_placeholder(source) {
         return Some(source.to_owned());
     }
     // The usual form needs no template engine.
@@ -68,7 +68,7 @@ pub fn name_on(service: &Service, slot: u64, node: &Node, source: &str) -> Optio
     let description = node.description.clone().unwrap_or_default();
     let platform = description.platform.unwrap_or_default();
     let labels = service.spec.as_ref().map(|spec| spec.labels.clone());
-    let facts = Facts {
+    let facts = TemplateContext {
         service_id: service.id().to_owned(),
         service_name: service.name().to_owned(),
         service_labels: labels.unwrap_or_default(),
@@ -80,21 +80,21 @@ pub fn name_on(service: &Service, slot: u64, node: &Node, source: &str) -> Optio
             0 => node.id().to_owned(),
             slot => slot.to_string(),
         },
-        ..Facts::default()
+        ..TemplateContext::default()
     };
     let name = template::expand_name(source, &facts).ok();
-    name.filter(|_| is_constant(source))
+    name.filter(|_| has_stable_name(source))
 }
 
 /// Whether the swarm keeps a record of the mount's volume: it has a name that is the same for every task
 /// of a slot, on every node.
 pub(crate) fn is_tracked(mount: &Mount) -> bool {
     let source = mount.source.as_str();
-    let names_host = template::has_any(source) && source.contains(".Node");
+    let names_host = template::has_placeholder(source) && source.contains(".Node");
     mount.r#type() == MountType::Volume
         && !source.is_empty()
         && !is_ephemeral(mount)
-        && is_constant(source)
+        && has_stable_name(source)
         && !names_host
 }
 
@@ -108,9 +108,9 @@ pub(crate) fn named_volumes<'a>(
     let mounts = containers.flat_map(|container| &container.mounts);
     mounts
         // The slot of a global service is its node.
-        .filter(move |mount| is_tracked(mount) && (slot != 0 || !names_slot(&mount.source)))
+        .filter(move |mount| is_tracked(mount) && (slot != 0 || !varies_by_slot(&mount.source)))
         .filter_map(move |mount| {
-            let name = name_on(service, slot, &Node::default(), &mount.source)?;
+            let name = volume_name_on(service, slot, &Node::default(), &mount.source)?;
             (1..=NAME_BYTES_MAX)
                 .contains(&name.len())
                 .then_some((name, mount))

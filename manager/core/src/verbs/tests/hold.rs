@@ -76,6 +76,11 @@ fn a_slot_moves_only_while_it_is_held_and_empty() {
     assert!(swarm.err(moved("a")).message.contains("running again"));
     swarm.ok(hold("a", 30, false));
     assert!(swarm.err(moved("b")).message.contains("another client"));
-    assert!(swarm.err(moved("a")).message.contains("may still be running"));
+    assert!(
+        swarm
+            .err(moved("a"))
+            .message
+            .contains("may still be running")
+    );
     assert_eq!(swarm.service("web").homes, []);
 }

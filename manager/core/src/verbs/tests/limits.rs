@@ -7,7 +7,7 @@ use skep_proto::v1::service_spec::Mode;
 use super::*;
 use crate::state::SERVICE_BYTES_MAX;
 use crate::verbs::limits::{CHANGE_BYTES_MAX, HOMES_MAX, PORTS_MAX, check};
-use crate::verbs::room::HOME_BYTES;
+use crate::verbs::size_budget::HOME_BYTES;
 
 fn update(swarm: &Swarm, spec: ServiceSpec) -> Verb {
     Verb::UpdateService(UpdateService {

@@ -36,8 +36,8 @@ fn seen(id: &str, running: Vec<TaskReport>) -> Verb {
 
 fn restore(swarm: &Swarm, later: Nanos) -> Swarm {
     let now = swarm.now + later;
-    let world = restored(swarm.world.clone(), joiner("new", Role::Manager), now);
-    Swarm::of(world, now)
+    let world = restored_world(swarm.world.clone(), joiner("new", Role::Manager), now);
+    Swarm::from_world(world, now)
 }
 
 /// Report of a running task in a slot of `web`.

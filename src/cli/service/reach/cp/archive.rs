@@ -20,31 +20,31 @@ const DEPTH_MAX: usize = 256;
 /// Unpacks an archive with a single file or directory at its top level. If `to` is a directory, the
 /// copy goes into it under its own name, else it gets the name `to`.
 pub fn unpack(to: &Path) -> Result<(Sender<Bytes>, JoinHandle<Result<()>>)> {
-    let target = Target::of(to)?;
+    let target = UnpackTarget::for_path(to)?;
     let (pieces, received) = channel(PIECES_MAX);
     let place = to.display().to_string();
     let unpacked = tokio::task::spawn_blocking(move || {
-        let reader = Pieces {
+        let reader = ChunkReader {
             received,
             current: Bytes::new(),
         };
         let failed = |e: io::Error| Error::precondition(format!("cannot copy to {place}: {e}"));
-        target.take(reader).map_err(failed)
+        target.extract(reader).map_err(failed)
     });
     Ok((pieces, unpacked))
 }
 
 /// Destination of a copy.
-pub(crate) enum Target {
+pub(crate) enum UnpackTarget {
     /// An existing directory.
     Into(PathBuf),
     /// A new name in an existing directory.
     As { folder: PathBuf, name: OsString },
 }
 
-impl Target {
+impl UnpackTarget {
     /// Returns the destination for `to`, depending on whether that is a directory.
-    pub(crate) fn of(to: &Path) -> Result<Self> {
+    pub(crate) fn for_path(to: &Path) -> Result<Self> {
         if to.is_dir() {
             return Ok(Self::Into(to.to_owned()));
         }
@@ -65,7 +65,7 @@ impl Target {
     }
 
     /// Unpacks the tar archive in `reader` to this destination.
-    pub(crate) fn take(self, reader: impl Read) -> io::Result<()> {
+    pub(crate) fn extract(self, reader: impl Read) -> io::Result<()> {
         // Entries whose path leads out of the target directory are not unpacked.
         let mut archive = tar::Archive::new(Bounded::new(reader));
         // Permission bits only, no setuid: a container's file must not run as root here.
@@ -114,14 +114,14 @@ pub fn pack(from: &Path, name: OsString) -> (Receiver<Bytes>, JoinHandle<Result<
     let from = from.to_owned();
     let packed = tokio::task::spawn_blocking(move || {
         let failed = |e: io::Error| Error::invalid("SRC", format!("{}: {e}", from.display()));
-        let gathered = io::BufWriter::with_capacity(PIECE_BYTES, Gather(out));
+        let gathered = io::BufWriter::with_capacity(PIECE_BYTES, ChunkWriter(out));
         let mut archive = tar::Builder::new(gathered);
         archive.follow_symlinks(false);
         let add = if from.is_dir() && !from.is_symlink() {
-archive.append_dir_all(&name, &from)
-} else {
-archive.append_path_with_name(&from, &name)
-};
+            archive.append_dir_all(&name, &from)
+        } else {
+            archive.append_path_with_name(&from, &name)
+        };
         add.and_then(|()| archive.into_inner()?.flush())
             .map_err(failed)
     });
@@ -129,12 +129,12 @@ archive.append_path_with_name(&from, &name)
 }
 
 /// Reader over the received chunks.
-struct Pieces {
+struct ChunkReader {
     received: Receiver<Bytes>,
     current: Bytes,
 }
 
-impl Read for Pieces {
+impl Read for ChunkReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.current.is_empty() {
             match self.received.blocking_recv() {
@@ -152,9 +152,9 @@ impl Read for Pieces {
 }
 
 /// Writer that sends each write as a chunk.
-struct Gather(Sender<Bytes>);
+struct ChunkWriter(Sender<Bytes>);
 
-impl Write for Gather {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = Bytes::copy_from_slice(bytes);
         let sent = self.0.blocking_send(piece);

@@ -6,12 +6,12 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use skep_client::{Client, ContainerMessage, ContainerStream};
 use skep_proto::companions;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ReadFiles, WriteFiles};
 use skep_proto::{Code, Error, Result};
 use tokio::io::AsyncReadExt;
-use skep_client::{Client, ContainerMessage, ContainerStream};
 
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
@@ -32,10 +32,10 @@ pub struct Args {
     #[arg(long, value_name = "NAME")]
     container: Option<String>,
     /// Source: SERVICE:PATH, TASK:PATH, a local path, or - for stdin
-    #[arg(value_name = "SRC", value_parser = place)]
+    #[arg(value_name = "SRC", value_parser = parse_copy_path)]
     from: CopyPath,
     /// Destination: a local path, - for stdout, SERVICE:PATH or TASK:PATH
-    #[arg(value_name = "DEST", value_parser = place)]
+    #[arg(value_name = "DEST", value_parser = parse_copy_path)]
     to: CopyPath,
 }
 
@@ -48,10 +48,10 @@ enum CopyPath {
 
 impl CopyPath {
     /// Chooses the container of a task with several.
-    fn within(self, container: Option<&str>) -> Self {
+    fn with_container(self, container: Option<&str>) -> Self {
         match self {
             Self::Container { reference, path } => Self::Container {
-                reference: super::of_container(&reference, container),
+                reference: super::container_reference(&reference, container),
                 path,
             },
             other => other,
@@ -59,7 +59,7 @@ impl CopyPath {
     }
 }
 
-fn place(text: &str) -> Result<CopyPath, String> {
+fn parse_copy_path(text: &str) -> Result<CopyPath, String> {
     if text == "-" {
         return Ok(CopyPath::Stdio);
     }
@@ -67,7 +67,9 @@ fn place(text: &str) -> Result<CopyPath, String> {
         // Local paths may contain a colon if they begin with `/` or `.`.
         Some((reference, path)) if !reference.is_empty() && !text.starts_with(['/', '.']) => {
             if path.is_empty() {
-                return Err("missing container path; expected a form such as web:/etc/hosts".into());
+                return Err(
+                    "missing container path; expected a form such as web:/etc/hosts".into(),
+                );
             }
             Ok(CopyPath::Container {
                 reference: reference.to_owned(),
@@ -85,12 +87,17 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         CommandError::usage(Error::new(Code::Invalid, message).hint(hint))
     };
     let container = args.container.as_deref();
-    match (args.from.within(container), args.to.within(container)) {
+    match (
+        args.from.with_container(container),
+        args.to.with_container(container),
+    ) {
         (CopyPath::Container { reference, path }, to) => {
             let client = session.client().await?;
             match to {
-                CopyPath::Stdio => print(&client, ui, &reference, &path).await,
-                CopyPath::Local(to) => Ok(fetch(&client, &reference, &path, &to).await?),
+                CopyPath::Stdio => copy_to_stdout(&client, ui, &reference, &path).await,
+                CopyPath::Local(to) => {
+                    Ok(copy_from_container(&client, &reference, &path, &to).await?)
+                }
                 CopyPath::Container { .. } => {
                     Err(usage("copying between containers is not supported"))
                 }
@@ -99,7 +106,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         (from, CopyPath::Container { reference, path }) => {
             let client = session.client().await?;
             match from {
-                CopyPath::Local(from) => Ok(send(&client, &from, &reference, &path).await?),
+                CopyPath::Local(from) => {
+                    Ok(copy_to_container(&client, &from, &reference, &path).await?)
+                }
                 CopyPath::Stdio | CopyPath::Container { .. } => {
                     Ok(unpack_stdin(&client, &reference, &path).await?)
                 }
@@ -112,11 +121,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 /// Docker Engine's information on a path in a container.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Stat {
+struct PathStat {
     mode: u32,
 }
 
-impl Stat {
+impl PathStat {
     fn is_folder(&self) -> bool {
         self.mode & FOLDER != 0
     }
@@ -124,19 +133,23 @@ impl Stat {
 
 /// Returns the reference to the container that answered, and the path's information if the path
 /// exists.
-async fn stat(client: &Client, reference: &str, path: &str) -> Result<(String, Option<Stat>)> {
+async fn stat(client: &Client, reference: &str, path: &str) -> Result<(String, Option<PathStat>)> {
     let files = ReadFiles {
         path: path.to_owned(),
         stat: true,
     };
     let line = client.reach(reference, What::ReadFiles(files)).await?;
-    let said = line.from.whole().await?;
+    let said = line.from.read_to_end().await?;
     let (_, container) = companions::split(reference);
     let answered = companions::reference(&line.names.task_id, container);
     Ok((answered, serde_json::from_slice(&said).ok()))
 }
 
-async fn read(client: &Client, reference: &str, path: &str) -> Result<ContainerStream> {
+async fn open_archive_stream(
+    client: &Client,
+    reference: &str,
+    path: &str,
+) -> Result<ContainerStream> {
     let files = ReadFiles {
         path: path.to_owned(),
         stat: false,
@@ -144,16 +157,26 @@ async fn read(client: &Client, reference: &str, path: &str) -> Result<ContainerS
     client.reach(reference, What::ReadFiles(files)).await
 }
 
-async fn print(client: &Client, ui: &mut Ui, reference: &str, path: &str) -> CommandResult {
-    let mut line = read(client, reference, path).await?;
+async fn copy_to_stdout(
+    client: &Client,
+    ui: &mut Ui,
+    reference: &str,
+    path: &str,
+) -> CommandResult {
+    let mut line = open_archive_stream(client, reference, path).await?;
     while let ContainerMessage::Data(data) = line.from.next().await? {
         ui.bytes(&data.data)?;
     }
     Ok(())
 }
 
-async fn fetch(client: &Client, reference: &str, path: &str, to: &Path) -> Result<()> {
-    let mut line = read(client, reference, path).await?;
+async fn copy_from_container(
+    client: &Client,
+    reference: &str,
+    path: &str,
+    to: &Path,
+) -> Result<()> {
+    let mut line = open_archive_stream(client, reference, path).await?;
     let (pieces, unpacked) = archive::unpack(to)?;
     let carried = async {
         while let ContainerMessage::Data(data) = line.from.next().await? {
@@ -170,9 +193,15 @@ async fn fetch(client: &Client, reference: &str, path: &str, to: &Path) -> Resul
     unpacked.map_err(|e| Error::internal(format!("the copy did not complete: {e}")))?
 }
 
-async fn send(client: &Client, from: &Path, reference: &str, path: &str) -> Result<()> {
+async fn copy_to_container(
+    client: &Client,
+    from: &Path,
+    reference: &str,
+    path: &str,
+) -> Result<()> {
     let unreadable = |e: std::io::Error| {
-        Error::invalid("SRC", format!("{}: {e}", from.display())).hint("specify an existing local file")
+        Error::invalid("SRC", format!("{}: {e}", from.display()))
+            .hint("specify an existing local file")
     };
     let found = std::fs::symlink_metadata(from).map_err(unreadable)?;
     let own = from.canonicalize().map_err(unreadable)?;
@@ -190,7 +219,7 @@ async fn send(client: &Client, from: &Path, reference: &str, path: &str) -> Resu
                 "no such directory in the container: {path}"
             )));
         }
-        Some(_) | None => split(path)?,
+        Some(_) | None => split_path(path)?,
     };
     let files = WriteFiles { path: folder };
     let line = client.reach(&task, What::WriteFiles(files)).await?;
@@ -198,7 +227,7 @@ async fn send(client: &Client, from: &Path, reference: &str, path: &str) -> Resu
     let to = line.to.clone();
     let carry = async move {
         while let Some(piece) = pieces.recv().await {
-            if to.data(piece).await.is_err() {
+            if to.send_data(piece).await.is_err() {
                 return Ok(());
             }
         }
@@ -208,7 +237,7 @@ async fn send(client: &Client, from: &Path, reference: &str, path: &str) -> Resu
         let _ = to.end().await;
         Ok(())
     };
-    finish(line, carry).await
+    run_transfer(line, carry).await
 }
 
 async fn unpack_stdin(client: &Client, reference: &str, path: &str) -> Result<()> {
@@ -222,18 +251,21 @@ async fn unpack_stdin(client: &Client, reference: &str, path: &str) -> Result<()
         let mut piece = vec![0; PIECE_BYTES];
         while let Ok(read @ 1..) = stdin.read(&mut piece).await {
             let data = piece.get(..read).unwrap_or_default().to_vec();
-            if to.data(data).await.is_err() {
+            if to.send_data(data).await.is_err() {
                 return Ok(());
             }
         }
         let _ = to.end().await;
         Ok(())
     };
-    finish(line, carry).await
+    run_transfer(line, carry).await
 }
 
 /// Runs the transfer `carry` until the container's stream ends, or `carry` fails.
-async fn finish(line: ContainerStream, carry: impl Future<Output = Result<()>>) -> Result<()> {
+async fn run_transfer(
+    line: ContainerStream,
+    carry: impl Future<Output = Result<()>>,
+) -> Result<()> {
     let ContainerStream { mut from, to, .. } = line;
     let said = async {
         loop {
@@ -257,7 +289,7 @@ async fn finish(line: ContainerStream, carry: impl Future<Output = Result<()>>) 
 }
 
 /// Splits a path in a container into its directory and its last component.
-fn split(path: &str) -> Result<(String, OsString)> {
+fn split_path(path: &str) -> Result<(String, OsString)> {
     let trimmed = path.trim_end_matches('/');
     let (folder, name) = trimmed.rsplit_once('/').unwrap_or((".", trimmed));
     if name.is_empty() || [".", ".."].contains(&name) {
@@ -279,19 +311,26 @@ mod tests {
                 path: path.into(),
             })
         };
-        assert_eq!(place("web.1:/etc/hosts"), there("web.1", "/etc/hosts"));
-        assert_eq!(place("web:a:b"), there("web", "a:b"));
-        assert_eq!(place("-"), Ok(CopyPath::Stdio));
+        assert_eq!(
+            parse_copy_path("web.1:/etc/hosts"),
+            there("web.1", "/etc/hosts")
+        );
+        assert_eq!(parse_copy_path("web:a:b"), there("web", "a:b"));
+        assert_eq!(parse_copy_path("-"), Ok(CopyPath::Stdio));
         for here in ["./a:b", "/a:b", "a", ":b"] {
-            assert_eq!(place(here), Ok(CopyPath::Local(here.into())), "{here}");
+            assert_eq!(
+                parse_copy_path(here),
+                Ok(CopyPath::Local(here.into())),
+                "{here}"
+            );
         }
-        assert!(place("web:").is_err());
-        assert!(place("").is_err());
+        assert!(parse_copy_path("web:").is_err());
+        assert!(parse_copy_path("").is_err());
     }
 
     #[test]
     fn a_path_has_a_folder_and_a_name() {
-        let halves = |path: &str| split(path).map(|(a, b)| (a, b.into_string().unwrap()));
+        let halves = |path: &str| split_path(path).map(|(a, b)| (a, b.into_string().unwrap()));
         assert_eq!(halves("/a/b"), Ok(("/a".into(), "b".into())));
         assert_eq!(halves("/a/"), Ok(("/".into(), "a".into())));
         assert_eq!(halves("b"), Ok((".".into(), "b".into())));

@@ -5,13 +5,13 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{CreateService, RemoveService, ServiceSpec, VolumeKind};
 
-use crate::text;
 use super::super::super::claims::{CLAIM, TEMPLATE};
 use super::super::super::convert::convert;
-use super::super::super::kept::{self, OBJECT, Record};
 use super::super::super::state::State;
+use super::super::super::stored::{self, OBJECT, Record};
 use super::deployment;
 use super::swarm::Swarm;
+use crate::text;
 
 const NAMESPACES: &str = "/api/v1/namespaces";
 const CLAIMS: &str = "/api/v1/namespaces/shop/persistentvolumeclaims";
@@ -70,11 +70,11 @@ async fn earlier(swarm: &Swarm, object: &Value, source: &str) {
         ..Record::default()
     };
     if object["kind"] == CLAIM {
-        kept::save(client, &record, None).await.unwrap();
+        stored::save(client, &record, None).await.unwrap();
         return;
     }
     let mut spec = convert("shop", object, &[]).unwrap().spec;
-    spec.labels.insert(OBJECT.to_owned(), record.print());
+    spec.labels.insert(OBJECT.to_owned(), record.serialize());
     let task = spec.task.as_mut().unwrap();
     task.networks.clear();
     let mount = &mut task.container.as_mut().unwrap().mounts[0];
@@ -111,7 +111,7 @@ async fn listed(swarm: &Swarm, selector: &str) -> Vec<String> {
 async fn remaining<const N: usize>(swarm: &Swarm, names: [&str; N]) -> [bool; N] {
     let state = State::read(swarm.router.client(), CLAIM, "shop", "").await;
     let volumes = state.unwrap().volumes;
-    names.map(|name| volumes.is_kept(name))
+    names.map(|name| volumes.is_live(name))
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn claims_of_a_stateful_set_outlive_its_pods_and_itself() {
     let volumes = ["shop_db-data-1", "shop_db-data-2"];
     assert_eq!(remaining(&swarm, volumes).await, [false, true]);
     delete(&swarm, CLAIMS, "data-db-1").await;
-    let stored = kept::list(swarm.router.client(), Some(TEMPLATE), None).await;
+    let stored = stored::list(swarm.router.client(), Some(TEMPLATE), None).await;
     assert_eq!(stored.unwrap(), []);
 }
 
@@ -298,7 +298,7 @@ async fn a_stored_claim_cannot_name_the_volume_of_another() {
         volumes: [(String::new(), "bank_data".to_owned())].into(),
         ..Record::default()
     };
-    let saved = kept::save(swarm.router.client(), &record, None).await;
+    let saved = stored::save(swarm.router.client(), &record, None).await;
     saved.unwrap();
     assert_eq!(listed(&swarm, "").await, ["data Bound shop_data"]);
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use skep_client::Client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::time::timeout;
 use tonic::service::Routes;
-use skep_client::Client;
 
 use super::super::{Router, serve};
 use super::swarm::{DEADLINE, Swarm};
@@ -104,10 +104,10 @@ async fn a_further_page_is_not_for_a_client_that_the_managers_refuse() {
     let token = first["metadata"]["continue"].as_str().unwrap();
     let more = format!("&continue={token}");
     assert_eq!(names(&page(swarm.router.clone(), &more).await), ["b"]);
-    let refused = Client::inside(Routes::default(), Duration::from_secs(1));
+    let refused = Client::in_process(Routes::default(), Duration::from_secs(1));
     let engine = swarm.router.engine().clone();
     let refused = swarm
         .router
-        .seen_by(Arc::new(refused), engine, String::new());
+        .for_client(Arc::new(refused), engine, String::new());
     assert_eq!(page(refused, &more).await["kind"], "Status");
 }

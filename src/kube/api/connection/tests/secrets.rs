@@ -2,8 +2,8 @@
 //! them from others.
 
 use serde_json::{Value, json};
-use skep_proto::v1::{ContextRole, Service};
 use skep_client::Client;
+use skep_proto::v1::{ContextRole, Service};
 
 use super::swarm::Swarm;
 

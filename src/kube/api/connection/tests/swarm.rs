@@ -6,10 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
+use skep_client::Client;
+use skep_client::engine::Engine;
 use skep_manager::audit::AuditLog;
 use skep_manager::control::{
     ControlService, EndManager, Loads, Logs, Members, Networks, Parts, Reaching, Requests,
@@ -20,7 +22,9 @@ use skep_manager::identity::{FoundOptions, found};
 use skep_manager::seam::{Follow, Leader, Leadership, Write};
 use skep_manager::state::{Applied, Seed, World};
 use skep_manager::testing::{node, put};
-use skep_proto::transport::{Behalf, Caller, Credentials, Origin, Peer, PeerRole};
+use skep_proto::access::ANSWER_BYTES_MAX;
+use skep_proto::transport::{Caller, Credentials, OnBehalfOf, Origin, Peer, PeerRole};
+use skep_proto::v1::control_server::ControlServer;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Change, CheckNetworksResponse, ContextGrant, ContextRole, EndManagerRequest, LoadRequest,
@@ -34,10 +38,6 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
-use skep_client::Client;
-use skep_client::engine::Engine;
-use skep_proto::access::ANSWER_BYTES_MAX;
-use skep_proto::v1::control_server::ControlServer;
 
 use super::super::super::Router;
 
@@ -265,13 +265,18 @@ impl Swarm {
         });
         let dir = tempfile::tempdir().unwrap();
         let (socket, engine) = (dir.path().join("api"), dir.path().join("no-engine"));
-        let server = ControlServer::new(service).max_decoding_message_size(8 << 20).max_encoding_message_size(ANSWER_BYTES_MAX);
+        let server = ControlServer::new(service)
+            .max_decoding_message_size(8 << 20)
+            .max_encoding_message_size(ANSWER_BYTES_MAX);
         let daemon = Routes::new(server).prepare();
-        let client = Client::inside(daemon.clone(), DEADLINE);
+        let client = Client::in_process(daemon.clone(), DEADLINE);
         let listener = UnixListener::bind(&socket).unwrap();
-        let router = Router::new(Arc::new(client), Engine::at(&engine));
-        let behalf = Behalf { caller: Caller::Local, origin: Origin::default() };
-        let local = router.for_caller(Some(behalf), daemon.clone(), Engine::at(&engine));
+        let router = Router::new(Arc::new(client), Engine::from_socket(&engine));
+        let behalf = OnBehalfOf {
+            caller: Caller::Local,
+            origin: Origin::default(),
+        };
+        let local = router.for_caller(Some(behalf), daemon.clone(), Engine::from_socket(&engine));
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(crate::api::serve(stream, local.clone()));
@@ -305,15 +310,15 @@ impl Swarm {
         self.memory.commit(&request).unwrap();
         let peer = Peer {
             node_id: "ann".to_owned(),
-            role: PeerRole::of_context(role).unwrap(),
+            role: PeerRole::from_context_role(role).unwrap(),
             cluster_id: self.cluster_id.clone(),
             not_after_ns,
         };
-        let behalf = Behalf {
+        let behalf = OnBehalfOf {
             caller: Caller::Certified(peer, ([192, 0, 2, 1], 1).into()),
             origin: Origin::default(),
         };
-        Client::inside_for(Some(behalf), self.daemon.clone(), DEADLINE)
+        Client::in_process_for(Some(behalf), self.daemon.clone(), DEADLINE)
     }
 
     /// Has the node report that its engine has a volume.
@@ -372,10 +377,10 @@ impl Swarm {
     /// Makes a request such as `GET /api/v1/pods`; null: without a body. The body of a patch is merged.
     pub async fn ask(&self, request: &str, body: &Value) -> Reply {
         let media = if request.starts_with("PATCH") {
-"application/merge-patch+json"
-} else {
-"application/json"
-};
+            "application/merge-patch+json"
+        } else {
+            "application/json"
+        };
         let body = Some(body).filter(|body| !body.is_null());
         let body = body.map(Value::to_string).unwrap_or_default();
         self.ask_as(media, request, &body).await

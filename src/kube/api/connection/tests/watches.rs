@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines, 
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 
-use super::super::serve_within;
+use super::super::serve_with_stall_timeout;
 use super::swarm::{DEADLINE, Swarm};
 use super::{CONFIG_MAPS, DEPLOYMENTS, config_map, deployment};
 
@@ -26,7 +26,11 @@ impl Events {
     /// Watches without the listener, and so within the limits of `swarm.router`.
     async fn within(swarm: &Swarm) -> Self {
         let (client, server) = UnixStream::pair().unwrap();
-        tokio::spawn(serve_within(DEADLINE, server, swarm.router.clone()));
+        tokio::spawn(serve_with_stall_timeout(
+            DEADLINE,
+            server,
+            swarm.router.clone(),
+        ));
         Self::on(client, CONFIG_MAPS, "").await
     }
 
@@ -104,7 +108,7 @@ async fn a_watch_tells_when_pods_have_been_ready_for_long_enough() {
 #[tokio::test]
 async fn a_watch_ends_if_there_is_no_room_for_what_it_knows() {
     let swarm = Swarm::start();
-    let mut others = swarm.router.share(&swarm.router.limits().known);
+    let mut others = swarm.router.new_reservation(&swarm.router.limits().known);
     let all = others.resize_up_to(usize::MAX);
     let mut events = Events::within(&swarm).await;
     let create = format!("POST {CONFIG_MAPS}");
@@ -119,11 +123,15 @@ async fn a_watch_ends_if_there_is_no_room_for_what_it_knows() {
 #[tokio::test]
 async fn a_watch_beyond_the_limit_is_refused_until_others_end() {
     let swarm = Swarm::start();
-    let mut others = swarm.router.share(&swarm.router.limits().watches);
+    let mut others = swarm.router.new_reservation(&swarm.router.limits().watches);
     assert_eq!(others.resize_up_to(usize::MAX), 128);
     let watch = async || {
         let (mut client, server) = duplex(1 << 16);
-        tokio::spawn(serve_within(DEADLINE, server, swarm.router.clone()));
+        tokio::spawn(serve_with_stall_timeout(
+            DEADLINE,
+            server,
+            swarm.router.clone(),
+        ));
         let head = format!("GET {CONFIG_MAPS}?watch=true HTTP/1.1\r\nHost: swarm\r\n");
         let head = format!("{head}Connection: close\r\n\r\n");
         client.write_all(head.as_bytes()).await.unwrap();
@@ -150,13 +158,17 @@ async fn a_watch_beyond_the_limit_is_refused_until_others_end() {
 #[tokio::test]
 async fn a_client_that_does_not_read_is_left_and_others_do_not_notice() {
     let swarm = Swarm::start();
-    let mut all = swarm.router.share(&swarm.router.limits().watches);
+    let mut all = swarm.router.new_reservation(&swarm.router.limits().watches);
     let free = all.resize_up_to(usize::MAX);
     assert!(all.resize(0));
     // Its answer does not fit the connection.
     let (mut silent, server) = duplex(64);
     let stall = Duration::from_millis(200);
-    let served = tokio::spawn(serve_within(stall, server, swarm.router.clone()));
+    let served = tokio::spawn(serve_with_stall_timeout(
+        stall,
+        server,
+        swarm.router.clone(),
+    ));
     let head = format!("GET {CONFIG_MAPS}?watch=true HTTP/1.1\r\nHost: swarm\r\n\r\n");
     swarm
         .ok(&format!("POST {CONFIG_MAPS}"), &config_map("first"))

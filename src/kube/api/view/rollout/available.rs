@@ -7,8 +7,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, Task, TaskState, UpdateStatus};
 
-use super::super::super::kept::OBJECT;
 use super::super::super::state::State;
+use super::super::super::stored::OBJECT;
 use super::super::workload::Workload;
 
 /// Kinds whose status tells how many pods are available.
@@ -20,39 +20,40 @@ const LEAST: &str = "minReadySeconds";
 const SETTLE_NS_MAX: i64 = UPDATE_MONITOR_NS_DEFAULT;
 
 /// Returns how many of these tasks have been ready for long enough.
-pub(in super::super) fn proven<'t>(
+pub(in super::super) fn count_stable<'t>(
     workload: &Workload<'_>,
     state: &State,
     tasks: impl Iterator<Item = &'t Task>,
 ) -> usize {
     let is_proven =
-        |task: &&Task| proven_at(workload, task).is_some_and(|at| at <= state.read_at_ns);
+        |task: &&Task| stable_at(workload, task).is_some_and(|at| at <= state.read_at_ns);
     tasks.filter(is_proven).count()
 }
 
-/// Returns how many of the [`proven`] tasks are not available yet, because the update that made them may
+/// Returns how many of the [`count_stable`] tasks are not available yet, because the update that made them may
 /// still fail. While it waits for somebody or goes back, clients have to wait as well: if all tasks are new,
 /// at least one is not available.
-pub(in super::super) fn watched(workload: &Workload<'_>, state: &State) -> usize {
+pub(in super::super) fn count_monitored(workload: &Workload<'_>, state: &State) -> usize {
     let service = workload.service;
-    let Some(update) = running(service) else {
+    let Some(update) = active_update(service) else {
         return 0;
     };
     let live = || workload.tasks(state).iter().filter(|task| task.is_live());
     let new = live().filter(|task| task.template_version == service.template_version);
     if update.state() == Update::Updating {
         let settle_ns = settle_ns(workload);
-        let is_fresh = |task: &&Task| since(task).saturating_add(settle_ns) > state.read_at_ns;
-        return proven(workload, state, new.filter(is_fresh));
+        let is_fresh =
+            |task: &&Task| ready_since(task).saturating_add(settle_ns) > state.read_at_ns;
+        return count_stable(workload, state, new.filter(is_fresh));
     }
-    let new = proven(workload, state, new);
+    let new = count_stable(workload, state, new);
     let through = usize::try_from(update.done).unwrap_or(usize::MAX);
     let seems_over = new > 0 && new == live().count();
     new.saturating_sub(through).max(usize::from(seems_over))
 }
 
 /// Returns the service's update if it is not over.
-fn running(service: &Service) -> Option<&UpdateStatus> {
+fn active_update(service: &Service) -> Option<&UpdateStatus> {
     let is_over = |update: &UpdateStatus| {
         matches!(
             update.state(),
@@ -63,7 +64,7 @@ fn running(service: &Service) -> Option<&UpdateStatus> {
 }
 
 /// Returns when the next pod will have been ready for long enough, Unix ns. No event tells of it.
-pub(in super::super) fn next(kind: &str, state: &State) -> Option<i64> {
+pub(in super::super) fn next_available_at(kind: &str, state: &State) -> Option<i64> {
     if !KINDS.contains(&kind) {
         return None;
     }
@@ -73,16 +74,20 @@ pub(in super::super) fn next(kind: &str, state: &State) -> Option<i64> {
         let label = spec.and_then(|spec| spec.labels.get(OBJECT));
         let mut tasks = state.tasks.get(service.id()).into_iter().flatten();
         label.is_some_and(|label| label.contains(LEAST))
-            || running(service).is_some()
+            || active_update(service).is_some()
             || tasks.any(follows_failure)
     };
-    let waiting = state.services.iter().filter(may_wait).map(Workload::of);
+    let waiting = state
+        .services
+        .iter()
+        .filter(may_wait)
+        .map(Workload::from_service);
     let next = waiting.filter_map(|workload| {
-        let settle_ns = running(workload.service).map_or(0, |_| settle_ns(&workload));
+        let settle_ns = active_update(workload.service).map_or(0, |_| settle_ns(&workload));
         let tasks = workload.tasks(state).iter();
         let at = tasks.filter_map(|task| {
-            let settled_at = since(task).saturating_add(settle_ns);
-            Some(proven_at(&workload, task)?.max(settled_at))
+            let settled_at = ready_since(task).saturating_add(settle_ns);
+            Some(stable_at(&workload, task)?.max(settled_at))
         });
         at.filter(|at| *at > state.read_at_ns).min()
     });
@@ -90,28 +95,28 @@ pub(in super::super) fn next(kind: &str, state: &State) -> Option<i64> {
 }
 
 /// Returns when a ready task has been so for long enough.
-fn proven_at(workload: &Workload<'_>, task: &Task) -> Option<i64> {
+fn stable_at(workload: &Workload<'_>, task: &Task) -> Option<i64> {
     if !task.is_live() || task.state() != TaskState::Running {
         return None;
     }
     let takes = if follows_failure(task) {
-settle_ns(workload)
-} else {
-least_ns(workload)
-};
+        settle_ns(workload)
+    } else {
+        min_ready_ns(workload)
+    };
     Some(match takes {
         // At once, also if the clock of the leader is ahead of this host's: no event would tell of it later.
         0 => 0,
-        takes => since(task).saturating_add(takes),
+        takes => ready_since(task).saturating_add(takes),
     })
 }
 
 /// Returns when a task became ready, if it is.
-fn since(task: &Task) -> i64 {
+fn ready_since(task: &Task) -> i64 {
     task.status.as_ref().map_or(0, |s| s.applied_at_ns)
 }
 
-fn least_ns(workload: &Workload<'_>) -> i64 {
+fn min_ready_ns(workload: &Workload<'_>) -> i64 {
     let spec = workload.record.object.get("spec");
     let seconds = spec.and_then(|spec| spec.get(LEAST));
     let seconds = seconds.and_then(Value::as_i64).unwrap_or_default().max(0);
@@ -120,7 +125,7 @@ fn least_ns(workload: &Workload<'_>) -> i64 {
 
 /// Returns for how long a new task that may fail has to be ready.
 fn settle_ns(workload: &Workload<'_>) -> i64 {
-    match least_ns(workload) {
+    match min_ready_ns(workload) {
         0 => monitor_ns(workload.service).min(SETTLE_NS_MAX),
         least => least,
     }

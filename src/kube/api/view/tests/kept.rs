@@ -28,7 +28,7 @@ fn with(kind: &str, spec: Value) -> State {
     let object = json!({
         "kind": kind, "metadata": {"name": "own", "namespace": "shop"}, "spec": spec,
     });
-    state.kept = vec![Kept {
+    state.kept = vec![StoredObject {
         meta: meta("config", 3).unwrap(),
         record: Record {
             object,

@@ -32,7 +32,7 @@ fn with_ports(ports: &[PortConfig]) -> NetworkTables {
 
 /// Returns the chain of each element of a map of published ports.
 fn chains(rules: &Ruleset, map: &'static str) -> Vec<String> {
-    let elements = rules.of(Table::Ip, map);
+    let elements = rules.elements_of(Table::Ip, map);
     elements
         .map(|(key, chain)| format!("{key}: {}", chain.trim_start_matches("goto ")))
         .collect()
@@ -52,9 +52,9 @@ fn range(ports: u32, tasks: u8) -> Backends {
 fn rules_grow_with_the_ports_plus_the_tasks() {
     let elements = |ports, tasks| {
         let script = planner()
-            .all(&tables(with(range(ports, tasks))))
+            .full_state(&tables(with(range(ports, tasks))))
             .rules
-            .anew();
+            .recreate_script();
         let chains = script.matches("add chain ip skep port_").count();
         assert_eq!(chains, 1, "{ports} ports, {tasks} tasks");
         script.matches(" : ").count()
@@ -82,7 +82,7 @@ fn ports_that_lead_to_the_same_port_share_a_chain() {
     let to_80 = (8080..8084).map(|number| tcp(number, 80));
     let same = (9000..9004).map(|number| tcp(number, number));
     let ports: Vec<PortConfig> = to_80.chain(same).chain([udp]).collect();
-    let rules = planner().all(&tables(with_ports(&ports))).rules;
+    let rules = planner().full_state(&tables(with_ports(&ports))).rules;
     assert_eq!(
         chains(&rules, "published"),
         [
@@ -97,7 +97,7 @@ fn ports_that_lead_to_the_same_port_share_a_chain() {
             "6 . 9003: port_6_9000",
         ]
     );
-    let script = rules.anew();
+    let script = rules.recreate_script();
     for rule in [
         "port_6_8080 meta l4proto 6 dnat to numgen inc mod 2 \
          map { 0 : 10.0.0.5 . 80, 1 : 10.0.0.6 . 80 }",
@@ -114,7 +114,10 @@ fn a_range_under_other_numbers_shares_a_chain() {
         let mut service = range(ports, tasks);
         let shifted = service.ports.iter_mut();
         shifted.for_each(|port| port.target_port -= 3000);
-        let script = planner().all(&tables(with(service))).rules.anew();
+        let script = planner()
+            .full_state(&tables(with(service)))
+            .rules
+            .recreate_script();
         assert_eq!(script.matches("add chain ip skep port_").count(), 1);
         script.matches(" : ").count()
     };
@@ -122,7 +125,10 @@ fn a_range_under_other_numbers_shares_a_chain() {
 
     let range = (8000..8004).map(|number| tcp(number, number + 1000));
     let ports: Vec<PortConfig> = range.chain([tcp(80, 9000), tcp(81, 9001)]).collect();
-    let script = planner().all(&tables(with_ports(&ports))).rules.anew();
+    let script = planner()
+        .full_state(&tables(with_ports(&ports)))
+        .rules
+        .recreate_script();
     for rule in [
         "port_6_8000 meta l4proto 6 dnat to numgen inc mod 2 map { 0 : 10.0.0.5, 1 : 10.0.0.6 } \
          : th dport map { 8000 : 9000, 8001 : 9001, 8002 : 9002, 8003 : 9003 } comment",
@@ -136,7 +142,7 @@ fn a_range_under_other_numbers_shares_a_chain() {
 #[test]
 fn a_few_ports_take_the_tasks_in_turn_each() {
     let ports = [tcp(80, 80), tcp(443, 443)];
-    let rules = planner().all(&tables(with_ports(&ports))).rules;
+    let rules = planner().full_state(&tables(with_ports(&ports))).rules;
     let apart = ["6 . 443: port_6_443", "6 . 80: port_6_80"];
     assert_eq!(chains(&rules, "published"), apart);
 }
@@ -146,7 +152,10 @@ fn ports_lead_only_to_tasks_that_publish_them() {
     let mut updated = published();
     updated.ports = vec![tcp(9000, 9000), tcp(9001, 9001), tcp(9002, 9002)];
     updated.endpoints[1].ports = vec![tcp(9001, 9001), tcp(9002, 80)];
-    let script = planner().all(&tables(with(updated))).rules.anew();
+    let script = planner()
+        .full_state(&tables(with(updated)))
+        .rules
+        .recreate_script();
     for rule in [
         "port_6_9000 meta l4proto 6 dnat to 10.0.0.5 comment",
         "port_6_9001 meta l4proto 6 dnat to numgen inc mod 2 map { 0 : 10.0.0.5, 1 : 10.0.0.6 }",
@@ -166,10 +175,10 @@ fn ports_of_an_address_have_a_lasting_chain_each() {
     let own = |number: u32| format!("port_6_{number}_{}", nftables::short_digest("192.0.2.7"));
     let all = [9000, 9001, 9002, 9003];
     let told = with_ports(&all.map(bound));
-    let rules = planner().all(&tables(told.clone())).rules;
+    let rules = planner().full_state(&tables(told.clone())).rules;
     let lasting = all.map(|n| format!("192.0.2.7 . 6 . {n}: {}", own(n)));
     assert_eq!(chains(&rules, "bound"), lasting);
-    let script = rules.anew();
+    let script = rules.recreate_script();
     let onward = format!("{} goto {} comment", own(9001), own(9000));
     assert!(script.contains(&onward), "{script}");
 
@@ -200,11 +209,17 @@ fn the_proxy_knows_the_tasks_of_its_own_ports_alone() {
         announced(tcp(8443, 443)),
     ];
     let tables = tables(with_ports(&ports));
-    let rules = planner().all(&tables).rules;
+    let rules = planner().full_state(&tables).rules;
     let redirect = "port_6_8443 meta l4proto 6 redirect to :24790";
-    assert!(rules.anew().contains(redirect), "{}", rules.anew());
+    assert!(
+        rules.recreate_script().contains(redirect),
+        "{}",
+        rules.recreate_script()
+    );
     let key = ("ingress".to_owned(), "web".to_owned());
-    let proxied = Served::of(&tables, &key).unwrap().announced("here");
+    let proxied = ServiceView::from_tables(&tables, &key)
+        .unwrap()
+        .proxied_ports("here");
     let tasks: Vec<_> = proxied
         .iter()
         .map(|(port, (_, to))| (*port, to.len()))

@@ -34,9 +34,9 @@ proptest! {
                 }
             };
             if lab.world.service(name).is_some() {
-                lab.change(name, true, change);
+                lab.update_spec(name, true, change);
             } else {
-                lab.service(name, replicas, change);
+                lab.add_service(name, replicas, change);
             }
             step(&mut lab);
             let stopping = |t: &Task| !t.is_live() && t.holds_resources();

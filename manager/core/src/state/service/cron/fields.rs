@@ -22,7 +22,7 @@ const WORDS: &[(&str, &str)] = &[
 ];
 
 /// Name of a cron field, its range, and the words that stand for its numbers.
-struct Kind {
+struct FieldKind {
     name: &'static str,
     least: u32,
     most: u32,
@@ -30,8 +30,13 @@ struct Kind {
     words: &'static [&'static str],
 }
 
-const fn kind(name: &'static str, least: u32, most: u32, words: &'static [&'static str]) -> Kind {
-    Kind {
+const fn field_kind(
+    name: &'static str,
+    least: u32,
+    most: u32,
+    words: &'static [&'static str],
+) -> FieldKind {
+    FieldKind {
         name,
         least,
         most,
@@ -39,40 +44,40 @@ const fn kind(name: &'static str, least: u32, most: u32, words: &'static [&'stat
     }
 }
 
-const SECOND: Kind = kind("second", 0, 59, &[]);
-const MINUTE: Kind = kind("minute", 0, 59, &[]);
-const HOUR: Kind = kind("hour", 0, 23, &[]);
-const DAY: Kind = kind("day of the month", 1, 31, &[]);
-const MONTH: Kind = kind("month", 1, 12, MONTHS);
+const SECOND: FieldKind = field_kind("second", 0, 59, &[]);
+const MINUTE: FieldKind = field_kind("minute", 0, 59, &[]);
+const HOUR: FieldKind = field_kind("hour", 0, 23, &[]);
+const DAY: FieldKind = field_kind("day of the month", 1, 31, &[]);
+const MONTH: FieldKind = field_kind("month", 1, 12, MONTHS);
 /// Both 0 and 7 are Sunday.
-const WEEKDAY: Kind = kind("day of the week", 0, 7, WEEKDAYS);
+const WEEKDAY: FieldKind = field_kind("day of the week", 0, 7, WEEKDAYS);
 
 /// Bit set of the numbers that match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Set {
+struct ValueSet {
     bits: u64,
     /// Whether the field began with `*`, so that it does not count as restricted.
     any: bool,
 }
 
-impl Set {
-    fn has(self, number: u32) -> bool {
+impl ValueSet {
+    fn contains(self, number: u32) -> bool {
         number < 64 && self.bits & (1 << number) != 0
     }
 }
 
 /// All fields of a cron expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fields {
-    seconds: Set,
-    minutes: Set,
-    hours: Set,
-    days: Set,
-    months: Set,
-    weekdays: Set,
+pub(super) struct CronFields {
+    seconds: ValueSet,
+    minutes: ValueSet,
+    hours: ValueSet,
+    days: ValueSet,
+    months: ValueSet,
+    weekdays: ValueSet,
 }
 
-impl Fields {
+impl CronFields {
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if let Some(word) = text.strip_prefix('@') {
@@ -100,38 +105,38 @@ impl Fields {
                 parts.len()
             ));
         };
-        let mut weekdays = set(&WEEKDAY, weekday)?;
-        if weekdays.has(7) {
+        let mut weekdays = parse_set(&WEEKDAY, weekday)?;
+        if weekdays.contains(7) {
             weekdays.bits |= 1;
         }
         Ok(Self {
-            seconds: set(&SECOND, second)?,
-            minutes: set(&MINUTE, minute)?,
-            hours: set(&HOUR, hour)?,
-            days: set(&DAY, day)?,
-            months: set(&MONTH, month)?,
+            seconds: parse_set(&SECOND, second)?,
+            minutes: parse_set(&MINUTE, minute)?,
+            hours: parse_set(&HOUR, hour)?,
+            days: parse_set(&DAY, day)?,
+            months: parse_set(&MONTH, month)?,
             weekdays,
         })
     }
 
     /// Whether every hour of the day matches.
-    pub fn every_hour(&self) -> bool {
-        (0..24).all(|hour| self.hours.has(hour))
+    pub fn matches_every_hour(&self) -> bool {
+        (0..24).all(|hour| self.hours.contains(hour))
     }
 
     /// Returns the first matching time at or after `from`.
-    pub fn next(&self, from: DateTime) -> Option<DateTime> {
+    pub fn next_match(&self, from: DateTime) -> Option<DateTime> {
         let last = from.year().saturating_add(YEARS_MAX);
         let mut date = from.date();
         let mut earliest = from.time();
         while date.year() <= last {
-            if !self.months.has(number(date.month())) {
+            if !self.months.contains(to_u32(date.month())) {
                 date = date.last_of_month().tomorrow().ok()?;
                 earliest = Time::midnight();
                 continue;
             }
-            if self.fits(date)
-                && let Some(time) = self.time(earliest)
+            if self.matches_date(date)
+                && let Some(time) = self.next_time_of_day(earliest)
             {
                 return Some(date.to_datetime(time));
             }
@@ -143,10 +148,10 @@ impl Fields {
 
     /// Whether a date matches. If day of month and weekday are both restricted, either may
     /// match.
-    fn fits(&self, date: Date) -> bool {
-        let day = self.days.has(number(date.day()));
-        let weekday = number(date.weekday().to_sunday_zero_offset());
-        let weekday = self.weekdays.has(weekday);
+    fn matches_date(&self, date: Date) -> bool {
+        let day = self.days.contains(to_u32(date.day()));
+        let weekday = to_u32(date.weekday().to_sunday_zero_offset());
+        let weekday = self.weekdays.contains(weekday);
         if self.days.any || self.weekdays.any {
             day && weekday
         } else {
@@ -154,13 +159,13 @@ impl Fields {
         }
     }
 
-    fn time(&self, from: Time) -> Option<Time> {
+    fn next_time_of_day(&self, from: Time) -> Option<Time> {
         let (hour, minute, second) = (from.hour(), from.minute(), from.second());
-        for h in (hour..24).filter(|h| self.hours.has(number(*h))) {
+        for h in (hour..24).filter(|h| self.hours.contains(to_u32(*h))) {
             let first = if h == hour { minute } else { 0 };
-            for m in (first..60).filter(|m| self.minutes.has(number(*m))) {
+            for m in (first..60).filter(|m| self.minutes.contains(to_u32(*m))) {
                 let first = if (h, m) == (hour, minute) { second } else { 0 };
-                if let Some(s) = (first..60).find(|s| self.seconds.has(number(*s))) {
+                if let Some(s) = (first..60).find(|s| self.seconds.contains(to_u32(*s))) {
                     return Time::new(h, m, s, 0).ok();
                 }
             }
@@ -169,11 +174,11 @@ impl Fields {
     }
 }
 
-fn number(of: i8) -> u32 {
+fn to_u32(of: i8) -> u32 {
     u32::try_from(of).unwrap_or(0)
 }
 
-fn set(kind: &Kind, text: &str) -> Result<Set, String> {
+fn parse_set(kind: &FieldKind, text: &str) -> Result<ValueSet, String> {
     let mut bits = 0;
     for part in text.split(',') {
         let (range, step) = match part.split_once('/') {
@@ -193,26 +198,29 @@ fn set(kind: &Kind, text: &str) -> Result<Set, String> {
         };
         let (first, last) = match range.split_once('-') {
             _ if range == "*" || range == "?" => (kind.least, kind.most),
-            Some((first, last)) => (value(kind, first)?, value(kind, last)?),
+            Some((first, last)) => (parse_value(kind, first)?, parse_value(kind, last)?),
             None => {
-                let one = value(kind, range)?;
+                let one = parse_value(kind, range)?;
                 (one, if step.is_some() { kind.most } else { one })
             }
         };
         if first > last {
-            return Err(format!("{}: range {range} ends before it starts", kind.name));
+            return Err(format!(
+                "{}: range {range} ends before it starts",
+                kind.name
+            ));
         }
         for number in (first..=last).step_by(step.unwrap_or(1) as usize) {
             bits |= 1 << number;
         }
     }
-    Ok(Set {
+    Ok(ValueSet {
         bits,
         any: text.starts_with(['*', '?']),
     })
 }
 
-fn value(kind: &Kind, text: &str) -> Result<u32, String> {
+fn parse_value(kind: &FieldKind, text: &str) -> Result<u32, String> {
     let word = kind.words.iter().position(|w| w.eq_ignore_ascii_case(text));
     let number = match word {
         Some(place) => u32::try_from(place).ok().map(|n| n + kind.least),

@@ -147,7 +147,7 @@ fn zones_with_odd_offsets_and_names_in_any_case() {
 #[test]
 fn what_cannot_be_read_says_why() {
     let why = |cron: &str| match Timetable::parse(cron, "") {
-        Err(Unreadable::Cron(why)) => why,
+        Err(ScheduleError::Cron(why)) => why,
         other => panic!("{cron}: {other:?}"),
     };
     assert!(why("* * *").contains("has 3 fields"));
@@ -160,7 +160,7 @@ fn what_cannot_be_read_says_why() {
     assert!(why("0 0 L * *").contains("\"L\""));
     assert_eq!(
         Timetable::parse("@daily", "Nowhere/Land").err(),
-        Some(Unreadable::Zone)
+        Some(ScheduleError::Zone)
     );
 }
 

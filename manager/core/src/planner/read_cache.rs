@@ -1,0 +1,61 @@
+//! Cache of the service and slot that the rules read last, because one evaluation of
+//! a slot reads them a dozen times. Every change updates it, so it is never stale.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Service, Task};
+
+use super::slot::{age_key, records};
+use crate::state::{Applied, Changed, SlotKey, World};
+
+/// The last service and the last slot that were read.
+#[derive(Default)]
+pub(super) struct ReadCache {
+    service: Option<Arc<Service>>,
+    slot: Option<(SlotKey, Vec<Arc<Task>>)>,
+}
+
+impl ReadCache {
+    pub fn service(&mut self, world: &World, id: &str) -> Option<Arc<Service>> {
+        if self.service.as_ref().is_none_or(|s| s.id() != id) {
+            self.service = world.service(id).cloned();
+        }
+        self.service.clone()
+    }
+
+    /// Returns the task records of a slot, oldest first.
+    pub fn records(&mut self, world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
+        match &self.slot {
+            Some((last, records)) if last == key => records.clone(),
+            _ => {
+                let records = records(world, key);
+                self.slot = Some((key.clone(), records.clone()));
+                records
+            }
+        }
+    }
+
+    /// Updates the cache. Has to be called with every change of the state that is read through it.
+    pub fn observe(&mut self, applied: &Applied) {
+        for changed in &applied.changed {
+            match changed {
+                Changed::Task(before, after) => self.observe_task(before.as_ref(), after.as_ref()),
+                Changed::Service(..) => self.service = None,
+                _ => {}
+            }
+        }
+    }
+
+    fn observe_task(&mut self, before: Option<&Arc<Task>>, after: Option<&Arc<Task>>) {
+        // A task never changes its slot.
+        if let Some((key, records)) = &mut self.slot
+            && let Some(task) = after.or(before)
+            && SlotKey::for_task(task) == *key
+        {
+            records.retain(|t| t.id() != task.id());
+            records.extend(after.cloned());
+            records.sort_by(|a, b| age_key(a).cmp(&age_key(b)));
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Finds the two nodes whose task counts differ most: first between the groups
+//! of the first label that tasks are spread over, then within each group.
+
+use std::collections::BTreeMap;
+
+/// Task counts and spread labels of one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct NodeLoad {
+    /// The node's values of the labels that tasks are spread over.
+    pub groups: Vec<String>,
+    /// Number of the service's tasks on the node.
+    pub count: u32,
+    /// Number of the service's tasks on the node that may be moved.
+    pub movable: u32,
+    /// Whether the node may take another task.
+    pub open: bool,
+}
+
+/// Returns the nodes to move a task from and to, so that
+/// their counts become more equal; `None` when all are even.
+pub(super) fn most_uneven_pair(seats: &[NodeLoad]) -> Option<(usize, usize)> {
+    let all: Vec<usize> = (0..seats.len()).collect();
+    uneven_pair_among(seats, &all, 0)
+}
+
+/// Group of nodes with the same label value, or a single node on the last level.
+#[derive(Debug, Default)]
+struct LabelGroup {
+    members: Vec<usize>,
+    count: u32,
+    gives: bool,
+    takes: bool,
+}
+
+fn group_by_label(seats: &[NodeLoad], members: &[usize], level: usize) -> Vec<LabelGroup> {
+    let mut groups: BTreeMap<(&str, usize), LabelGroup> = BTreeMap::new();
+    for i in members {
+        let Some(seat) = seats.get(*i) else { continue };
+        // Below the last label every node is its own group.
+        let key = match seat.groups.get(level) {
+            Some(value) => (value.as_str(), 0),
+            None => ("", *i),
+        };
+        let group = groups.entry(key).or_default();
+        group.members.push(*i);
+        group.count = group.count.saturating_add(seat.count);
+        group.gives |= seat.movable > 0;
+        group.takes |= seat.open;
+    }
+    groups.into_values().collect()
+}
+
+fn uneven_pair_among(
+    seats: &[NodeLoad],
+    members: &[usize],
+    level: usize,
+) -> Option<(usize, usize)> {
+    let groups = group_by_label(seats, members, level);
+    if let (Some(most), Some(least)) = (fullest(&groups), emptiest(&groups))
+        && most.count >= least.count.saturating_add(2)
+    {
+        let from = pick_source(seats, most, level)?;
+        return Some((from, pick_target(seats, least, level)?));
+    }
+    groups
+        .iter()
+        .filter(|g| g.members.len() > 1)
+        .find_map(|g| uneven_pair_among(seats, &g.members, level + 1))
+}
+
+/// Returns the group with the most tasks that can give one up;
+/// the first of several, so that the result is deterministic.
+fn fullest(groups: &[LabelGroup]) -> Option<&LabelGroup> {
+    let giving = groups.iter().filter(|g| g.gives);
+    giving.rev().max_by_key(|g| g.count)
+}
+
+fn emptiest(groups: &[LabelGroup]) -> Option<&LabelGroup> {
+    groups.iter().filter(|g| g.takes).min_by_key(|g| g.count)
+}
+
+fn pick_source(seats: &[NodeLoad], group: &LabelGroup, level: usize) -> Option<usize> {
+    match group.members.as_slice() {
+        [one] => Some(*one),
+        more => {
+            let inner = group_by_label(seats, more, level + 1);
+            pick_source(seats, fullest(&inner)?, level + 1)
+        }
+    }
+}
+
+fn pick_target(seats: &[NodeLoad], group: &LabelGroup, level: usize) -> Option<usize> {
+    match group.members.as_slice() {
+        [one] => Some(*one),
+        more => {
+            let inner = group_by_label(seats, more, level + 1);
+            pick_target(seats, emptiest(&inner)?, level + 1)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn seat(zone: &str, count: u32) -> NodeLoad {
+        NodeLoad {
+            groups: if zone.is_empty() {
+                Vec::new()
+            } else {
+                vec![zone.to_owned()]
+            },
+            count,
+            movable: count,
+            open: true,
+        }
+    }
+
+    fn settle(mut seats: Vec<NodeLoad>) -> (usize, Vec<u32>) {
+        for moves in 0.. {
+            let Some((from, to)) = most_uneven_pair(&seats) else {
+                return (moves, seats.iter().map(|s| s.count).collect());
+            };
+            seats[from].count -= 1;
+            seats[from].movable -= 1;
+            seats[to].count += 1;
+        }
+        unreachable!("it ends");
+    }
+
+    #[test]
+    fn as_few_moves_as_it_takes() {
+        let even = |counts: &[u32]| settle(counts.iter().map(|c| seat("", *c)).collect());
+        assert_eq!(even(&[3, 3, 0]), (2, vec![2, 2, 2]));
+        assert_eq!(even(&[2, 1, 1]), (0, vec![2, 1, 1]), "one more is even");
+        assert_eq!(even(&[5]), (0, vec![5]));
+        assert_eq!(even(&[]), (0, vec![]));
+    }
+
+    #[test]
+    fn zones_come_before_nodes() {
+        let seats = vec![seat("eu", 3), seat("eu", 0), seat("us", 1)];
+        // Two tasks per zone, and in eu one on each node.
+        assert_eq!(settle(seats), (2, vec![1, 1, 2]));
+    }
+
+    #[test]
+    fn what_cannot_move_stays_and_what_is_full_takes_none() {
+        let mut fixed = vec![seat("", 4), seat("", 0)];
+        fixed[0].movable = 1;
+        assert_eq!(settle(fixed), (1, vec![3, 1]));
+        let mut full = vec![seat("", 4), seat("", 0)];
+        full[1].open = false;
+        assert_eq!(most_uneven_pair(&full), None);
+    }
+}

@@ -1,0 +1,335 @@
+//! Index of each service's slots, so that scaling and rolling updates need not scan
+//! every task. Each slot has its own summary, updated whenever one of its tasks changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{NodeState, Service, Task, TaskState};
+
+use super::depart::Departure;
+use super::dirty::TimerTarget;
+use super::draft::Draft;
+use super::home::home_from_records;
+use super::orchestrate::is_eligible_node;
+use super::rebalance::config;
+use super::schedule::filter::Requirements;
+use super::slot::{ended_on_its_own, is_outdated, occupies_slot};
+use super::{Planner, disconnect, hold, home, update, volumes};
+use crate::state::service::has_homes;
+use crate::state::{ById, Id, Nanos, SlotKey};
+
+/// Summary of one slot's tasks, for scaling and rolling updates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct SlotSummary {
+    /// Whether the slot counts as one of the service's replicas.
+    occupied: bool,
+    turn: SlotUpdateState,
+    /// Distinct task template versions among the slot's task records.
+    templates: Vec<u64>,
+    leave: Departure,
+    /// Home of the slot, if it has its own volume; see [`home_from_records`].
+    settled: Option<String>,
+}
+
+impl SlotSummary {
+    /// Returns the slot's membership in the sets of [`SlotIndex`], in the order of `recount`.
+    fn set_memberships(&self) -> [bool; 5] {
+        [
+            self.turn == SlotUpdateState::Outdated,
+            self.turn == SlotUpdateState::Unreachable,
+            self.leave.waits,
+            self.leave.moves,
+            self.leave.stops,
+        ]
+    }
+}
+
+/// Progress of a slot in the rolling update.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SlotUpdateState {
+    /// The slot is up to date, or not part of the update.
+    Current,
+    /// The slot waits for its turn in the update.
+    Outdated,
+    /// The slot waits for its turn in the update, and for its node to reconnect or get its engine back.
+    Unreachable,
+    /// The slot's new task, created at this time, does not run yet.
+    InFlight(Nanos),
+    /// The slot's new task first ran, or ended, at this time.
+    Done(Nanos),
+}
+
+/// Slot within its service: its number and, for a global service, its node.
+type SlotId = (u64, Id);
+
+/// Slots of one service. The sets hold exceptions only, so almost no slot is in any of them.
+#[derive(Debug, Default)]
+pub(super) struct SlotIndex {
+    summaries: BTreeMap<SlotId, SlotSummary>,
+    /// Number of slots that count as replicas.
+    pub occupied: usize,
+    /// Number of slots with a running task that was not told to stop.
+    pub up: usize,
+    pub outdated: BTreeSet<SlotKey>,
+    pub unreachable: BTreeSet<SlotKey>,
+    pub in_flight: BTreeSet<(Nanos, SlotKey)>,
+    pub done: BTreeSet<(Nanos, SlotKey)>,
+    /// Slots whose task has to leave its node and has no successor yet.
+    pub leaving: BTreeSet<SlotKey>,
+    /// Slots whose task has to leave its node and has a successor.
+    pub moving: BTreeSet<SlotKey>,
+    /// Subset of `moving` whose task stops before its successor starts.
+    pub stopping: BTreeSet<SlotKey>,
+    /// Home of each slot with its own volume.
+    pub settled: BTreeMap<u64, String>,
+    /// Number of slots that have a task record of each task template version.
+    pub templates: BTreeMap<u64, usize>,
+}
+
+/// Slot index of every service, by service id.
+pub(super) type SlotIndexes = ById<SlotIndex>;
+
+impl SlotIndex {
+    /// Returns the numbers of the slots that count as replicas, in order.
+    pub fn occupied_numbers(&self) -> impl Iterator<Item = u64> {
+        let occupied = self.summaries.iter().filter(|(_, s)| s.occupied);
+        occupied.map(|((slot, _), _)| *slot)
+    }
+
+    /// Iterates over these slots, with their node for a global service.
+    pub fn occupied_slots(&self) -> impl Iterator<Item = &SlotId> {
+        let occupied = self.summaries.iter().filter(|(_, s)| s.occupied);
+        occupied.map(|(seat, _)| seat)
+    }
+
+    /// Replaces the summary of a slot. Returns whether it changed.
+    fn set_summary(&mut self, key: &SlotKey, new: Option<SlotSummary>) -> bool {
+        let seat = (key.slot, key.node_id.clone());
+        if self.summaries.get(&seat) == new.as_ref() {
+            return false;
+        }
+        let old = match &new {
+            Some(new) => self.summaries.insert(seat, new.clone()),
+            None => self.summaries.remove(&seat),
+        };
+        self.recount(key, old.as_ref(), new.as_ref());
+        true
+    }
+
+    fn recount(&mut self, key: &SlotKey, old: Option<&SlotSummary>, new: Option<&SlotSummary>) {
+        let count = |of: Option<&SlotSummary>, is: fn(&SlotSummary) -> bool| {
+            usize::from(of.is_some_and(is))
+        };
+        for (total, is) in [
+            (
+                &mut self.occupied,
+                (|s| s.occupied) as fn(&SlotSummary) -> bool,
+            ),
+            (&mut self.up, |s| s.leave.up),
+        ] {
+            *total = (*total + count(new, is)).saturating_sub(count(old, is));
+        }
+        let marks = |of: Option<&SlotSummary>| of.map_or([false; 5], SlotSummary::set_memberships);
+        let sets = [
+            &mut self.outdated,
+            &mut self.unreachable,
+            &mut self.leaving,
+            &mut self.moving,
+            &mut self.stopping,
+        ];
+        for (set, (was, is)) in sets.into_iter().zip(marks(old).into_iter().zip(marks(new))) {
+            match (was, is) {
+                (false, true) => drop(set.insert(key.clone())),
+                (true, false) => drop(set.remove(key)),
+                _ => {}
+            }
+        }
+        if let Some(old) = old {
+            match old.turn {
+                SlotUpdateState::Done(at) => drop(self.done.remove(&(at, key.clone()))),
+                SlotUpdateState::InFlight(at) => drop(self.in_flight.remove(&(at, key.clone()))),
+                SlotUpdateState::Current
+                | SlotUpdateState::Outdated
+                | SlotUpdateState::Unreachable => {}
+            }
+            if old.settled.is_some() {
+                self.settled.remove(&key.slot);
+            }
+        }
+        if let Some(new) = new {
+            match new.turn {
+                SlotUpdateState::InFlight(at) => drop(self.in_flight.insert((at, key.clone()))),
+                SlotUpdateState::Done(at) => drop(self.done.insert((at, key.clone()))),
+                SlotUpdateState::Current
+                | SlotUpdateState::Outdated
+                | SlotUpdateState::Unreachable => {}
+            }
+            if let Some(node) = &new.settled {
+                self.settled.insert(key.slot, node.clone());
+            }
+        }
+        let templates =
+            |of: Option<&'_ SlotSummary>| of.map_or(Vec::new(), |s| s.templates.clone());
+        let (old, new) = (templates(old), templates(new));
+        if old == new {
+            return;
+        }
+        for template in new {
+            *self.templates.entry(template).or_default() += 1;
+        }
+        for template in old {
+            if let Some(count) = self.templates.get_mut(&template) {
+                *count = count.saturating_sub(1);
+                if *count == 0 {
+                    self.templates.remove(&template);
+                }
+            }
+        }
+    }
+}
+
+impl Planner {
+    /// Updates the summary of a slot.
+    pub(super) fn summarise_slot(&mut self, draft: &Draft, key: &SlotKey) {
+        self.summarise_records(draft, key, &draft.slot_records(key));
+    }
+
+    /// Updates the summary of a slot from its task records.
+    pub(super) fn summarise_records(
+        &mut self,
+        draft: &Draft,
+        key: &SlotKey,
+        records: &[Arc<Task>],
+    ) {
+        let service = draft.service(&key.service_id);
+        // A hold occupies its slot, so the summary is outdated when it ends.
+        let held_until = service
+            .as_ref()
+            .and_then(|service| hold::hold_deadline(service, key, draft.now));
+        if let Some(until) = held_until {
+            self.dirty.set_timer(until, TimerTarget::Slot(key.clone()));
+        }
+        let summary = match &service {
+            Some(service) if !records.is_empty() || held_until.is_some() => {
+                let wants = self.cached_requirements(service, service.template_version);
+                Some(build_summary(draft, service, &wants, key, records))
+            }
+            _ => None,
+        };
+        let fleet = self.fleets.get_or_default(&key.service_id);
+        if fleet.set_summary(key, summary) {
+            self.dirty.services.insert(key.service_id.to_string());
+            if config(draft.world.cluster().map(AsRef::as_ref)).is_some() {
+                self.uneven.insert(key.service_id.to_string());
+            }
+        }
+        if service.is_none() && fleet.summaries.is_empty() {
+            self.fleets.remove(&key.service_id);
+            self.jobs.remove(&*key.service_id);
+            self.usage.forget_service(&key.service_id);
+            self.uneven.remove(&*key.service_id);
+            self.crowded.remove(&*key.service_id);
+        }
+    }
+}
+
+fn build_summary(
+    draft: &Draft,
+    service: &Service,
+    wants: &Requirements,
+    key: &SlotKey,
+    records: &[Arc<Task>],
+) -> SlotSummary {
+    let mut templates: Vec<u64> = records.iter().map(|t| t.template_version).collect();
+    templates.sort_unstable();
+    templates.dedup();
+    SlotSummary {
+        occupied: records.iter().any(|t| occupies_slot(service, t))
+            || hold::hold_deadline(service, key, draft.now).is_some(),
+        turn: slot_update_state(draft, service, wants, key, records),
+        templates,
+        leave: Departure::for_slot(&draft.world, service, records),
+        settled: has_homes(service)
+            .then(|| home_from_records(&draft.world, records))
+            .flatten(),
+    }
+}
+
+fn slot_update_state(
+    draft: &Draft,
+    service: &Service,
+    wants: &Requirements,
+    key: &SlotKey,
+    records: &[Arc<Task>],
+) -> SlotUpdateState {
+    // A job has no rolling update, because its next run uses the newest task template anyway.
+    if service.is_job() {
+        return SlotUpdateState::Current;
+    }
+    let outdated = |task: &Task| is_outdated(&draft.world, service, wants, task);
+    if let Some(began) = update::started_at(service) {
+        // If the previous task template came back to the slot, only later tasks count for its turn.
+        let older = |t: &Arc<Task>| t.template_version != service.template_version;
+        let turn = records.iter().rposition(older).map_or(0, |at| at + 1);
+        let records = records.get(turn..).unwrap_or_default();
+        let made = |t: &&Arc<Task>| {
+            t.template_version == service.template_version
+                && t.meta().created_at_ns >= began
+                && occupies_slot(service, t)
+        };
+        let at = |t: &Arc<Task>| t.status.as_ref().map_or(0, |s| s.applied_at_ns);
+        // If the task was stopped before it ran, because its node was lost, the turn goes on.
+        let through = |t: &&Arc<Task>| {
+            ended_on_its_own(t) || (t.state() == TaskState::Running && t.wants_to_run())
+        };
+        if let Some(done) = records.iter().filter(made).filter(through).map(at).min() {
+            return SlotUpdateState::Done(done);
+        }
+        if let Some(task) = records.iter().rfind(|t| made(t) && t.is_live()) {
+            return SlotUpdateState::InFlight(task.meta().created_at_ns);
+        }
+    }
+    let live: Vec<&Arc<Task>> = records.iter().filter(|t| t.is_live()).collect();
+    let wanted = key.slot != 0
+        || draft
+            .world
+            .node(&key.node_id)
+            .is_some_and(|n| is_eligible_node(&draft.world, service, n));
+    let Some(task) = live.first() else {
+        let last = records.iter().rfind(|t| occupies_slot(service, t));
+        let behind = last.is_some_and(|t| t.template_version != service.template_version);
+        return if behind && wanted {
+            SlotUpdateState::Outdated
+        } else {
+            SlotUpdateState::Current
+        };
+    };
+    // The new task failed for good, so the old one stays and the slot's turn is over.
+    let tried = records
+        .iter()
+        .rfind(|t| occupies_slot(service, t))
+        .is_some_and(|t| t.template_version == service.template_version && ended_on_its_own(t));
+    if tried || !live.iter().all(|t| outdated(t)) || !wanted {
+        return SlotUpdateState::Current;
+    }
+    // The update would stop a task whose successor can start neither on that node nor elsewhere.
+    let is_bound = || {
+        key.slot == 0
+            || home::slot_home(service, key.slot).is_some()
+            || volumes::has_data_on_node(&draft.world, task)
+    };
+    let heard_of = |id: &str| {
+        id.is_empty()
+            || draft.world.node(id).is_none_or(|n| match n.state() {
+                NodeState::Ready => n.engine_error().is_none() || !is_bound(),
+                NodeState::Down => !disconnect::delays_replacement(service, n, draft.now),
+                NodeState::Unknown | NodeState::Suspect => false,
+            })
+    };
+    if heard_of(&task.node_id) {
+        SlotUpdateState::Outdated
+    } else {
+        SlotUpdateState::Unreachable
+    }
+}

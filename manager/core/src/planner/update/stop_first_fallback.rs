@@ -1,0 +1,53 @@
+//! Fallback from start-first to stop-first for one slot, if the new task does
+//! not fit beside the old one because of host ports, replicas per node or
+//! reservations. Applied only if the new task fits once the old one has stopped.
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{TaskPatch, TaskState};
+
+use super::{Draft, Planner, SlotKey, started_at};
+use crate::planner::Because;
+use crate::planner::addresses::requirements_with_encryption;
+use crate::planner::slot::is_outdated;
+
+impl Planner {
+    pub(in crate::planner) fn fall_back_to_stop_first(&mut self, draft: &mut Draft, key: &SlotKey) {
+        let Some(service) = draft.service(&key.service_id) else {
+            return;
+        };
+        if started_at(&service).is_none() {
+            return;
+        }
+        let live: Vec<_> = draft
+            .slot_records(key)
+            .into_iter()
+            .filter(|t| t.is_live())
+            .collect();
+        let [old, new] = live.as_slice() else {
+            return;
+        };
+        let wants = requirements_with_encryption(&draft.world, &service, service.template_version);
+        let waits = new.template_version == service.template_version
+            && new.state() < TaskState::Assigned
+            && new.verdict.is_some();
+        if !waits || !is_outdated(&draft.world, &service, &wants, old) {
+            return;
+        }
+        let Some(node) = draft.world.node(&old.node_id).cloned() else {
+            return;
+        };
+        self.sync_task(draft, &old.id().into());
+        let without_old = self.usage.without_task(old);
+        if wants.check_fit(&node, &without_old).is_err() {
+            return;
+        }
+        self.stop_task(draft, old, TaskState::Shutdown, Because::MakesRoom);
+        // The new task starts after the old one has stopped, as with stop-first.
+        let applied = draft.patch_task(TaskPatch {
+            id: new.id().to_owned(),
+            desired: Some(TaskState::Ready.into()),
+            ..TaskPatch::default()
+        });
+        self.observe(&applied);
+    }
+}

@@ -1,0 +1,157 @@
+//! The scheduler's rule: where a task's volumes allow it to run.
+
+use std::collections::BTreeMap;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::{Filter, Node, NodeState, Refusal, Service, SwarmVolume, Task, Verdict};
+
+use crate::planner::home::pinned_node;
+use crate::planner::schedule::display_name;
+use crate::planner::schedule::filter::RefusalReason;
+use crate::planner::schedule::verdict::RefusalTally;
+use crate::state::service::current_volumes;
+use crate::state::volume::{current_node_id, is_single, unavailable_reason};
+use crate::state::volume_move::is_frozen;
+use crate::state::{Nanos, World};
+
+/// Nodes with a copy that must not be used, each with the name of such a volume.
+pub(in crate::planner) type StaleCopies = BTreeMap<String, String>;
+
+/// Where a task may run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::planner) enum AllowedNodes {
+    Anywhere,
+    /// Only on the node with this id.
+    On(String),
+    /// Anywhere but on these nodes.
+    Avoiding(StaleCopies),
+    /// Nowhere at present. The remedy may be empty.
+    Nowhere {
+        reason: String,
+        remedy: String,
+    },
+}
+
+fn unplaceable(reason: String) -> AllowedNodes {
+    AllowedNodes::Nowhere {
+        reason,
+        remedy: String::new(),
+    }
+}
+
+/// Returns the node that a volume binds its tasks to: the one with the current copy or, before any
+/// task has started, the one where the first is about to.
+fn bound_node<'a>(world: &'a World, volume: &'a SwarmVolume) -> Option<&'a str> {
+    if !is_single(volume) {
+        return None;
+    }
+    current_node_id(volume).or_else(|| {
+        let may_write = |id: &&str| {
+            let node = world.node(id);
+            node.is_some_and(|node| node.state() != NodeState::Down) && volume.copy_on(id).is_none()
+        };
+        let tasks = world.tasks_holding(&volume.name);
+        tasks.map(|task| task.node_id.as_str()).find(may_write)
+    })
+}
+
+/// Returns where a task that has no node yet may run.
+pub(in crate::planner) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
+    let host = |id: &str| {
+        world
+            .node(id)
+            .map_or_else(|| id.to_owned(), |n| display_name(n))
+    };
+    let mut pin = pinned_node(world, task);
+    let mut stale = StaleCopies::new();
+    for volume in world.volumes_of_task(task) {
+        let name = &volume.name;
+        if volume.removing {
+            return unplaceable(format!("volume {name} is being removed"));
+        }
+        if is_frozen(volume) {
+            return unplaceable(format!("volume {name} is being moved"));
+        }
+        let is_gone = volume
+            .current()
+            .is_some_and(|copy| copy.missing || world.node(&copy.node_id).is_none());
+        if let Some(loss) = unavailable_reason(world, volume).filter(|_| is_gone) {
+            return unplaceable(format!("waiting for volume {name}: {loss}"));
+        }
+        let others = volume.copies.iter().filter(|c| c.state() != State::Current);
+        stale.extend(others.map(|copy| (copy.node_id.clone(), name.clone())));
+        match (&pin, bound_node(world, volume)) {
+            (Some(needed), Some(node)) if needed != node => {
+                let (needed, node) = (host(needed), host(node));
+                return AllowedNodes::Nowhere {
+                    reason: format!("must run on {needed}, but volume {name} is on {node}"),
+                    remedy: format!("skep volume move {name} {needed}"),
+                };
+            }
+            (None, Some(node)) => pin = Some(node.to_owned()),
+            _ => {}
+        }
+    }
+    match pin {
+        Some(node) => match stale.get(&node) {
+            Some(name) => AllowedNodes::Nowhere {
+                reason: format!(
+                    "must run on {}, which has an outdated copy of volume {name}",
+                    host(&node)
+                ),
+                remedy: format!("skep volume rm {}/{name} (deletes that copy)", host(&node)),
+            },
+            None => AllowedNodes::On(node),
+        },
+        None if stale.is_empty() => AllowedNodes::Anywhere,
+        None => AllowedNodes::Avoiding(stale),
+    }
+}
+
+/// Returns the id of the least loaded node that fits and has no stale copy, or why there is none.
+pub(in crate::planner) fn best_node_without_stale_copy(
+    world: &World,
+    stale: &StaleCopies,
+    fit: impl Fn(&Node) -> Result<(), RefusalReason>,
+    load: impl Fn(&Node) -> u32,
+) -> Result<String, RefusalTally> {
+    let fit = |node: &Node| {
+        fit(node)?;
+        let volume = stale.get(node.id());
+        volume.map_or(Ok(()), |name| Err(RefusalReason::StaleCopy(name.clone())))
+    };
+    let fitting = world.nodes().filter(|node| fit(node).is_ok());
+    let best = fitting.min_by_key(|node| load(node));
+    best.map(|node| node.id().to_owned())
+        .ok_or_else(|| RefusalTally::from_results(world.nodes().map(|node| (&**node, fit(node)))))
+}
+
+/// Returns the verdict on a task that may run [`AllowedNodes::Nowhere`].
+pub(in crate::planner) fn unplaceable_verdict(
+    reason: String,
+    remedy: String,
+    now: Nanos,
+) -> Verdict {
+    Verdict {
+        at_ns: now,
+        summary: reason.clone(),
+        refusals: vec![Refusal {
+            filter: Filter::Volume.into(),
+            reason,
+            remedy,
+            ..Refusal::default()
+        }],
+        ..Verdict::default()
+    }
+}
+
+/// Whether a global service leaves this node out, because it mounts a volume that is on another one.
+pub(in crate::planner) fn excludes_node(world: &World, service: &Service, node: &Node) -> bool {
+    current_volumes(service, 0).any(|(name, _)| {
+        let holder = world
+            .volume(&name)
+            .and_then(|volume| current_node_id(volume));
+        holder.is_some_and(|id| id != node.id())
+    })
+}

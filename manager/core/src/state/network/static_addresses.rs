@@ -1,0 +1,144 @@
+//! Static addresses that services' specs name. They are reserved for the service
+//! whether or not they are in use, and a conflict is reported with their owner.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Network, Service, ServiceSpec};
+use skep_proto::{Error, Result};
+
+use super::ipv6::reserved_ipv4_addrs;
+pub use crate::compat::state_network_chosen::*;
+use crate::state::World;
+use crate::state::service::may_roll_back;
+
+/// Returns the addresses that a service reserves, in
+/// its spec and in the one that it may roll back to.
+pub(in crate::state) fn reserved_addresses(service: &Service) -> BTreeSet<u32> {
+    let previous = service
+        .previous_spec
+        .iter()
+        .filter(|_| may_roll_back(service));
+    let specs = service.spec.iter().chain(previous);
+    let attachments = specs
+        .flat_map(|spec| &spec.task)
+        .flat_map(|task| &task.networks);
+    let addrs = attachments.flat_map(|a| a.addrs.iter().chain([&a.virtual_addr]));
+    addrs
+        .filter_map(|addr| addr.parse::<Ipv4Addr>().ok())
+        .map(u32::from)
+        .collect()
+}
+
+/// Fails if a network of the spec cannot assign one of its static addresses,
+/// or if something else has one. `id` is the service's; empty for a new one.
+pub fn check_available(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
+    let attachments = spec.task.iter().flat_map(|task| &task.networks);
+    for (i, attachment) in attachments.enumerate() {
+        let Some(network) = world.network(&attachment.network) else {
+            continue;
+        };
+        let unsuitable = UnassignableAddresses::for_network(network);
+        let at = format!("task.networks[{i}]");
+        let own = (!attachment.virtual_addr.is_empty())
+            .then(|| (format!("{at}.virtual_addr"), &attachment.virtual_addr, 0));
+        let of_tasks = attachment.addrs.iter().zip(1..);
+        let of_tasks = of_tasks.map(|(a, slot)| (format!("{at}.addrs[{}]", slot - 1), a, slot));
+        for (field, text, slot) in own.into_iter().chain(of_tasks) {
+            let Ok(addr) = text.parse() else { continue };
+            let unsuitable = unsuitable.as_ref().and_then(|all| all.reason(addr));
+            let taken = unsuitable
+                .or_else(|| address_owner(world, (id, slot), addr))
+                .map(|why| Error::invalid(field, why));
+            if let Some(error) = taken {
+                return Err(error.hint(format!(
+                    "skep network inspect --verbose {} lists the addresses in use",
+                    network.name()
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Addresses that a network cannot assign to a service.
+struct UnassignableAddresses<'a> {
+    network: &'a str,
+    net: Ipv4Net,
+    gateway: Option<Ipv4Addr>,
+    /// Reserved addresses, and what each is for.
+    reserved: BTreeMap<Ipv4Addr, &'a str>,
+    /// Addresses whose IPv6 counterparts are the gateway or reserved.
+    beside: BTreeSet<u32>,
+    /// Range for containers that are no tasks.
+    left: Option<Ipv4Net>,
+}
+
+impl<'a> UnassignableAddresses<'a> {
+    fn for_network(network: &'a Network) -> Option<Self> {
+        let subnet = network.subnets.first()?;
+        let mut reserved = BTreeMap::new();
+        for (what, addr) in &subnet.reserved {
+            if let Ok(addr) = addr.parse() {
+                reserved.entry(addr).or_insert(what.as_str());
+            }
+        }
+        Some(Self {
+            network: network.name(),
+            net: subnet.subnet.parse().ok()?,
+            gateway: subnet.gateway.parse().ok(),
+            reserved,
+            beside: reserved_ipv4_addrs(network).into_iter().collect(),
+            left: subnet.containers.parse().ok(),
+        })
+    }
+
+    /// Returns why the network cannot assign this address; `None` if it can.
+    fn reason(&self, addr: Ipv4Addr) -> Option<String> {
+        let (name, net) = (self.network, self.net);
+        if !net.contains(&addr) || addr == net.network() || addr == net.broadcast() {
+            return Some(format!(
+                "{addr} is not a usable address on network {name} ({net})"
+            ));
+        }
+        if self.gateway == Some(addr) {
+            return Some(format!("{addr} is the gateway of network {name}"));
+        }
+        if let Some(what) = self.reserved.get(&addr) {
+            return Some(format!("{addr} is reserved on network {name} for {what}"));
+        }
+        if self.beside.contains(&addr.into()) {
+            return Some(format!(
+                "the IPv6 address paired with {addr} on network {name} is the gateway or reserved"
+            ));
+        }
+        let left = self.left.filter(|left| left.contains(&addr))?;
+        Some(format!(
+            "{addr} is in {left}, which network {name} reserves for standalone containers"
+        ))
+    }
+}
+
+/// Returns the owner of an address that the service `id` wants for the
+/// task in `slot`, or for itself (slot 0). `None` if it is free or already
+/// theirs, because an automatically assigned address may be made static.
+fn address_owner(world: &World, (id, slot): (&str, u64), addr: Ipv4Addr) -> Option<String> {
+    if let Some(other) = world
+        .service_reserving(addr)
+        .filter(|other| other.id() != id)
+    {
+        return Some(format!(
+            "{addr} is a static address of service {}",
+            other.name()
+        ));
+    }
+    if let Some(service) = world.service_at(addr) {
+        return (service.id() != id || slot != 0)
+            .then(|| format!("{addr} is the address of service {}", service.name()));
+    }
+    let task = world.task_at(addr)?;
+    (task.service_id != id || task.slot != slot)
+        .then(|| format!("{addr} is the address of task {}", task.short_name()))
+}

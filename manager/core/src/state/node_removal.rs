@@ -1,0 +1,53 @@
+//! Departure of a node for good, whether a person or the planner decides on it.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Change, Kind, Node, RemovedNode, Task, TaskPatch, TaskState, TaskStatus};
+
+use super::change::{patch_task, put, remove as without};
+use super::{Nanos, World, cluster};
+
+/// How long a removed node is refused after its certificate has expired, because clocks differ.
+pub(super) const REFUSED_MARGIN_NS: Nanos = 7 * 24 * 3_600 * 1_000_000_000;
+
+/// Returns the changes that remove a node, mark its tasks ORPHANED so that the planner replaces them,
+/// and refuse its certificate until that expires. `why`: what its host is told, if no person did it.
+pub(crate) fn removal_changes(world: &World, node: &Node, now: Nanos, why: &str) -> Vec<Change> {
+    let id = node.id();
+    let tasks = world.tasks_on_node(id).filter(|t| !t.is_terminal());
+    let mut changes: Vec<Change> = tasks.map(|task| orphan_task(task, now)).collect();
+    changes.push(without(Kind::Node, id));
+    if let Some(stored) = world.cluster() {
+        let mut next = (**stored).clone();
+        next.removed_nodes
+            .retain(|r| r.until_ns > now && r.node_id != id);
+        // Assumes the longest lifetime for a certificate that was never reported.
+        let expiry = match node.cert_not_after_ns {
+            0 => now.saturating_add(cluster::node_cert_expiry_ns(stored)),
+            known => known.max(now),
+        };
+        next.removed_nodes.push(RemovedNode {
+            node_id: id.to_owned(),
+            until_ns: expiry.saturating_add(REFUSED_MARGIN_NS),
+            why: why.to_owned(),
+        });
+        changes.push(put(next));
+    }
+    changes
+}
+
+fn orphan_task(task: &Arc<Task>, now: Nanos) -> Change {
+    let status = task.status.clone().unwrap_or_default();
+    patch_task(TaskPatch {
+        id: task.id().to_owned(),
+        status: Some(TaskStatus {
+            state: TaskState::Orphaned.into(),
+            at_ns: now,
+            applied_at_ns: now,
+            message: "Task belonged to a node that has been deleted".to_owned(),
+            ..status
+        }),
+        ..TaskPatch::default()
+    })
+}

@@ -1,0 +1,131 @@
+//! Adopts running tasks that the state lacks because it was restored from an older backup. A task
+//! keeps its slot if that is still wanted, so that its container runs on and no second one is
+//! started.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::volume_copy::State;
+use skep_proto::v1::{
+    Change, Meta, NetworkAddress, SwarmVolume, Task, TaskPatch, TaskPlace, TaskReport, TaskState,
+    TaskStatus, Transaction,
+};
+
+use super::session::sanitize_status;
+use super::{Context, patch_task, put};
+use crate::state::volume::make_current;
+use crate::state::{SlotKey, World};
+
+/// Returns the changes that adopt tasks among `reports` of `node_id` that the state lacks.
+pub(super) fn adopt_tasks(
+    context: &Context<'_>,
+    node_id: &str,
+    reports: &[TaskReport],
+) -> Vec<Change> {
+    let is_live = |report: &&TaskReport| {
+        let state = report.status.as_ref().map(TaskStatus::state);
+        state.is_some_and(|state| state <= TaskState::Running)
+    };
+    let live: Vec<&TaskReport> = reports.iter().filter(is_live).collect();
+    let ids: BTreeSet<&str> = live.iter().map(|r| r.task_id.as_str()).collect();
+    let mut after = context.world.clone();
+    let mut changes = Vec::new();
+    for report in live {
+        let (Some(place), Some(status)) = (&report.place, &report.status) else {
+            continue;
+        };
+        let Some(before) = task_in_slot(&after, node_id, place) else {
+            continue;
+        };
+        if after.task(&report.task_id).is_some() {
+            continue;
+        }
+        let mut step = Vec::new();
+        // The node has replaced this task since the backup.
+        if before.node_id == node_id && !ids.contains(before.id()) {
+            step.push(patch_task(replaced_task_patch(context, &before)));
+            apply_changes(context, &mut after, &step);
+        }
+        let task = put(Task {
+            meta: Some(Meta {
+                id: report.task_id.clone(),
+                ..Meta::default()
+            }),
+            node_id: node_id.to_owned(),
+            desired: before.target_state().into(),
+            status: Some(TaskStatus {
+                applied_at_ns: context.now,
+                ..sanitize_status(status)
+            }),
+            addresses: free_addresses(&after, &place.addresses),
+            generic: place.generic.clone(),
+            verdict: None,
+            ..Task::clone(&before)
+        });
+        apply_changes(context, &mut after, std::slice::from_ref(&task));
+        changes.extend(step);
+        changes.push(task);
+        // The task has its data with it, wherever that was when the backup was made.
+        for found in after.clone().volumes_of_task(&before) {
+            let elsewhere = found.current().is_some_and(|copy| copy.node_id != node_id);
+            if let Some(node) = context.world.node(node_id).filter(|_| elsewhere) {
+                let mut volume = SwarmVolume::clone(found);
+                make_current(&mut volume, node, State::Outdated);
+                let change = put(volume);
+                apply_changes(context, &mut after, std::slice::from_ref(&change));
+                changes.push(change);
+            }
+        }
+    }
+    changes
+}
+
+/// Returns the live task that has the slot in the restored state; `None`: the slot is not wanted.
+fn task_in_slot(world: &World, node_id: &str, place: &TaskPlace) -> Option<Arc<Task>> {
+    let service = world.service(&place.service_id).filter(|s| !s.is_job())?;
+    let key = SlotKey::for_task(&Task {
+        service_id: service.id().to_owned(),
+        slot: place.slot,
+        node_id: node_id.to_owned(),
+        ..Task::default()
+    });
+    let live = world.tasks_in_slot(&key).filter(|task| task.is_live());
+    live.max_by_key(|task| task.meta().created_at_ns).cloned()
+}
+
+fn replaced_task_patch(context: &Context<'_>, task: &Task) -> TaskPatch {
+    TaskPatch {
+        id: task.id().to_owned(),
+        desired: Some(TaskState::Shutdown.into()),
+        status: Some(TaskStatus {
+            state: TaskState::Shutdown.into(),
+            message: "replaced after the backup that the swarm was restored from".to_owned(),
+            at_ns: context.now,
+            applied_at_ns: context.now,
+            ..task.status.clone().unwrap_or_default()
+        }),
+        ..TaskPatch::default()
+    }
+}
+
+/// Returns the addresses on existing networks that are not assigned to anything else.
+fn free_addresses(world: &World, addresses: &[NetworkAddress]) -> Vec<NetworkAddress> {
+    let is_free = |addr: &String| {
+        addr.parse::<Ipv4Addr>()
+            .map_or(true, |addr| !world.addresses().is_allocated(addr.into()))
+    };
+    let usable = |on: &&NetworkAddress| {
+        world.network(&on.network_id).is_some() && on.addrs.iter().all(is_free)
+    };
+    addresses.iter().filter(usable).cloned().collect()
+}
+
+fn apply_changes(context: &Context<'_>, world: &mut World, changes: &[Change]) {
+    world.apply(&Transaction {
+        at_ns: context.now,
+        changes: changes.to_vec(),
+        outcomes: Vec::new(),
+    });
+}

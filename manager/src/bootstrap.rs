@@ -1,0 +1,90 @@
+//! Calls of a manager that is not yet in the Raft group, to managers that are.
+
+use std::time::{Duration, Instant};
+
+use skep_proto::transport::{Credentials, DialOptions, Trust, dial};
+use skep_proto::v1::control_client::ControlClient;
+use skep_proto::v1::{GetRequest, Kind, Node, Object, WriteRequest, object};
+use skep_proto::{Error, Result};
+
+/// Pause between two rounds of attempts over all managers.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
+
+/// Commits `request` through any of `managers` (`host:port`), trying each in turn until `deadline`.
+/// The error lists how each one failed.
+pub(crate) async fn write_via_any(
+    managers: &[String],
+    credentials: &Credentials,
+    request: &WriteRequest,
+    deadline: Instant,
+) -> Result<()> {
+    if managers.is_empty() {
+        return Err(Error::unavailable("no other manager of the swarm is known")
+            .hint("join again with the address of a running manager"));
+    }
+    loop {
+        let mut failures = Vec::new();
+        for addr in managers {
+            match write_via(addr, credentials, request, deadline).await {
+                Ok(()) => return Ok(()),
+                Err(error) if error.is_retryable() => failures.push(format!("{addr}: {error}")),
+                Err(error) => return Err(error),
+            }
+        }
+        if Instant::now() + ROUND_PAUSE >= deadline {
+            return Err(Error::unavailable(format!(
+                "no manager of the swarm responded: {}",
+                failures.join("; ")
+            )));
+        }
+        tokio::time::sleep(ROUND_PAUSE).await;
+    }
+}
+
+/// Reads the node from any of `managers`, with all acknowledged writes (linearizable read).
+pub(crate) async fn fetch_node(
+    managers: &[String],
+    credentials: &Credentials,
+    node_id: &str,
+    timeout: Duration,
+) -> Result<Node> {
+    let trust = Trust::Credentials(credentials.clone());
+    let mut last = Error::unavailable("no other manager of the swarm is known");
+    for addr in managers {
+        let asked = async {
+            let channel = dial(addr, &trust, &DialOptions::default()).await?;
+            let mut request = tonic::Request::new(GetRequest {
+                kind: Kind::Node.into(),
+                reference: node_id.to_owned(),
+                version: 0,
+            });
+            request.set_timeout(timeout);
+            Ok::<_, Error>(ControlClient::new(channel).get(request).await?.into_inner())
+        };
+        match tokio::time::timeout(timeout, asked).await {
+            Ok(Ok(Object {
+                object: Some(object::Object::Node(node)),
+            })) => return Ok(node),
+            Ok(Ok(_)) => {
+                last = Error::internal(format!("the response from {addr} contains no node"))
+            }
+            Ok(Err(error)) => last = error,
+            Err(_) => last = Error::unavailable(format!("request to {addr} timed out")),
+        }
+    }
+    Err(last)
+}
+
+async fn write_via(
+    addr: &str,
+    credentials: &Credentials,
+    request: &WriteRequest,
+    deadline: Instant,
+) -> Result<()> {
+    let trust = Trust::Credentials(credentials.clone());
+    let channel = dial(addr, &trust, &DialOptions::default()).await?;
+    let mut request = tonic::Request::new(request.clone());
+    request.set_timeout(deadline.saturating_duration_since(Instant::now()));
+    ControlClient::new(channel).write(request).await?;
+    Ok(())
+}

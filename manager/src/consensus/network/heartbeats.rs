@@ -1,0 +1,94 @@
+//! Heartbeats to one manager over a long-lived stream: one message each way per heartbeat, where a
+//! separate call would need a handful.
+
+use std::time::Duration;
+
+use skep_proto::v1::raft_appended::Result as Answer;
+use skep_proto::v1::raft_client::RaftClient;
+use skep_proto::v1::{RaftAppend, RaftAppended};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
+
+/// Heartbeat stream, kept open while heartbeats are answered.
+#[derive(Default)]
+pub(in crate::consensus) struct HeartbeatStream {
+    open: Option<OpenStream>,
+    failed_at: Option<Instant>,
+}
+
+struct OpenStream {
+    requests: mpsc::Sender<RaftAppend>,
+    answers: Streaming<RaftAppended>,
+}
+
+impl HeartbeatStream {
+    /// Sends one heartbeat and waits for its answer. After a failure the next attempt waits for
+    /// `pause`, because without a quorum Raft requests a heartbeat with each read, even to a dead
+    /// manager. Cancel-safe.
+    pub async fn exchange(
+        &mut self,
+        client: RaftClient<Channel>,
+        beat: RaftAppend,
+        pause: Duration,
+    ) -> Result<RaftAppended, Status> {
+        if let Some(failed_at) = self.failed_at {
+            tokio::time::sleep_until(failed_at + pause).await;
+        }
+        // The stream is taken out until the answer has arrived, because a cancelled heartbeat would
+        // otherwise leave its answer to the next one.
+        let open = self.open.take();
+        let exchanged = async {
+            let mut open = match open {
+                Some(open) => open.send(beat).await?,
+                None => OpenStream::connect(client, beat).await?,
+            };
+            let answer = open.answers.message().await?;
+            let answer = answer.ok_or_else(|| Status::unavailable("heartbeat stream closed"))?;
+            // The other side closes the stream after a refusal.
+            let goes_on = matches!(answer.result, Some(Answer::Matched(_)));
+            Ok((goes_on.then_some(open), answer))
+        };
+        match exchanged.await {
+            Ok((open, answer)) => {
+                self.open = open;
+                self.failed_at = None;
+                Ok(answer)
+            }
+            Err(status) => {
+                self.failed_at = Some(Instant::now());
+                Err(status)
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+}
+
+impl OpenStream {
+    async fn connect(mut client: RaftClient<Channel>, first: RaftAppend) -> Result<Self, Status> {
+        let (requests, stream) = mpsc::channel(1);
+        let opening = client.append(ReceiverStream::new(stream));
+        let sent = async {
+            let sent = requests.send(first).await;
+            sent.map_err(|_| Status::unavailable("heartbeat stream closed"))
+        };
+        let (response, ()) = futures_util::future::try_join(opening, sent).await?;
+        Ok(Self {
+            requests,
+            answers: response.into_inner(),
+        })
+    }
+
+    async fn send(self, beat: RaftAppend) -> Result<Self, Status> {
+        match self.requests.send(beat).await {
+            Ok(()) => Ok(self),
+            Err(_) => Err(Status::unavailable("heartbeat stream closed")),
+        }
+    }
+}

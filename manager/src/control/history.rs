@@ -1,0 +1,98 @@
+//! Recent events, for watchers that also ask for past ones. Each manager keeps its own in
+//! memory, as Docker Engine does.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::feed::{Feed, FeedItem};
+use super::read::{FilterableEvent, lasting_events};
+use crate::seam::Follow;
+use crate::state::Nanos;
+
+/// Maximum events kept, the same number as in Docker.
+const EVENTS_MAX: usize = 256;
+/// How long a read waits until events of committed transactions are recorded.
+const REACH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Ring buffer of the latest events. Leaves out task events, which are too many.
+#[derive(Debug)]
+pub(super) struct EventHistory {
+    book: Mutex<EventBuffer>,
+    /// The world version up to which events are recorded.
+    reached: watch::Sender<u64>,
+}
+
+#[derive(Debug, Default)]
+struct EventBuffer {
+    events: VecDeque<FilterableEvent>,
+    version: u64,
+}
+
+impl EventHistory {
+    /// Starts recording events, until `shutdown`.
+    pub fn start(follow: Arc<dyn Follow>, shutdown: CancellationToken) -> Arc<Self> {
+        let feed = Feed::new(follow);
+        let version = feed.world().version();
+        let past = Arc::new(Self {
+            book: Mutex::new(EventBuffer {
+                events: VecDeque::new(),
+                version,
+            }),
+            reached: watch::Sender::new(version),
+        });
+        let remembering = past.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = shutdown.cancelled() => {}
+                () = remembering.record_feed(feed) => {}
+            }
+        });
+        past
+    }
+
+    async fn record_feed(&self, mut feed: Feed) {
+        while let Ok(news) = feed.next().await {
+            match news {
+                FeedItem::Applied(applied) => {
+                    self.add(lasting_events(&applied), applied.version);
+                }
+                FeedItem::Led(happened) => self.add(happened, 0),
+                // Ignored, because few events of such a burst would have been kept anyway.
+                FeedItem::Missed(_) => {}
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, EventBuffer> {
+        self.book.lock()
+    }
+
+    fn add(&self, happened: impl IntoIterator<Item = FilterableEvent>, version: u64) {
+        let mut book = self.lock();
+        for happened in happened {
+            if book.events.len() == EVENTS_MAX {
+                book.events.pop_front();
+            }
+            book.events.push_back(happened);
+        }
+        book.version = book.version.max(version);
+        self.reached.send_replace(book.version);
+    }
+
+    /// Returns the events since `since_ns`, and the world version that they reach: at least
+    /// `version`, unless recording is further behind than the timeout.
+    pub async fn events_since(&self, since_ns: Nanos, version: u64) -> (Vec<FilterableEvent>, u64) {
+        let mut reached = self.reached.subscribe();
+        let enough = reached.wait_for(|reached| *reached >= version);
+        let _ = tokio::time::timeout(REACH_TIMEOUT, enough).await;
+        let book = self.lock();
+        let events = book.events.iter();
+        let events = events.filter(|happened| happened.event.at_ns >= since_ns);
+        (events.cloned().collect(), book.version)
+    }
+}

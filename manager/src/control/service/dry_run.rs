@@ -1,0 +1,231 @@
+//! Explanations, dry runs and questions about rights, answered on this manager to spare the leader.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use skep_core::rights;
+use skep_proto::v1::check_rights_request::Deed;
+use skep_proto::v1::{
+    CheckRequest, CheckResponse, CheckRightsRequest, Explanation, PlanRequest, PlanResponse,
+    Problem,
+};
+use skep_proto::{Code, Error, Result, host};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::{ControlService, PLANS_MAX};
+use crate::clock::now_ns;
+use crate::consensus::Problems;
+use crate::control::call::Call;
+use crate::control::plan::plan;
+use crate::control::prepare::{add_secrets, admit, prepare};
+use crate::control::{check, explanation, managers, redact, volumes};
+use crate::state::{Seed, World};
+
+/// Maximum writes in one check. A stack has one for each of its services, networks, secrets and
+/// configs.
+const CHECKED_MAX: usize = 10_000;
+/// How long the plan of a drain waits for the sizes of its volumes.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Waits for one of few places for work that may keep a core busy for a while. `others`: who has
+/// them.
+async fn acquire_permit(
+    places: &Arc<Semaphore>,
+    call: &Call,
+    others: &str,
+) -> Result<OwnedSemaphorePermit> {
+    let place = places.clone().acquire_owned();
+    let place = tokio::time::timeout_at(call.deadline.into(), place).await;
+    place.ok().and_then(Result::ok).ok_or_else(|| {
+        let message = format!("this manager is busy with other {others}");
+        Error::new(Code::Exhausted, message).hint("try again in a moment, or use another manager")
+    })
+}
+
+/// Runs `work` in a thread where it holds up no other calls. Its place is free again when it ends,
+/// even if the caller has gone meanwhile.
+async fn run_blocking<T: Send + 'static>(
+    place: OwnedSemaphorePermit,
+    what: &str,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let done = host::spawn_blocking(move || {
+        let _until_done = place;
+        work()
+    });
+    done.await
+        .map_err(|error| Error::internal(format!("the {what} did not complete: {error}")))?
+}
+
+impl ControlService {
+    pub(super) async fn explain_checked(
+        &self,
+        call: Call,
+        reference: String,
+    ) -> Result<Explanation> {
+        // Before taking a place, because without a leader this lasts until the deadline.
+        let world = self.fresh_world_for(&call).await?;
+        let members = &self.parts.members;
+        let (found, unhealthy) = if reference.is_empty() {
+            let trials = self.trials.problems(&self.parts, &world, call.deadline);
+            tokio::join!(trials, members.probe())
+        } else {
+            (Vec::new(), members.problems())
+        };
+        let place = acquire_permit(&self.explanations, &call, "explanations").await?;
+        let world = self.parts.follow.world();
+        let service = self.clone();
+        let explain =
+            move || service.build_explanation(&call, &world, &reference, found, &unhealthy);
+        run_blocking(place, "explanation", explain).await
+    }
+
+    /// `found`: problems that the state does not show. `unhealthy`: managers, with the reason.
+    fn build_explanation(
+        &self,
+        call: &Call,
+        world: &World,
+        reference: &str,
+        found: Vec<Problem>,
+        unhealthy: &Problems,
+    ) -> Result<Explanation> {
+        let explain = |id: &str| (self.parts.explain)(world, id, now_ns());
+        let mut explanation = match explanation::resolve_subject(world, reference) {
+            Ok(id) => {
+                let mut explanation = explain(&id)?;
+                let node = world.node(&id);
+                explanation
+                    .problems
+                    .extend(node.and_then(|node| managers::node_problem(node, unhealthy)));
+                explanation
+            }
+            Err(error) => explain(reference).map_err(|_| error)?,
+        };
+        explanation.problems.extend(found);
+        if reference.is_empty() {
+            let voters = self.parts.members.voters().into_keys().collect();
+            managers::explain_health(&mut explanation, world, &voters, unhealthy);
+            explanation::set_headline(&mut explanation);
+        }
+        let view = self.view();
+        explanation
+            .nodes
+            .iter_mut()
+            .for_each(|node| view.node(node));
+        if let Some(service) = &mut explanation.service {
+            redact::service(service);
+            call.rights.redact_service(service);
+        }
+        Ok(explanation)
+    }
+
+    /// Computes a write's dry run on this manager, from a linearizable read of the world, to spare
+    /// the leader.
+    pub(super) async fn plan_checked(
+        &self,
+        call: Call,
+        request: PlanRequest,
+    ) -> Result<PlanResponse> {
+        let world = self.fresh_world_for(&call).await?;
+        let place = self.plans.clone().try_acquire_owned().map_err(|_| {
+            Error::new(
+                Code::Exhausted,
+                format!("this manager is already computing {PLANS_MAX} plans"),
+            )
+            .hint("try again in a moment, or use another manager")
+        })?;
+        let mut write = request
+            .write
+            .ok_or_else(|| Error::invalid("write", "there is nothing to plan"))?;
+        prepare(&mut write, &call, &world, &self.parts.node_id)?;
+        let foresee = self.parts.foresee;
+        let plan = move || plan(&world, &write, now_ns(), Seed(rand::random()), foresee);
+        let mut planned = run_blocking(place, "plan", plan).await?;
+        let deadline = call.deadline.min(Instant::now() + MEASURE_TIMEOUT);
+        volumes::add_sizes(&self.parts, &mut planned.volumes, deadline).await;
+        Ok(planned)
+    }
+
+    /// Dry-runs several writes on this manager. Returns and records only the refusals, because a
+    /// deploy ends with them.
+    pub(super) async fn check_writes(
+        &self,
+        call: Call,
+        mut asked: CheckRequest,
+    ) -> Result<CheckResponse> {
+        let count = asked.writes.len();
+        if count > CHECKED_MAX {
+            let message = format!("at most {CHECKED_MAX} are allowed per check, got {count}");
+            return Err(Error::invalid("writes", message).hint("split it into several stacks"));
+        }
+        for write in &mut asked.writes {
+            admit(write, &call, &self.parts.node_id)?;
+        }
+        self.fresh_world_for(&call).await?;
+        let place = acquire_permit(&self.plans, &call, "plans").await?;
+        let world = self.parts.follow.world();
+        let verbs = asked.writes.iter().map(|write| write.verb.as_ref());
+        let deeds: Vec<_> = verbs
+            .map(|verb| Some(rights::WriteAction::from_verb(&world, verb?)))
+            .collect();
+        let caller = call.clone();
+        let check = move || {
+            // After the deadline the caller is gone, so the remaining writes are not checked.
+            let in_time = |write| {
+                if Instant::now() < call.deadline {
+                    Ok(write)
+                } else {
+                    Err(Error::new(Code::Timeout, "the check timed out")
+                        .hint("try another manager, or deploy in parts"))
+                }
+            };
+            let refused = check::find_refused_writes(
+                &call.rights,
+                &world,
+                asked.writes.into_iter().map(in_time),
+                now_ns(),
+                Seed(rand::random()),
+                |world, verb| add_secrets(world, verb, call.from_manager),
+            )?;
+            Ok(CheckResponse { refused })
+        };
+        let checked = run_blocking(place, "check", check).await?;
+        for refused in &checked.refused {
+            let deed = deeds.get(refused.write as usize).cloned().flatten();
+            if let Some((deed, error)) = deed.zip(refused.error.as_ref()) {
+                self.record_write(&caller, deed, Err(error));
+            }
+        }
+        Ok(checked)
+    }
+
+    /// Returns why the caller's rights do not allow something; `None` if they do.
+    pub(super) async fn rights_refusal(
+        &self,
+        call: &Call,
+        asked: &CheckRightsRequest,
+    ) -> Result<Option<Error>> {
+        let world = self.fresh_world_for(call).await?;
+        let allowed = match &asked.deed {
+            Some(Deed::Write(write)) => match &write.verb {
+                Some(verb) => call
+                    .check_verb(verb)
+                    .and_then(|()| call.rights.check_write(&world, verb)),
+                None => Err(Error::invalid("write.verb", "there is nothing to check")),
+            },
+            Some(Deed::Reach(reach)) => call.rights.check_container_access(reach.what.as_ref()),
+            None => Err(Error::invalid("deed", "there is nothing to check")),
+        };
+        let refused = match allowed {
+            Ok(()) => return Ok(None),
+            Err(error) if error.code() == Code::Permission => error,
+            // It names an object that does not exist, which is no matter of rights.
+            Err(error) if error.code() == Code::NotFound => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        if let (Some(Deed::Reach(reach)), true) = (&asked.deed, asked.begins) {
+            self.record_forbidden(call, reach, &refused);
+        }
+        Ok(Some(refused))
+    }
+}

@@ -1,0 +1,87 @@
+//! Stream between this manager and the volumes of a node.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use skep_proto::v1::reach::What;
+use skep_proto::v1::reach_response::Item;
+use skep_proto::v1::{Reach, ReachData, ReachInputEnd, ReachRequest, reach_request};
+use skep_proto::{Code, Error, Result};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::control::parts::Parts;
+use crate::control::reach::Responses;
+
+/// Maximum messages that wait for the node.
+const WAITING_MAX: usize = 4;
+
+/// An open stream. Dropping both halves closes it.
+pub struct VolumeStream {
+    pub to: Sender,
+    pub from: Receiver,
+}
+
+pub struct Sender(mpsc::Sender<ReachRequest>);
+
+pub struct Receiver(Responses);
+
+impl VolumeStream {
+    /// Opens a stream to a node; `what` is about volumes.
+    pub async fn open(parts: &Parts, node_id: &str, what: What) -> Result<Self> {
+        let (to, requests) = mpsc::channel(WAITING_MAX);
+        let reach = Reach {
+            node: node_id.to_owned(),
+            what: Some(what),
+            ..Reach::default()
+        };
+        let requests = ReceiverStream::new(requests).map(Ok).boxed();
+        let from = parts.reach.reach(reach, requests, false).await?;
+        Ok(Self {
+            to: Sender(to),
+            from: Receiver(from),
+        })
+    }
+}
+
+impl Sender {
+    async fn send_item(&self, item: reach_request::Item) -> Result<()> {
+        let request = ReachRequest { item: Some(item) };
+        let gone = |_| Error::unavailable("the connection to the node was lost");
+        self.0.send(request).await.map_err(gone)
+    }
+
+    /// Sends data; waits while the node is slow.
+    pub async fn send_data(&self, data: ReachData) -> Result<()> {
+        self.send_item(reach_request::Item::Data(data.data)).await
+    }
+
+    /// Marks the end of the data.
+    pub async fn send_end(&self) -> Result<()> {
+        self.send_item(reach_request::Item::End(ReachInputEnd {}))
+            .await
+    }
+}
+
+impl Receiver {
+    /// Returns the next data; `None` at the end. Fails with the node's error, or when nothing
+    /// arrives for `limit`.
+    pub async fn next(&mut self, limit: Duration) -> Result<Option<ReachData>> {
+        loop {
+            let response = tokio::time::timeout(limit, self.0.next()).await;
+            let response = response.map_err(|_| {
+                Error::new(
+                    Code::Timeout,
+                    format!("the node has sent nothing for {limit:?}"),
+                )
+            })?;
+            match response.transpose()?.map(|response| response.item) {
+                Some(Some(Item::Data(data))) => return Ok(Some(data)),
+                Some(Some(Item::End(end))) if end.error.is_empty() => return Ok(None),
+                Some(Some(Item::End(end))) => return Err(Error::precondition(end.error)),
+                Some(Some(Item::Reached(_)) | None) => {}
+                None => return Err(Error::unavailable("the connection to the node was lost")),
+            }
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Dispatcher state for one leadership term.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use skep_proto::v1::write_request::Verb;
+use skep_proto::v1::{NodeSeen, TaskReport, WriteRequest, WriteResponse};
+use skep_proto::{Error, Result};
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::admission::HandshakeLimiter;
+use super::liveness::Timing;
+use super::logs::Broker;
+use super::members::MemberCache;
+use super::networks::{DrainTracker, NetworkSubscriptions, PartCache};
+use super::reach::PendingCallbacks;
+use super::roster::{Clock, Roster, Session};
+use super::wake::WakeQueue;
+use super::{presence, router, scale, wake};
+use crate::metrics;
+use crate::seam::{Follow, Leadership, Write};
+
+/// Maximum concurrent writes by sessions; further ones wait in their sessions.
+const WRITES_MAX: usize = 256;
+/// Pause before this leader dispatches again, after dispatching has ended unexpectedly.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Dispatcher state that every manager has, leading or not.
+pub(super) struct DispatcherState {
+    pub follow: Arc<dyn Follow>,
+    pub write: Arc<dyn Write>,
+    pub clock: Clock,
+    pub shutdown: CancellationToken,
+    serial: AtomicU64,
+}
+
+impl DispatcherState {
+    pub fn new(
+        follow: Arc<dyn Follow>,
+        write: Arc<dyn Write>,
+        shutdown: CancellationToken,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            follow,
+            write,
+            clock: Clock::start(),
+            shutdown,
+            serial: AtomicU64::new(1),
+        })
+    }
+
+    /// Returns a number that is unique in this process.
+    pub fn next_serial(&self) -> u64 {
+        self.serial.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Returns the current heartbeat timing of the cluster.
+    fn timing(&self) -> Timing {
+        let world = self.follow.world();
+        Timing::for_cluster(world.cluster().map(AsRef::as_ref), world.node_count())
+    }
+
+    /// Returns the leader as this manager knows it.
+    pub fn leadership(&self) -> Leadership {
+        self.follow.leadership().borrow().clone()
+    }
+}
+
+/// State of one leadership term: sessions, liveness, log subscriptions.
+pub(super) struct LeadershipTerm {
+    pub term: u64,
+    /// Version of the state when the term began, which includes all that earlier leaders sent.
+    pub first_version: u64,
+    /// Whether a node has reported a newer term.
+    pub is_outdated: AtomicBool,
+    /// Cancelled when the leadership ends.
+    pub token: CancellationToken,
+    pub shared: Arc<DispatcherState>,
+    pub roster: Roster,
+    /// Managers and removed nodes, as workers are told them.
+    pub members: MemberCache,
+    /// Signals an event that may change the state of a node.
+    pub stirred: Notify,
+    pub logs: Broker,
+    /// Subscriptions of nodes to network changes.
+    pub interests: NetworkSubscriptions,
+    /// Entries of the network tables that are the same for all hosts.
+    pub parts: PartCache,
+    /// Tasks being drained until all hosts have confirmed.
+    pub unlisting: DrainTracker,
+    /// Pending callbacks from nodes, which connect clients to containers.
+    pub reaches: PendingCallbacks,
+    /// Resource use of hosts and tasks.
+    pub loads: Mutex<metrics::Store>,
+    /// Services without a ready task for which hosts hold connections.
+    pub asked: WakeQueue,
+    /// Limits concurrent session handshakes.
+    pub gate: HandshakeLimiter,
+    period_ns: AtomicU64,
+    writes: Semaphore,
+}
+
+impl LeadershipTerm {
+    fn begin(shared: &Arc<DispatcherState>, term: u64) -> Arc<Self> {
+        let timing = shared.timing();
+        Arc::new(Self {
+            term,
+            first_version: shared.follow.world().version(),
+            is_outdated: AtomicBool::new(false),
+            token: shared.shutdown.child_token(),
+            shared: shared.clone(),
+            roster: Roster::default(),
+            members: MemberCache::default(),
+            stirred: Notify::new(),
+            logs: Broker::default(),
+            interests: NetworkSubscriptions::default(),
+            parts: PartCache::default(),
+            unlisting: DrainTracker::default(),
+            reaches: PendingCallbacks::default(),
+            loads: Mutex::default(),
+            asked: WakeQueue::default(),
+            gate: HandshakeLimiter::default(),
+            period_ns: AtomicU64::new(timing.period_ns),
+            writes: Semaphore::new(WRITES_MAX),
+        })
+    }
+
+    /// Returns the cached heartbeat period, without reading the state.
+    pub fn period_ns(&self) -> u64 {
+        self.period_ns.load(Ordering::Relaxed)
+    }
+
+    /// Returns the current heartbeat timing and caches its period.
+    pub fn timing(&self) -> Timing {
+        let timing = self.shared.timing();
+        self.period_ns.store(timing.period_ns, Ordering::Relaxed);
+        timing
+    }
+
+    /// Returns the write that marks the node of `session` as ready, with these tasks.
+    pub fn node_ready_verb(
+        &self,
+        node_id: &str,
+        session: &Session,
+        running: Vec<TaskReport>,
+    ) -> Verb {
+        let now_ns = self.shared.clock.now_ns();
+        let (addr, description) = session.addr_and_description();
+        Verb::NodeSeen(NodeSeen {
+            node_id: node_id.to_owned(),
+            addr,
+            description,
+            running,
+            message: self.roster.get_or_insert(node_id, now_ns).warning(now_ns),
+        })
+    }
+
+    /// Commits one write in this term or not at all, because the observations of this leader are
+    /// not valid for its successor.
+    pub async fn write(&self, verb: Verb, timeout: Duration) -> Result<WriteResponse> {
+        let request = WriteRequest {
+            // The dispatcher's writes are idempotent, so no request id is needed.
+            request_id: String::new(),
+            term: self.term,
+            verb: Some(verb),
+            ..WriteRequest::default()
+        };
+        let attempt = async {
+            let _permit = self
+                .writes
+                .acquire()
+                .await
+                .map_err(|_| Error::unavailable("this manager is no longer the leader"))?;
+            let deadline = Instant::now() + timeout;
+            self.shared.write.write(request, deadline).await
+        };
+        tokio::select! {
+            biased;
+            () = self.token.cancelled() => Err(Error::unavailable("this manager is no longer the leader")),
+            answer = tokio::time::timeout(timeout, attempt) => answer.unwrap_or_else(|_| {
+                Err(Error::unavailable(format!("commit timed out after {timeout:?}")))
+            }),
+        }
+    }
+}
+
+/// Runs the dispatcher whenever this manager leads, until shutdown.
+pub(super) async fn run_while_leader(
+    shared: Arc<DispatcherState>,
+    current: watch::Sender<Option<Arc<LeadershipTerm>>>,
+) {
+    let mut leadership = shared.follow.leadership();
+    loop {
+        let now = leadership.borrow_and_update().clone();
+        if !now.is_self {
+            tokio::select! {
+                () = shared.shutdown.cancelled() => return,
+                changed = leadership.changed() => if changed.is_err() { return },
+            }
+            continue;
+        }
+        let reign = LeadershipTerm::begin(&shared, now.term);
+        let mut tasks = JoinSet::new();
+        // Subscribes to the feed before any session reads the state for a full set of assignments,
+        // so that no change is missed.
+        let feed = shared.follow.applied();
+        tasks.spawn(router::route(reign.clone(), feed));
+        tasks.spawn(presence::watch_nodes(reign.clone()));
+        tasks.spawn(presence::detect_stalls(reign.clone()));
+        tasks.spawn(scale::run_autoscaler(reign.clone()));
+        tasks.spawn(wake::process_wake_reports(reign.clone()));
+        current.send_replace(Some(reign.clone()));
+        let why = tokio::select! {
+            () = shared.shutdown.cancelled() => "shutting down",
+            () = wait_for_term_end(&mut leadership, now.term) => "this manager is no longer the leader",
+            _ = tasks.join_next() => "a background task exited",
+        };
+        tracing::info!(term = now.term, why, "dispatcher stopped");
+        current.send_replace(None);
+        reign.token.cancel();
+        tasks.shutdown().await;
+        if shared.shutdown.is_cancelled() {
+            return;
+        }
+        // Dispatching ended, but the cause may be temporary, so it restarts after a pause.
+        let _ = tokio::time::timeout(PAUSE, wait_for_term_end(&mut leadership, now.term)).await;
+    }
+}
+
+/// Waits until this manager no longer leads in `term`. That includes a leader without a quorum, so
+/// that its workers look for another one.
+async fn wait_for_term_end(leadership: &mut watch::Receiver<Leadership>, term: u64) {
+    let _ = leadership
+        .wait_for(|now| !now.is_self || now.term != term)
+        .await;
+}

@@ -1,0 +1,553 @@
+//! State of one log subscription: which tasks were requested from which node, how far each was
+//! relayed, and what to do next. Pure.
+//!
+//! A *part* is one request to one node. A node that comes back, or a task that joins, gets a part
+//! of its own; lines that were relayed are not relayed again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skep_proto::v1::{LogLine, LogSubscription, LogsRequest};
+
+/// Time within which a node must answer a subscription; after it the node is reported missing.
+pub const ANSWER_TIMEOUT_NS: u64 = 5_000_000_000;
+/// Maximum requests to a node when logs are not followed.
+const ATTEMPTS_MAX: u32 = 3;
+/// Retry delay for a node whose stream broke while its session goes on.
+const AGAIN_NS: u64 = 1_000_000_000;
+
+/// State of a log request to one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequestState {
+    /// The lines were requested from the node at this time.
+    Asked(u64),
+    /// Lines are arriving.
+    Streaming,
+    /// All lines arrived.
+    Ended,
+    /// The stream broke at this time, so the rest is requested again.
+    Broken(u64),
+    /// The node cannot deliver in this session.
+    Lost,
+}
+
+/// Outcome of a node's log stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StreamOutcome {
+    /// All lines arrived.
+    Complete,
+    /// The stream ended before all lines arrived.
+    Broken,
+    /// A retry is useless, for this reason.
+    Missing(String),
+}
+
+#[derive(Debug)]
+struct NodeRequest {
+    node_id: String,
+    /// Session to which the request was sent.
+    session: u64,
+    tasks: BTreeSet<String>,
+    /// Resume position per task: lines up to these times were relayed before this request.
+    resume: BTreeMap<String, i64>,
+    state: RequestState,
+}
+
+impl NodeRequest {
+    fn is_active(&self) -> bool {
+        matches!(self.state, RequestState::Asked(_) | RequestState::Streaming)
+    }
+
+    /// Whether the request ended before all its lines arrived.
+    fn ended_early(&self) -> bool {
+        matches!(self.state, RequestState::Broken(_) | RequestState::Lost)
+    }
+
+    /// Whether the request waits for its retry, because its stream broke but not its session.
+    fn awaits_retry(&self, session_of: &impl Fn(&str) -> Option<u64>, now_ns: u64) -> bool {
+        matches!(self.state, RequestState::Broken(at) if now_ns < at.saturating_add(AGAIN_NS))
+            && session_of(&self.node_id) == Some(self.session)
+    }
+
+    /// Whether the tasks need no other log request.
+    fn covers_tasks(&self, session_of: &impl Fn(&str) -> Option<u64>, now_ns: u64) -> bool {
+        match self.state {
+            RequestState::Asked(_) | RequestState::Streaming | RequestState::Ended => true,
+            RequestState::Broken(_) => self.awaits_retry(session_of, now_ns),
+            // A node that failed is asked again in its next session, not before.
+            RequestState::Lost => session_of(&self.node_id) == Some(self.session),
+        }
+    }
+}
+
+/// A task whose logs were requested, and its node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RequestedTask {
+    /// The task's id.
+    pub task_id: String,
+    /// Id of the task's node.
+    pub node_id: String,
+}
+
+/// Actions that follow from [`RequestTracker::reconcile`].
+#[derive(Debug, Default)]
+pub struct NextActions {
+    /// Subscriptions to send, by node id and session serial.
+    pub ask: Vec<(String, u64, LogSubscription)>,
+    /// Requests to end: their streams are closed and their nodes are notified.
+    pub stop: Vec<(String, String)>,
+    /// Nodes whose lines are missing, and why; each is reported once.
+    pub gaps: Vec<(String, String)>,
+    /// Latest time of the next check.
+    pub at_ns: Option<u64>,
+    /// Whether no more lines will arrive.
+    pub idle: bool,
+}
+
+/// State of one log subscription: its requests to nodes, relay positions and missing nodes.
+#[derive(Debug)]
+pub struct RequestTracker {
+    prefix: String,
+    request: LogsRequest,
+    parts: BTreeMap<String, NodeRequest>,
+    next_part: u64,
+    /// Time of the newest relayed line per task.
+    relayed: BTreeMap<String, i64>,
+    introduced: BTreeSet<String>,
+    /// Missing nodes, the reason, and whether it was reported.
+    missing: BTreeMap<String, (String, bool)>,
+    attempts: BTreeMap<String, u32>,
+}
+
+impl RequestTracker {
+    /// Creates the state of a new subscription. `prefix` begins the ids of its requests.
+    pub fn new(prefix: String, request: LogsRequest) -> Self {
+        Self {
+            prefix,
+            request,
+            parts: BTreeMap::new(),
+            next_part: 0,
+            relayed: BTreeMap::new(),
+            introduced: BTreeSet::new(),
+            missing: BTreeMap::new(),
+            attempts: BTreeMap::new(),
+        }
+    }
+
+    /// Compares the wanted tasks with the connected nodes (`session_of`: the serial of a node's
+    /// session) and returns the next actions.
+    pub fn reconcile(
+        &mut self,
+        wanted: &[RequestedTask],
+        session_of: impl Fn(&str) -> Option<u64>,
+        now_ns: u64,
+    ) -> NextActions {
+        let mut next = NextActions::default();
+        self.forget_removed(wanted, &mut next);
+        self.drop_silent_nodes(&session_of, now_ns, &mut next);
+        for (node_id, task_ids) in self.unrequested_tasks(wanted, &session_of, now_ns) {
+            match session_of(&node_id) {
+                Some(session) => self.request_logs(&node_id, session, task_ids, now_ns, &mut next),
+                None => self.mark_missing(&node_id, "it is not connected to the leader"),
+            }
+        }
+        for (node_id, (reason, said)) in &mut self.missing {
+            if !*said {
+                *said = true;
+                next.gaps.push((node_id.clone(), reason.clone()));
+            }
+        }
+        next.at_ns = self
+            .parts
+            .values()
+            .filter_map(|part| match part.state {
+                RequestState::Asked(at) => Some(at.saturating_add(ANSWER_TIMEOUT_NS)),
+                RequestState::Broken(at) if now_ns < at.saturating_add(AGAIN_NS) => {
+                    Some(at.saturating_add(AGAIN_NS))
+                }
+                _ => None,
+            })
+            .min();
+        let comes = |part: &NodeRequest| part.is_active() || part.awaits_retry(&session_of, now_ns);
+        next.idle = !self.parts.values().any(comes);
+        next
+    }
+
+    /// Marks a node's request as streaming. Returns false if nothing waits for it.
+    pub fn mark_streaming(&mut self, id: &str, node_id: &str) -> bool {
+        match self.parts.get_mut(id) {
+            Some(part)
+                if part.node_id == node_id && matches!(part.state, RequestState::Asked(_)) =>
+            {
+                part.state = RequestState::Streaming;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Records how the stream of a node's request ended.
+    pub fn mark_ended(&mut self, id: &str, outcome: StreamOutcome, now_ns: u64) {
+        let Some(part) = self.parts.get_mut(id).filter(|p| p.is_active()) else {
+            return;
+        };
+        part.state = match &outcome {
+            StreamOutcome::Complete => RequestState::Ended,
+            StreamOutcome::Broken => RequestState::Broken(now_ns),
+            StreamOutcome::Missing(_) => RequestState::Lost,
+        };
+        if let StreamOutcome::Missing(reason) = outcome {
+            let node_id = part.node_id.clone();
+            self.mark_missing(&node_id, &reason);
+        }
+    }
+
+    /// Records why a node's lines are missing while others still arrive.
+    pub fn record_problem(&mut self, id: &str, reason: &str) {
+        if let Some(node_id) = self.parts.get(id).map(|p| p.node_id.clone()) {
+            self.mark_missing(&node_id, reason);
+        }
+    }
+
+    /// Filters out lines of tasks that are not in the request, and lines that were relayed before.
+    pub fn filter_new_lines(&self, id: &str, lines: Vec<LogLine>) -> Vec<LogLine> {
+        let Some(part) = self.parts.get(id) else {
+            return Vec::new();
+        };
+        let fresh = |line: &LogLine| {
+            part.tasks.contains(&line.task_id)
+                && part
+                    .resume
+                    .get(&line.task_id)
+                    .is_none_or(|seen| line.at_ns > *seen)
+        };
+        lines.into_iter().filter(fresh).collect()
+    }
+
+    /// Returns whether the reader still lacks the task's names, and marks them as sent.
+    pub fn mark_source_sent(&mut self, task_id: &str) -> bool {
+        self.introduced.insert(task_id.to_owned())
+    }
+
+    /// Records relayed lines. `newest`: time of each task's last one.
+    pub fn record_relayed(&mut self, newest: BTreeMap<String, i64>) {
+        for (task_id, at_ns) in newest {
+            let seen = self.relayed.entry(task_id).or_insert(at_ns);
+            *seen = at_ns.max(*seen);
+        }
+    }
+
+    /// Returns the ids of the active requests, with their nodes.
+    pub fn active_requests(&self) -> Vec<(String, String)> {
+        self.parts
+            .iter()
+            .filter(|(_, part)| part.is_active())
+            .map(|(id, part)| (id.clone(), part.node_id.clone()))
+            .collect()
+    }
+
+    /// Whether lines of a node's request are still wanted.
+    pub fn is_active(&self, id: &str) -> bool {
+        self.parts.get(id).is_some_and(NodeRequest::is_active)
+    }
+
+    fn mark_missing(&mut self, node_id: &str, reason: &str) {
+        self.missing
+            .entry(node_id.to_owned())
+            .or_insert_with(|| (reason.to_owned(), false));
+    }
+
+    /// Drops tasks without a task record. No log lines follow, because records outlive tasks by
+    /// far.
+    fn forget_removed(&mut self, wanted: &[RequestedTask], next: &mut NextActions) {
+        let kept: BTreeSet<&str> = wanted.iter().map(|w| w.task_id.as_str()).collect();
+        self.parts.retain(|id, part| {
+            part.tasks.retain(|task_id| kept.contains(task_id.as_str()));
+            let over = part.tasks.is_empty();
+            if over && part.is_active() {
+                next.stop.push((id.clone(), part.node_id.clone()));
+            }
+            !over
+        });
+        self.relayed.retain(|id, _| kept.contains(id.as_str()));
+        self.introduced.retain(|id| kept.contains(id.as_str()));
+    }
+
+    fn drop_silent_nodes(
+        &mut self,
+        session_of: &impl Fn(&str) -> Option<u64>,
+        now_ns: u64,
+        next: &mut NextActions,
+    ) {
+        let mut lost = Vec::new();
+        for (id, part) in self.parts.iter_mut().filter(|(_, part)| part.is_active()) {
+            let session = session_of(&part.node_id);
+            let late = matches!(part.state,
+                RequestState::Asked(at) if now_ns >= at.saturating_add(ANSWER_TIMEOUT_NS));
+            if session == Some(part.session) && !late {
+                continue;
+            }
+            part.state = RequestState::Lost;
+            next.stop.push((id.clone(), part.node_id.clone()));
+            if session.is_none() {
+                lost.push((part.node_id.clone(), "it lost its connection to the leader"));
+            } else if late {
+                lost.push((part.node_id.clone(), "it did not respond within 5 s"));
+            }
+        }
+        for (node_id, reason) in lost {
+            self.mark_missing(&node_id, reason);
+        }
+    }
+
+    /// Returns tasks that still have to be requested, by node.
+    fn unrequested_tasks(
+        &self,
+        wanted: &[RequestedTask],
+        session_of: &impl Fn(&str) -> Option<u64>,
+        now_ns: u64,
+    ) -> BTreeMap<String, Vec<String>> {
+        let mut covered = BTreeSet::new();
+        for part in self.parts.values() {
+            if part.covers_tasks(session_of, now_ns) {
+                covered.extend(part.tasks.iter().map(String::as_str));
+            }
+        }
+        let mut by_node: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for wanted in wanted {
+            if !covered.contains(wanted.task_id.as_str()) {
+                by_node
+                    .entry(wanted.node_id.clone())
+                    .or_default()
+                    .push(wanted.task_id.clone());
+            }
+        }
+        by_node
+    }
+
+    fn request_logs(
+        &mut self,
+        node_id: &str,
+        session: u64,
+        task_ids: Vec<String>,
+        now_ns: u64,
+        next: &mut NextActions,
+    ) {
+        if !self.request.follow {
+            let attempts = self.attempts.entry(node_id.to_owned()).or_default();
+            if *attempts >= ATTEMPTS_MAX {
+                self.mark_missing(node_id, "its log stream keeps failing");
+                return;
+            }
+            *attempts += 1;
+        }
+        self.missing.remove(node_id);
+        let (begun, fresh): (Vec<String>, Vec<String>) = task_ids
+            .into_iter()
+            .partition(|id| self.relayed.contains_key(id));
+        for (task_ids, resumed) in [(fresh, false), (begun, true)] {
+            if task_ids.is_empty() {
+                continue;
+            }
+            self.next_part += 1;
+            let id = format!("{}.{}", self.prefix, self.next_part);
+            let resume: BTreeMap<String, i64> = task_ids
+                .iter()
+                .filter_map(|id| Some((id.clone(), *self.relayed.get(id)?)))
+                .collect();
+            let mut subscription = LogSubscription {
+                id: id.clone(),
+                task_ids: task_ids.clone(),
+                follow: self.request.follow,
+                tail: self.request.tail,
+                since_ns: self.request.since_ns,
+                stdout: self.request.stdout,
+                stderr: self.request.stderr,
+                details: self.request.details,
+            };
+            if resumed {
+                subscription.tail = None;
+                subscription.since_ns = resume.values().copied().min().unwrap_or(0);
+            }
+            let part = NodeRequest {
+                node_id: node_id.to_owned(),
+                session,
+                tasks: task_ids.into_iter().collect(),
+                resume,
+                state: RequestState::Asked(now_ns),
+            };
+            // The new log request replaces failed ones for these tasks.
+            self.parts
+                .retain(|_, old| !old.ended_early() || old.tasks.is_disjoint(&part.tasks));
+            self.parts.insert(id, part);
+            next.ask.push((node_id.to_owned(), session, subscription));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wanted(tasks: &[(&str, &str)]) -> Vec<RequestedTask> {
+        let wanted = tasks.iter().map(|(task_id, node_id)| RequestedTask {
+            task_id: (*task_id).to_owned(),
+            node_id: (*node_id).to_owned(),
+        });
+        wanted.collect()
+    }
+
+    fn book(follow: bool) -> RequestTracker {
+        let request = LogsRequest {
+            follow,
+            tail: Some(5),
+            stdout: true,
+            details: true,
+            ..LogsRequest::default()
+        };
+        RequestTracker::new("1.1".to_owned(), request)
+    }
+
+    fn line(task_id: &str, at_ns: i64) -> LogLine {
+        LogLine {
+            task_id: task_id.to_owned(),
+            at_ns,
+            ..LogLine::default()
+        }
+    }
+
+    #[test]
+    fn each_node_is_asked_once_and_the_end_is_when_all_ended() {
+        let mut book = book(false);
+        let tasks = wanted(&[("t1", "n1"), ("t2", "n2"), ("t3", "n1")]);
+        let next = book.reconcile(&tasks, |_| Some(1), 0);
+        assert_eq!(next.ask.len(), 2);
+        assert!(next.ask.iter().all(|(_, _, asked)| asked.details));
+        assert!(!next.idle);
+        let ids: Vec<String> = next.ask.iter().map(|(_, _, s)| s.id.clone()).collect();
+        assert!(!book.mark_streaming(&ids[0], "n2"));
+        assert!(book.mark_streaming(&ids[0], "n1") && book.mark_streaming(&ids[1], "n2"));
+        assert!(!book.mark_streaming(&ids[0], "n1"));
+        book.mark_ended(&ids[0], StreamOutcome::Complete, 1);
+        let next = book.reconcile(&tasks, |_| Some(1), 1);
+        assert!(!next.idle && next.ask.is_empty());
+        book.mark_ended(&ids[1], StreamOutcome::Complete, 2);
+        let next = book.reconcile(&tasks, |_| Some(1), 2);
+        assert!(next.idle && next.gaps.is_empty());
+    }
+
+    #[test]
+    fn a_node_without_a_session_is_one_gap() {
+        let mut book = book(false);
+        let tasks = wanted(&[("t1", "n1"), ("t2", "n1")]);
+        let next = book.reconcile(&tasks, |_| None, 0);
+        assert_eq!(next.gaps.len(), 1);
+        assert!(next.idle);
+        assert!(book.reconcile(&tasks, |_| None, 1).gaps.is_empty());
+    }
+
+    #[test]
+    fn a_node_that_does_not_answer_is_a_gap() {
+        let mut book = book(true);
+        let tasks = wanted(&[("t1", "n1")]);
+        assert_eq!(
+            book.reconcile(&tasks, |_| Some(1), 7).at_ns,
+            Some(7 + ANSWER_TIMEOUT_NS)
+        );
+        let next = book.reconcile(&tasks, |_| Some(1), 7 + ANSWER_TIMEOUT_NS);
+        assert_eq!(next.gaps.len(), 1);
+        assert_eq!(next.stop.len(), 1);
+        assert!(
+            next.ask.is_empty(),
+            "it is asked again in its next session only"
+        );
+        assert_eq!(
+            book.reconcile(&tasks, |_| Some(2), 8 + ANSWER_TIMEOUT_NS)
+                .ask
+                .len(),
+            1
+        );
+    }
+
+    #[test]
+    fn a_node_that_comes_back_goes_on_where_it_stopped() {
+        let mut book = book(true);
+        let tasks = wanted(&[("t1", "n1"), ("t2", "n1")]);
+        let id = book.reconcile(&tasks, |_| Some(1), 0).ask[0].2.id.clone();
+        assert!(book.mark_streaming(&id, "n1"));
+        assert_eq!(
+            book.filter_new_lines(&id, vec![line("t1", 10), line("t9", 10)])
+                .len(),
+            1
+        );
+        book.record_relayed([("t1".to_owned(), 10)].into());
+        let next = book.reconcile(&tasks, |_| None, 1);
+        assert_eq!(next.gaps.len(), 1);
+        let next = book.reconcile(&tasks, |_| Some(2), 2);
+        let resumed = next.ask.iter().find(|a| a.2.task_ids == ["t1"]).unwrap();
+        assert_eq!((resumed.2.since_ns, resumed.2.tail), (10, None));
+        let fresh = next.ask.iter().find(|a| a.2.task_ids == ["t2"]).unwrap();
+        assert_eq!(fresh.2.tail, Some(5));
+        assert_eq!(
+            book.filter_new_lines(&resumed.2.id, vec![line("t1", 10), line("t1", 11)])
+                .len(),
+            1
+        );
+        assert_eq!(
+            book.reconcile(&tasks, |_| None, 3).gaps.len(),
+            1,
+            "a second loss is said again"
+        );
+    }
+
+    #[test]
+    fn a_task_that_joins_is_asked_for_and_one_that_is_removed_is_forgotten() {
+        let mut book = book(true);
+        book.reconcile(&wanted(&[("t1", "n1")]), |_| Some(1), 0);
+        let next = book.reconcile(&wanted(&[("t1", "n1"), ("t2", "n1")]), |_| Some(1), 1);
+        assert_eq!(next.ask.len(), 1);
+        assert_eq!(next.ask[0].2.task_ids, ["t2"]);
+        let next = book.reconcile(&wanted(&[("t2", "n1")]), |_| Some(1), 2);
+        assert_eq!(next.stop.len(), 1);
+        assert_eq!(book.active_requests().len(), 1);
+    }
+
+    #[test]
+    fn a_complaint_is_a_gap_and_lines_go_on() {
+        let mut book = book(false);
+        let tasks = wanted(&[("t1", "n1")]);
+        let id = book.reconcile(&tasks, |_| Some(1), 0).ask[0].2.id.clone();
+        assert!(book.mark_streaming(&id, "n1"));
+        book.record_problem(&id, "no such container");
+        book.record_problem(&id, "no such container");
+        assert_eq!(book.reconcile(&tasks, |_| Some(1), 1).gaps.len(), 1);
+        assert!(book.is_active(&id));
+    }
+
+    #[test]
+    fn a_stream_that_breaks_is_taken_up_again() {
+        let mut book = book(true);
+        let tasks = wanted(&[("t1", "n1")]);
+        let id = book.reconcile(&tasks, |_| Some(1), 0).ask[0].2.id.clone();
+        assert!(book.mark_streaming(&id, "n1"));
+        book.mark_ended(&id, StreamOutcome::Broken, 7);
+        let next = book.reconcile(&tasks, |_| Some(1), 8);
+        assert!(next.ask.is_empty() && next.gaps.is_empty() && !next.idle);
+        assert_eq!(next.at_ns, Some(7 + AGAIN_NS));
+        let next = book.reconcile(&tasks, |_| Some(1), 7 + AGAIN_NS);
+        assert_eq!(next.ask.len(), 1);
+        book.mark_ended(&next.ask[0].2.id, StreamOutcome::Broken, 8 + AGAIN_NS);
+        assert_eq!(book.reconcile(&tasks, |_| None, 9 + AGAIN_NS).gaps.len(), 1);
+    }
+
+    #[test]
+    fn a_node_that_flaps_is_not_asked_for_ever() {
+        let mut book = book(false);
+        let tasks = wanted(&[("t1", "n1")]);
+        for session in 1..=u64::from(ATTEMPTS_MAX) {
+            assert_eq!(book.reconcile(&tasks, |_| Some(session), 0).ask.len(), 1);
+        }
+        let next = book.reconcile(&tasks, |_| Some(99), 0);
+        assert!(next.ask.is_empty() && next.idle);
+        assert_eq!(next.gaps.len(), 1);
+    }
+}

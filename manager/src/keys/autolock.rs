@@ -1,0 +1,73 @@
+//! Applies the swarm's lock setting to a manager's keys.
+//!
+//! Level-triggered, on every manager: it compares the keys with the replicated state, so missed
+//! events do no harm.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_proto::objects::Identified;
+use skep_proto::unlock::UnlockKey;
+use skep_proto::{Error, Result, host};
+use tokio_util::sync::CancellationToken;
+
+use super::ManagerKeys;
+use crate::consensus::Consensus;
+use crate::seam::{Follow, wait_for_cluster_change};
+use crate::state::{World, cluster};
+
+/// Pause before a failed write is retried.
+const RETRY: Duration = Duration::from_secs(3);
+
+/// Follows the swarm's unlock key until `shutdown`.
+pub(crate) async fn follow_autolock(
+    consensus: Consensus,
+    keys: Arc<ManagerKeys>,
+    shutdown: CancellationToken,
+) {
+    let mut applied = consensus.applied();
+    loop {
+        let failed = match apply_autolock(&consensus, &keys).await {
+            Ok(()) => false,
+            Err(error) => {
+                tracing::error!(%error, hint = error.hint, "cannot apply the swarm's autolock setting to this manager's keys yet");
+                true
+            }
+        };
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            goes_on = wait_for_cluster_change(&mut applied) => if !goes_on { return },
+            () = tokio::time::sleep(RETRY), if failed => {}
+        }
+    }
+}
+
+async fn apply_autolock(consensus: &Consensus, keys: &Arc<ManagerKeys>) -> Result<()> {
+    let world = consensus.world();
+    let Some((lock, version)) = required_unlock_key(&world)? else {
+        return Ok(());
+    };
+    let changed = {
+        let keys = keys.clone();
+        host::spawn_blocking(move || keys.lock_with(lock.as_ref(), version))
+            .await
+            .map_err(|e| Error::internal(e.to_string()))??
+    };
+    if changed || !keys.data_keys().is_settled() {
+        tracing::info!("autolock is on: re-encrypting the Raft store with a new key");
+        consensus.reencrypt().await?;
+    }
+    Ok(())
+}
+
+/// Returns the unlock key that the swarm requires, if any, and the state version that set it;
+/// `None` before there is a cluster.
+fn required_unlock_key(world: &World) -> Result<Option<(Option<UnlockKey>, u64)>> {
+    let Some(cluster) = world.cluster() else {
+        return Ok(None);
+    };
+    let lock = cluster::unlock_key(cluster)
+        .map(UnlockKey::from_bytes)
+        .transpose()?;
+    Ok(Some((lock, cluster.meta().version)))
+}

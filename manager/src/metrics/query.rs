@@ -1,0 +1,324 @@
+//! Answers queries for resource use from the measurements in the [`Store`].
+
+use std::collections::BTreeMap;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{
+    Load, LoadPoint, LoadRequest, LoadResponse, Node, Resources, Service, Task, TaskState,
+};
+use skep_proto::{Code, Error, Result};
+
+use super::series::{Flow, HOUR, MINUTE, SLOT_NS, Series, Usage, Value};
+use super::store::{HostMetrics, Store, TaskMetrics, time_slot};
+use crate::control::resolve;
+use crate::state::World;
+
+/// Age up to which values are kept at full resolution, in time slots.
+const FINE: u32 = 5 * MINUTE;
+/// Maximum points in a response, so that it fits into a gRPC message.
+const POINTS_MAX: usize = 80_000;
+
+/// Period that a response covers, in time slots.
+#[derive(Debug, Clone, Copy)]
+struct Window {
+    now_ns: u64,
+    from: u32,
+    step: u32,
+    /// Number of intervals in the response; 0: only the newest value.
+    count: usize,
+    /// Unix time at which time slot 0 began.
+    epoch_ns: i64,
+}
+
+impl Window {
+    fn from_request(request: &LoadRequest, now_ns: u64, wall_ns: i64) -> Result<Self> {
+        let slots = |field: &str, ns: i64| {
+            let ns =
+                u64::try_from(ns).map_err(|_| Error::invalid(field, "must not be negative"))?;
+            Ok::<_, Error>(u32::try_from(ns.div_ceil(SLOT_NS)).unwrap_or(u32::MAX))
+        };
+        let past = slots("past_ns", request.past_ns)?.min(HOUR);
+        let finest = if past > FINE { MINUTE } else { 1 };
+        let step = slots("step_ns", request.step_ns)?.clamp(finest, HOUR);
+        let count = past.div_ceil(step);
+        // Intervals begin at multiples of the step, so that repeated requests get the same ones.
+        let end = (time_slot(now_ns) / step + 1) * step;
+        Ok(Self {
+            now_ns,
+            from: end.saturating_sub(count * step),
+            step,
+            count: usize::try_from(count).unwrap_or(0),
+            epoch_ns: wall_ns.saturating_sub(i64::try_from(now_ns).unwrap_or(i64::MAX)),
+        })
+    }
+
+    /// Returns a series' values in the window; `every`: the time slots between two measurements.
+    fn values<V: Value>(&self, series: &Series<V>, every: u32) -> Vec<Option<V>> {
+        if self.count == 0 {
+            let newest = series.newest();
+            let age = |at: u32| time_slot(self.now_ns).saturating_sub(at);
+            let fresh = newest.filter(|(at, _)| age(*at) <= 3 * every.max(1));
+            return vec![fresh.map(|(_, value)| value)];
+        }
+        series.averages(self.from, self.step, self.count, 2 * every.max(1))
+    }
+
+    /// Returns the Unix time of the end of an interval.
+    fn end_ns(&self, index: usize) -> i64 {
+        let steps = u32::try_from(index + 1).unwrap_or(u32::MAX);
+        let end_ns = match self.count {
+            0 => self.now_ns,
+            _ => {
+                let end = self.from.saturating_add(steps.saturating_mul(self.step));
+                u64::from(end).saturating_mul(SLOT_NS).min(self.now_ns)
+            }
+        };
+        let end_ns = i64::try_from(end_ns).unwrap_or(i64::MAX);
+        self.epoch_ns.saturating_add(end_ns)
+    }
+}
+
+/// Number and sum of the values in each interval of a window.
+type Sums<V> = Vec<(u32, V)>;
+
+fn add_values<V: Value>(sums: &mut Sums<V>, values: Vec<Option<V>>) {
+    sums.resize(values.len().max(sums.len()), (0, V::default()));
+    for ((count, sum), value) in sums.iter_mut().zip(values) {
+        if let Some(value) = value {
+            *count += 1;
+            *sum = *sum + value;
+        }
+    }
+}
+
+/// Collects the measurements for one response.
+struct ResponseBuilder<'a> {
+    store: &'a Store,
+    world: &'a World,
+    window: Window,
+    by_service: BTreeMap<&'a str, Vec<&'a TaskMetrics>>,
+    by_node: BTreeMap<&'a str, Vec<&'a TaskMetrics>>,
+    points: usize,
+}
+
+/// Answers a load query. `now_ns` is this manager's monotonic time, `wall_ns` its Unix time.
+pub fn query_load(
+    store: &Store,
+    world: &World,
+    request: &LoadRequest,
+    now_ns: u64,
+    wall_ns: i64,
+) -> Result<LoadResponse> {
+    let mut reader = ResponseBuilder {
+        store,
+        world,
+        window: Window::from_request(request, now_ns, wall_ns)?,
+        by_service: BTreeMap::new(),
+        by_node: BTreeMap::new(),
+        points: 0,
+    };
+    for (_, task) in store.tasks() {
+        let of_service = reader.by_service.entry(&task.service_id);
+        of_service.or_default().push(task);
+        reader.by_node.entry(&task.node_id).or_default().push(task);
+    }
+    let mut tasks = BTreeMap::<&str, &Task>::new();
+    let is_all =
+        request.services.is_empty() && request.nodes.is_empty() && request.tasks.is_empty();
+    let (mut services, mut nodes) = (Vec::<&Service>::new(), Vec::<&Node>::new());
+    if is_all {
+        services.extend(world.services().map(AsRef::as_ref));
+        nodes.extend(world.nodes().map(AsRef::as_ref));
+        if !request.without_tasks {
+            tasks.extend(running_tasks(world.tasks().map(AsRef::as_ref)));
+        }
+    }
+    for service in resolve::each(&request.services, |name| resolve::service(world, name))? {
+        services.push(service);
+        if !request.without_tasks {
+            let of_service = world.tasks_of_service(service.id());
+            tasks.extend(running_tasks(of_service.map(AsRef::as_ref)));
+        }
+    }
+    for node in resolve::each(&request.nodes, |name| resolve::node(world, name))? {
+        nodes.push(node);
+        if !request.without_tasks {
+            tasks.extend(running_tasks(
+                world.tasks_on_node(node.id()).map(AsRef::as_ref),
+            ));
+        }
+    }
+    for task in resolve::each(&request.tasks, |name| resolve::task(world, name))? {
+        tasks.insert(task.id(), task);
+    }
+    Ok(LoadResponse {
+        services: services
+            .into_iter()
+            .map(|service| reader.service_load(service))
+            .collect::<Result<_>>()?,
+        nodes: nodes
+            .into_iter()
+            .map(|node| reader.node_load(node))
+            .collect::<Result<_>>()?,
+        tasks: tasks
+            .into_values()
+            .map(|task| reader.task_load(task))
+            .collect::<Result<_>>()?,
+    })
+}
+
+fn running_tasks<'a>(
+    tasks: impl Iterator<Item = &'a Task>,
+) -> impl Iterator<Item = (&'a str, &'a Task)> {
+    // A task on a lost host keeps the state `running` after it was replaced.
+    let running = tasks.filter(|task| task.wants_to_run() && task.state() == TaskState::Running);
+    running.map(|task| (task.id(), task))
+}
+
+/// Returns the task's limits; 0: none.
+fn limits(world: &World, task: &Task) -> Resources {
+    let service = world.service(&task.service_id);
+    let template = service.and_then(|service| service.template(task.template_version));
+    let spec = template.and_then(|template| template.task.as_ref());
+    let limits = spec.and_then(|spec| spec.resources.as_ref()?.limits.as_ref());
+    limits.map_or_else(Resources::default, |limits| Resources {
+        nano_cpus: limits.nano_cpus,
+        memory_bytes: limits.memory_bytes,
+    })
+}
+
+impl ResponseBuilder<'_> {
+    fn sample_interval(&self, node_id: &str) -> u32 {
+        self.store.host(node_id).map_or(1, |host| host.every)
+    }
+
+    fn sum(&self, tasks: &[&TaskMetrics]) -> Sums<Usage> {
+        let mut sums = Sums::new();
+        for task in tasks {
+            let values = self
+                .window
+                .values(&task.series, self.sample_interval(&task.node_id));
+            add_values(&mut sums, values);
+        }
+        sums
+    }
+
+    fn service_load(&mut self, service: &Service) -> Result<Load> {
+        let measured = self.by_service.get(service.id());
+        let usage = self.sum(measured.map_or(&[], Vec::as_slice));
+        let mut flow = Sums::new();
+        for (node_id, series) in self.store.flows(service.id()) {
+            add_values(
+                &mut flow,
+                self.window.values(series, self.sample_interval(node_id)),
+            );
+        }
+        let tasks = self.world.tasks_of_service(service.id());
+        let limits: Vec<Resources> = running_tasks(tasks.map(AsRef::as_ref))
+            .map(|(_, task)| limits(self.world, task))
+            .collect();
+        let total = |limit: fn(&Resources) -> i64| {
+            let all = limits.iter().map(limit);
+            let is_limited = !limits.is_empty() && all.clone().all(|limit| limit > 0);
+            if is_limited {
+                all.fold(0, i64::saturating_add)
+            } else {
+                0
+            }
+        };
+        Ok(Load {
+            id: service.id().to_owned(),
+            name: service.name().to_owned(),
+            nano_cpus: total(|limits| limits.nano_cpus),
+            memory_bytes: total(|limits| limits.memory_bytes),
+            running: u32::try_from(limits.len()).unwrap_or(u32::MAX),
+            points: self.points(&usage, &flow)?,
+            ..Load::default()
+        })
+    }
+
+    fn node_load(&mut self, node: &Node) -> Result<Load> {
+        let measured = self.by_node.get(node.id());
+        let mut usage = self.sum(measured.map_or(&[], Vec::as_slice));
+        let host = self.store.host(node.id());
+        if let Some(host) = host {
+            let own = self.window.values(&host.series, host.every);
+            usage.resize(own.len(), (0, Usage::default()));
+            for (sum, own) in usage.iter_mut().zip(own) {
+                match own {
+                    // The host's own usage includes processes outside tasks.
+                    Some(own) => (sum.1.cpus, sum.1.memory) = (own.cpus, own.memory),
+                    None => *sum = (0, Usage::default()),
+                }
+            }
+        }
+        let tasks = self.world.tasks_on_node(node.id()).map(AsRef::as_ref);
+        let capacity = host.map(capacity).unwrap_or_default();
+        Ok(Load {
+            id: node.id().to_owned(),
+            name: node.hostname().to_owned(),
+            nano_cpus: capacity.nano_cpus,
+            memory_bytes: capacity.memory_bytes,
+            host: host.map(|host| host.last),
+            running: u32::try_from(running_tasks(tasks).count()).unwrap_or(u32::MAX),
+            points: self.points(&usage, &[])?,
+            ..Load::default()
+        })
+    }
+
+    fn task_load(&mut self, task: &Task) -> Result<Load> {
+        let measured = self.store.task(task.id());
+        let usage = measured.map(|measured| self.sum(&[measured]));
+        let limits = limits(self.world, task);
+        Ok(Load {
+            id: task.id().to_owned(),
+            name: task.short_name(),
+            service_id: task.service_id.clone(),
+            node_id: task.node_id.clone(),
+            nano_cpus: limits.nano_cpus,
+            memory_bytes: limits.memory_bytes,
+            points: self.points(&usage.unwrap_or_default(), &[])?,
+            ..Load::default()
+        })
+    }
+
+    /// Returns the points of one curve, without intervals that have no data.
+    fn points(&mut self, usage: &[(u32, Usage)], flow: &[(u32, Flow)]) -> Result<Vec<LoadPoint>> {
+        let count = usage.len().max(flow.len());
+        self.points += count;
+        if self.points > POINTS_MAX {
+            return Err(Error::new(
+                Code::Exhausted,
+                format!("the result exceeds {POINTS_MAX} points"),
+            )
+            .hint("request fewer services, nodes or tasks, or longer intervals"));
+        }
+        let point = |index: usize| {
+            let (tasks, usage) = usage.get(index).copied().unwrap_or_default();
+            let (hosts, flow) = flow.get(index).copied().unwrap_or_default();
+            let is_known = tasks > 0 || hosts > 0 || usage != Usage::default();
+            is_known.then(|| LoadPoint {
+                at_ns: self.window.end_ns(index),
+                tasks,
+                nano_cpus: (usage.cpus * 1e9) as i64,
+                throttled: usage.throttled,
+                memory_bytes: usage.memory as i64,
+                pids: usage.pids.round() as u64,
+                read_bytes: usage.read,
+                written_bytes: usage.written,
+                received_bytes: usage.received,
+                sent_bytes: usage.sent,
+                connections: flow.open,
+                new_connections: flow.opened,
+            })
+        };
+        Ok((0..count).filter_map(point).collect())
+    }
+}
+
+fn capacity(host: &HostMetrics) -> Resources {
+    Resources {
+        nano_cpus: i64::from(host.last.cpus) * 1_000_000_000,
+        memory_bytes: i64::try_from(host.last.memory_total_bytes).unwrap_or(i64::MAX),
+    }
+}

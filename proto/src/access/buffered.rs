@@ -1,0 +1,248 @@
+//! HTTP bodies of calls with one answer: a request's can be sent again, and a response's is kept with the
+//! room that it takes.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, Response, response};
+use http_body::{Body as _, Frame};
+use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_stream::Stream;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::body::bytes_with_guard;
+use crate::response_queue::{ResponseStream, queue};
+use crate::{Code, Error};
+
+/// Maximum size of a request that is copied, bytes. A longer one, such as a large dry run, is refused at
+/// once if there is no room for its answer.
+const COPY_BYTES_MAX: usize = 16 << 10;
+
+/// Copy of a request's data; `None` if it is too long.
+#[derive(Debug, Clone)]
+pub(super) struct RequestCopy(Arc<Mutex<Option<Vec<u8>>>>);
+
+impl RequestCopy {
+    fn append(&self, data: &[u8]) {
+        let mut copy = self.0.lock();
+        match copy.as_mut() {
+            Some(copy) if copy.len() + data.len() <= COPY_BYTES_MAX => copy.extend(data),
+            _ => *copy = None,
+        }
+    }
+
+    /// Returns the body to send again, unless it is too long.
+    pub fn replay_body(&self) -> Option<Body> {
+        let copy = self.0.lock();
+        let data = Bytes::from(copy.clone()?);
+        Some(Body::new(BufferedBody([Frame::data(data)].into())))
+    }
+}
+
+/// Body of a request that is copied while it is read.
+pub(super) struct RecordingBody {
+    body: Body,
+    copy: RequestCopy,
+}
+
+impl RecordingBody {
+    pub fn wrap(body: Body) -> (Body, RequestCopy) {
+        let copy = RequestCopy(Arc::new(Mutex::new(Some(Vec::new()))));
+        let copied = Self {
+            body,
+            copy: copy.clone(),
+        };
+        (Body::new(copied), copy)
+    }
+}
+
+impl http_body::Body for RecordingBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if let Some(Ok(frame)) = &frame
+            && let Some(data) = frame.data_ref()
+        {
+            self.copy.append(data);
+        }
+        Poll::Ready(frame)
+    }
+}
+
+/// Body in memory.
+pub(super) struct BufferedBody(pub VecDeque<Frame<Bytes>>);
+
+impl http_body::Body for BufferedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        Poll::Ready(self.0.pop_front().map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Response whose message is encoded.
+pub(super) struct BufferedResponse {
+    head: response::Parts,
+    frames: VecDeque<Frame<Bytes>>,
+    bytes: usize,
+}
+
+impl BufferedResponse {
+    /// Reads a response with one message to its end.
+    pub async fn collect(response: Response<Body>) -> Self {
+        let (head, mut body) = response.into_parts();
+        let mut whole = Self {
+            head,
+            frames: VecDeque::new(),
+            bytes: 0,
+        };
+        while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+            match frame {
+                Ok(frame) => {
+                    whole.bytes += frame.data_ref().map_or(0, Bytes::len);
+                    whole.frames.push_back(frame);
+                }
+                Err(status) => {
+                    return Self {
+                        head: status.into_http::<Body>().into_parts().0,
+                        frames: VecDeque::new(),
+                        bytes: 0,
+                    };
+                }
+            }
+        }
+        whole
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the response, whose data have their place until they have gone.
+    pub fn into_response(self, mut place: OwnedSemaphorePermit) -> Response<Body> {
+        let frames = self.frames.into_iter().map(|frame| {
+            frame.map_data(|data| {
+                let place = place.split(data.len());
+                bytes_with_guard(data, place)
+            })
+        });
+        Response::from_parts(self.head, Body::new(BufferedBody(frames.collect())))
+    }
+}
+
+/// Returns the response in pieces of a size, each with its part of the place. What the connection has not
+/// taken yet is dropped if the reader takes nothing for `pause`.
+pub(super) fn chunked_response(
+    answer: BufferedResponse,
+    mut place: OwnedSemaphorePermit,
+    size: usize,
+    pause: Duration,
+) -> Response<Body> {
+    let BufferedResponse { head, frames, .. } = answer;
+    let mut pieces = Vec::new();
+    for frame in frames {
+        match frame.into_data() {
+            // Copies, because slices would keep all of the answer until the last of them has gone.
+            Ok(data) => pieces.extend(data.chunks(size).map(|piece| {
+                let place = place.split(piece.len());
+                Frame::data(bytes_with_guard(Bytes::copy_from_slice(piece), place))
+            })),
+            Err(trailers) => pieces.push(trailers),
+        }
+    }
+    let (writer, waiting) = queue(1, pause);
+    tokio::spawn(async move {
+        for piece in pieces {
+            if !writer.send(piece).await {
+                return;
+            }
+        }
+    });
+    let pieces = ChunkedBody {
+        waiting,
+        ended: false,
+    };
+    Response::from_parts(head, Body::new(pieces))
+}
+
+/// Body of a long answer.
+struct ChunkedBody {
+    waiting: ResponseStream<Frame<Bytes>>,
+    ended: bool,
+}
+
+impl http_body::Body for ChunkedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if self.ended {
+            return Poll::Ready(None);
+        }
+        let frame = match ready!(Pin::new(&mut self.waiting).poll_next(cx)) {
+            Some(frame) => Ok(frame),
+            None => dropped_response_frame(),
+        };
+        self.ended = !matches!(&frame, Ok(frame) if frame.is_data());
+        Poll::Ready(Some(frame))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.ended
+    }
+}
+
+/// Returns the end of an answer that was dropped.
+fn dropped_response_frame() -> Result<Frame<Bytes>, Status> {
+    let error = Error::new(
+        Code::Timeout,
+        "the response was dropped because it was not read in time",
+    )
+    .hint("retry, and read the response promptly");
+    let mut trailers = HeaderMap::new();
+    Status::from(error).add_header(&mut trailers)?;
+    Ok(Frame::trailers(trailers))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_long_answer_keeps_only_the_pieces_that_have_not_gone() {
+        let kept = Arc::new(());
+        let data = bytes_with_guard(Bytes::from(vec![7; 100]), kept.clone());
+        let answer = Response::new(Body::new(BufferedBody([Frame::data(data)].into())));
+        let answer = BufferedResponse::collect(answer).await;
+        let room = Arc::new(Semaphore::new(100));
+        let place = room.clone().try_acquire_many_owned(100).unwrap();
+        let _unread = chunked_response(answer, place, 10, Duration::from_secs(60));
+        assert_eq!(Arc::strong_count(&kept), 1, "its data were copied");
+        assert_eq!(room.available_permits(), 0, "the copies take its room");
+    }
+}

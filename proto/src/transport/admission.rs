@@ -1,0 +1,251 @@
+//! Admission of incoming connections: limits, queues and timeouts until the TLS handshake is done.
+//!
+//! Connections are limited by source address during the TLS handshake, and by certificate after it,
+//! so that any number of hosts may share one address.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::connection::{AnonymousTimeouts, TlsConnection};
+use super::credentials::Credentials;
+use super::network::rate_limit_addr;
+use super::peer::{Peer, PeerInfo, PeerRole};
+use super::serve::AcceptOptions;
+use crate::host::Stream;
+use crate::shares::Shares;
+
+/// Maximum connections with the certificate of one worker or operator.
+const CERTIFIED_MAX: usize = 1_024;
+/// Time for a client's first message while many other clients wait.
+const GRACE: Duration = Duration::from_secs(1);
+/// Polling interval for the rest of a message that has arrived in part.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// First byte of a TLS handshake record, and length of the record's header.
+const HANDSHAKE: u8 = 22;
+const HEADER_BYTES: usize = 5;
+/// Number of bytes after which a long first message counts as complete.
+const HELLO_BYTES: usize = 4_096;
+
+pub(super) struct Admission {
+    credentials: Credentials,
+    options: AcceptOptions,
+    /// Limits on connections before the end of their handshake: in total, and per address.
+    pending: Arc<Semaphore>,
+    pending_of: Shares<IpAddr>,
+    /// Limit, per address, on connections that get the full timeout for their first message.
+    silent_of: Shares<IpAddr>,
+    handshakes: Semaphore,
+    handshakes_of: Shares<IpAddr>,
+    strangers: Arc<Semaphore>,
+    strangers_of: Shares<IpAddr>,
+    certified_of: Shares<String>,
+}
+
+impl Admission {
+    pub fn new(credentials: Credentials, options: AcceptOptions) -> Self {
+        Self {
+            credentials,
+            pending: Arc::new(Semaphore::new(options.pending_max)),
+            pending_of: Shares::new(options.pending_max / 4 * 3),
+            silent_of: Shares::new(options.pending_max / 8),
+            handshakes: Semaphore::new(options.handshakes_max),
+            handshakes_of: Shares::new(options.handshakes_max / 2),
+            strangers: Arc::new(Semaphore::new(options.strangers_max)),
+            strangers_of: Shares::new(options.strangers_max / 4),
+            certified_of: Shares::new(CERTIFIED_MAX),
+            options,
+        }
+    }
+
+    /// Waits until one more connection may be accepted.
+    pub async fn acquire_accept_permit(&self) -> Option<OwnedSemaphorePermit> {
+        self.pending.clone().acquire_owned().await.ok()
+    }
+
+    /// Counts a connection of this address; `None` if it has too many.
+    pub fn acquire_address_permit(&self, remote: SocketAddr) -> Option<OwnedSemaphorePermit> {
+        let share = self.pending_of.semaphore_for(rate_limit_addr(remote.ip()));
+        share.try_acquire_owned().ok()
+    }
+
+    /// Completes the TLS handshake; on failure, logs the reason and returns `None`.
+    pub async fn admit(&self, tcp: Stream, remote: SocketAddr) -> Option<TlsConnection> {
+        if let Err(error) = tcp.tune(self.options.user_timeout) {
+            // The client has already closed the connection.
+            tracing::debug!(%remote, %error, "cannot set up a connection");
+            return None;
+        }
+        let source = rate_limit_addr(remote.ip());
+        if self.wait_for_hello(&tcp, source).await.is_none() {
+            tracing::debug!(%remote, "client sent no data, or data that is not TLS");
+            return None;
+        }
+        // The handshake is on the heap, so that waiting connections stay small.
+        Box::pin(self.handshake(tcp, remote, source)).await
+    }
+
+    async fn handshake(
+        &self,
+        tcp: Stream,
+        remote: SocketAddr,
+        source: IpAddr,
+    ) -> Option<TlsConnection> {
+        let Some(turn) = self.acquire_handshake_slot(&tcp, source).await else {
+            tracing::debug!(%remote, "client disconnected or timed out before the handshake");
+            return None;
+        };
+        let handshake = TlsAcceptor::from(self.credentials.server_config()).accept(tcp);
+        let stream = match timeout(self.options.handshake_timeout, handshake).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) => {
+                tracing::debug!(%remote, %error, "TLS handshake failed");
+                return None;
+            }
+            Err(_) => {
+                tracing::debug!(%remote, "TLS handshake timed out");
+                return None;
+            }
+        };
+        drop(turn);
+        let info = peer_info(&stream, remote);
+        if info.peer.as_ref().is_some_and(has_expired) {
+            // A full handshake rejects an expired certificate, but a resumed session does not check
+            // it.
+            tracing::debug!(%remote, "the certificate has expired");
+            return None;
+        }
+        let (stranger, places) = match &info.peer {
+            Some(peer) => (None, self.admit_certified(peer)?),
+            None => {
+                let places = timeout(self.options.turn_timeout, self.admit_anonymous(source)).await;
+                let Ok(Some(places)) = places else {
+                    tracing::debug!(%remote, "too many clients without a certificate");
+                    return None;
+                };
+                (
+                    Some(AnonymousTimeouts::new(self.options.stranger_timeout)),
+                    places,
+                )
+            }
+        };
+        Some(TlsConnection {
+            stream,
+            info,
+            stranger,
+            _places: places,
+        })
+    }
+
+    /// Waits for the client's whole first message, so that a silent client does not occupy a
+    /// handshake slot. `None` if it does not come in time. The timeout is shorter if many
+    /// clients are silent, above all on this address, because a working client sends at once.
+    async fn wait_for_hello(&self, tcp: &Stream, source: IpAddr) -> Option<()> {
+        let place = self.silent_of.semaphore_for(source).try_acquire_owned();
+        let step = if place.is_ok() { GRACE } else { GRACE / 4 };
+        let began = Instant::now();
+        let greeting = peek_client_hello(tcp);
+        tokio::pin!(greeting);
+        loop {
+            if let Ok(greeted) = timeout(step, &mut greeting).await {
+                return greeted;
+            }
+            let is_crowded = self.pending.available_permits() < self.options.pending_max / 4;
+            let is_late = began.elapsed() >= self.options.handshake_timeout;
+            if place.is_err() || is_crowded || is_late {
+                return None;
+            }
+        }
+    }
+
+    /// Waits for a handshake slot, first among the connections of the same address, then among all.
+    async fn acquire_handshake_slot(
+        &self,
+        tcp: &Stream,
+        source: IpAddr,
+    ) -> Option<(OwnedSemaphorePermit, SemaphorePermit<'_>)> {
+        let turn = async {
+            let share = self
+                .handshakes_of
+                .semaphore_for(source)
+                .acquire_owned()
+                .await
+                .ok()?;
+            Some((share, self.handshakes.acquire().await.ok()?))
+        };
+        let turn = timeout(self.options.turn_timeout, turn).await.ok()??;
+        // A client that has closed the connection meanwhile needs no handshake.
+        (!tcp.is_abandoned().await).then_some(turn)
+    }
+
+    /// Waits until the limits admit another client without a certificate.
+    async fn admit_anonymous(&self, source: IpAddr) -> Option<Vec<OwnedSemaphorePermit>> {
+        let share = self
+            .strangers_of
+            .semaphore_for(source)
+            .acquire_owned()
+            .await
+            .ok()?;
+        let place = self.strangers.clone().acquire_owned().await.ok()?;
+        Some(vec![share, place])
+    }
+
+    /// Counts a connection with this certificate; `None` if it has too many.
+    /// Managers have no limit, because they forward the calls of others.
+    fn admit_certified(&self, peer: &Peer) -> Option<Vec<OwnedSemaphorePermit>> {
+        if peer.role == PeerRole::Manager {
+            return Some(Vec::new());
+        }
+        let share = self.certified_of.semaphore_for(peer.node_id.clone());
+        let Ok(place) = share.try_acquire_owned() else {
+            tracing::info!(
+                name = peer.node_id,
+                "too many connections with one certificate"
+            );
+            return None;
+        };
+        Some(vec![place])
+    }
+}
+
+/// Waits until the first TLS record is there in full, or `HELLO_BYTES` of a long
+/// one. `None` if the client closes the connection or speaks another protocol.
+async fn peek_client_hello(tcp: &Stream) -> Option<()> {
+    loop {
+        let mut header = [0; HEADER_BYTES];
+        let read = tcp.peek(&mut header).await.ok()?;
+        let [kind, _, _, high, low] = header;
+        if read == 0 || kind != HANDSHAKE {
+            return None;
+        }
+        if read == HEADER_BYTES {
+            let whole = HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]));
+            // On the heap, so that connections that wait for their first byte stay small.
+            let there = tcp.peek(&mut vec![0; HELLO_BYTES]).await.ok()?;
+            if there >= whole.min(HELLO_BYTES) {
+                return Some(());
+            }
+        }
+        sleep(LOOK_PAUSE).await;
+    }
+}
+
+fn has_expired(peer: &Peer) -> bool {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.is_ok_and(|now| i128::from(peer.not_after_ns) < i128::try_from(now.as_nanos()).unwrap_or(0))
+}
+
+fn peer_info(stream: &TlsStream<Stream>, remote: SocketAddr) -> PeerInfo {
+    let peer = stream
+        .get_ref()
+        .1
+        .peer_certificates()
+        .and_then(|chain| chain.first())
+        .and_then(Peer::from_certificate);
+    PeerInfo { peer, remote }
+}

@@ -1,0 +1,53 @@
+//! Batch operations: reports each failure and continues with the next item.
+
+use skep_proto::Result;
+
+use super::{CommandError, CommandResult, Exit};
+use crate::ui::Ui;
+
+/// Whether any item has failed.
+#[derive(Debug, Default)]
+pub struct BatchOutcome {
+    failed: bool,
+}
+
+impl BatchOutcome {
+    /// Returns the value, or reports the error and returns `None`.
+    pub fn record<T>(&mut self, ui: &mut Ui, result: Result<T>) -> Option<T> {
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.failed = true;
+                ui.error(&error);
+                None
+            }
+        }
+    }
+
+    /// Returns an error if any item failed.
+    pub fn finish(self) -> CommandResult {
+        if self.failed {
+            Err(CommandError::already_reported(Exit::Failed))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use skep_proto::Error;
+
+    #[test]
+    fn one_that_fails_is_said_and_stops_no_other() {
+        let (mut ui, seen) = Ui::captured(None, 0);
+        let mut each = BatchOutcome::default();
+        let refused: Result<u8> = Err(Error::not_found("node", "beta"));
+        assert_eq!(each.record(&mut ui, refused), None);
+        assert_eq!(each.record(&mut ui, Ok(7)), Some(7));
+        assert!(seen.err().contains("node beta not found"));
+        assert_eq!(each.finish().unwrap_err().exit, Exit::Failed);
+        assert!(BatchOutcome::default().finish().is_ok());
+    }
+}

@@ -1,0 +1,111 @@
+//! Detects tasks that can never start, so that the wait ends with their error.
+//!
+//! Invariant: pure (no I/O), so that tests need no swarm.
+
+use skep_proto::v1::{Task, TaskState};
+
+/// Consecutive failed attempts, all with the same error, that make a task hopeless.
+const TRIES: u8 = 3;
+
+/// Returns why `current` will never start, if earlier attempts kept failing with the same error.
+///
+/// `older` holds the earlier tasks of its slot, newest first. A slow image pull is no failure,
+/// however long it takes.
+pub fn start_failure_reason(current: &Task, older: &[&Task]) -> Option<String> {
+    let tries = current.restarts.as_ref().map_or(0, |r| r.unstarted);
+    // An attempt with a container has got further than the failed ones, so it may succeed.
+    if tries < u64::from(TRIES) || current.state() > TaskState::Preparing {
+        return None;
+    }
+    let is_over = |t: &&&Task| matches!(t.state(), TaskState::Rejected | TaskState::Failed);
+    let errors = older.iter().filter(is_over).take(usize::from(TRIES));
+    let mut errors = errors.map(|task| task_error(task));
+    let last = errors.next().filter(|error| !error.is_empty())?;
+    errors.all(|error| error == last).then(|| {
+        format!(
+            "{} failed to start after {tries} attempts: {last}",
+            current.short_name()
+        )
+    })
+}
+
+/// Returns why a slot's last task is not restarted, if it failed. No newer task may be in the slot.
+pub fn no_restart_reason(last: &Task) -> Option<String> {
+    let has_failed = matches!(last.state(), TaskState::Failed | TaskState::Rejected);
+    has_failed.then(|| {
+        let what = match last.state() {
+            TaskState::Rejected => format!("{} was rejected", last.short_name()),
+            _ => format!("{} failed", last.short_name()),
+        };
+        format!("{what} and will not be restarted: {}", task_error(last))
+    })
+}
+
+fn task_error(task: &Task) -> &str {
+    task.status.as_ref().map_or("", |s| s.error.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::rows::tests::task;
+    use skep_proto::v1::RestartHistory;
+
+    fn after(unstarted: u64, state: TaskState) -> Task {
+        Task {
+            restarts: Some(RestartHistory {
+                unstarted,
+                ..RestartHistory::default()
+            }),
+            ..task("now", 2, state, TaskState::Running, 0)
+        }
+    }
+
+    fn rejected(error: &str) -> Task {
+        let mut task = task("old", 2, TaskState::Rejected, TaskState::Shutdown, 1);
+        task.status.as_mut().unwrap().error = error.into();
+        task
+    }
+
+    #[test]
+    fn a_few_identical_rejections_are_enough() {
+        let missing = rejected("image x:1 cannot be pulled");
+        let older = [&missing, &missing, &missing];
+        assert_eq!(
+            start_failure_reason(&after(2, TaskState::Pending), &older),
+            None
+        );
+        let said = start_failure_reason(&after(3, TaskState::Pending), &older).unwrap();
+        assert_eq!(
+            said,
+            "web.2 failed to start after 3 attempts: image x:1 cannot be pulled"
+        );
+        // The task history of a slot may be shorter than its number of attempts.
+        assert!(start_failure_reason(&after(3, TaskState::Preparing), &older[..1]).is_some());
+        assert_eq!(
+            start_failure_reason(&after(3, TaskState::Starting), &older),
+            None
+        );
+        assert_eq!(
+            start_failure_reason(&after(3, TaskState::Pending), &[]),
+            None
+        );
+    }
+
+    #[test]
+    fn what_changes_from_try_to_try_may_yet_go_well() {
+        let (one, other) = (rejected("connection refused"), rejected("no such image"));
+        assert_eq!(
+            start_failure_reason(&after(3, TaskState::Pending), &[&one, &other, &one]),
+            None
+        );
+    }
+
+    #[test]
+    fn a_slow_pull_is_waited_for() {
+        assert_eq!(
+            start_failure_reason(&after(0, TaskState::Preparing), &[]),
+            None
+        );
+    }
+}

@@ -1,0 +1,111 @@
+//! Existing objects of a stack, found by its label.
+
+use std::collections::BTreeMap;
+
+use skep_client::{Client, term};
+use skep_compose::{NAMESPACE, Stack};
+use skep_proto::names::Words;
+use skep_proto::v1::{FilterTerm, Kind, Network, Service};
+use skep_proto::{Code, Error, Result};
+
+use crate::cli::file::StoredFile;
+
+/// Secrets and configs, in the order of their removal.
+pub const FILES: [Kind; 2] = [Kind::Secret, Kind::Config];
+
+/// Services, networks, secrets and configs by their names.
+#[derive(Debug, Default)]
+pub struct DeployedStack {
+    pub services: BTreeMap<String, Service>,
+    pub secrets: BTreeMap<String, StoredFile>,
+    pub configs: BTreeMap<String, StoredFile>,
+    pub networks: BTreeMap<String, Network>,
+}
+
+/// Returns a filter for objects of a stack.
+pub fn stack_filter(stack: &str) -> FilterTerm {
+    term("label", &format!("{NAMESPACE}={stack}"))
+}
+
+impl DeployedStack {
+    /// Fetches all objects of a stack.
+    pub async fn fetch(client: &Client, stack: &str) -> Result<Self> {
+        let (services, secrets, configs, networks) = tokio::try_join!(
+            client.services(vec![stack_filter(stack)]),
+            client.list(Kind::Secret, vec![stack_filter(stack)]),
+            client.list(Kind::Config, vec![stack_filter(stack)]),
+            client.networks(vec![stack_filter(stack)]),
+        )?;
+        let found = |objects: Vec<_>| -> BTreeMap<String, StoredFile> {
+            let found = objects.iter().filter_map(StoredFile::from_object);
+            found.map(|file| (file.spec.name.clone(), file)).collect()
+        };
+        Ok(Self {
+            services: services
+                .into_iter()
+                .map(|s| (s.name().to_owned(), s))
+                .collect(),
+            secrets: found(secrets),
+            configs: found(configs),
+            networks: networks
+                .into_iter()
+                .map(|n| (n.name().to_owned(), n))
+                .collect(),
+        })
+    }
+
+    /// Returns the secrets or the configs.
+    pub fn files(&self, kind: Kind) -> &BTreeMap<String, StoredFile> {
+        match kind {
+            Kind::Secret => &self.secrets,
+            _ => &self.configs,
+        }
+    }
+
+    /// Whether the stack has no objects.
+    pub fn is_empty(&self) -> bool {
+        self.services.is_empty()
+            && self.secrets.is_empty()
+            && self.configs.is_empty()
+            && self.networks.is_empty()
+    }
+}
+
+/// Checks that all external objects of the stack exist, before anything is changed.
+pub async fn check_external(client: &Client, stack: &Stack) -> Result<()> {
+    for (kind, name) in &stack.external {
+        let word = kind_name(*kind);
+        let content = match kind {
+            Kind::Network => "",
+            _ => " FILE",
+        };
+        let missing = || {
+            Error::not_found(word, name).hint(format!(
+                "it is declared as external; create it with skep {word} create {name}{content}"
+            ))
+        };
+        if *kind == Kind::Network {
+            match client.network(name).await {
+                Ok(found) if found.name().eq_ignore_ascii_case(name) => continue,
+                Ok(_) => return Err(missing()),
+                Err(error) if error.code() == Code::NotFound => return Err(missing()),
+                Err(error) => return Err(error),
+            }
+        }
+        match client.get(*kind, name).await {
+            Ok(object) => {
+                let found = StoredFile::from_object(&object)
+                    .filter(|f| f.spec.name.eq_ignore_ascii_case(name));
+                found.ok_or_else(missing)?;
+            }
+            Err(error) if error.code() == Code::NotFound => return Err(missing()),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Returns the word for a kind in messages.
+pub fn kind_name(kind: Kind) -> &'static str {
+    kind.word()
+}

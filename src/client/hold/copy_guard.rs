@@ -1,0 +1,252 @@
+//! Care for the tasks that use a volume while it is copied: commands that are run in one of them,
+//! and their standstill.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use skep_proto::v1::reach::What;
+use skep_proto::v1::{ExecCommand, Task, VolumeUse};
+use skep_proto::{Code, Error, Result};
+
+use super::Holds;
+use crate::{Client, ContainerMessage, HeldVolume, term};
+
+/// Timeout for the end of the tasks, whose own grace period may be long.
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout for a task to run again, for the command after the copy.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+/// Timeout for a command, because other scheduled backups wait for it.
+const COMMAND_TIMEOUT: Duration = Duration::from_hours(6);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Measures for the tasks that use a volume, around a copy of it.
+#[derive(Debug, Clone, Default)]
+pub struct CopyHooks {
+    /// Shell command in a task before the copy, which is not made if it fails.
+    pub before: Option<String>,
+    /// Shell command in a task after the copy, also if that failed.
+    pub after: Option<String>,
+    /// Whether the tasks stop, and start again afterwards.
+    pub stop: bool,
+    /// Id of the service whose task runs the commands; empty: any that uses the volume.
+    pub service_id: String,
+}
+
+/// A copy of a volume, with what is done to its tasks before and after.
+pub struct VolumeCopyGuard<'a> {
+    client: &'a Client,
+    measures: CopyHooks,
+    /// The volume, if it exists already.
+    held: Option<HeldVolume>,
+    /// Whether the command before the copy was begun, so that the one after it is needed.
+    has_begun: bool,
+    holds: Holds<'a>,
+}
+
+impl<'a> VolumeCopyGuard<'a> {
+    /// Prepares a copy; `held` is the volume, if it exists.
+    pub fn new(client: &'a Client, measures: CopyHooks, held: Option<HeldVolume>) -> Self {
+        Self {
+            client,
+            measures,
+            held,
+            has_begun: false,
+            holds: Holds::new(client),
+        }
+    }
+
+    fn running_uses(&self) -> Vec<VolumeUse> {
+        let uses = self.held.iter().flat_map(|held| &held.volume.uses);
+        uses.filter(|used| used.running).cloned().collect()
+    }
+
+    /// Whether containers use the volume, and will not be stopped.
+    pub fn leaves_running(&self) -> Option<String> {
+        let running = self.running_uses();
+        let first = running.first().filter(|_| !self.measures.stop)?;
+        Some(first.container_name.clone())
+    }
+
+    /// Runs the command before the copy, then stops the tasks. The command's output goes to `said`.
+    pub async fn begin(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
+        if let Some(command) = self.measures.before.clone() {
+            let task = self.running_task_id()?;
+            self.has_begun = true;
+            exec_in_task(self.client, said, &task, &command).await?;
+        }
+        self.has_begun = true;
+        if !self.measures.stop {
+            return Ok(());
+        }
+        let Some(held) = self.held.clone() else {
+            return Ok(());
+        };
+        // Tasks may have come and gone during the command, or a prompt for the passphrase.
+        let uses = self.fetch_uses().await?;
+        let mut slots = BTreeSet::new();
+        for used in &uses {
+            if used.service_id.is_empty() {
+                if used.running {
+                    return Err(Error::precondition(format!(
+                        "container {} is using the volume and is not a swarm task",
+                        used.container_name
+                    ))
+                    .hint("stop that container manually"));
+                }
+                continue;
+            }
+            if !slots.insert((used.service_id.clone(), used.slot)) {
+                continue;
+            }
+            // Also slots whose task does not run yet, because it may start at any moment.
+            let runs = |other: &VolumeUse| {
+                other.running && (&other.service_id, other.slot) == (&used.service_id, used.slot)
+            };
+            let is_running = uses.iter().any(runs);
+            if !is_running && self.has_moved_away(used, &held.node_id).await {
+                continue;
+            }
+            let added = self.holds.add(used, &held.node_id).await;
+            if is_running {
+                added?;
+            }
+        }
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        let stopped = async {
+            loop {
+                let have_ended = self.holds.tasks_have_ended(&held.node_id).await?;
+                let uses = self.fetch_uses().await?;
+                if have_ended && !uses.iter().any(|used| used.running) {
+                    return Ok(());
+                }
+                if Instant::now() > deadline {
+                    return Err(Error::new(
+                        Code::Timeout,
+                        "timed out waiting for the tasks to stop",
+                    ));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            stopped = stopped => stopped,
+            lost = self.holds.keep() => Err(lost),
+        }
+    }
+
+    /// Whether the slot runs on another node, and has left only containers of ended tasks on this one.
+    /// In doubt it has not, because a slot that is stopped needlessly costs less than a torn copy.
+    async fn has_moved_away(&self, used: &VolumeUse, node_id: &str) -> bool {
+        // A hold on a global service is for one node only.
+        if used.slot == 0 {
+            return false;
+        }
+        let tasks = self.client.tasks(vec![term("service", &used.service_id)]);
+        let mut tasks = tasks.await.unwrap_or_default();
+        tasks.retain(|task| task.slot == used.slot && !task.is_terminal());
+        let is_elsewhere = |task: &Task| task.is_placed() && task.node_id != node_id;
+        !tasks.is_empty() && tasks.iter().all(is_elsewhere)
+    }
+
+    /// Returns what uses the volume now.
+    async fn fetch_uses(&self) -> Result<Vec<VolumeUse>> {
+        let Some(held) = &self.held else {
+            return Ok(Vec::new());
+        };
+        let reference = format!("{}/{}", held.node_id, held.volume.name);
+        match self.client.volume(&reference, false).await {
+            Ok(held) => Ok(held.volume.uses),
+            // The manager or its leader is being replaced.
+            Err(error) if error.is_retryable() => Ok(held.volume.uses.clone()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the id of a running task that uses the volume.
+    fn running_task_id(&self) -> Result<String> {
+        let running = self.running_uses();
+        let of = self.measures.service_id.as_str();
+        let is_its = |used: &&VolumeUse| of.is_empty() || used.service_id == of;
+        let mut tasks = running
+            .iter()
+            .filter(|used| !used.service_id.is_empty())
+            .filter(is_its);
+        let task = tasks.next().map(|used| used.task_id.clone());
+        task.ok_or_else(|| {
+            Error::precondition("cannot run the command: no running task uses the volume")
+                .hint("omit --before and --after, or start the volume's service")
+        })
+    }
+
+    /// Returns when the tasks may run again although the copy is not complete.
+    pub async fn lost(&self) -> Error {
+        self.holds.keep().await
+    }
+
+    /// Starts the tasks again and runs the command after the copy, with its output to `said`.
+    pub async fn end(&mut self, said: impl FnMut(&[u8])) -> Result<()> {
+        let was_held = !self.holds.is_empty();
+        let released = self.holds.release().await;
+        if let Some(command) = self.measures.after.clone().filter(|_| self.has_begun) {
+            if was_held {
+                self.wait_until_running().await?;
+            }
+            let task = self.running_task_id()?;
+            exec_in_task(self.client, said, &task, &command).await?;
+        }
+        released.map_err(|error| error.hint("the tasks restart automatically within a minute"))
+    }
+
+    async fn wait_until_running(&mut self) -> Result<()> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            let uses = self.fetch_uses().await?;
+            if let Some(held) = &mut self.held {
+                held.volume.uses = uses;
+            }
+            if self.running_task_id().is_ok() {
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                return Err(Error::new(
+                    Code::Timeout,
+                    "no task restarted in time, so the post-copy command was not run",
+                ));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Runs a command in a task.
+async fn exec_in_task(
+    client: &Client,
+    mut said: impl FnMut(&[u8]),
+    task: &str,
+    command: &str,
+) -> Result<()> {
+    let exec = ExecCommand {
+        command: ["sh", "-c", command].map(str::to_owned).to_vec(),
+        ..ExecCommand::default()
+    };
+    let mut line = client.reach(task, What::Exec(exec)).await?;
+    let deadline = Instant::now() + COMMAND_TIMEOUT;
+    loop {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let next = tokio::time::timeout(left, line.from.next()).await;
+        let late = |_| {
+            let text = format!("the command timed out after {COMMAND_TIMEOUT:?}: {command}");
+            Error::new(Code::Timeout, text)
+        };
+        match next.map_err(late)?? {
+            ContainerMessage::Data(data) => said(&data.data),
+            ContainerMessage::End(0) => return Ok(()),
+            ContainerMessage::End(code) => {
+                return Err(Error::precondition(format!(
+                    "the command in {} failed with exit status {code}: {command}",
+                    line.names.task_name
+                )));
+            }
+        }
+    }
+}

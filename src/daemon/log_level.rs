@@ -1,0 +1,110 @@
+//! Translates `--log-level` into a log filter.
+
+use skep_proto::suggest;
+use skep_proto::{Error, Result};
+
+/// Default filter. Raft logs every step, which only helps to debug Raft. `openraft::raft` logs an
+/// error for each call after its core has ended; that happens at every stop and change of role, and
+/// the caller reports the failure itself.
+const USUAL: &str = "info,openraft=warn,openraft::raft=off";
+const QUIET: &str = "openraft::raft=off";
+const LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace", "off"];
+/// Log targets that may be given without a level; all their lines are then logged.
+const PARTS: &[&str] = &[
+    "skep",
+    "skep_manager",
+    "skep_worker",
+    "skep_proto",
+    "openraft",
+    "tonic",
+    "tower",
+    "h2",
+    "hyper",
+    "hyper_util",
+    "rustls",
+    "tokio",
+];
+
+/// Converts a level, or a list such as `info,skep_manager=debug`, to a log filter.
+///
+/// Refuses unknown levels, because `EnvFilter` would take a misspelled level for a target and
+/// silence all others.
+pub fn to_filter(said: Option<&str>) -> Result<String> {
+    let said = said.unwrap_or_default().trim();
+    if said.contains('{') {
+        return Ok(said.to_owned());
+    }
+    let words = said.split(',').map(str::trim).filter(|w| !w.is_empty());
+    let filter = words
+        .map(parse_directive)
+        .collect::<Result<Vec<_>>>()?
+        .join(",");
+    Ok(match filter.as_str() {
+        "" | "info" => USUAL.to_owned(),
+        "warn" | "error" => format!("{filter},{QUIET}"),
+        _ => filter,
+    })
+}
+
+fn parse_directive(word: &str) -> Result<String> {
+    if let Some((part, word)) = word.rsplit_once('=') {
+        return Ok(format!("{part}={}", parse_level(word)?));
+    }
+    let is_part = PARTS.contains(&word) || word.contains("::") || word.starts_with('[');
+    if is_part {
+        Ok(word.to_owned())
+    } else {
+        parse_level(word)
+    }
+}
+
+/// Parses a level; accepts other daemons' names for levels too.
+fn parse_level(word: &str) -> Result<String> {
+    let word = word.to_ascii_lowercase();
+    let meant = match word.as_str() {
+        "warning" => "warn",
+        "fatal" | "panic" | "critical" => "error",
+        "" | "0" | "1" | "2" | "3" | "4" | "5" => word.as_str(),
+        known if LEVELS.contains(&known) => known,
+        unknown => {
+            let what = suggest::unknown("level", unknown, LEVELS);
+            return Err(Error::invalid("log-level", what)
+                .hint("or use a per-module filter, such as info,skep_manager=debug"));
+        }
+    };
+    Ok(meant.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_level_is_understood_or_refused() {
+        for (said, meant) in [
+            (None, USUAL),
+            (Some(""), USUAL),
+            (Some(" info"), USUAL),
+            (Some("warning"), "warn,openraft::raft=off"),
+            (Some("DEBUG"), "debug"),
+            (Some("info, skep_manager=Warning"), "info,skep_manager=warn"),
+            (
+                Some("skep_worker::task,openraft"),
+                "skep_worker::task,openraft",
+            ),
+            (Some("[call{a,b}]=debug"), "[call{a,b}]=debug"),
+        ] {
+            assert_eq!(to_filter(said).unwrap(), meant, "{said:?}");
+        }
+        for said in ["debg", "info,skep=loud", "verbose"] {
+            let error = to_filter(Some(said)).unwrap_err();
+            assert_eq!(error.field, "log-level");
+            assert!(
+                error.message.contains("valid values: error, warn"),
+                "{error}"
+            );
+        }
+        let error = to_filter(Some("debg")).unwrap_err();
+        assert!(error.message.contains("did you mean debug?"), "{error}");
+    }
+}

@@ -1,0 +1,100 @@
+//! HTTP responses, each with the headers that keep other sites out of the page.
+
+use std::convert::Infallible;
+
+use futures_util::{Stream, StreamExt};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Bytes, Frame};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::{Response, StatusCode};
+use serde::Serialize;
+use skep_proto::{Code, Error};
+
+use super::snapshot;
+
+pub(super) type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
+
+/// Security headers: no external content, no inline scripts, no framing by other sites.
+const HEADERS: &[(&str, &str)] = &[
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+         connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'",
+    ),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("referrer-policy", "no-referrer"),
+    ("x-content-type-options", "nosniff"),
+    ("cache-control", "no-store"),
+];
+
+fn build_response(
+    status: StatusCode,
+    kind: &'static str,
+    body: UnsyncBoxBody<Bytes, Infallible>,
+) -> HttpResponse {
+    let mut answer = Response::new(body);
+    *answer.status_mut() = status;
+    let headers = answer.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    for (name, value) in HEADERS {
+        headers.insert(
+            HeaderName::from_static(name),
+            HeaderValue::from_static(value),
+        );
+    }
+    answer
+}
+
+/// Returns a complete response.
+pub(super) fn from_bytes(kind: &'static str, body: impl Into<Bytes>) -> HttpResponse {
+    build_response(StatusCode::OK, kind, Full::new(body.into()).boxed_unsync())
+}
+
+/// Returns a streamed response with backpressure: the browser's reading sets the pace.
+pub(super) fn stream(
+    kind: &'static str,
+    pieces: impl Stream<Item = Bytes> + Send + 'static,
+) -> HttpResponse {
+    let body = StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece))));
+    build_response(StatusCode::OK, kind, body.boxed_unsync())
+}
+
+/// Returns a response of JSON values, one a line.
+pub(super) fn json_lines(pieces: impl Stream<Item = Bytes> + Send + 'static) -> HttpResponse {
+    stream("application/x-ndjson", pieces)
+}
+
+/// Writes a JSON value and the end of its line.
+pub(super) fn json_line(value: &impl Serialize) -> Bytes {
+    let mut text = snapshot::to_json(value);
+    text.push('\n');
+    text.into()
+}
+
+pub(super) fn json(value: &impl Serialize) -> HttpResponse {
+    from_bytes("application/json", snapshot::to_json(value))
+}
+
+/// Returns the response for an error, with what to do next.
+pub(super) fn from_error(error: &Error) -> HttpResponse {
+    let status = match error.code() {
+        Code::Permission => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::OutOfSequence | Code::Precondition | Code::Exists => StatusCode::CONFLICT,
+        Code::Unavailable | Code::NotManager | Code::Exhausted => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Timeout => StatusCode::GATEWAY_TIMEOUT,
+        Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        Code::Invalid | Code::Ambiguous | Code::Unsupported => StatusCode::BAD_REQUEST,
+    };
+    let mut answer = json(&error_json(error));
+    *answer.status_mut() = status;
+    answer
+}
+
+/// Returns an error as JSON for the page.
+pub(super) fn error_json(error: &Error) -> serde_json::Value {
+    serde_json::json!({ "message": error.to_string(), "hint": error.hint })
+}

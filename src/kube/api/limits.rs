@@ -1,0 +1,254 @@
+//! Limits of this API on a host, for all its clients together: memory, and lists that are made at once. A
+//! client that asks for more gets an error, and the manager on the host goes on.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::failure::Failure;
+
+/// Maximum lists that are made at once for requests, and how long others wait for their turn.
+const LISTS_MAX: usize = 8;
+const TURN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum watches.
+const WATCHES_MAX: usize = 256;
+/// Maximum time for which the place of a read stays taken after it.
+const REST_MAX: Duration = Duration::from_secs(1);
+
+/// Maximum size of all lists that clients have not taken yet, bytes.
+const UNSENT_BYTES_MAX: usize = 256 << 20;
+/// Maximum size of what all watches know of their lists, bytes.
+const KNOWN_BYTES_MAX: usize = 256 << 20;
+/// Maximum size of the objects that watches keep to tell of their removal, bytes.
+const LAST_BYTES_MAX: usize = 64 << 20;
+
+/// Limits of a host.
+#[derive(Debug)]
+pub(super) struct Limits {
+    /// Places of requests that make a list.
+    lists: Semaphore,
+    /// Places of watches that read theirs.
+    reads: Arc<Semaphore>,
+    pub watches: CapacityPool,
+    pub unsent: CapacityPool,
+    pub known: CapacityPool,
+    pub last: CapacityPool,
+}
+
+/// Returns how many lists are read at once for watches, which need a new one for nearly every change: half as
+/// many as there are processors, but at least two.
+fn max_concurrent_reads() -> usize {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    (processors / 2).max(2)
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            lists: Semaphore::new(LISTS_MAX),
+            reads: Arc::new(Semaphore::new(max_concurrent_reads())),
+            watches: CapacityPool::new(WATCHES_MAX),
+            unsent: CapacityPool::new(UNSENT_BYTES_MAX),
+            known: CapacityPool::new(KNOWN_BYTES_MAX),
+            last: CapacityPool::new(LAST_BYTES_MAX),
+        }
+    }
+}
+
+impl Limits {
+    /// Makes a list for a request when it is its turn.
+    pub async fn run_list<T>(&self, made: impl Future<Output = T>) -> Result<T, Failure> {
+        self.run_list_with_timeout(TURN_TIMEOUT, made).await
+    }
+
+    async fn run_list_with_timeout<T>(
+        &self,
+        wait: Duration,
+        made: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        let turn = timeout(wait, self.lists.acquire()).await;
+        let _turn =
+            turn.map_err(|_| too_many_requests("this host is handling too many list requests"))?;
+        Ok(made.await)
+    }
+
+    /// Waits for the turn of a watch to read its list.
+    pub async fn acquire_read_permit(&self) -> ReadPermit {
+        // Nobody closes the semaphore.
+        let place = self.reads.clone().acquire_owned().await.ok();
+        ReadPermit {
+            place,
+            began: Instant::now(),
+        }
+    }
+}
+
+/// Returns the error for a client that has to come back later. `kubectl` and others do so by themselves, up
+/// to ten times.
+pub(super) fn too_many_requests(why: &str) -> Failure {
+    let message = format!("{why}: try again in a moment, or use another manager");
+    Failure {
+        details: json!({"retryAfterSeconds": 1}),
+        ..Failure::new(429, "TooManyRequests", message)
+    }
+}
+
+/// Place among the watches that read their lists.
+#[derive(Debug)]
+pub(super) struct ReadPermit {
+    place: Option<OwnedSemaphorePermit>,
+    began: Instant,
+}
+
+impl ReadPermit {
+    /// Ends the turn. The place rests for as long as the read took, up to [`REST_MAX`], so that watches leave
+    /// time to others however many they are.
+    pub fn release(self) {
+        let rest = self.began.elapsed().min(REST_MAX);
+        tokio::spawn(async move {
+            sleep(rest).await;
+            drop(self.place);
+        });
+    }
+}
+
+/// Amount of something, of which one client has half at most, so that there is some for the others. Clones
+/// share it.
+#[derive(Debug, Clone)]
+pub(super) struct CapacityPool {
+    max: usize,
+    taken: Arc<Mutex<PoolUsage>>,
+}
+
+#[derive(Debug, Default)]
+struct PoolUsage {
+    all: usize,
+    by_client: BTreeMap<String, usize>,
+}
+
+impl CapacityPool {
+    pub fn new(max: usize) -> Self {
+        Self {
+            max,
+            taken: Arc::default(),
+        }
+    }
+
+    /// Returns the share of a client's request, which is empty at first.
+    pub fn new_reservation(&self, client: &str) -> Reservation {
+        Reservation {
+            room: self.clone(),
+            client: client.to_owned(),
+            amount: 0,
+        }
+    }
+}
+
+/// Part of a room, which is free again when this is dropped.
+#[derive(Debug)]
+pub(super) struct Reservation {
+    room: CapacityPool,
+    client: String,
+    amount: usize,
+}
+
+impl Reservation {
+    /// Returns the most that one client can have.
+    pub fn client_limit(&self) -> usize {
+        self.room.max / 2
+    }
+
+    /// Makes it so large. Returns whether there was room for it; else it stays as it is.
+    pub fn resize(&mut self, amount: usize) -> bool {
+        self.resize_inner(amount, false) == amount
+    }
+
+    /// Makes it as large as there is room, at most `amount`. Returns its size.
+    pub fn resize_up_to(&mut self, amount: usize) -> usize {
+        self.resize_inner(amount, true)
+    }
+
+    /// Resizes it, and returns its size. Takes less than was asked for only with `is_partial`.
+    fn resize_inner(&mut self, amount: usize, is_partial: bool) -> usize {
+        let CapacityPool { max, taken } = &self.room;
+        let mut taken = taken.lock();
+        let own = taken.by_client.remove(&self.client).unwrap_or_default();
+        let (others, own) = (taken.all - self.amount, own - self.amount);
+        let free = (max - others).min(self.client_limit().saturating_sub(own));
+        if is_partial || amount <= free {
+            self.amount = amount.min(free);
+        }
+        taken.all = others + self.amount;
+        if own + self.amount > 0 {
+            let client = self.client.clone();
+            taken.by_client.insert(client, own + self.amount);
+        }
+        self.amount
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_room_is_shared_and_given_back() {
+        let room = CapacityPool::new(100);
+        let (mut one, mut more) = (room.new_reservation("ann"), room.new_reservation("ann"));
+        assert!(one.resize(30) && !more.resize(21) && more.resize(20));
+        assert_eq!(more.resize_up_to(100), 20, "half is for others");
+        let (mut other, mut last) = (room.new_reservation("bob"), room.new_reservation("eve"));
+        assert!(other.resize(40) && !last.resize(11) && last.resize(10));
+        drop(one);
+        assert!(!more.resize(51) && more.resize(50));
+        assert_eq!(last.resize_up_to(20), 10);
+        drop((more, other, last));
+        assert_eq!(room.taken.lock().all, 0);
+        assert!(room.taken.lock().by_client.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_read_leaves_as_much_time_to_others_as_it_took() {
+        let limits = Limits::default();
+        let read = Duration::from_millis(20);
+        let mut turns = Vec::new();
+        for _ in 0..max_concurrent_reads() {
+            turns.push(limits.acquire_read_permit().await);
+        }
+        sleep(read).await;
+        let ended = Instant::now();
+        turns.into_iter().for_each(ReadPermit::release);
+        let next = limits.acquire_read_permit().await;
+        assert!(ended.elapsed() >= read);
+        // Dropped with its watch, a turn is over at once.
+        drop(next);
+        assert!(
+            timeout(TURN_TIMEOUT, limits.acquire_read_permit())
+                .await
+                .is_ok()
+        );
+    }
+
+    #[tokio::test]
+    async fn a_list_that_does_not_get_its_turn_is_refused() {
+        let limits = Limits::default();
+        let others = limits.lists.try_acquire_many(8).unwrap();
+        let refused = limits.run_list_with_timeout(Duration::ZERO, async {}).await;
+        let refused = refused.unwrap_err();
+        assert_eq!(refused.code, 429);
+        drop(others);
+        assert_eq!(limits.run_list(async { 1 }).await.ok(), Some(1));
+    }
+}

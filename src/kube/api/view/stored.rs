@@ -1,0 +1,114 @@
+//! Objects that are answered as they were written, and namespaces with their accounts.
+
+mod status;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use skep_proto::objects::Identified;
+
+use super::super::names;
+use super::super::state::State;
+use super::super::stored::StoredObject;
+use super::{format_time, set_metadata};
+use crate::text;
+
+/// Account that each namespace has from the beginning.
+const ACCOUNT: &str = "default";
+
+/// Returns a kept object with its metadata.
+pub(super) fn to_object(kept: &StoredObject) -> Value {
+    let mut object = kept.record.object.clone();
+    let version = kept.meta.version.max(kept.meta.status_version);
+    set_metadata(
+        &mut object,
+        &[
+            ("resourceVersion", json!(version.to_string())),
+            ("generation", json!(kept.meta.version)),
+        ],
+    );
+    object
+}
+
+/// Returns the kept objects of a kind.
+pub(super) fn objects(kind: &str, state: &State, space: &str) -> Vec<Value> {
+    let of_kind = state.kept.iter().filter(|kept| {
+        let object = &kept.record.object;
+        let own = text(object, "/metadata/namespace");
+        text(object, "/kind") == kind && (space.is_empty() || own == space)
+    });
+    let mut objects: Vec<Value> = of_kind.map(to_object).collect();
+    if kind == "ServiceAccount" {
+        add_default_accounts(&mut objects, state, space);
+    }
+    status::fill_status(kind, &mut objects, state);
+    objects
+}
+
+/// Adds the account `default` of each namespace that has none of its own. Scripts wait for it before
+/// they create a pod.
+fn add_default_accounts(accounts: &mut Vec<Value>, state: &State, space: &str) {
+    let own = |account: &Value| text(account, "/metadata/name") == ACCOUNT;
+    let made = accounts.iter().filter(|account| own(account));
+    let made: BTreeSet<&str> = made.map(|own| text(own, "/metadata/namespace")).collect();
+    let spaces = namespaces(state).into_iter().filter(|namespace| {
+        let name = text(namespace, "/metadata/name");
+        (space.is_empty() || name == space) && !made.contains(name)
+    });
+    let more = spaces.map(|namespace| {
+        let name = text(&namespace, "/metadata/name");
+        json!({
+            "apiVersion": "v1",
+            "kind": "ServiceAccount",
+            "metadata": {
+                "name": ACCOUNT,
+                "namespace": name,
+                "uid": format!("account-{name}"),
+                "resourceVersion": text(&namespace, "/metadata/resourceVersion"),
+                "creationTimestamp": text(&namespace, "/metadata/creationTimestamp"),
+            },
+        })
+    });
+    let more: Vec<Value> = more.collect();
+    accounts.extend(more);
+}
+
+/// Returns the namespaces: `default`, the stacks, and those that were created.
+pub(super) fn namespaces(state: &State) -> Vec<Value> {
+    let mut all: BTreeMap<String, Value> = BTreeMap::new();
+    for service in &state.services {
+        let (space, _) = names::namespaced_name(service);
+        let meta = service.meta();
+        all.entry(space.to_owned())
+            .or_insert_with(|| namespace_object(space, meta.created_at_ns, meta.version));
+    }
+    all.entry(names::DEFAULT.to_owned())
+        .or_insert_with(|| namespace_object(names::DEFAULT, 0, state.version));
+    let is_space = |kept: &&StoredObject| text(&kept.record.object, "/kind") == "Namespace";
+    for kept in state.kept.iter().filter(is_space) {
+        let name = text(&kept.record.object, "/metadata/name").to_owned();
+        all.insert(name, to_object(kept));
+    }
+    let mut all: Vec<Value> = all.into_values().collect();
+    for one in &mut all {
+        if let Value::Object(fields) = one {
+            fields.insert("status".to_owned(), json!({"phase": "Active"}));
+        }
+    }
+    all
+}
+
+fn namespace_object(name: &str, created_ns: i64, version: u64) -> Value {
+    json!({
+        "apiVersion": "v1",
+        "kind": "Namespace",
+        "metadata": {
+            "name": name,
+            "uid": format!("namespace-{name}"),
+            "resourceVersion": version.to_string(),
+            "creationTimestamp": format_time(created_ns),
+            "labels": {"kubernetes.io/metadata.name": name},
+        },
+        "spec": {},
+    })
+}

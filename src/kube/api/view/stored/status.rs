@@ -1,0 +1,145 @@
+//! Status of kept objects, which is that of the workloads that they concern.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use skep_proto::bases::{cpu_base, memory_base};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Load, LoadPoint, TaskSpec};
+
+use super::super::super::quota;
+use super::super::super::state::State;
+use super::super::object_without_nulls;
+use super::super::selection::WorkloadIndex;
+use super::super::status::TaskCounts;
+use super::super::workload::Workload;
+use crate::patch::merge;
+use crate::selector::Labels;
+use crate::text;
+
+/// CPU target of an autoscaler without metrics, percent, as in Kubernetes.
+const TARGET: u64 = 80;
+
+/// Workloads that objects may concern, with the loads of their services by id.
+struct RelatedWorkloads<'a> {
+    workloads: WorkloadIndex<'a>,
+    loads: BTreeMap<&'a str, &'a Load>,
+    state: &'a State,
+}
+
+/// Adds the status to objects of kinds that have one, and the fields that Kubernetes sets there.
+pub(super) fn fill_status(kind: &str, objects: &mut [Value], state: &State) {
+    let status: fn(&Value, &RelatedWorkloads<'_>) -> Value = match kind {
+        "HorizontalPodAutoscaler" => autoscaler_status,
+        "PodDisruptionBudget" => budget_status,
+        quota::KIND => |object, around| {
+            let usage = around.state.grants.get(text(object, "/metadata/namespace"));
+            usage.map_or_else(|| json!({}), |usage| quota::status(object, usage))
+        },
+        _ => return,
+    };
+    let workloads: Vec<Workload<'_>> = state.services.iter().map(Workload::from_service).collect();
+    let loads = state.load.services.iter();
+    let around = RelatedWorkloads {
+        workloads: WorkloadIndex::new(&workloads),
+        loads: loads.map(|load| (load.id.as_str(), load)).collect(),
+        state,
+    };
+    for object in objects {
+        let more = status(object, &around);
+        merge(object, &more);
+    }
+}
+
+/// Returns a field of the spec as it was written, or its default.
+fn spec_field_or(object: &Value, name: &str, default: Value) -> Value {
+    let given = object.pointer(&format!("/spec/{name}"));
+    given.cloned().unwrap_or(default)
+}
+
+fn autoscaler_status(scaler: &Value, around: &RelatedWorkloads<'_>) -> Value {
+    let of = |pointer| text(scaler, pointer);
+    let target = around.workloads.find_by_name(
+        of("/metadata/namespace"),
+        of("/spec/scaleTargetRef/kind"),
+        of("/spec/scaleTargetRef/name"),
+    );
+    let cpu = json!([{"type": "Resource", "resource": {
+        "name": "cpu", "target": {"type": "Utilization", "averageUtilization": TARGET},
+    }}]);
+    let metrics = spec_field_or(scaler, "metrics", cpu);
+    let spec =
+        json!({"minReplicas": spec_field_or(scaler, "minReplicas", json!(1)), "metrics": metrics});
+    let Some(workload) = target else {
+        let condition = json!({
+            "type": "AbleToScale",
+            "status": "False",
+            "reason": "FailedGetScale",
+            "message": "no workload with this kind and name was found",
+        });
+        return json!({"spec": spec, "status": {"conditions": [condition]}});
+    };
+    let service = workload.service;
+    let load = around.loads.get(service.id());
+    let load = load
+        .and_then(|load| load.points.last())
+        .filter(|point| point.tasks > 0);
+    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    let metrics = metrics.as_array().into_iter().flatten().map(|metric| {
+        let name = text(metric, "/resource/name");
+        let percent = load.and_then(|load| average_utilization(name, load, task));
+        let current = object_without_nulls([("averageUtilization", json!(percent))]);
+        json!({"type": "Resource", "resource": {"name": name, "current": current}})
+    });
+    json!({"spec": spec, "status": {
+        "observedGeneration": scaler.pointer("/metadata/generation"),
+        "currentReplicas": service.replicas(),
+        "desiredReplicas": service.replicas(),
+        "currentMetrics": metrics.collect::<Vec<_>>(),
+    }})
+}
+
+/// Returns the average use of the tasks, in percent of what scaling by load compares it with.
+fn average_utilization(metric: &str, load: &LoadPoint, task: Option<&TaskSpec>) -> Option<i64> {
+    let (used, base) = match metric {
+        "cpu" => (load.nano_cpus, cpu_base(task)),
+        "memory" => (load.memory_bytes, memory_base(task)?),
+        _ => return None,
+    };
+    let all = base.saturating_mul(i64::from(load.tasks));
+    used.saturating_mul(100).checked_div(all)
+}
+
+/// A budget allows as many disruptions as its services still let Skep cause.
+fn budget_status(budget: &Value, around: &RelatedWorkloads<'_>) -> Value {
+    let selector =
+        Labels::from_label_selector(budget.pointer("/spec/selector").unwrap_or(&Value::Null));
+    let space = text(budget, "/metadata/namespace");
+    let (mut expected, mut healthy, mut desired, mut allowed) = (0, 0, 0, 0);
+    for workload in around.workloads.select(space, &selector) {
+        let service = workload.service;
+        let counts = TaskCounts::from_tasks(
+            workload.tasks(around.state).iter(),
+            service.template_version,
+        );
+        let wanted = if service.is_global() {
+            counts.live
+        } else {
+            usize::try_from(service.replicas()).unwrap_or(usize::MAX)
+        };
+        let missing = service.spec.as_ref().and_then(|spec| spec.max_unavailable);
+        let missing = missing.map_or(wanted, |most| usize::try_from(most).unwrap_or(usize::MAX));
+        let least = wanted.saturating_sub(missing);
+        expected += wanted;
+        healthy += counts.ready;
+        desired += least;
+        allowed += counts.ready.saturating_sub(least);
+    }
+    json!({"status": {
+        "observedGeneration": budget.pointer("/metadata/generation"),
+        "expectedPods": expected,
+        "currentHealthy": healthy,
+        "desiredHealthy": desired,
+        "disruptionsAllowed": allowed,
+    }})
+}

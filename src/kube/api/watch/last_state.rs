@@ -1,0 +1,111 @@
+//! Last state of the objects of a watch, because clients are told it when one of them is removed.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::super::limits::Reservation;
+use super::super::list::{ListSnapshot, object_key};
+
+/// Maximum size of all objects that a watch keeps, bytes. Of removed ones beyond it, only the metadata
+/// is told.
+const BYTES_MAX: usize = 2 << 20;
+
+/// Maximum objects that are tried in vain: to know its size, each has to be written as text.
+const MISSES_MAX: usize = 16;
+
+/// Kept objects.
+#[derive(Debug)]
+pub(super) struct LastStates {
+    /// By namespace and name.
+    objects: BTreeMap<(String, String), LastState>,
+    /// Their part of the memory that all watches share.
+    room: Reservation,
+}
+
+#[derive(Debug)]
+struct LastState {
+    digest: u64,
+    /// JSON: parsed, an object takes several times the memory.
+    text: Box<str>,
+}
+
+impl LastStates {
+    /// Creates it for objects that fit this part of a room.
+    pub fn new(room: Reservation) -> Self {
+        Self {
+            objects: BTreeMap::new(),
+            room,
+        }
+    }
+
+    /// Returns an object as it was; `None` if it is not kept.
+    pub fn get(&self, key: &(String, String)) -> Option<Value> {
+        let last = self.objects.get(key)?;
+        serde_json::from_str(&last.text).ok()
+    }
+
+    /// Keeps as many of the present objects as there is room for.
+    pub fn update(&mut self, items: &[Value], now: &ListSnapshot) {
+        let most = self.room.resize_up_to(BYTES_MAX);
+        let left = self.update_up_to(most, items, now);
+        self.room.resize_up_to(most - left);
+    }
+
+    /// Keeps objects of at most `left` bytes. Returns how many are left over.
+    fn update_up_to(&mut self, mut left: usize, items: &[Value], now: &ListSnapshot) -> usize {
+        let mut before = std::mem::take(&mut self.objects);
+        let mut misses = 0;
+        for item in items {
+            if misses == MISSES_MAX {
+                break;
+            }
+            let key = object_key(item);
+            let Some(digest) = now.get(&key).map(|seen| seen.digest) else {
+                continue;
+            };
+            let same = before.remove(&key).filter(|last| last.digest == digest);
+            let last = same.unwrap_or_else(|| LastState {
+                digest,
+                text: item.to_string().into(),
+            });
+            if let Some(rest) = left.checked_sub(last.text.len()) {
+                left = rest;
+                self.objects.insert(key, last);
+            } else {
+                misses += 1;
+            }
+        }
+        left
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::super::limits::CapacityPool;
+    use super::super::super::list::snapshot_of;
+    use super::*;
+
+    #[test]
+    fn as_much_is_kept_as_there_is_room_for() {
+        let object = |name: &str, data: &str| {
+            let metadata = json!({"namespace": "shop", "name": name});
+            json!({"kind": "Secret", "metadata": metadata, "data": {"a": data}})
+        };
+        let mut last = LastStates::new(CapacityPool::new(600).new_reservation("ann"));
+        let mut follow = |items: &[Value]| {
+            last.update(items, &snapshot_of(items));
+            let key = |name: &str| ("shop".to_owned(), name.to_owned());
+            ["a", "b", "c"].map(|name| last.get(&key(name)))
+        };
+        let (a, c) = (object("a", "1"), object("c", "1"));
+        let large = object("b", &"x".repeat(300));
+        let kept = follow(&[a.clone(), large, c.clone()]);
+        assert_eq!(kept, [Some(a), None, Some(c.clone())]);
+        let (changed, small) = (object("a", "2"), object("b", "1"));
+        let kept = follow(&[changed.clone(), small.clone()]);
+        assert_eq!(kept, [Some(changed), Some(small), None]);
+    }
+}

@@ -1,0 +1,314 @@
+//! Writes objects around workloads, such as Services and ConfigMaps. First the services that they
+//! concern are changed, then the object is stored. If that is interrupted, writing it again completes
+//! it.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value, json};
+use skep_client::Client;
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Meta, Service};
+use skep_proto::{Error, Result};
+
+use super::super::claims::{CLAIM, mounts};
+use super::super::convert::{ConvertedWorkload, WorkloadMatcher, authored_object, convert};
+use super::super::merge::merge_specs;
+use super::super::response::object_failure;
+use super::super::router::Router;
+use super::super::stored::{self, EFFECTIVE, StoredObject};
+use super::super::view::Workload;
+use super::super::{quota, state};
+use super::{Draft, WriteResult, claim, workload};
+use crate::failure::Failure;
+use crate::text;
+
+/// Returns what an object does not do, although it does in Kubernetes. What concerns workloads is
+/// found when these are converted.
+fn no_effect_warning(object: &Value) -> Option<&'static str> {
+    let is_empty = |pointer| match object.pointer(pointer) {
+        Some(Value::Object(fields)) => fields.is_empty(),
+        Some(Value::Array(items)) => items.is_empty(),
+        _ => true,
+    };
+    Some(match text(object, "/kind") {
+        "Ingress" => {
+            "no controller serves it: run a proxy such as Traefik or Caddy as a service and \
+             publish its port, or make the Service a NodePort"
+        }
+        "NetworkPolicy" => {
+            "it is not enforced: services can reach each other on shared networks, that is, \
+             within their namespace"
+        }
+        "RoleBinding" | "ClusterRoleBinding" => {
+            "it grants no permissions: containers cannot access this API, and users get their \
+             role from their context"
+        }
+        "Service" if text(object, "/spec/type") == "ExternalName" => {
+            "its name does not resolve: connect to the externalName directly"
+        }
+        "Service" if is_empty("/spec/selector") => {
+            "it has no endpoints without a selector: connect to its addresses directly"
+        }
+        "ServiceAccount" if !is_empty("/imagePullSecrets") => {
+            "its imagePullSecrets are not used: pass credentials to the nodes with skep service \
+             update --with-registry-auth"
+        }
+        "PersistentVolumeClaim" => {
+            "its size, class and access modes have no effect: it is a volume on the node of its \
+             first pod"
+        }
+        _ => return None,
+    })
+}
+
+/// Returns the remarks on a workload and on the objects around it that are about how it runs.
+pub(super) fn collect_remarks(
+    made: &ConvertedWorkload,
+    workload: &Value,
+    around: &[Value],
+) -> Vec<String> {
+    let is_file = |object: &&Value| ["ConfigMap", "Secret"].contains(&text(object, "/kind"));
+    let around = around.iter().filter(|object| !is_file(object));
+    let own = WorkloadMatcher::new(workload);
+    let around = around.filter(|object| own.is_affected_by(object));
+    let all = std::iter::once(workload).chain(around);
+    all.flat_map(|object| made.remarks_on(object)).collect()
+}
+
+/// Stores an object over the present one `now`.
+pub(super) async fn store(
+    router: &Router,
+    draft: &Draft,
+    now: Option<&StoredObject>,
+    warnings: &mut Vec<String>,
+) -> Result<WriteResult, Failure> {
+    let fail = |error: Error| object_failure(error, &draft.about);
+    let client = router.client();
+    let mut record = draft.record.clone();
+    validate_and_normalize(draft, &mut record.object)?;
+    if let Some(now) = now {
+        check_immutable(draft, &now.record.object, &record.object)?;
+    }
+    let identity = match now {
+        Some(now) => now.record.object.pointer("/metadata/uid").cloned(),
+        None => None,
+    };
+    let created = now.and_then(|now| now.record.object.pointer("/metadata/creationTimestamp"));
+    let created = created.cloned().unwrap_or_else(|| {
+        let now = jiff::Timestamp::now().as_second();
+        json!(
+            jiff::Timestamp::from_second(now)
+                .unwrap_or_default()
+                .to_string()
+        )
+    });
+    let uid = identity.unwrap_or_else(|| json!(format_uuid(rand::random())));
+    crate::patch::merge(
+        &mut record.object,
+        &json!({"metadata": {"uid": uid, "creationTimestamp": created}}),
+    );
+    let old = now.map(|now| &now.record.object);
+    let known = old.and_then(no_effect_warning);
+    if let Some(text) = no_effect_warning(&record.object).filter(|text| known != Some(*text)) {
+        let kind = draft.about.kind.kind;
+        warnings.push(format!("{kind} {} is kept, but {text}", draft.about.name));
+    }
+    update_affected_services(
+        client,
+        &draft.about.space,
+        old,
+        Some(&record.object),
+        draft.is_dry,
+        warnings,
+    )
+    .await
+    .map_err(fail)?;
+    let is_new_claim = draft.about.kind.kind == CLAIM && now.is_none();
+    if is_new_claim {
+        let created = claim::create(client, draft, &mut record, warnings).await;
+        created.map_err(fail)?;
+    } else if let Some(now) = now {
+        record.volumes.clone_from(&now.record.volumes);
+    }
+    if draft.is_dry {
+        let meta = now.map_or_else(Meta::default, |now| now.meta.clone());
+        return Ok(WriteResult::Kept(StoredObject { meta, record }.into()));
+    }
+    if !is_new_claim {
+        stored::save(client, &record, now).await.map_err(fail)?;
+    }
+    Ok(WriteResult::Written)
+}
+
+/// Formats a random number as a UUID of version 4.
+fn format_uuid(random: u128) -> String {
+    let random = random & !(0xf << 76) & !(0x3 << 62) | 0x4 << 76 | 0x2 << 62;
+    let hex = format!("{random:032x}");
+    let part = |from: usize, to: usize| hex.get(from..to).unwrap_or_default();
+    [
+        part(0, 8),
+        part(8, 12),
+        part(12, 16),
+        part(16, 20),
+        part(20, 32),
+    ]
+    .join("-")
+}
+
+/// Checks an object, and brings it into its stored form.
+fn validate_and_normalize(draft: &Draft, object: &mut Value) -> Result<(), Failure> {
+    let kind = draft.about.kind.kind;
+    let Value::Object(fields) = object else {
+        return Ok(());
+    };
+    if kind == "Secret" {
+        if let Some(Value::Object(texts)) = fields.remove("stringData") {
+            let data = fields.entry("data").or_insert_with(|| json!({}));
+            if let Value::Object(data) = data {
+                let texts = texts.into_iter().map(|(key, value)| {
+                    let value = value.as_str().unwrap_or_default();
+                    (key, json!(BASE64_STANDARD.encode(value)))
+                });
+                data.extend(texts);
+            }
+        }
+        fields.entry("type").or_insert_with(|| json!("Opaque"));
+        for (key, value) in fields
+            .get("data")
+            .and_then(Value::as_object)
+            .into_iter()
+            .flatten()
+        {
+            if BASE64_STANDARD
+                .decode(value.as_str().unwrap_or_default())
+                .is_err()
+            {
+                return Err(draft.invalid(&format!("data[{key}]"), "is not valid base64"));
+            }
+        }
+    }
+    if kind == "Service" {
+        let spec = fields.get("spec").cloned().unwrap_or_default();
+        let ports = spec
+            .get("ports")
+            .and_then(Value::as_array)
+            .map_or(0, Vec::len);
+        let is_bare = text(&spec, "/type") == "ExternalName" || text(&spec, "/clusterIP") == "None";
+        if ports == 0 && !is_bare {
+            return Err(draft.invalid("spec.ports", "Required value"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to change a ConfigMap or Secret whose author has ruled it out.
+fn check_immutable(draft: &Draft, old: &Value, new: &Value) -> Result<(), Failure> {
+    let is_fixed = old.get("immutable") == Some(&json!(true));
+    let mut fields = ["immutable", "data", "binaryData"].into_iter();
+    match fields.find(|field| is_fixed && old.get(field) != new.get(field)) {
+        None => Ok(()),
+        Some(field) => {
+            let why = "Forbidden: field is immutable when `immutable` is set";
+            Err(draft.invalid(field, why))
+        }
+    }
+}
+
+/// Changes the services that an object concerns when it goes from `old` to `new`; `None`: it does
+/// not exist.
+pub(super) async fn update_affected_services(
+    client: &Arc<Client>,
+    space: &str,
+    old: Option<&Value>,
+    new: Option<&Value>,
+    is_dry: bool,
+    warnings: &mut Vec<String>,
+) -> Result<()> {
+    let kind = old.or(new).map_or("", |object| text(object, "/kind"));
+    if kind == quota::KIND {
+        warnings.extend(Box::pin(quota::sync_grant(client, space, old, new, is_dry)).await?);
+    }
+    if !EFFECTIVE.contains(&kind) {
+        return Ok(());
+    }
+    // In a large namespace, the conversions are what takes time.
+    let services = state::list_services(client, space).await?.into_iter();
+    let services = services.filter_map(|service| {
+        let own = authored_object(&Workload::from_service(&service));
+        let mut versions = old.into_iter().chain(new);
+        let is_concerned = {
+            let own = WorkloadMatcher::new(&own);
+            versions.any(|object| own.is_affected_by(object))
+        };
+        is_concerned.then_some((service, own))
+    });
+    let services: Vec<(Service, Value)> = services.collect();
+    if services.is_empty() {
+        return Ok(());
+    }
+    let name = old
+        .or(new)
+        .map_or("", |object| text(object, "/metadata/name"));
+    let workloads: Vec<&Value> = services.iter().map(|(_, own)| own).collect();
+    let mut others = stored::related_objects(client, space, &workloads).await?;
+    others.retain(|object| (text(object, "/kind"), text(object, "/metadata/name")) != (kind, name));
+    let with = |one: Option<&Value>| -> Vec<Value> { others.iter().chain(one).cloned().collect() };
+    let (before, after) = (with(old), with(new));
+    for (service, own) in services {
+        // What cannot be converted was not made through this API, and is not changed by it.
+        let (Ok(before), Ok(after)) = (convert(space, &own, &before), convert(space, &own, &after))
+        else {
+            continue;
+        };
+        if let Some(new) = new.filter(|_| !["ConfigMap", "Secret"].contains(&kind)) {
+            let known = old.map(|old| before.remarks_on(old)).unwrap_or_default();
+            for remark in after.remarks_on(new) {
+                if !known.contains(&remark) && !warnings.contains(&remark) {
+                    warnings.push(remark);
+                }
+            }
+        }
+        let has_same_files = before.files.len() == after.files.len()
+            && before
+                .files
+                .iter()
+                .zip(&after.files)
+                .all(|(a, b)| a.spec == b.spec);
+        if before.spec == after.spec && has_same_files {
+            continue;
+        }
+        let mut service = service;
+        let mut present = service.spec.clone().unwrap_or_default();
+        if !is_dry && workload::create_dependencies(client, &before, &after, &mut present).await? {
+            // It follows its files, and so has a new version.
+            service = client.service(service.id()).await?;
+        }
+        let now = service.spec.clone().unwrap_or_default();
+        let mut spec = merge_specs(&now, &before.spec, &after.spec)?;
+        if !is_dry {
+            workload::rename_files(&mut spec, &after.spec);
+        }
+        mounts::keep_current_volumes(&mut spec, &own, &service);
+        workload::keep_autoscaled_replicas(&mut spec, &after, &service);
+        if spec != now {
+            workload::apply(client, spec, Some(&service), is_dry, warnings).await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_uid_is_a_uuid() {
+        assert_eq!(format_uuid(0), "00000000-0000-4000-8000-000000000000");
+        assert_eq!(
+            format_uuid(u128::MAX),
+            "ffffffff-ffff-4fff-bfff-ffffffffffff"
+        );
+    }
+}

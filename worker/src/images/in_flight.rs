@@ -1,0 +1,127 @@
+//! Deduplicates concurrent fetches and exports of one image.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::digest::Digest;
+use crate::runtime::{Result, RuntimeError};
+
+/// Progress of an image's fetch or export.
+#[derive(Debug, Clone, Default)]
+pub struct Progress {
+    /// Bytes received of the layers that this host lacks.
+    pub done_bytes: u64,
+    /// Total size of the layers that this host lacks, as far as it is known.
+    pub total_bytes: u64,
+    /// Whether the layers are known, and those to be downloaded are registered in the spool.
+    pub began: bool,
+    /// Result of the fetch or export, once it has ended.
+    pub end: Option<Result<()>>,
+}
+
+type Sender = Arc<watch::Sender<Progress>>;
+
+/// Fetches or exports in progress, by image.
+#[derive(Debug, Default, Clone)]
+pub struct InFlight(Arc<Mutex<BTreeMap<Digest, Sender>>>);
+
+impl InFlight {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Digest, Sender>> {
+        self.0.lock()
+    }
+
+    /// Subscribes to the fetch or export of this image, if one is in progress.
+    pub fn subscribe(&self, id: &Digest) -> Option<watch::Receiver<Progress>> {
+        self.lock().get(id).map(|sender| sender.subscribe())
+    }
+
+    /// Subscribes to the fetch or export of this image; `start` begins one if none is in progress.
+    /// It is cancelled when the last subscriber is gone.
+    pub fn join<F, Fut>(&self, id: &Digest, start: F) -> watch::Receiver<Progress>
+    where
+        F: FnOnce(Sender) -> Fut,
+        Fut: Future<Output = Result<()>> + Send + 'static,
+    {
+        let mut flights = self.lock();
+        if let Some(sender) = flights.get(id) {
+            return sender.subscribe();
+        }
+        let sender = Arc::new(watch::Sender::new(Progress::default()));
+        let receiver = sender.subscribe();
+        flights.insert(id.clone(), sender.clone());
+        drop(flights);
+        let work = start(sender.clone());
+        let (flights, id) = (self.clone(), id.clone());
+        tokio::spawn(async move {
+            let _landing = InFlightGuard {
+                flights: flights.clone(),
+                id: id.clone(),
+                sender: sender.clone(),
+            };
+            tokio::pin!(work);
+            let end = loop {
+                tokio::select! {
+                    end = &mut work => break end,
+                    () = sender.closed() => {
+                        // Another task may have subscribed in the meantime.
+                        let mut flights = flights.lock();
+                        if sender.receiver_count() == 0 {
+                            flights.remove(&id);
+                            return;
+                        }
+                    }
+                }
+            };
+            sender.send_modify(|progress| progress.end = Some(end));
+        });
+        receiver
+    }
+}
+
+/// Removes a fetch or export from the map when it ends, even by a panic or a cancellation.
+struct InFlightGuard {
+    flights: InFlight,
+    id: Digest,
+    sender: Sender,
+}
+
+impl Drop for InFlightGuard {
+    fn drop(&mut self) {
+        let mut flights = self.flights.lock();
+        let ours = flights.get(&self.id);
+        if ours.is_some_and(|sender| Arc::ptr_eq(sender, &self.sender)) {
+            flights.remove(&self.id);
+        }
+        drop(flights);
+        self.sender.send_if_modified(|progress| {
+            let open = progress.end.is_none();
+            if open {
+                let why = "the image operation was interrupted".to_owned();
+                progress.end = Some(Err(RuntimeError::Unavailable(why)));
+            }
+            open
+        });
+    }
+}
+
+/// Waits for the result of a fetch or export, and reports progress in the meantime.
+pub async fn wait_for_result(
+    mut flight: watch::Receiver<Progress>,
+    mut tell: impl FnMut(&Progress),
+) -> Result<()> {
+    loop {
+        let now = flight.borrow_and_update().clone();
+        if let Some(end) = now.end {
+            return end;
+        }
+        tell(&now);
+        if flight.changed().await.is_err() {
+            let why = "the image operation was interrupted".to_owned();
+            return Err(RuntimeError::Unavailable(why));
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! Connectivity checks from a container's network, as its processes would make them: DNS
+//! lookups, pings and TCP connections.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use nix::sched::{CloneFlags, setns};
+use simple_dns::rdata::RData;
+use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, TYPE};
+use skep_proto::v1::{Way, WayTried, WaysTried};
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::sync::oneshot;
+
+use crate::runtime::{Result, RuntimeError};
+
+/// Timeout for one response. DNS queries and pings are sent twice.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Maximum concurrent network checks, and maximum checks per request.
+const AT_ONCE: usize = 32;
+const WAYS_MAX: usize = 512;
+/// Size of a ping's IPv4 and ICMP headers, in bytes.
+const ECHO_HEADERS: usize = 20 + 8;
+
+/// Runs all network checks, each from the network of the process `pid` or from this host's.
+pub async fn check_paths(pid: i64, ways: Vec<Way>) -> Result<WaysTried> {
+    if ways.len() > WAYS_MAX {
+        return Err(RuntimeError::Refused(format!(
+            "cannot check {} paths at once: the limit is {WAYS_MAX}",
+            ways.len()
+        )));
+    }
+    let (done, tried) = oneshot::channel();
+    // A thread cannot leave a network namespace that it has entered, so it needs to be a new one.
+    let thread = std::thread::Builder::new().name("ways".to_owned());
+    let started = thread.spawn(move || {
+        let _ = done.send(check_all(pid, &ways));
+    });
+    started.map_err(|e| RuntimeError::Unavailable(format!("failed to spawn a thread: {e}")))?;
+    let tried = tried.await;
+    let tried = tried.unwrap_or_else(|_| Err(io::Error::other("the thread exited unexpectedly")));
+    tried.map_err(|error| {
+        RuntimeError::Refused(format!(
+            "cannot probe from the container's network: {error}"
+        ))
+    })
+}
+
+fn check_all(pid: i64, ways: &[Way]) -> io::Result<WaysTried> {
+    let process = Path::new("/proc").join(pid.to_string());
+    let network = File::open(process.join("ns/net"))?;
+    let resolvers = std::fs::read_to_string(process.join("root").join("etc/resolv.conf"));
+    let resolver = resolvers.unwrap_or_default().lines().find_map(|line| {
+        let server = line.trim().strip_prefix("nameserver")?.trim();
+        server.parse::<IpAddr>().ok()
+    });
+    let mut tried = vec![WayTried::default(); ways.len()];
+    for from_host in [true, false] {
+        if !from_host {
+            setns(&network, CloneFlags::CLONE_NEWNET)?;
+        }
+        let these = ways.iter().zip(&mut tried);
+        let mut these: Vec<_> = these.filter(|(way, _)| way.host == from_host).collect();
+        for some in these.chunks_mut(AT_ONCE) {
+            std::thread::scope(|scope| {
+                for (way, tried) in some {
+                    scope.spawn(move || **tried = check_path(way, resolver));
+                }
+            });
+        }
+    }
+    Ok(WaysTried { ways: tried })
+}
+
+fn check_path(way: &Way, resolver: Option<IpAddr>) -> WayTried {
+    let start = Instant::now();
+    let found = match way.addr.parse::<IpAddr>() {
+        _ if !way.name.is_empty() => resolve(&way.name, resolver),
+        Err(_) => Err(io::Error::other(format!(
+            "{:?} is not an IP address",
+            way.addr
+        ))),
+        Ok(addr) => match u16::try_from(way.port) {
+            Ok(0) => ping(addr, usize::try_from(way.bytes).unwrap_or(0)),
+            Ok(port) => TcpStream::connect_timeout(&(addr, port).into(), ANSWER_TIMEOUT).map(drop),
+            Err(_) => Err(io::Error::other(format!("invalid port {}", way.port))),
+        }
+        .map(|()| Vec::new()),
+    };
+    let took_ns = i64::try_from(start.elapsed().as_nanos()).unwrap_or(i64::MAX);
+    match found {
+        Ok(addrs) => WayTried {
+            addrs,
+            took_ns,
+            ..WayTried::default()
+        },
+        Err(error) => WayTried {
+            refused: error.kind() == ErrorKind::ConnectionRefused,
+            error: match error.kind() {
+                ErrorKind::TimedOut | ErrorKind::WouldBlock => "no response".to_owned(),
+                ErrorKind::ConnectionRefused => "refused".to_owned(),
+                ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
+                    "no route to host".to_owned()
+                }
+                _ => error.to_string(),
+            },
+            took_ns,
+            ..WayTried::default()
+        },
+    }
+}
+
+/// Returns the IPv4 addresses of a name; none if it does not exist.
+fn resolve(name: &str, resolver: Option<IpAddr>) -> io::Result<Vec<String>> {
+    let resolver = resolver.ok_or_else(|| io::Error::other("the container has no resolver"))?;
+    let unclear = |error: simple_dns::SimpleDnsError| io::Error::other(error.to_string());
+    let question = build_query(name).map_err(unclear)?;
+    let socket = UdpSocket::bind(match resolver {
+        IpAddr::V4(_) => "0.0.0.0:0",
+        IpAddr::V6(_) => "[::]:0",
+    })?;
+    socket.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+    socket.connect((resolver, 53))?;
+    let mut answer = vec![0; 4096];
+    let mut length = Err(ErrorKind::TimedOut.into());
+    for _ in 0..2 {
+        socket.send(&question)?;
+        length = socket.recv(&mut answer);
+        if length.is_ok() {
+            break;
+        }
+    }
+    let answer = answer.get(..length?).unwrap_or_default();
+    let answer = Packet::parse(answer).map_err(unclear)?;
+    let addrs = answer
+        .answers
+        .iter()
+        .filter_map(|record| match &record.rdata {
+            RData::A(a) => Some(Ipv4Addr::from(a.address).to_string()),
+            _ => None,
+        });
+    Ok(addrs.collect())
+}
+
+fn build_query(name: &str) -> std::result::Result<Vec<u8>, simple_dns::SimpleDnsError> {
+    let mut packet = Packet::new_query(rand::random());
+    packet.set_flags(PacketFlag::RECURSION_DESIRED);
+    let asked = Question::new(Name::new(name)?, TYPE::A.into(), CLASS::IN.into(), false);
+    packet.questions.push(asked);
+    packet.build_bytes_vec()
+}
+
+/// Pings an address. `bytes`: size of the packet with its headers; 0 for the smallest.
+fn ping(addr: IpAddr, bytes: usize) -> io::Result<()> {
+    // ICMP types of an echo request and its reply.
+    let (domain, protocol, ask, answer) = match addr {
+        IpAddr::V4(_) => (Domain::IPV4, Protocol::ICMPV4, 8, 0),
+        IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6, 128, 129),
+    };
+    let socket = Socket::new(domain, Type::RAW, Some(protocol))?;
+    socket.connect(&SocketAddr::new(addr, 0).into())?;
+    let [high, low] = rand::random::<u16>().to_be_bytes();
+    let mut packet = vec![0; bytes.saturating_sub(ECHO_HEADERS).min(65_000) + 8];
+    let mut buffer = vec![0; 66_000];
+    for number in [1, 2] {
+        write_at(&mut packet, 0, &[ask, 0, 0, 0, high, low, 0, number]);
+        if addr.is_ipv4() {
+            let sum = checksum(&packet);
+            write_at(&mut packet, 2, &sum.to_be_bytes());
+        }
+        (&socket).write_all(&packet)?;
+        let until = Instant::now() + ANSWER_TIMEOUT;
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                break;
+            }
+            socket.set_read_timeout(Some(left))?;
+            let length = match (&socket).read(&mut buffer) {
+                Ok(length) => length,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
+            };
+            let heard = buffer.get(..length).unwrap_or_default();
+            // IPv4 packets are received with their IP header.
+            let skipped = match (addr.is_ipv4(), heard.first()) {
+                (true, Some(first)) => usize::from(first & 0xf) * 4,
+                _ => 0,
+            };
+            let heard = heard.get(skipped..).unwrap_or_default();
+            if heard.first() == Some(&answer) && heard.get(4..6) == Some(&[high, low][..]) {
+                return Ok(());
+            }
+        }
+    }
+    Err(ErrorKind::TimedOut.into())
+}
+
+fn write_at(packet: &mut [u8], at: usize, bytes: &[u8]) {
+    let places = packet.iter_mut().skip(at);
+    places.zip(bytes).for_each(|(place, byte)| *place = *byte);
+}
+
+/// Returns the internet checksum (RFC 1071).
+fn checksum(bytes: &[u8]) -> u16 {
+    let words = bytes.chunks(2).map(|pair| match pair {
+        [high, low] => u32::from(u16::from_be_bytes([*high, *low])),
+        [high] => u32::from(*high) << 8,
+        _ => 0,
+    });
+    let sum = words.sum::<u32>();
+    let sum = (sum & 0xffff) + (sum >> 16);
+    !u16::try_from((sum + (sum >> 16)) & 0xffff).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ways_on_this_host_answer_or_say_why_not() {
+        assert_eq!(checksum(&[8, 0, 0, 0, 0x12, 0x34, 0, 1]), !0x1a35);
+        if !nix::unistd::geteuid().is_root() {
+            eprintln!("NOT RUN: echoes need root");
+            return;
+        }
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = u32::from(listener.local_addr().unwrap().port());
+        let way = |addr: &str, port, bytes| Way {
+            addr: addr.to_owned(),
+            port,
+            bytes,
+            ..Way::default()
+        };
+        let ways = [
+            way("127.0.0.1", 0, 0),
+            way("127.0.0.1", 0, 1450),
+            way("127.0.0.1", open, 0),
+            way("127.0.0.1", 1, 0),
+            way("nobody", 0, 0),
+        ];
+        let tried = check_all(i64::from(std::process::id()), &ways)
+            .unwrap()
+            .ways;
+        let said: Vec<&str> = tried.iter().map(|way| way.error.as_str()).collect();
+        assert_eq!(
+            said,
+            ["", "", "", "refused", "\"nobody\" is not an IP address"]
+        );
+        assert!(tried[3].refused);
+    }
+}
