@@ -86,7 +86,7 @@ async fn a_drained_node_says_what_keeps_its_tasks() {
     assert_eq!(lines(&host, errors).await, ["web.1:", "web.2:"]);
     host.state().drained = true;
     let told = lines(&host, errors).await;
-    assert!(told[0].starts_with("web.1:\"waits its turn"), "{told:?}");
+    assert!(told[0].starts_with("web.1:\"is waiting its turn"), "{told:?}");
     let pretty = lines(&host, "node inspect --pretty self").await.join("\n");
     assert!(pretty.contains("- web.2 waits its turn"), "{pretty}");
 }

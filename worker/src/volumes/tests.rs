@@ -251,7 +251,7 @@ fn an_archive_with_a_name_that_would_fill_the_memory_is_refused() {
         large(tar::EntryType::GNULongName, Some(head())),
     ] {
         let error = unpacked(&archive, into.path(), None).unwrap_err();
-        assert!(error.contains("has 8589934592 bytes"), "{error}");
+        assert!(error.contains("is 8589934592 bytes long"), "{error}");
     }
 }
 

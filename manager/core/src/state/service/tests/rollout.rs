@@ -97,7 +97,7 @@ fn a_monitor_shorter_than_the_health_check_needs_is_warned_of() {
         ..health(&["CMD", "true"], 10 * SECOND, 3)
     };
     let warnings = warned(&with(29 * SECOND));
-    assert!(warnings[0].contains("needs 30 s"), "{warnings:?}");
+    assert!(warnings[0].contains("takes 30 s"), "{warnings:?}");
     assert!(warnings[0].contains("31s is enough"), "{warnings:?}");
     assert_eq!(warned(&with(30 * SECOND)), Vec::<String>::new());
     assert_eq!(
