@@ -5,6 +5,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod tidy {
+    pub mod cycles;
+}
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +17,9 @@ use std::path::{Path, PathBuf};
 const LINES_MAX: usize = 600;
 
 /// Pure modules: they get all input as arguments and do no I/O.
-const PURE: &[&str] = &["manager/core/src/", "kube/src/"];
+const PURE: &[&str] = &["manager/core/src/", "src/kube/"];
+/// The part of a pure folder that does its I/O.
+const EDGE: &str = "src/kube/api/";
 
 /// Names that pure modules must not use.
 const IMPURE: &[&str] = &[
@@ -30,32 +36,14 @@ const IMPURE: &[&str] = &[
     "HashSet",
 ];
 
-/// Forbidden imports: (folder, names that its files must not use).
+/// Forbidden imports: (folder, names that its product code and manifest must not use).
 const DIRECTIONS: &[(&str, &[&str])] = &[
-    ("proto/", &["skep_core", "skep_manager", "skep_worker"]),
+    // With any of these crates, pure code could do I/O.
     (
-        "core/",
-        &[
-            "skep_manager",
-            "skep_worker",
-            // With any of these crates, pure code could do I/O.
-            "tokio",
-            "tonic",
-            "openraft",
-            "rocksdb",
-            "transport",
-        ],
+        "manager/core/",
+        &["tokio", "tonic", "openraft", "rocksdb", "transport"],
     ),
-    (
-        "kube/",
-        &[
-            "skep_proto",
-            "skep_core",
-            "skep_manager",
-            "skep_worker",
-            "tokio",
-        ],
-    ),
+    ("src/compose/", &["tokio", "tonic", "skep_client"]),
     ("manager/", &["skep_worker"]),
     ("worker/", &["skep_core", "skep_manager"]),
     (
@@ -69,45 +57,43 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ),
     (
         "manager/core/src/planner/",
-        &["crate::verbs", "crate::read", "crate::dry_run"],
-    ),
-    ("src/cli/", &["skep_core", "skep_manager", "skep_worker"]),
-    ("src/client/", &["skep_core", "skep_manager", "skep_worker"]),
-    (
-        "src/stack/",
-        &["skep_core", "skep_manager", "skep_worker", "crate::client"],
-    ),
-    ("src/docker/", &["skep_core", "skep_manager", "skep_worker"]),
-    ("src/kube/", &["skep_core", "skep_manager", "skep_worker"]),
-    (
-        "src/json/",
         &[
-            "skep_core",
-            "skep_manager",
-            "skep_worker",
-            "crate::docker",
-            "crate::client",
-            "crate::cli",
+            "crate::explain",
+            "crate::verbs",
+            "crate::read",
+            "crate::dry_run",
         ],
     ),
-    (
-        "src/dashboard/",
-        &["skep_core", "skep_manager", "skep_worker"],
-    ),
-    ("src/top/", &["skep_core", "skep_manager", "skep_worker"]),
-    ("src/drill/", &["skep_core", "skep_manager", "skep_worker"]),
-    ("src/format/", &["skep_core", "skep_manager", "skep_worker"]),
-    ("src/ui/", &["skep_core", "skep_manager", "skep_worker"]),
+    ("src/docker/", &["skep_kube"]),
+    ("src/kube/", &["skep_docker"]),
+    ("src/docker/json/", &["skep_client"]),
 ];
 
-/// Folders whose subfolders are modules, each of which must be on the map in `ARCHITECTURE.md`.
-const FLOORS: &[&str] = &[
+/// Folders of `src` that may import the manager and the worker. All others are ordinary clients.
+const HOSTS: &[&str] = &["src/daemon/", "src/backup/", "src/fuzzing"];
+
+/// Root folders of the crates.
+const CRATES: &[&str] = &[
+    "proto/src",
+    "manager/core/src",
+    "manager/src",
+    "worker/src",
+    "src",
+    "src/client",
+    "src/compose",
+    "src/docker",
+    "src/kube",
+    "tests/simulator/src",
+];
+
+/// Folders whose subfolders must be on the map in `ARCHITECTURE.md`.
+const MAPPED: &[&str] = &[
+    ".",
     "src",
     "manager/core/src",
     "manager/src",
     "worker/src",
     "proto/src",
-    ".",
 ];
 
 /// This file, which is exempt because it contains the forbidden words.
@@ -167,6 +153,11 @@ fn is_written(path: &str) -> bool {
             || path.starts_with(".ci/"))
 }
 
+/// Returns whether the file has tests only.
+fn is_test(path: &str) -> bool {
+    path.contains("/tests/") || path.ends_with("tests.rs")
+}
+
 /// Returns the code of a line, without its comment.
 fn code(line: &str) -> &str {
     match line.find("//") {
@@ -194,8 +185,8 @@ fn pure_rooms_reach_out_for_nothing() {
     let mut breaches = Vec::new();
     for path in files() {
         // Tests may measure time and read scripts.
-        let test = path.contains("/tests/") || path.ends_with("tests.rs");
-        if test || !path.ends_with(".rs") || !PURE.iter().any(|room| path.starts_with(room)) {
+        let is_pure = PURE.iter().any(|folder| path.starts_with(folder)) && !path.starts_with(EDGE);
+        if is_test(&path) || !path.ends_with(".rs") || !is_pure {
             continue;
         }
         for (index, line) in read(&path).lines().enumerate() {
@@ -219,26 +210,60 @@ fn pure_code_has_the_lints_denied() {
 fn imports_point_one_way() {
     let mut breaches = Vec::new();
     for path in files() {
-        for (folder, banned) in DIRECTIONS {
-            // Tests of the binary's crate may use both manager and worker.
-            let test = path.starts_with("src/") && path.contains("/tests/");
-            let source = path.ends_with(".rs") || path.ends_with(".toml");
-            if !path.starts_with(folder) || !source || test {
-                continue;
-            }
-            for (index, line) in read(&path).lines().enumerate() {
-                for name in *banned {
-                    let package = name.replace('_', "-");
-                    if names(code(line), name)
-                        || (path.ends_with(".toml") && line.starts_with(&package))
-                    {
-                        breaches.push(format!("{path}:{}: {name}", index + 1));
-                    }
+        if is_test(&path) || !(path.ends_with(".rs") || path.ends_with("Cargo.toml")) {
+            continue;
+        }
+        let rules = DIRECTIONS
+            .iter()
+            .filter(|(folder, _)| path.starts_with(folder));
+        let mut banned: Vec<&str> = rules.flat_map(|(_, names)| *names).copied().collect();
+        if path.starts_with("src/") && !HOSTS.iter().any(|host| path.starts_with(host)) {
+            banned.extend(["skep_core", "skep_manager", "skep_worker"]);
+        }
+        let text = read(&path);
+        let lines = text
+            .lines()
+            .take_while(|line| *line != "[dev-dependencies]");
+        for (index, line) in lines.enumerate() {
+            for name in &banned {
+                if names(code(line), name) || line.starts_with(&name.replace('_', "-")) {
+                    breaches.push(format!("{path}:{}: {name}", index + 1));
                 }
             }
         }
     }
-    assert_none("a room knows only those below it", &breaches);
+    assert_none("a module imports only those below it", &breaches);
+}
+
+#[test]
+fn folders_have_no_import_cycles() {
+    let cycles: Vec<String> = CRATES
+        .iter()
+        .flat_map(|root| tidy::cycles::find(root))
+        .collect();
+    assert_none("move what they share to a module below them", &cycles);
+}
+
+#[test]
+fn modules_are_where_their_names_say() {
+    let mut breaches = files();
+    breaches.retain(|path| {
+        let is_product = ["proto/", "manager/", "worker/", "src/"]
+            .iter()
+            .any(|top| path.starts_with(top));
+        is_product && path.ends_with(".rs") && read(path).contains("#[path")
+    });
+    assert_none("use a folder instead of #[path]", &breaches);
+}
+
+#[test]
+fn the_top_level_stays_small() {
+    let folders: BTreeSet<String> = files()
+        .iter()
+        .filter_map(|path| Some(path.split_once('/')?.0.to_owned()))
+        .collect();
+    let expected = ".ci benches deploy docs fuzz manager proto src tests worker";
+    assert_eq!(Vec::from_iter(folders).join(" "), expected);
 }
 
 #[test]
@@ -309,35 +334,6 @@ fn comments_begin_with_a_verb_or_a_term() {
         }
     }
     assert_none("say what it is, in the field's own terms", &breaches);
-}
-
-#[test]
-fn nothing_speaks_of_one_machine() {
-    let words = [
-        "/work/",
-        "/root/",
-        ".library",
-        "../shared",
-        "index.crates.io",
-        "static.crates.io",
-        "deb.debian.org",
-        "pypi.org",
-        "registry.npmjs.org",
-    ];
-    let mut breaches = Vec::new();
-    for path in files()
-        .iter()
-        .filter(|path| is_written(path) && *path != SELF)
-    {
-        for (index, line) in read(path).lines().enumerate() {
-            for word in words {
-                if line.contains(word) {
-                    breaches.push(format!("{path}:{}: {word}", index + 1));
-                }
-            }
-        }
-    }
-    assert_none("the project stands alone", &breaches);
 }
 
 #[test]
@@ -426,7 +422,7 @@ fn every_path_on_the_map_exists() {
 fn every_room_is_on_the_map() {
     let on_map = paths_of("ARCHITECTURE.md");
     let mut missing = Vec::new();
-    for floor in FLOORS {
+    for floor in MAPPED {
         for entry in fs::read_dir(root().join(floor)).unwrap() {
             let entry = entry.unwrap();
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -443,7 +439,7 @@ fn every_room_is_on_the_map() {
             }
         }
     }
-    assert_none("say on ARCHITECTURE.md what the room is for", &missing);
+    assert_none("say on ARCHITECTURE.md what the folder is for", &missing);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Records concurrent calls through all managers while they are killed, paused and cut off, and
 //! checks that the history of each object is linearizable, refusals included.
 
-#[path = "../simulator/src/check/linearizable.rs"]
+#[path = "../simulator/src/history/linearizable.rs"]
 mod linearizable;
 
 use std::collections::{BTreeMap, HashMap};

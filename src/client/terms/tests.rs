@@ -52,7 +52,7 @@ fn every_field_of_a_spec_has_terms() {
         all.iter()
             .any(|terms| term(terms, path).is_none_or(|term| term.is_empty()))
     });
-    assert_eq!(missing, [""; 0], "add them to src/terms/fields.txt");
+    assert_eq!(missing, [""; 0], "add them to src/client/terms/fields.txt");
 }
 
 #[test]

@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::daemon::Node;
 use crate::engine::Engine;
+use crate::story;
 use crate::system::network::Network;
 use crate::system::{self, Clock, Millis, disk};
-use crate::{lock, story};
 
 pub struct Host {
     pub index: usize,
@@ -64,11 +64,11 @@ impl Host {
     }
 
     pub fn node_id(&self) -> String {
-        lock(&self.node).id.clone()
+        self.node.lock().id.clone()
     }
 
     pub fn manager(&self) -> Option<Arc<Manager>> {
-        lock(&self.node).manager.upgrade()
+        self.node.lock().manager.upgrade()
     }
 
     pub fn is_running(&self) -> bool {

@@ -11,8 +11,10 @@ mod daemon;
 mod dice;
 mod engine;
 mod faults;
+mod history;
 mod host;
 mod outline;
+mod registry;
 mod run;
 mod shared_state;
 mod story;
@@ -25,7 +27,6 @@ use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use clap::Parser;
-use parking_lot::{Mutex, MutexGuard};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -111,9 +112,4 @@ fn run_as_child(seed: u64, log: &str) -> io::Result<bool> {
         let panic = story::end().violation.map(|violation| violation.what);
         Err(io::Error::other(panic.unwrap_or_default()))
     })
-}
-
-/// Locks a mutex, even after a panic: that is reported by itself.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -61,7 +61,7 @@ pub fn run(seed: u64, log: Targets) -> io::Result<Report> {
         dice,
     };
     run.run_phases()?;
-    lock(&run.swarm.board).history.check();
+    run.swarm.board.lock().history.check();
     if story::has_failed() {
         outline::log_state(&run.swarm.world());
     }
@@ -82,7 +82,7 @@ pub fn run(seed: u64, log: Targets) -> io::Result<Report> {
 impl Run {
     fn run_phases(&mut self) -> io::Result<()> {
         self.run_until("a swarm forms", FORMING_MAX, |run| {
-            let is_founded = lock(&run.swarm.board).credentials.is_some();
+            let is_founded = run.swarm.board.lock().credentials.is_some();
             let is_known = run.swarm.world().cluster().is_some();
             require(is_founded && is_known, "the first manager has not started")
         })?;
@@ -121,14 +121,14 @@ impl Run {
         self.lose_managers()?;
         let lost_at = now();
         self.run_until("quorum survives as promised", FAILOVER_MAX, |run| {
-            let is_written = lock(&run.swarm.board).written_at > lost_at;
+            let is_written = run.swarm.board.lock().written_at > lost_at;
             require(is_written, "no write was acknowledged")
         })
     }
 
     fn enter_phase(&mut self, phase: Phase) {
         story::record_line(PHASE, format!("{phase:?}"));
-        lock(&self.swarm.board).phase = phase;
+        self.swarm.board.lock().phase = phase;
     }
 
     /// Takes away as many managers as a quorum can spare.
@@ -179,7 +179,7 @@ impl Run {
             self.faults.handle_process_exit(swarm, checkers, host)?;
         }
         swarm.transmit();
-        if now().is_multiple_of(FAULT_INTERVAL) && lock(&swarm.board).phase == Phase::Chaos {
+        if now().is_multiple_of(FAULT_INTERVAL) && swarm.board.lock().phase == Phase::Chaos {
             self.faults.advance(swarm, checkers)?;
         }
         Ok(())

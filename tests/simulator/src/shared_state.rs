@@ -9,8 +9,8 @@ use skep_proto::transport::Credentials;
 use skep_proto::v1::Explanation;
 use skep_proto::v1::write_request::Verb;
 
-use crate::check::history::History;
 use crate::engine::Engine;
+use crate::history::History;
 use crate::system::Millis;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

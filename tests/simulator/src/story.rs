@@ -13,7 +13,6 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, registry};
 
-use crate::lock;
 use crate::system::{self, SECOND, disk};
 
 /// Labels of the lines that come from no host.
@@ -41,7 +40,7 @@ pub struct Story {
 static STORY: Mutex<Option<Story>> = Mutex::new(None);
 
 fn with_story<T>(change: impl FnOnce(&mut Story) -> T) -> T {
-    change(lock(&STORY).get_or_insert_default())
+    change(STORY.lock().get_or_insert_default())
 }
 
 /// Begins to record the log, and panics as violations. `filter`: as in `RUST_LOG`.

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use skep_core::state::World;
 use skep_proto::v1::Role;
 
-use crate::check::Checkers;
 use crate::daemon::{Daemon, Node};
-pub use crate::dice::Dice;
+use crate::dice::Dice;
 use crate::engine::{Condition, Engine};
 use crate::host::Host;
 use crate::shared_state::SharedHandle;
@@ -35,6 +34,15 @@ pub struct Swarm {
     unfenced_at: Vec<Option<Millis>>,
     next_packet: Option<Millis>,
     dice: Dice,
+}
+
+/// Hooks through which the checkers see the swarm at work.
+pub trait Observer {
+    /// Checks what a host has done in its turn.
+    fn after_turn(&mut self, swarm: &Swarm, host: usize);
+
+    /// Records the term of a manager that is about to be killed.
+    fn before_kill(&mut self, swarm: &Swarm, host: usize);
 }
 
 impl Swarm {
@@ -87,12 +95,12 @@ impl Swarm {
 
     /// Returns the newest state that a manager has applied.
     pub fn world(&self) -> Arc<World> {
-        lock(&self.board).world.clone()
+        self.board.lock().world.clone()
     }
 
     /// Returns the hosts that belong to the Raft group, or are about to.
     pub fn managers(&self) -> Vec<usize> {
-        let is_manager = |host: &&Host| lock(&host.node).raft_id.is_some();
+        let is_manager = |host: &&Host| host.node.lock().raft_id.is_some();
         self.hosts
             .iter()
             .filter(is_manager)
@@ -130,16 +138,16 @@ impl Swarm {
         host.start(|terminate| daemon.run(terminate))
     }
 
-    pub fn kill(&mut self, index: usize, checkers: &mut Checkers) {
+    pub fn kill(&mut self, index: usize, observer: &mut impl Observer) {
         if !disk::is_dead(index) {
-            checkers.before_kill(self, index);
+            observer.before_kill(self, index);
         }
         self.hosts[index].kill(&mut self.network);
     }
 
-    pub fn power_off(&mut self, index: usize, checkers: &mut Checkers) -> io::Result<()> {
+    pub fn power_off(&mut self, index: usize, observer: &mut impl Observer) -> io::Result<()> {
         self.network.powered_off.insert(index);
-        self.kill(index, checkers);
+        self.kill(index, observer);
         let engine = &self.hosts[index].engine;
         engine.state().set_condition(Condition::Stopped);
         for _ in 0..disk::lose_power(index, &mut self.dice)? {
@@ -150,7 +158,7 @@ impl Swarm {
 
     /// Advances to the next moment at which something happens, and gives the hosts their turns. Returns
     /// those whose process has ended; [`Self::transmit`] must follow.
-    pub fn step(&mut self, checkers: &mut Checkers) -> Vec<usize> {
+    pub fn step(&mut self, observer: &mut impl Observer) -> Vec<usize> {
         let next_timer = (now() + 1).next_multiple_of(TIMER_INTERVAL);
         let events = [self.next_packet, self.platform.next_due()];
         let next = events.into_iter().flatten().fold(next_timer, Millis::min);
@@ -165,11 +173,11 @@ impl Swarm {
             let is_due = now() == next_timer
                 && (now().is_multiple_of(2 * TIMER_INTERVAL)
                     || index == 0
-                    || lock(&host.node).raft_id.is_some());
+                    || host.node.lock().raft_id.is_some());
             if host.is_woken || is_due {
                 host.run_turn(&self.network);
                 ended.extend(host.has_ended().then_some(index));
-                checkers.after_turn(self, index);
+                observer.after_turn(self, index);
             }
         }
         ended
@@ -194,6 +202,6 @@ impl Swarm {
             }
         }
         let engines = self.nodes().iter().map(|h| (h.node_id(), h.engine.clone()));
-        lock(&self.board).engines = engines.collect();
+        self.board.lock().engines = engines.collect();
     }
 }

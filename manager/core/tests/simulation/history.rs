@@ -11,8 +11,9 @@ use skep_proto::v1::{
     Task, TaskState, UpdateNode, UpdateService, write_request::Verb,
 };
 
+use crate::dice::Dice;
 use crate::disks::Disks;
-use crate::swarm::{Dice, Swarm};
+use crate::swarm::Swarm;
 use crate::worker::Worker;
 use crate::{operator, volumes};
 

@@ -13,6 +13,7 @@
     clippy::disallowed_methods
 )]
 
+mod dice;
 mod disks;
 mod history;
 mod operator;

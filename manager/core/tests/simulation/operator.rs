@@ -14,7 +14,7 @@ use skep_proto::v1::{
     steer_update::Action, update_status::State, write_request::Verb,
 };
 
-use crate::swarm::Dice;
+use crate::dice::Dice;
 
 /// Number of different service names. Small, so that dependencies often name a service that exists.
 const SERVICE_NAMES: u64 = 12;

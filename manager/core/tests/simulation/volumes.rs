@@ -17,7 +17,7 @@ use skep_proto::v1::{
     UpdateCluster, UpdateNode, UseCopy, VolumeKind,
 };
 
-use crate::swarm::Dice;
+use crate::dice::Dice;
 use crate::worker::Worker;
 
 pub type Workers = BTreeMap<String, Worker>;

@@ -8,8 +8,8 @@ use skep_core::state::{Nanos, World};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskReport, TaskState, TaskStatus};
 
+use crate::dice::Dice;
 use crate::disks::{Disks, Oracle};
-use crate::swarm::Dice;
 
 /// Returns the names of a task's volumes, as its host derives them.
 fn mounted(world: &World, task: &Task) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! A backup that the swarm reports was really written.
 
+use crate::story;
 use crate::swarm::Swarm;
-use crate::{lock, story};
 
 pub fn observe(swarm: &Swarm) {
     let world = swarm.world();
@@ -10,7 +10,7 @@ pub fn observe(swarm: &Swarm) {
         return;
     };
     let reported = (last.name.clone(), last.bytes);
-    if !lock(&swarm.board).backups.contains(&reported) {
+    if !swarm.board.lock().backups.contains(&reported) {
         story::fail(
             "a reported backup exists",
             format!("{last:?} was not written"),

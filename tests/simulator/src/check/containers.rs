@@ -8,9 +8,9 @@ use skep_proto::v1::{Assignment, PortMode, TaskState, UpdateOrder, VolumeKind};
 
 use crate::engine::{ContainerStart, Writes, mounted_names};
 use crate::host::Host;
+use crate::story;
 use crate::swarm::Swarm;
 use crate::system::{Millis, SECOND, now};
-use crate::{lock, story};
 
 /// Time after a fault within which a host may still run tasks that the swarm has given up.
 const AFTERMATH: Millis = 20 * SECOND;
@@ -73,7 +73,7 @@ impl ContainerChecker {
         let (host, task) = (&swarm.hosts[host], &*start.container.assignment);
         let name = format!("{} on {}", start.container.name(), host.name());
         for (volume, found) in &start.found {
-            let waivers = &lock(&swarm.board).waivers;
+            let waivers = &swarm.board.lock().waivers;
             let is_pending = waivers.values().any(|waiver| waiver.volume == *volume);
             if is_pending || self.is_waived(volume, &task.task_id) {
                 continue;
@@ -116,7 +116,7 @@ impl ContainerChecker {
                 let is_same_slot = (&theirs.service_id, theirs.slot)
                     == (&task.service_id, task.slot)
                     && (task.slot != 0 || is_local);
-                let is_moved = lock(&swarm.board).rebalanced.contains(&task.service_name);
+                let is_moved = swarm.board.lock().rebalanced.contains(&task.service_name);
                 if is_same_slot && are_calm && !may_overlap && !is_moved && !task.job {
                     story::fail(
                         ONE_PER_SLOT,
@@ -196,7 +196,7 @@ impl ContainerChecker {
 
     /// Stops expecting the writes that operators have given up by now.
     fn apply_waivers(&mut self, swarm: &Swarm, world: &World) {
-        let waivers = &mut lock(&swarm.board).waivers;
+        let waivers = &mut swarm.board.lock().waivers;
         let is_applied = |version| version <= world.version();
         for (_, waiver) in waivers.extract_if(.., |_, w| w.version.is_some_and(is_applied)) {
             let mut writes = self.acknowledged.remove(&waiver.volume).unwrap_or_default();

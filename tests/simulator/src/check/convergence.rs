@@ -18,7 +18,7 @@ pub fn check(swarm: &Swarm, checkers: &Checkers) -> Result<(), String> {
         .cluster()
         .and_then(|c| c.root_ca.clone())
         .unwrap_or_default();
-    if !root.previous_pem.is_empty() || root.digest != crate::lock(&swarm.board).root_digest {
+    if !root.previous_pem.is_empty() || root.digest != swarm.board.lock().root_digest {
         return Err("the root CA rotation has not finished".to_owned());
     }
     let mut by_service = BTreeMap::<String, Vec<(usize, Container)>>::new();
@@ -66,7 +66,7 @@ pub fn check_nodes(swarm: &Swarm, checkers: &Checkers, world: &World) -> Result<
             .spec
             .as_ref()
             .is_some_and(|s| s.role() == Role::Manager);
-        let own = crate::lock(&host.node).clone();
+        let own = host.node.lock().clone();
         let signs = [node.manager.is_some(), own.raft_id.is_some(), own.is_member];
         if signs != [is_wanted; 3] || (is_wanted && checkers.replicas.is_lagging(host)) {
             return Err(format!(

@@ -7,9 +7,9 @@ use skep_proto::v1::Explanation;
 
 use super::replicas::ReplicaChecker;
 use crate::engine::Condition;
+use crate::story;
 use crate::swarm::Swarm;
 use crate::system::{Millis, SECOND, disk, now};
-use crate::{lock, story};
 
 /// Time that the swarm has to notice that a manager is of no use, and that tasks do not run.
 const MANAGER_GRACE: Millis = 10 * SECOND;
@@ -27,7 +27,7 @@ pub struct ExplainChecker {
 
 impl ExplainChecker {
     pub fn observe(&mut self, swarm: &Swarm, replicas: &ReplicaChecker) {
-        let Some(said) = std::mem::take(&mut lock(&swarm.board).explanations).pop() else {
+        let Some(said) = std::mem::take(&mut swarm.board.lock().explanations).pop() else {
             return;
         };
         if said.problems.is_empty() {

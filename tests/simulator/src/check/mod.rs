@@ -5,11 +5,9 @@ mod backups;
 mod containers;
 pub mod convergence;
 mod explain;
-pub mod history;
-mod linearizable;
 mod replicas;
 
-use crate::swarm::Swarm;
+use crate::swarm::{Observer, Swarm};
 
 #[derive(Default)]
 pub struct Checkers {
@@ -19,14 +17,6 @@ pub struct Checkers {
 }
 
 impl Checkers {
-    /// Checks what a host has done in its turn.
-    pub fn after_turn(&mut self, swarm: &Swarm, host: usize) {
-        let starts = std::mem::take(&mut swarm.hosts[host].engine.state().starts);
-        for start in starts {
-            self.containers.check_start(swarm, host, &start);
-        }
-    }
-
     /// Checks the whole swarm.
     pub fn observe(&mut self, swarm: &Swarm) {
         self.replicas.observe(swarm);
@@ -35,13 +25,21 @@ impl Checkers {
         self.explain.observe(swarm, &self.replicas);
     }
 
-    /// Records the term of a manager that is about to be killed.
-    pub fn before_kill(&mut self, swarm: &Swarm, host: usize) {
-        self.replicas.check_term(&swarm.hosts[host]);
-    }
-
     /// Excuses a manager whose disk was made to forget.
     pub fn forget_term(&mut self, host: usize) {
         self.replicas.forget_term(host);
+    }
+}
+
+impl Observer for Checkers {
+    fn after_turn(&mut self, swarm: &Swarm, host: usize) {
+        let starts = std::mem::take(&mut swarm.hosts[host].engine.state().starts);
+        for start in starts {
+            self.containers.check_start(swarm, host, &start);
+        }
+    }
+
+    fn before_kill(&mut self, swarm: &Swarm, host: usize) {
+        self.replicas.check_term(&swarm.hosts[host]);
     }
 }

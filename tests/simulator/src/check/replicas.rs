@@ -7,9 +7,9 @@ use skep_core::state::{World, invariants};
 use skep_proto::v1::InfoResponse;
 
 use crate::host::Host;
+use crate::story;
 use crate::swarm::Swarm;
 use crate::system::{Millis, SECOND, now};
-use crate::{lock, story};
 
 /// A manager lags if it lacks what another had applied this long ago.
 const LAG_MAX: Millis = 5 * SECOND;
@@ -35,7 +35,7 @@ impl ReplicaChecker {
         let Some((version, (newest, _))) = self.seen.last_key_value() else {
             return;
         };
-        lock(&swarm.board).world = newest.clone();
+        swarm.board.lock().world = newest.clone();
         self.progress.push_back((now(), *version));
         self.progress.retain(|(at, _)| at + LAG_MAX >= now());
     }
@@ -73,7 +73,7 @@ impl ReplicaChecker {
         if info.term == 0 {
             return;
         }
-        let raft_id = lock(&host.node).raft_id;
+        let raft_id = host.node.lock().raft_id;
         let before = self.terms.insert(host.index, (raft_id, info.term));
         if let Some((_, term)) = before.filter(|(id, term)| *id == raft_id && *term > info.term) {
             let what = format!(

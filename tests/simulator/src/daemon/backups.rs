@@ -6,7 +6,7 @@ use skep_manager::backups::{Backup, Destination};
 use skep_proto::Result;
 
 use crate::shared_state::SharedHandle;
-use crate::{lock, story};
+use crate::story;
 
 pub struct BackupDestination(pub SharedHandle);
 
@@ -19,7 +19,7 @@ impl Destination for BackupDestination {
                 skep_proto::host::spawn_blocking(|| ()).await.ok();
             }
             story::count("backups written");
-            lock(&self.0).backups.insert((backup.name, bytes));
+            self.0.lock().backups.insert((backup.name, bytes));
             Ok(bytes)
         };
         written.boxed()

@@ -9,7 +9,6 @@ use skep_proto::{Error, Result};
 use tokio::time::sleep;
 
 use super::Daemon;
-use crate::lock;
 use crate::system::now;
 
 const INTERVAL: Duration = Duration::from_millis(300);
@@ -27,15 +26,15 @@ impl Daemon {
     }
 
     async fn issue_missing(&self) -> Result<()> {
-        let manager = lock(&self.node).manager.upgrade();
+        let manager = self.node.lock().manager.upgrade();
         let leader = manager.filter(|manager| manager.leads());
         let Some((control, world)) = leader.map(|leader| (leader.control(), leader.world())) else {
             return Ok(());
         };
         let root = world.cluster().and_then(|cluster| cluster.root_ca.as_ref());
-        if let Some(root) = root.filter(|root| root.digest != lock(&self.board).root_digest) {
+        if let Some(root) = root.filter(|root| root.digest != self.board.lock().root_digest) {
             let issued = request_context(&control, "client").await?;
-            let mut board = lock(&self.board);
+            let mut board = self.board.lock();
             match &board.credentials {
                 Some(credentials) => credentials
                     .replace(&issued.cert_pem, &issued.key_pem, &issued.root_pem)
@@ -44,10 +43,10 @@ impl Daemon {
             }
             (board.root_digest, board.guest) = (root.digest.clone(), None);
         }
-        if lock(&self.board).guest.is_none() {
+        if self.board.lock().guest.is_none() {
             let name = format!("guest{}-{}", self.host, now());
             let issued = request_context(&control, &name).await?;
-            lock(&self.board).guest = Some((name, credentials(&issued)?));
+            self.board.lock().guest = Some((name, credentials(&issued)?));
         }
         Ok(())
     }

@@ -25,10 +25,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::engine::{Engine, registry};
+use crate::engine::Engine;
+use crate::registry;
 use crate::shared_state::SharedHandle;
+use crate::story;
 use crate::system::network::ip;
-use crate::{lock, story};
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -88,7 +89,7 @@ impl Daemon {
     async fn run_node(&self, terminate: &CancellationToken) -> Result<()> {
         let keeper = Keeper::new(self.folder.clone());
         let mut founding = None;
-        if lock(&self.node).id.is_empty() {
+        if self.node.lock().id.is_empty() {
             founding = self.join_swarm(&keeper).await?;
         }
         let files = keeper.load(&[])?;
@@ -98,7 +99,7 @@ impl Daemon {
             Some(request) => Some(self.init_swarm(&credentials, request).await?),
             None => None,
         };
-        let (seeds, name) = (lock(&self.node).seeds.clone(), story::host_name(self.host));
+        let (seeds, name) = (self.node.lock().seeds.clone(), story::host_name(self.host));
         let folder = self.folder.join("worker");
         let mut config = WorkerConfig::new(folder, name, "", credentials.clone(), seeds.clone());
         config.heartbeats = Heartbeats::SharedRuntime;
@@ -135,7 +136,7 @@ impl Daemon {
     /// Joins the swarm. On the first host, returns the request that creates it instead.
     async fn join_swarm(&self, keeper: &Keeper) -> Result<Option<WriteRequest>> {
         let description = without_engine(&story::host_name(self.host), "");
-        let world = lock(&self.board).world.clone();
+        let world = self.board.lock().world.clone();
         let Some(tokens) = world.cluster().and_then(|c| c.join_tokens.clone()) else {
             let founding = found(FoundOptions {
                 description,
@@ -157,7 +158,7 @@ impl Daemon {
         };
         let managers = world.managers().filter_map(|node| node.manager.as_ref());
         let addrs: Vec<String> = managers.map(|manager| manager.addr.clone()).collect();
-        let token = match lock(&self.node).joins_as {
+        let token = match self.node.lock().joins_as {
             Role::Manager => tokens.manager,
             Role::Worker => tokens.worker,
         };
@@ -181,20 +182,20 @@ impl Daemon {
     ) -> Result<Arc<Manager>> {
         let manager = self.open_manager(credentials).await?;
         manager.found(request, deadline()).await?;
-        lock(&self.node).is_member = true;
+        self.node.lock().is_member = true;
         Ok(manager)
     }
 
     fn save_membership(&self, id: String, seeds: Vec<String>) {
         story::alias(&id, self.host);
-        let mut node = lock(&self.node);
+        let mut node = self.node.lock();
         (node.id, node.seeds) = (id, seeds);
     }
 
     fn new_raft_id(&self) -> u64 {
         let raft_id = (rand::random::<u64>() >> 1) | 1;
         story::alias(raft_id, self.host);
-        lock(&self.node).raft_id = Some(raft_id);
+        self.node.lock().raft_id = Some(raft_id);
         raft_id
     }
 
@@ -229,7 +230,7 @@ impl Daemon {
         let Some(world) = active.manager.as_ref().map(|manager| manager.world()) else {
             return;
         };
-        let mut node = lock(&self.node);
+        let mut node = self.node.lock();
         let listed = world.node(&node.id).and_then(|own| own.manager.as_ref());
         if let Some(own) = listed.filter(|own| Some(own.raft_id) == node.raft_id) {
             node.moved_to = Some(own.addr.clone());
@@ -237,7 +238,7 @@ impl Daemon {
     }
 
     async fn take_role(&self, active: &mut RunningNode, role: Role) -> Result<()> {
-        let node = lock(&self.node).clone();
+        let node = self.node.lock().clone();
         let listed = active.managers.borrow().clone();
         let mut addrs: Vec<String> = listed.iter().map(|m| m.addr.clone()).collect();
         let is_unlisted = !listed.is_empty() && listed.iter().all(|m| m.node_id != node.id);
@@ -255,11 +256,11 @@ impl Daemon {
         if role == Role::Worker || active.manager.is_some() {
             return Ok(());
         }
-        if lock(&self.node).is_member {
+        if self.node.lock().is_member {
             active.manager = Some(self.open_manager(&active.credentials).await?);
             return Ok(());
         }
-        if lock(&self.node).raft_id.is_none() {
+        if self.node.lock().raft_id.is_none() {
             self.forget_manager()?;
             self.new_raft_id();
         }
@@ -270,7 +271,7 @@ impl Daemon {
             self.forget_manager()?;
             return Err(error);
         }
-        lock(&self.node).is_member = true;
+        self.node.lock().is_member = true;
         active.manager = Some(manager);
         tracing::info!("this node is now a manager");
         Ok(())
@@ -278,7 +279,7 @@ impl Daemon {
 
     fn forget_manager(&self) -> Result<()> {
         {
-            let mut node = lock(&self.node);
+            let mut node = self.node.lock();
             (node.raft_id, node.is_member) = (None, false);
         }
         let raft = std::fs::remove_dir_all(self.folder.join("raft"));
@@ -291,7 +292,7 @@ impl Daemon {
     }
 
     async fn open_manager(&self, credentials: &Credentials) -> Result<Arc<Manager>> {
-        let node = lock(&self.node).clone();
+        let node = self.node.lock().clone();
         let path = keys::path(&self.folder);
         let keys = match ManagerKeys::load(&path)? {
             Some(LoadedKeys::Open(keys)) => keys,
@@ -318,7 +319,7 @@ impl Daemon {
         })
         .await?;
         manager.back_up_to(Arc::new(backups::BackupDestination(self.board.clone())));
-        lock(&self.node).manager = Arc::downgrade(&manager);
+        self.node.lock().manager = Arc::downgrade(&manager);
         Ok(manager)
     }
 }

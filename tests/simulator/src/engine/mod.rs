@@ -1,7 +1,6 @@
 //! A container engine that can stop, hang and fill up. It knows what really runs, which the checkers
 //! compare with what the swarm says.
 
-pub mod registry;
 mod runtime;
 mod volumes;
 
@@ -16,9 +15,11 @@ use tokio::sync::{broadcast, watch};
 
 pub use self::volumes::{Volumes, Writes, mounted_names};
 use crate::dice::Dice;
+use crate::story;
 use crate::system::{Millis, now};
-use crate::{lock, story};
 
+/// Port of the service for other nodes.
+pub const REGISTRY_PORT: u16 = 7946;
 /// Containers of this image exit with an error soon after they start.
 pub const CRASHING_IMAGE: &str = "crashing:1";
 /// Name of the init container in specs that have one.
@@ -105,14 +106,14 @@ impl Engine {
     }
 
     pub fn state(&self) -> MutexGuard<'_, EngineState> {
-        lock(&self.0)
+        self.0.lock()
     }
 
     /// Returns the description for a new worker, in which the engine keeps its volumes up to date.
     pub fn description(&self) -> watch::Sender<NodeDescription> {
         let mut state = self.state();
         state.description = watch::Sender::new(NodeDescription {
-            peer_port: registry::PORT.into(),
+            peer_port: REGISTRY_PORT.into(),
             ..NodeDescription::default()
         });
         state.report_volumes();

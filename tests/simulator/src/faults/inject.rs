@@ -13,7 +13,6 @@ use super::{Fault, Faults, Kind};
 use crate::check::Checkers;
 use crate::daemon::Node;
 use crate::engine::Condition;
-use crate::lock;
 use crate::story::{self, FAULT, host_name};
 use crate::swarm::Swarm;
 use crate::system::network::{Effect, Impairment};
@@ -88,7 +87,7 @@ impl Faults {
                 }
                 let (original, spare) = (&swarm.hosts[host], &swarm.hosts[swarm.spare_host()]);
                 disk::copy_folder(&original.data_dir(), &spare.data_dir())?;
-                *lock(&spare.node) = lock(&original.node).clone();
+                *spare.node.lock() = original.node.lock().clone();
                 spare.engine.state().containers.clear();
                 swarm.boot(swarm.spare_host())?;
                 self.spared_until = now() + WITNESS_TIME;
@@ -241,7 +240,9 @@ impl Faults {
             _ => return None,
         };
         spec.set_role(role);
-        lock(&swarm.board)
+        swarm
+            .board
+            .lock()
             .errands
             .push_back(Verb::UpdateNode(UpdateNode {
                 node: node.id().to_owned(),

@@ -14,7 +14,6 @@ use std::path::Path;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::dice::Dice;
-use crate::lock;
 
 /// Condition of one host's disk.
 #[derive(Debug, Default)]
@@ -63,7 +62,7 @@ static DISKS: Mutex<Disks> = Mutex::new(Disks {
 });
 
 fn disks() -> MutexGuard<'static, Disks> {
-    lock(&DISKS)
+    DISKS.lock()
 }
 
 /// Reads or changes the condition of a host's disk.

@@ -14,8 +14,8 @@ use skep_proto::v1::{
 
 use super::{requests, volumes};
 use crate::dice::Dice;
-use crate::engine::registry::FOLLOWED_IMAGE;
 use crate::engine::{CRASHING_IMAGE, INIT};
+use crate::registry::FOLLOWED_IMAGE;
 use crate::system::sockets::FORWARDED_PORT;
 
 const IMAGE: &str = "alpine:3";

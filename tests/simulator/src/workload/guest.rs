@@ -7,7 +7,7 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Kind, RemoveFile, RevokeContext};
 
 use super::Client;
-use crate::{lock, story};
+use crate::story;
 
 /// Writes with each revoked context. Each goes to a random manager.
 const ATTEMPTS: usize = 3;
@@ -15,7 +15,7 @@ const ATTEMPTS: usize = 3;
 pub(super) async fn run(mut admin: Client) {
     loop {
         admin.pause(2_000, 15_000).await;
-        let Some((name, credentials)) = lock(&admin.board).guest.take() else {
+        let Some((name, credentials)) = admin.board.lock().guest.take() else {
             continue;
         };
         let mut guest = Client {

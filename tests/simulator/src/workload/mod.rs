@@ -25,7 +25,6 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::dice::Dice;
-use crate::lock;
 use crate::shared_state::{DataLossWaiver, Phase, SharedHandle};
 use crate::system::{Millis, now};
 
@@ -36,7 +35,7 @@ const REGISTER_USERS: u64 = 3;
 /// Runs all clients until the process is killed.
 pub async fn run(board: SharedHandle, mut dice: Dice) {
     let credentials = loop {
-        if let Some(credentials) = lock(&board).credentials.clone() {
+        if let Some(credentials) = board.lock().credentials.clone() {
             break credentials;
         }
         sleep(Duration::from_millis(100)).await;
@@ -65,7 +64,7 @@ async fn poll_explain(mut client: Client) {
         let call =
             |mut control: ControlClient<_>, request| async move { control.explain(request).await };
         if let Ok(explanation) = client.call(ExplainRequest::default(), call).await {
-            lock(&client.board).explanations.push(explanation);
+            client.board.lock().explanations.push(explanation);
         }
     }
 }
@@ -82,7 +81,7 @@ struct Client {
 
 impl Client {
     fn phase(&self) -> Phase {
-        lock(&self.board).phase
+        self.board.lock().phase
     }
 
     async fn pause(&mut self, min: Millis, max: Millis) {
@@ -103,7 +102,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let world = lock(&self.board).world.clone();
+        let world = self.board.lock().world.clone();
         let managers: Vec<_> = world.managers().flat_map(|node| &node.manager).collect();
         let manager = self.dice.pick(&managers);
         let addr = &manager
@@ -130,7 +129,7 @@ impl Client {
                 volume,
                 version: None,
             };
-            lock(&self.board).waivers.insert(request_id.clone(), waiver);
+            self.board.lock().waivers.insert(request_id.clone(), waiver);
         }
         let request = WriteRequest {
             request_id: request_id.clone(),
@@ -138,7 +137,7 @@ impl Client {
             ..WriteRequest::default()
         };
         let answer = self.write(request).await;
-        let waivers = &mut lock(&self.board).waivers;
+        let waivers = &mut self.board.lock().waivers;
         match (&answer, waivers.get_mut(&request_id)) {
             (Ok(response), Some(waiver)) => waiver.version = Some(response.version),
             (Err(error), _) if matches!(error.code(), Code::Precondition | Code::NotFound) => {
@@ -154,7 +153,7 @@ impl Client {
         let call =
             |mut control: ControlClient<_>, request| async move { control.write(request).await };
         let response = self.call(request, call).await?;
-        let mut board = lock(&self.board);
+        let mut board = self.board.lock();
         board.written_at = board.written_at.max(began);
         Ok(response)
     }

@@ -21,7 +21,7 @@ pub(super) async fn run(mut client: Client, heals: bool) {
     let longest_pause = client.dice.choose([500, 2_000, 8_000]);
     loop {
         let (world, errand) = {
-            let mut board = lock(&client.board);
+            let mut board = client.board.lock();
             (board.world.clone(), board.errands.pop_front())
         };
         let verbs = match client.phase() {
@@ -29,12 +29,12 @@ pub(super) async fn run(mut client: Client, heals: bool) {
             Phase::Deploying => vec![features::create(&world, &mut client.dice)],
             Phase::Chaos => {
                 if client.dice.percent(10) {
-                    lock(&client.board).pushed += 1;
+                    client.board.lock().pushed += 1;
                 }
                 let verb = (0..10).find_map(|_| features::random_request(&world, &mut client.dice));
                 verb.into_iter().collect()
             }
-            Phase::Healing if heals => repair_requests(&world, &lock(&client.board).engines),
+            Phase::Healing if heals => repair_requests(&world, &client.board.lock().engines),
             _ => Vec::new(),
         };
         for verb in verbs {
@@ -54,7 +54,9 @@ async fn send(client: &mut Client, world: &World, verb: Verb) -> Option<Verb> {
     let what = outline::describe_request(world, &verb);
     let kind = what.split(' ').next().unwrap_or_default();
     if let Verb::RebalanceService(rebalance) = &verb {
-        lock(&client.board)
+        client
+            .board
+            .lock()
             .rebalanced
             .insert(rebalance.service.clone());
     }

@@ -10,9 +10,9 @@ use skep_proto::v1::{
 };
 
 use super::Client;
-use crate::check::history::{Operation, Outcome, Request};
+use crate::history::{Operation, Outcome, Request};
+use crate::story;
 use crate::system::{SECOND, now};
-use crate::{lock, story};
 
 /// Label that holds a register's value.
 const VALUE: &str = "value";
@@ -70,7 +70,7 @@ pub(super) async fn run(mut client: Client) {
 
 /// Returns a register's value and version.
 async fn read(client: &mut Client, name: &str) -> Option<(String, u64)> {
-    let began = lock(&client.board).history.tick();
+    let began = client.board.lock().history.tick();
     let request = GetRequest {
         kind: Kind::Config.into(),
         reference: name.to_owned(),
@@ -86,7 +86,7 @@ async fn read(client: &mut Client, name: &str) -> Option<(String, u64)> {
         _ => return None,
     };
     let read = Operation::Read(found.as_ref().map(|(value, _)| value.clone()));
-    lock(&client.board).history.record(name, began, read);
+    client.board.lock().history.record(name, began, read);
     found
 }
 
@@ -104,14 +104,14 @@ async fn write(
         ..WriteRequest::default()
     };
     let shared = client.board.clone();
-    let first = lock(&shared).history.begin_write(name, request.clone());
+    let first = shared.lock().history.begin_write(name, request.clone());
     let record = |began, outcome| {
-        let history = &mut lock(&shared).history;
+        let history = &mut shared.lock().history;
         history.end_write(first);
         history.record(name, began, Operation::Write(request.clone(), outcome));
     };
     for attempt in 0..ATTEMPTS_MAX {
-        let began = lock(&shared).history.tick();
+        let began = shared.lock().history.tick();
         let refusal = match client.write(write.clone()).await {
             Ok(response) => {
                 record(first, Outcome::Done);

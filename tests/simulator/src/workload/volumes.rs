@@ -11,7 +11,6 @@ use skep_proto::v1::{
 };
 
 use crate::dice::Dice;
-use crate::lock;
 use crate::shared_state::SharedHandle;
 
 /// Returns a random request about a volume.

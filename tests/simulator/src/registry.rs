@@ -10,12 +10,10 @@ use skep_proto::{Error, Result, host};
 use tokio::runtime::Handle;
 use tonic::{Request, Response, Status};
 
-use crate::lock;
+use crate::engine::REGISTRY_PORT;
 use crate::shared_state::SharedHandle;
 use crate::system::network::ip;
 
-/// Port of the service for other nodes.
-pub const PORT: u16 = 7946;
 /// Image whose tag moves. No manager reaches its registry directly.
 pub const FOLLOWED_IMAGE: &str = "registry.invalid/app:latest";
 
@@ -30,7 +28,7 @@ impl ImagePeer for Registry {
         &self,
         request: Request<ResolveImageRequest>,
     ) -> Result<Response<ResolvedImage>, Status> {
-        let (tag, revision) = (&request.get_ref().reference, lock(&self.0).pushed);
+        let (tag, revision) = (&request.get_ref().reference, self.0.lock().pushed);
         Ok(Response::new(ResolvedImage {
             pinned: format!("{tag}@sha256:{revision:064x}"),
             ..ResolvedImage::default()
@@ -40,7 +38,7 @@ impl ImagePeer for Registry {
 
 /// Serves managers until the process ends.
 pub fn serve(host: usize, credentials: Credentials, board: SharedHandle) -> Result<()> {
-    let listener = host::listen(SocketAddr::new(ip(host), PORT));
+    let listener = host::listen(SocketAddr::new(ip(host), REGISTRY_PORT));
     let listener = listener.map_err(|error| Error::internal(error.to_string()))?;
     let options = AcceptOptions::default();
     let accepted = accept_on(listener, credentials, options, Handle::current());

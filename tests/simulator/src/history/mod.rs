@@ -1,9 +1,11 @@
 //! The history of the registers, and the model that it must be linearizable for.
 
+mod linearizable;
+
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::linearizable::{Call, check};
+use self::linearizable::{Call, check};
 use crate::story;
 use crate::system::{Millis, now};
 
