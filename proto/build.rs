@@ -25,8 +25,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         // Maps in key order, so that an object has the same bytes on every manager.
         .btree_map(".")
-        // These messages contain secrets: `files.rs` implements a `Debug` that hides them.
-        .skip_debug([".skep.v1.FileSpec", ".skep.v1.File"])
+        // These messages contain secrets: `files.rs` and `kube` implement a `Debug` that hides them.
+        .skip_debug([".skep.v1.FileSpec", ".skep.v1.File", ".skep.v1.KubeObject"])
         // Boxed, because few services have one, and services are moved by value.
         .boxed(".skep.v1.Service.wording")
         .boxed(".skep.v1.Service.previous_wording")

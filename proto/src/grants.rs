@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::names::{
-    KUBE_DEFAULT_SPACE, KUBE_LABEL, KUBE_NAME_LABEL, KUBE_SPACE_LABEL, STACK_LABEL,
-};
+use crate::kube::{KubeKey, label_form};
+use crate::names::{KUBE_DEFAULT_SPACE, STACK_LABEL};
 use crate::objects::{Identified, SecretOrConfig};
 use crate::v1::{
     Cluster, Config, Network, PortRange, ResourceRequirements, Secret, Service, ServiceSpec,
@@ -32,13 +31,7 @@ pub fn labelled_stack(labels: &BTreeMap<String, String>) -> &str {
 /// Returns the stack that the labels of a config name. One that holds an object of Kubernetes' API
 /// belongs to the object's namespace.
 pub fn config_stack(labels: &BTreeMap<String, String>) -> &str {
-    let key = match labels.get(KUBE_LABEL).map(String::as_str) {
-        None => return labelled_stack(labels),
-        Some("Namespace") => KUBE_NAME_LABEL,
-        Some(_) => KUBE_SPACE_LABEL,
-    };
-    let space = labels.get(key).filter(|space| *space != KUBE_DEFAULT_SPACE);
-    space.map_or("", String::as_str)
+    label_form::key(labels).map_or_else(|| labelled_stack(labels), KubeKey::stack)
 }
 
 impl Owned for Service {

@@ -65,6 +65,7 @@ pub mod grants;
 pub mod host;
 pub mod human;
 pub mod image;
+pub mod kube;
 pub mod names;
 pub mod objects;
 #[cfg(feature = "transport")]

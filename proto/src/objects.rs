@@ -3,10 +3,10 @@
 pub use crate::compat::objects::*;
 use crate::names::STANDBY_LABEL;
 use crate::v1::{
-    Availability, Cluster, Config, ContainerSpec, FileSpec, Kind, Meta, Network, NetworkAddress,
-    Node, NodeDescription, NodeState, Object, PortConfig, Resources, RestartHistory, Secret,
-    Service, ServiceSpec, SwarmVolume, Task, TaskSpec, TaskState, TaskStatus, Template, object,
-    service_spec::Mode,
+    Availability, Cluster, Config, ContainerSpec, FileSpec, Kind, KubeObject, Meta, Network,
+    NetworkAddress, Node, NodeDescription, NodeState, Object, PortConfig, Resources,
+    RestartHistory, Secret, Service, ServiceSpec, SwarmVolume, Task, TaskSpec, TaskState,
+    TaskStatus, Template, object, service_spec::Mode,
 };
 
 static NO_META: Meta = Meta {
@@ -28,7 +28,7 @@ pub trait Identified {
     /// Returns the object's metadata; the default if it has none yet.
     fn meta(&self) -> &Meta;
 
-    /// Returns the kind, which is also the object's table.
+    /// Returns the kind by which requests refer to the object.
     fn kind(&self) -> Kind;
 
     /// Returns the object's id.
@@ -59,6 +59,24 @@ macro_rules! identified {
 
 identified!(Cluster => Cluster, Node => Node, Service => Service, Task => Task,
     Secret => Secret, Config => Config, Network => Network, SwarmVolume => Volume);
+
+impl Identified for KubeObject {
+    fn meta(&self) -> &Meta {
+        self.meta.as_ref().unwrap_or(&NO_META)
+    }
+
+    fn kind(&self) -> Kind {
+        Kind::Config
+    }
+}
+
+impl From<KubeObject> for Object {
+    fn from(value: KubeObject) -> Self {
+        Self {
+            object: Some(object::Object::KubeObject(value)),
+        }
+    }
+}
 
 impl Task {
     /// Returns the state that the node reported last, or that the managers set.
@@ -152,6 +170,13 @@ impl RestartHistory {
 }
 
 impl Service {
+    /// Iterates over the current and the previous spec, in canonical form and as they were written.
+    pub fn specs_mut(&mut self) -> impl Iterator<Item = &mut ServiceSpec> {
+        let wordings = [&mut self.wording, &mut self.previous_wording];
+        let specs = self.spec.iter_mut().chain(&mut self.previous_spec);
+        specs.chain(wordings.into_iter().filter_map(Option::as_deref_mut))
+    }
+
     /// Returns the name of the service.
     pub fn name(&self) -> &str {
         self.spec.as_ref().map_or("", |s| s.name.as_str())
@@ -368,16 +393,7 @@ impl Object {
 
     /// Returns the object's id; empty for an empty message.
     pub fn id(&self) -> &str {
-        self.object.as_ref().map_or("", |o| match o {
-            object::Object::Cluster(c) => c.id(),
-            object::Object::Node(n) => n.id(),
-            object::Object::Service(s) => s.id(),
-            object::Object::Task(t) => t.id(),
-            object::Object::Secret(s) => s.id(),
-            object::Object::Config(c) => c.id(),
-            object::Object::Network(n) => n.id(),
-            object::Object::Volume(v) => v.id(),
-        })
+        self.identified().map_or("", Identified::id)
     }
 
     /// Returns the object's mutable metadata; `None` if there is none.
@@ -391,6 +407,7 @@ impl Object {
             object::Object::Config(c) => c.meta.as_mut(),
             object::Object::Network(n) => n.meta.as_mut(),
             object::Object::Volume(v) => v.meta.as_mut(),
+            object::Object::KubeObject(k) => k.meta.as_mut(),
         }
     }
 
@@ -405,6 +422,7 @@ impl Object {
             object::Object::Config(c) => c,
             object::Object::Network(n) => n,
             object::Object::Volume(v) => v,
+            object::Object::KubeObject(k) => k,
         })
     }
 }

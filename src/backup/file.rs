@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
+use skep_proto::kube::label_form;
 use skep_proto::{Error, Result, backup};
 use tempfile::NamedTempFile;
 
@@ -271,10 +272,13 @@ impl Content {
         let mut decoder = backup::Decoder::default();
         while let Some(piece) = self.piece()? {
             decoder.push(&piece);
-            while let Some(item) = decoder
+            while let Some(mut item) = decoder
                 .next_item()
                 .map_err(|e| with_file_name(&self.name, e))?
             {
+                if let backup::Item::Object(object) = &mut item {
+                    label_form::to_labels(object);
+                }
                 each(item);
             }
         }

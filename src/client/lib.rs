@@ -437,7 +437,7 @@ fn unexpected_object(wanted: &str, got: Option<&object::Object>) -> Error {
         Some(object::Object::Service(_)) => "a service",
         Some(object::Object::Task(_)) => "a task",
         Some(object::Object::Secret(_)) => "a secret",
-        Some(object::Object::Config(_)) => "a config",
+        Some(object::Object::Config(_) | object::Object::KubeObject(_)) => "a config",
         Some(object::Object::Network(_)) => "a network",
         Some(object::Object::Volume(_)) => "a volume",
         None => "nothing",

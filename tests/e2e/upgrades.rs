@@ -9,6 +9,7 @@ use std::time::Duration;
 use skep::backup::Identity;
 use skep_proto::LEVEL;
 
+use crate::kube::Cluster;
 use crate::lab::{IMAGE, Lab, Said, skep_binary};
 use crate::view::{CONVERGE, Container, PATIENT};
 use crate::wait::eventually;
@@ -433,4 +434,97 @@ fn deployers_keep_their_stacks_through_an_upgrade() {
         lab.until_containers(&[1], "shop_web", 1)[0].id,
         before[0].id
     );
+}
+
+/// Applies a Secret and a Deployment that both contain `value`.
+fn apply_objects(cluster: &Cluster, value: &str) {
+    let manifest = cluster.manifest(&format!(
+        "apiVersion: v1
+kind: Secret
+metadata: {{name: key}}
+stringData: {{word: {value}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{name: web, annotations: {{word: {value}}}}}
+spec:
+  replicas: 0
+  selector: {{matchLabels: {{app: web}}}}
+  template:
+    metadata: {{labels: {{app: web}}}}
+    spec: {{containers: [{{name: web, image: '{IMAGE}'}}]}}
+"
+    ));
+    eventually(CONVERGE, "kubectl applies the objects", || {
+        let said = cluster.kubectl(&["apply", "-f", &manifest]);
+        (said.code == 0).then_some(()).ok_or(said)
+    });
+}
+
+/// Asserts that kubectl reads `value` from both objects, and that all managers have the same ones.
+#[track_caller]
+fn expect_objects(cluster: &Cluster, value: &str) {
+    let secret = "go-template={{.data.word | base64decode}}";
+    cluster.until(&["get", "secret/key", "-o", secret], value);
+    let workload = "jsonpath={.metadata.annotations.word}";
+    cluster.until(&["get", "deployment/web", "-o", workload], value);
+    let stored = |host| {
+        let run = |args: &[&str]| cluster.lab.skep(host, args).out;
+        let filter = "label=io.skep.kubernetes.kind=Secret";
+        [
+            run(&["config", "ls", "--quiet", "--filter", filter]),
+            run(&[
+                "service",
+                "inspect",
+                "--format={{json .Spec.Labels}}",
+                "web",
+            ]),
+        ]
+    };
+    eventually(CONVERGE, "all managers have the same objects", || {
+        let all = MANAGERS.map(stored);
+        let is_whole = all[0][0].lines().count() == 1 && all[0][1].contains(value);
+        let is_same = all.iter().all(|one| *one == all[0]);
+        (is_whole && is_same)
+            .then_some(())
+            .ok_or(format!("{all:?}"))
+    });
+}
+
+#[test]
+fn objects_of_kubernetes_survive_an_upgrade_and_the_way_back() {
+    let Some(older) = older() else { return };
+    let form = |lab: &Lab| {
+        restart(lab, &MANAGERS, &older);
+        lab.form(MANAGERS.len());
+    };
+    let Some(cluster) = Cluster::formed_by(MANAGERS.len(), form) else {
+        return;
+    };
+    let (lab, new) = (&cluster.lab, skep_binary());
+    let mut value = "founded";
+    apply_objects(&cluster, value);
+    // kubectl talks to host 1.
+    let steps: [(&[usize], &str, &str); 5] = [
+        (&[1], new, "minority"),
+        (&[1], &older, "reverted"),
+        (&[2, 3], new, "majority"),
+        (&[2, 3], &older, "downgraded"),
+        (&MANAGERS, new, "upgraded"),
+    ];
+    for (hosts, binary, next) in steps {
+        restart(lab, hosts, binary);
+        expect_objects(&cluster, value);
+        value = next;
+        apply_objects(&cluster, value);
+        expect_objects(&cluster, value);
+    }
+    eventually(CONVERGE, "the level rises", || {
+        let said = lab.skep(1, &["swarm", "upgrade", "--finish"]);
+        (said.code == 0).then_some(()).ok_or(said)
+    });
+    expect_objects(&cluster, value);
+    apply_objects(&cluster, "typed");
+    restart(lab, &MANAGERS, new);
+    expect_objects(&cluster, "typed");
 }

@@ -1,6 +1,7 @@
 //! Removes secrets from objects before they leave the managers.
 
 pub use crate::compat::redact::*;
+use skep_proto::kube::label_form;
 use skep_proto::v1::{Cluster, FileSpec, Object, Service, ServiceSpec, TaskSpec, object};
 
 /// Removes the secrets that no caller may see: registry credentials, contents of secrets, the
@@ -14,6 +15,8 @@ pub fn object(mut object: Object) -> Object {
                 spec.data = Vec::new();
             }
         }
+        // Responses have the config instead, whose readers are checked.
+        Some(object::Object::KubeObject(kube)) => kube.record = Vec::new(),
         Some(
             object::Object::Node(_)
             | object::Object::Task(_)
@@ -47,8 +50,9 @@ pub fn without_data(spec: &FileSpec) -> FileSpec {
     }
 }
 
-/// Removes registry credentials from all specs of a service.
+/// Removes registry credentials from all specs of a service, and converts them to the form of responses.
 pub fn service(service: &mut Service) {
+    label_form::service_to_labels(service);
     for spec in [&mut service.spec, &mut service.previous_spec] {
         if let Some(ServiceSpec {
             task: Some(task), ..

@@ -54,17 +54,24 @@ pub fn secret<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Secret>> 
 
 /// Returns the config that `reference` refers to; by name, the newest revision.
 pub fn config<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Config>> {
+    let found = world.config(any_config(world, reference)?.id());
+    found.ok_or_else(|| Error::not_found("config", reference))
+}
+
+/// Like [`config`], but also finds the configs that stand for Kubernetes objects.
+pub(crate) fn any_config(world: &World, reference: &str) -> Result<Arc<Config>> {
     require_reference("config", reference)?;
     if let Some(config) = world
-        .config(reference)
-        .or_else(|| world.config_named(reference))
+        .any_config(reference)
+        .or_else(|| world.any_config_named(reference))
     {
         return Ok(config);
     }
-    let matches = world.configs().filter(|c| c.id().starts_with(reference));
-    only_match("config", reference, matches.collect(), |c| {
+    let matches = world.any_configs(|id, _| id.starts_with(reference));
+    only_match("config", reference, matches.iter().collect(), |c| {
         c.name().to_owned()
     })
+    .cloned()
     .map_err(with_suggestions(
         reference,
         world.configs().map(|c| c.name()),

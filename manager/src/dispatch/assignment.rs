@@ -1,6 +1,7 @@
 //! Builds a worker's assignments: each task record combined with its service's template. Decides
 //! which state changes a worker must be sent.
 
+use skep_proto::kube::label_form;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Assignment, File, Node, Service, Task, TaskState, Template};
 
@@ -23,8 +24,7 @@ pub fn build_assignment(world: &World, task: &Task) -> Assignment {
         slot: task.slot,
         node_id: task.node_id.clone(),
         service_labels: service
-            .and_then(|s| s.spec.as_ref())
-            .map(|s| s.labels.clone())
+            .map(|service| label_form::service_labels(service))
             .unwrap_or_default(),
         spec: template.and_then(|t| t.task.clone()),
         endpoint: template.and_then(|t| t.endpoint.clone()),

@@ -4,18 +4,17 @@
 use serde_json::{Value, json};
 use skep_client::Client;
 use skep_proto::Result;
+use skep_proto::kube::{KubeKey, label_form};
 use skep_proto::names::STACK_LABEL;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    CreateFile, CreateService, ExecCommand, FileSpec, Kind as FileKind, ReachPort, ServiceSpec,
-    UpdateNode,
+    CreateFile, CreateService, ExecCommand, Kind as FileKind, ReachPort, ServiceSpec, UpdateNode,
 };
 
 use super::names;
 use super::request::ApiRequest;
 use super::response::{ApiResult, general_failure, json_response as answered};
-use super::stored::config_labels;
 use crate::kinds::{KINDS, Kind};
 use crate::{patch, text};
 
@@ -118,12 +117,14 @@ fn stored_object_write(kind: Option<&Kind>, space: &str, name: &str) -> Verb {
         (true, space) => (space, name),
         (false, _) => ("", name),
     };
+    let key = KubeKey {
+        kind,
+        namespace: space,
+        name,
+    };
     Verb::CreateFile(CreateFile {
         kind: FileKind::Config.into(),
-        spec: Some(FileSpec {
-            labels: config_labels(kind, space, name),
-            ..FileSpec::default()
-        }),
+        spec: Some(label_form::config_spec(key, None)),
     })
 }
 

@@ -1,21 +1,23 @@
 //! Objects as their authors wrote them.
 //!
-//! A workload is kept in a label of its service. Every other object is the content of a config that
-//! the lists of `skep` and Docker leave out.
+//! A workload is part of its service's spec, and every other object has a row of its own in the swarm's
+//! state. Both are read and written in the [`label_form`], which managers of all versions accept.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Map, Value, json};
 
 use crate::text;
 use skep_client::{Client, term};
+use skep_proto::kube::KubeKey;
+use skep_proto::kube::label_form::{self, Selection};
+#[cfg(test)]
 pub(super) use skep_proto::names::KUBE_OBJECT_LABEL as OBJECT;
-use skep_proto::names::{KUBE_LABEL, KUBE_NAME_LABEL, KUBE_SPACE_LABEL};
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    Config, CreateFile, FileSpec, Kind, Meta, RemoveFile, Service, UpdateFile, object,
+    CreateFile, FileSpec, Kind, KubeObject, Meta, RemoveFile, Service, UpdateFile, object,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -31,8 +33,6 @@ pub(super) const EFFECTIVE: &[&str] = &[
     "HorizontalPodAutoscaler",
     "PodDisruptionBudget",
 ];
-/// Label of a config with [`Record::volumes`]: lists have the labels, but not the content.
-const VOLUMES_LABEL: &str = "io.skep.kubernetes.volumes";
 /// Maximum concurrent reads of configs.
 const READS_MAX: usize = 16;
 
@@ -83,8 +83,7 @@ impl Record {
 
     /// Returns the record of a service; `None` if it was not made through Kubernetes' API.
     pub fn from_service(service: &Service) -> Option<Self> {
-        let label = service.spec.as_ref()?.labels.get(OBJECT)?;
-        Self::parse(label.as_bytes())
+        Self::parse(label_form::workload(service.spec.as_ref()?)?.as_bytes())
     }
 
     /// Returns the stored form.
@@ -120,44 +119,43 @@ fn config_name(kind: &str, space: &str, name: &str) -> String {
     format!("kubernetes.{}", hash.collect::<String>())
 }
 
-/// Returns the labels of an object's config.
-pub(super) fn config_labels(kind: &str, space: &str, name: &str) -> BTreeMap<String, String> {
-    let labels = [
-        (KUBE_LABEL, kind),
-        (KUBE_SPACE_LABEL, space),
-        (KUBE_NAME_LABEL, name),
-    ];
-    labels
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .into()
+/// Returns the key that an object has according to its JSON.
+fn object_key(object: &Value) -> KubeKey<'_> {
+    KubeKey {
+        kind: text(object, "/kind"),
+        namespace: text(object, "/metadata/namespace"),
+        name: text(object, "/metadata/name"),
+    }
 }
 
-/// Lists the configs of kept objects, without their content.
-async fn list_configs(
+/// Returns the name of the config by which an object is read.
+fn stored_name(object: &KubeObject) -> &str {
+    object.config.as_ref().map_or("", SecretOrConfig::name)
+}
+
+fn to_typed(object: object::Object) -> Option<KubeObject> {
+    match object {
+        object::Object::Config(mut config) => label_form::take_object(&mut config),
+        _ => None,
+    }
+}
+
+/// Lists objects without their records.
+async fn list_keys(
     client: &Client,
     kind: Option<&str>,
-    space: Option<&str>,
-) -> Result<Vec<Config>> {
-    let kind = match kind {
-        Some(kind) => format!("{KUBE_LABEL}={kind}"),
-        None => KUBE_LABEL.to_owned(),
-    };
-    let mut filters = vec![term("label", &kind)];
-    filters.extend(space.map(|space| term("label", &format!("{KUBE_SPACE_LABEL}={space}"))));
+    namespace: Option<&str>,
+) -> Result<Vec<KubeObject>> {
+    let filters = Selection { kind, namespace }.to_filters();
+    let filters = filters.iter().map(|label| term("label", label)).collect();
     let listed = client.list(Kind::Config, filters).await?.into_iter();
-    let configs = listed.filter_map(|found| match found.object {
-        Some(object::Object::Config(config)) => Some(config),
-        _ => None,
-    });
-    Ok(configs.collect())
+    Ok(listed.filter_map(|found| to_typed(found.object?)).collect())
 }
 
-/// Reads the objects of listed configs.
-async fn read_configs(
-    client: &Client,
-    listed: impl Iterator<Item = Config>,
-) -> Result<Vec<StoredObject>> {
-    let read = listed.map(|config| async move { read_config(client, config.id()).await });
+/// Reads the records of listed objects.
+async fn read_records(client: &Client, listed: Vec<KubeObject>) -> Result<Vec<StoredObject>> {
+    let listed = listed.into_iter();
+    let read = listed.map(|object| async move { read_config(client, object.id()).await });
     let read = stream::iter(read).buffered(READS_MAX);
     read.try_filter_map(|kept| async move { Ok(kept) })
         .try_collect()
@@ -179,8 +177,7 @@ pub(super) async fn list(
     kind: Option<&str>,
     space: Option<&str>,
 ) -> Result<Vec<StoredObject>> {
-    let listed = list_configs(client, kind, space).await?;
-    read_configs(client, listed.into_iter()).await
+    read_records(client, list_keys(client, kind, space).await?).await
 }
 
 /// Like [`list`] for one namespace, but of objects other than `whole` there are only the name and the
@@ -192,29 +189,27 @@ pub(super) async fn list_outlines(
     whole: &str,
 ) -> Result<Vec<StoredObject>> {
     let (mut all, mut unread) = (Vec::new(), Vec::new());
-    for config in list_configs(client, Some(kind), Some(space)).await? {
-        let file = config.file();
-        let name = file.labels.get(KUBE_NAME_LABEL);
-        match name.filter(|name| *name != whole && file.name == config_name(kind, space, name)) {
-            None => unread.push(config),
+    for listed in list_keys(client, Some(kind), Some(space)).await? {
+        let is_in_place = |name: &str| stored_name(&listed) == config_name(kind, space, name);
+        let name = listed.name.as_deref();
+        match name.filter(|name| *name != whole && is_in_place(name)) {
+            None => unread.push(listed),
             Some(name) => all.push(StoredObject {
-                meta: config.meta().clone(),
+                meta: listed.meta().clone(),
                 record: Record {
                     object: json!({"kind": kind, "metadata": {"name": name, "namespace": space}}),
-                    volumes: volume_sources(file),
+                    volumes: volume_sources(&listed),
                     ..Record::default()
                 },
             }),
         }
     }
-    all.extend(read_configs(client, unread.into_iter()).await?);
+    all.extend(read_records(client, unread).await?);
     Ok(all)
 }
 
-fn volume_sources(file: &FileSpec) -> Sources {
-    let label = file.labels.get(VOLUMES_LABEL);
-    let parsed = label.and_then(|label| serde_json::from_str(label).ok());
-    parsed.unwrap_or_default()
+fn volume_sources(object: &KubeObject) -> Sources {
+    serde_json::from_str(object.volumes()).unwrap_or_default()
 }
 
 /// Reads one kept object; `space` is empty for a kind without namespaces.
@@ -244,16 +239,12 @@ pub(super) async fn related_objects(
         .iter()
         .flat_map(|word| named.map(|kind| config_name(kind, space, word)));
     let names: BTreeSet<String> = names.collect();
-    let mut listed = list_configs(client, None, Some(space)).await?;
-    listed.retain(|config| {
-        let labels = config.spec.as_ref().map(|spec| &spec.labels);
-        let kind = labels.and_then(|labels| labels.get(KUBE_LABEL));
-        match kind.map_or("", String::as_str) {
-            "ConfigMap" | "Secret" => names.contains(config.name()),
-            kind => EFFECTIVE.contains(&kind),
-        }
+    let mut listed = list_keys(client, None, Some(space)).await?;
+    listed.retain(|object| match object.kind.as_str() {
+        "ConfigMap" | "Secret" => names.contains(stored_name(object)),
+        kind => EFFECTIVE.contains(&kind),
     });
-    let kept = read_configs(client, listed.into_iter()).await?;
+    let kept = read_records(client, listed).await?;
     Ok(kept.into_iter().map(|kept| kept.record.object).collect())
 }
 
@@ -269,32 +260,18 @@ pub(super) fn collect_strings<'a>(value: &'a Value, words: &mut BTreeSet<&'a str
     }
 }
 
-/// Returns the object that a config holds. Its labels and its name have to agree with it, because the
-/// labels decide who may write it, and it is found by the name.
-fn from_config(object: object::Object) -> Option<StoredObject> {
-    let object::Object::Config(config) = object else {
-        return None;
-    };
-    let file = config.file();
-    let mut record = Record::parse(&file.data)?;
-    record.volumes = volume_sources(file);
-    let is_as_labelled = [
-        (KUBE_LABEL, "/kind"),
-        (KUBE_SPACE_LABEL, "/metadata/namespace"),
-    ]
-    .into_iter()
-    .all(|(label, field)| {
-        file.labels.get(label).map(String::as_str) == Some(text(&record.object, field))
-    });
-    // Configs of earlier versions have no label with the name.
-    let name = file.labels.get(KUBE_NAME_LABEL);
-    let own = text(&record.object, "/metadata/name");
-    let is_named = name.is_none_or(|name| name == own);
-    let space = text(&record.object, "/metadata/namespace");
-    let place = config_name(text(&record.object, "/kind"), space, own);
-    (is_as_labelled && is_named && config.name() == place).then(|| StoredObject {
+/// Returns the object that a config stands for. Its key and its config's name have to agree with its
+/// record, because the key decides who may write it, and it is found by the name.
+fn from_config(config: object::Object) -> Option<StoredObject> {
+    let stored = to_typed(config)?;
+    let mut record = Record::parse(&stored.record)?;
+    record.volumes = volume_sources(&stored);
+    let key = object_key(&record.object);
+    let is_consistent = stored.key().is_same_as(key)
+        && stored_name(&stored) == config_name(key.kind, key.namespace, key.name);
+    is_consistent.then(|| StoredObject {
         record,
-        meta: config.meta().clone(),
+        meta: stored.meta().clone(),
     })
 }
 
@@ -304,19 +281,12 @@ pub(super) async fn save(
     record: &Record,
     before: Option<&StoredObject>,
 ) -> Result<Meta> {
-    let object = &record.object;
-    let kind = text(object, "/kind");
-    let space = text(object, "/metadata/namespace");
-    let name = text(object, "/metadata/name");
-    let mut labels = config_labels(kind, space, name);
-    if !record.volumes.is_empty() {
-        labels.insert(VOLUMES_LABEL.to_owned(), json!(record.volumes).to_string());
-    }
+    let key = object_key(&record.object);
+    let volumes = (!record.volumes.is_empty()).then(|| json!(record.volumes).to_string());
     let spec = FileSpec {
-        name: config_name(kind, space, name),
-        labels,
+        name: config_name(key.kind, key.namespace, key.name),
         data: record.serialize().into_bytes(),
-        ..FileSpec::default()
+        ..label_form::config_spec(key, volumes)
     };
     let verb = match before {
         None => Verb::CreateFile(CreateFile {
@@ -348,6 +318,9 @@ pub(super) async fn remove(client: &Client, kept: &StoredObject) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use skep_proto::names::{KUBE_LABEL, KUBE_NAME_LABEL, KUBE_SPACE_LABEL};
+    use skep_proto::v1::Config;
+
     use super::*;
 
     #[test]

@@ -58,9 +58,15 @@ pub struct Cluster {
 
 impl Cluster {
     pub fn new(hosts: usize) -> Option<Self> {
+        Self::formed_by(hosts, |lab| lab.form(1))
+    }
+
+    /// Starts hosts without a swarm, which `form` has to found on host 1.
+    pub fn formed_by(hosts: usize, form: impl FnOnce(&Lab)) -> Option<Self> {
         let home = tempfile::tempdir().unwrap();
         let flags = certificates(home.path());
-        let lab = Lab::with_daemon_flags(hosts, 1, &flags)?;
+        let lab = Lab::with_daemon_flags(hosts, 0, &flags)?;
+        form(&lab);
         let config = home.path().join("config");
         let certs = home.path().join("friend").display().to_string();
         let server = format!("{}:{PORT}", lab.ip(1));

@@ -15,14 +15,15 @@ use std::sync::{Arc, LazyLock};
 
 use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
+use skep_proto::kube::label_form;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Change, Node, Transaction, WriteRequest};
+use skep_proto::v1::{Change, Node, Transaction, WriteRequest, change};
 use skep_proto::{Error, LEVEL, Result};
 
 pub use crate::compat::level::*;
 use crate::dry_run::POOL;
 use crate::resolve::node_name;
-use crate::state::World;
+use crate::state::{World, kube};
 
 /// The table of fields: a level, a message and its fields in each line.
 const FIELDS: &str = include_str!("fields.txt");
@@ -100,10 +101,18 @@ fn is_report(verb: &Verb) -> bool {
     )
 }
 
-/// Removes all fields above `level` from changes. Returns whether there were none.
-pub fn downgrade_changes(changes: Vec<Change>, level: u32) -> (Vec<Change>, bool) {
+/// Removes all fields above `level` from changes, except those that have an older form. Returns whether
+/// nothing was lost.
+pub fn downgrade_changes(mut changes: Vec<Change>, level: u32) -> (Vec<Change>, bool) {
     if level >= LEVEL {
         return (changes, true);
+    }
+    if level < kube::LEVEL {
+        for change in &mut changes {
+            if let Some(change::Change::Put(object)) = &mut change.change {
+                label_form::to_labels(object);
+            }
+        }
     }
     let whole = Transaction {
         changes,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use skep_proto::Result;
+use skep_proto::kube::label_form;
 use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
@@ -411,11 +412,7 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
         }
     }
     attributes.insert("name".to_owned(), service.name().to_owned());
-    let labels = service
-        .spec
-        .as_ref()
-        .map(|s| s.labels.clone())
-        .unwrap_or_default();
+    let labels = label_form::service_labels(service);
     Some(FilterableEvent {
         service_id: service.id().to_owned(),
         ..new_event(action, attributes, labels)

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use skep_proto::v1::FilterTerm;
+use skep_proto::kube::label_form;
+use skep_proto::v1::{FilterTerm, Service};
 use skep_proto::{Error, Result, filters};
 
 /// Filter values by key.
@@ -79,6 +80,13 @@ impl FilterTerms {
             .all(|wanted| has_label(labels, wanted))
     }
 
+    /// Whether a service's labels, as the APIs show them, match every value of `label`.
+    pub fn matches_service_labels(&self, service: Option<&Service>) -> bool {
+        let spec = service.and_then(|service| service.spec.as_ref());
+        let mut values = self.values("label").iter();
+        values.all(|wanted| matches_label(wanted, |name| label_form::service_label(spec?, name)))
+    }
+
     /// Whether `labels` match at least one value of `key`.
     pub fn matches_any_label(&self, key: &str, labels: Option<&BTreeMap<String, String>>) -> bool {
         self.values(key)
@@ -102,12 +110,15 @@ impl FilterTerms {
 
 /// Whether the labels match `k` or `k=v`.
 fn has_label(labels: Option<&BTreeMap<String, String>>, wanted: &str) -> bool {
+    matches_label(wanted, |name| labels?.get(name).map(String::as_str))
+}
+
+fn matches_label<'a>(wanted: &str, look_up: impl FnOnce(&str) -> Option<&'a str>) -> bool {
     let (name, value) = match wanted.split_once('=') {
         Some((name, value)) => (name, Some(value)),
         None => (wanted, None),
     };
-    let found = labels.and_then(|l| l.get(name));
-    found.is_some_and(|found| value.is_none_or(|value| value == found))
+    look_up(name).is_some_and(|found| value.is_none_or(|value| value == found))
 }
 
 #[cfg(test)]

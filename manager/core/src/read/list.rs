@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_proto::names::{KUBE_LABEL, Words};
+use skep_proto::kube::label_form::{self, Selection};
+use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Config, GetRequest, Kind, ListRequest, ListResponse, Network, Node, NodeSpec, Object, Role,
@@ -29,7 +30,10 @@ pub fn get(world: &World, view: &View, request: &GetRequest) -> Result<Object> {
         Kind::Service => view.present_object((**resolve::service(world, reference)?).clone()),
         Kind::Task => view.present_object((**resolve::task(world, reference)?).clone()),
         Kind::Secret => view.present_object((**resolve::secret(world, reference)?).clone()),
-        Kind::Config => view.present_object((**resolve::config(world, reference)?).clone()),
+        Kind::Config => {
+            let config = resolve::any_config(world, reference)?;
+            view.present_object(Arc::unwrap_or_clone(config))
+        }
         Kind::Network => view.present_object((**resolve::network(world, reference)?).clone()),
         Kind::Volume => view.present_object((**resolve::volume(world, reference)?).clone()),
         Kind::Unspecified => return Err(invalid_kind_error()),
@@ -69,24 +73,18 @@ pub fn list(world: &World, view: &View, request: &ListRequest) -> Result<ListRes
             .into_iter()
             .map(|t| view.present_object((**t).clone()))
             .collect(),
-        Kind::Secret => filter_files(world.secrets(), request)?
-            .map(|s| Secret {
+        Kind::Secret => {
+            let terms = FilterTerms::new(&request.filters, FILE_FILTERS)?;
+            let secrets = world.secrets().filter(|s| is_listed(&terms, s.as_ref()));
+            let secrets = secrets.map(|s| Secret {
                 meta: s.meta.clone(),
                 spec: s.spec.as_ref().map(redact::without_data),
                 revision: s.revision,
                 superseded_by: s.superseded_by.clone(),
-            })
-            .map(Object::from)
-            .collect(),
-        Kind::Config => filter_files(world.configs(), request)?
-            .map(|c| Config {
-                meta: c.meta.clone(),
-                spec: c.spec.as_ref().map(redact::without_data),
-                revision: c.revision,
-                superseded_by: c.superseded_by.clone(),
-            })
-            .map(Object::from)
-            .collect(),
+            });
+            secrets.map(Object::from).collect()
+        }
+        Kind::Config => list_configs(world, request)?,
         Kind::Network => filter_networks(world, request)?
             .into_iter()
             .map(|n| view.present_object((**n).clone()))
@@ -157,24 +155,34 @@ fn filter_nodes<'a>(
     }))
 }
 
-/// Filters secrets or configs. Superseded revisions are not listed, and those that hold objects of
-/// Kubernetes' API only if a filter names their label.
-fn filter_files<'a, T: SecretOrConfig + 'a>(
-    all: impl Iterator<Item = &'a Arc<T>>,
-    request: &ListRequest,
-) -> Result<impl Iterator<Item = &'a Arc<T>>> {
-    let terms = FilterTerms::new(&request.filters, &["id", "name", "label"])?;
-    let kube = terms
-        .values("label")
-        .iter()
-        .any(|l| l.starts_with(KUBE_LABEL));
-    Ok(all.filter(move |file| {
-        file.superseded_by().is_empty()
-            && (kube || !file.file().labels.contains_key(KUBE_LABEL))
-            && terms.matches_prefix("id", file.id())
-            && terms.matches_prefix("name", file.name())
-            && terms.matches_all_labels("label", Some(&file.file().labels))
-    }))
+const FILE_FILTERS: &[&str] = &["id", "name", "label"];
+
+/// Whether a secret or config matches the filters. Superseded revisions are not listed.
+fn is_listed(terms: &FilterTerms, file: &impl SecretOrConfig) -> bool {
+    file.superseded_by().is_empty()
+        && terms.matches_prefix("id", file.id())
+        && terms.matches_prefix("name", file.name())
+        && terms.matches_all_labels("label", Some(&file.file().labels))
+}
+
+/// Lists configs without their data, and Kubernetes objects if a filter asks for them.
+fn list_configs(world: &World, request: &ListRequest) -> Result<Vec<Object>> {
+    let terms = FilterTerms::new(&request.filters, FILE_FILTERS)?;
+    let configs = world.configs().filter(|c| is_listed(&terms, c.as_ref()));
+    let configs = configs.map(|c| Config {
+        meta: c.meta.clone(),
+        spec: c.spec.as_ref().map(redact::without_data),
+        revision: c.revision,
+        superseded_by: c.superseded_by.clone(),
+    });
+    let kube = Selection::from_filters(terms.values("label"))
+        .into_iter()
+        .flat_map(|selection| world.kube_objects(selection))
+        .map(|object| label_form::to_config_without_data(object))
+        .filter(|config| is_listed(&terms, config));
+    let mut all: Vec<Config> = configs.chain(kube).collect();
+    all.sort_by(|a, b| a.id().cmp(b.id()));
+    Ok(all.into_iter().map(Object::from).collect())
 }
 
 /// Filters networks. Removed ones that wait for their last tasks are not listed.
@@ -222,7 +230,7 @@ fn filter_services<'a>(
         let mode = service.spec.as_ref().map_or("", |s| s.mode_word());
         terms.matches_prefix("id", service.id())
             && terms.matches_prefix("name", service.name())
-            && terms.matches_all_labels("label", service.spec.as_ref().map(|s| &s.labels))
+            && terms.matches_service_labels(Some(service))
             && terms.matches_any("mode", |wanted| mode.eq_ignore_ascii_case(wanted))
             && terms.matches_any("runtime", is_container_runtime)
     }))
@@ -280,12 +288,9 @@ fn filter_tasks<'a>(
         .into_iter()
         .filter(|task| {
             let service = world.service(&task.service_id);
-            let labelled = *labels.entry(&task.service_id).or_insert_with(|| {
-                terms.matches_all_labels(
-                    "label",
-                    service.and_then(|s| s.spec.as_ref()).map(|s| &s.labels),
-                )
-            });
+            let labelled = *labels
+                .entry(&task.service_id)
+                .or_insert_with(|| terms.matches_service_labels(service.map(AsRef::as_ref)));
             let current = service.is_some_and(|s| s.template_version == task.template_version);
             labelled
                 && terms.matches_prefix("id", task.id())

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use skep_proto::kube::label_form;
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::{Object, ServiceSpec, object};
 
-use super::kube::{self, KubeObject};
-use super::variables;
+use super::{kube, variables};
 
 /// A read of one object, as the audit log names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl AuditedRead {
             }
             object::Object::Config(config) => {
                 let file = config.file();
-                KubeObject::from_labels(&file.labels).filter(|object| object.is_secret())?;
+                label_form::key(&file.labels).filter(|object| object.is_secret())?;
                 ("secret inspect", kube::display_name(file), String::new())
             }
             object::Object::Service(service) => {

@@ -1,81 +1,31 @@
-//! Objects of Kubernetes' API that are stored as configs. Their labels say which object it is, and so
-//! to which stack it belongs.
+//! Names of Kubernetes' objects in refusals and in the audit log.
 
-use std::collections::BTreeMap;
-
-use skep_proto::names::{KUBE_DEFAULT_SPACE, KUBE_LABEL, KUBE_NAME_LABEL, KUBE_SPACE_LABEL};
+use skep_proto::kube::label_form;
 use skep_proto::v1::FileSpec;
 
-/// An object of Kubernetes' API, by the labels of its config.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct KubeObject<'a> {
-    kind: &'a str,
-    space: &'a str,
-    /// Empty for configs of earlier versions.
-    name: &'a str,
-}
-
-impl<'a> KubeObject<'a> {
-    /// Returns the object that a config holds; `None` for all other configs.
-    pub fn from_labels(labels: &'a BTreeMap<String, String>) -> Option<Self> {
-        let label = |key: &str| labels.get(key).map_or("", String::as_str);
-        labels.contains_key(KUBE_LABEL).then(|| Self {
-            kind: label(KUBE_LABEL),
-            space: label(KUBE_SPACE_LABEL),
-            name: label(KUBE_NAME_LABEL),
-        })
-    }
-
-    pub fn is_secret(self) -> bool {
-        self.kind == "Secret"
-    }
-
-    pub fn is_quota(self) -> bool {
-        self.kind == "ResourceQuota"
-    }
-
-    /// Whether `newer` is the same object. Configs of earlier versions gain a name.
-    pub fn is_same_as(self, newer: Self) -> bool {
-        (self.kind, self.space) == (newer.kind, newer.space)
-            && ["", newer.name].contains(&self.name)
-    }
-
-    /// Returns the name that a service of this name and namespace has.
-    pub fn full_name(self) -> String {
-        match self.space {
-            "" | KUBE_DEFAULT_SPACE => self.name.to_owned(),
-            space => format!("{space}_{}", self.name),
-        }
-    }
-
-    /// Returns kind, namespace and name for messages, such as `Secret shop/key`.
-    fn title(self, config: &str) -> String {
-        let name = match self.name {
-            "" => config,
-            name => name,
-        };
-        match self.space {
-            "" => format!("{} {name}", self.kind),
-            space => format!("{} {space}/{name}", self.kind),
-        }
-    }
-}
-
-/// Returns the name of a secret or config for messages: that of the object that it holds, if it is one
-/// of Kubernetes' API.
+/// Returns the name of a secret or config for messages. For one that stands for a Kubernetes object, it
+/// has the object's kind, namespace and name, such as `Secret shop/key`.
 pub(super) fn display_name(file: &FileSpec) -> String {
-    let object = KubeObject::from_labels(&file.labels);
-    object.map_or_else(|| file.name.clone(), |object| object.title(&file.name))
+    let Some(key) = label_form::key(&file.labels) else {
+        return file.name.clone();
+    };
+    let name = match key.name {
+        "" => file.name.as_str(),
+        name => name,
+    };
+    match key.namespace {
+        "" => format!("{} {name}", key.kind),
+        namespace => format!("{} {namespace}/{name}", key.kind),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::names::STACK_LABEL;
+    use skep_proto::names::{KUBE_LABEL, KUBE_NAME_LABEL, KUBE_SPACE_LABEL, STACK_LABEL};
     use skep_proto::objects::Identified;
     use skep_proto::v1::write_request::Verb;
     use skep_proto::v1::*;
 
-    use super::*;
     use crate::rights::tests::rights;
     use crate::rights::{AuditedRead, WriteAction};
     use crate::testing::{Swarm, container, create};
@@ -210,7 +160,7 @@ mod tests {
             ("missing", true),
         ] {
             assert_eq!(may("", name).is_ok(), allowed, "{name}");
-            if let Some(config) = swarm.world.config_named(name) {
+            if let Some(config) = swarm.world.any_config_named(name) {
                 assert_eq!(may(config.id(), "").is_ok(), allowed, "{name} by its id");
             }
         }

@@ -27,7 +27,8 @@ mod tests;
 mod variables;
 mod write_action;
 
-use skep_proto::names::{KUBE_OBJECT_LABEL, Words};
+use skep_proto::kube::{KubeKey, label_form};
+use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::write_request::Verb;
@@ -35,8 +36,6 @@ use skep_proto::v1::{
     Asker, Change, Cluster, ContextRole, Object, Service, Task, WriteRequest, object,
 };
 use skep_proto::{Error, Result};
-
-use kube::KubeObject;
 
 pub use audited_read::AuditedRead;
 pub use write_action::{WriteAction, container_access};
@@ -196,7 +195,7 @@ impl Rights {
         // The sources of an older template's variables are not known.
         let is_outdated = task.template_version != service.template_version;
         let has_variables = specs.any(|spec| {
-            spec.labels.contains_key(KUBE_OBJECT_LABEL)
+            label_form::workload(spec).is_some()
                 && (is_outdated || !variables::referenced_secrets(spec).is_empty())
         });
         self.may_read_secrets(service) || (has_none && !has_variables)
@@ -213,14 +212,14 @@ impl Rights {
         self.require(least, action)
     }
 
-    /// Refuses to show the content of a Secret of Kubernetes, which is stored as a config. Deployers
+    /// Refuses to show the content of a Secret of Kubernetes, which is read as a config. Deployers
     /// may read those of their scope: their tasks could show them anyway.
     pub fn check_read(&self, object: &Object) -> Result<()> {
         let Some(object::Object::Config(config)) = &object.object else {
             return Ok(());
         };
         let file = config.file();
-        let is_secret = KubeObject::from_labels(&file.labels).is_some_and(KubeObject::is_secret);
+        let is_secret = label_form::key(&file.labels).is_some_and(KubeKey::is_secret);
         if !is_secret || self.role >= ContextRole::Operator {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! Judges a deployer's write by the state that results from it, whichever verb and API it came by.
 
 use skep_proto::grants::{Owned, Quota, grant_name};
+use skep_proto::kube::{KubeKey, label_form};
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -9,10 +10,9 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::Rights;
-use super::kube::KubeObject;
 use super::rules::{self, ProposedSpec};
 use super::table::{FIELDS, FieldTable, NEEDS_OPERATOR};
-use crate::state::file::used_by;
+use crate::state::file::{self, used_by};
 use crate::state::{Changed, World};
 
 /// The states before and after a write, and who makes it.
@@ -201,12 +201,8 @@ impl WriteOutcome<'_> {
             return new.map_or(Ok(()), |new| {
                 self.table.rules_for("FileSpec", new.file())?;
                 // A new revision is judged with the one that it supersedes.
-                let earlier = match kind {
-                    Kind::Secret => world.secret_named(new.name()).map(|s| s.file()),
-                    _ => world.config_named(new.name()).map(|c| c.file()),
-                };
-                match earlier {
-                    Some(earlier) => check_same_object(earlier, new.file()),
+                match file::by_name(world, kind, new.name()) {
+                    Some(earlier) => check_same_object(earlier.file(), new.file()),
                     None => rights.check_new_file(world, kind, new.file()),
                 }
             });
@@ -264,10 +260,7 @@ fn check_same_owner<T: Owned>(old: &T, new: &T) -> Result<()> {
 
 /// Refuses to turn a config into an object of Kubernetes' API, or into another one.
 fn check_same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
-    match (
-        KubeObject::from_labels(&old.labels),
-        KubeObject::from_labels(&new.labels),
-    ) {
+    match (label_form::key(&old.labels), label_form::key(&new.labels)) {
         (None, None) => Ok(()),
         (Some(old), Some(new)) if old.is_same_as(new) => Ok(()),
         _ => Err(Error::permission(format!(
@@ -279,7 +272,7 @@ fn check_same_object(old: &FileSpec, new: &FileSpec) -> Result<()> {
 }
 
 pub(super) fn is_quota(file: &FileSpec) -> bool {
-    KubeObject::from_labels(&file.labels).is_some_and(KubeObject::is_quota)
+    label_form::key(&file.labels).is_some_and(KubeKey::is_quota)
 }
 
 /// Returns a service's spec without what scaling, stopping and restarting change.

@@ -5,6 +5,7 @@ use prost::Message;
 use prost_reflect::{DynamicMessage, Value};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng};
+use skep_proto::kube::label_form::Selection;
 use skep_proto::names::{
     KUBE_LABEL, KUBE_NAME_LABEL, KUBE_OBJECT_LABEL, KUBE_SPACE_LABEL, STACK_LABEL,
 };
@@ -153,7 +154,9 @@ impl Dice {
                 kind: kind.into(),
                 version: match kind {
                     Kind::Secret => world.secret_named(&name).map_or(1, |s| s.meta().version),
-                    _ => world.config_named(&name).map_or(1, |c| c.meta().version),
+                    _ => world
+                        .any_config_named(&name)
+                        .map_or(1, |c| c.meta().version),
                 },
                 reference: name,
                 spec: Some(file),
@@ -311,8 +314,10 @@ fn offence(world: &World, after: &World, changed: &Changed, own: &str) -> Option
     let configs = container
         .configs
         .iter()
-        .filter_map(|file| after.config(&file.id));
+        .filter_map(|file| after.any_config(&file.id));
+    let configs: Vec<_> = configs.collect();
     let configs = configs
+        .iter()
         .map(|c| &c.file().labels)
         .filter(|labels| labels.contains_key(KUBE_LABEL));
     let files = secrets
@@ -337,9 +342,7 @@ fn offence(world: &World, after: &World, changed: &Changed, own: &str) -> Option
 fn leak(world: &World, rights: &Rights, own: &str) -> Option<String> {
     let services = world.services().map(|s| (Kind::Service, s.id()));
     let secrets = world.secrets().map(|s| (Kind::Secret, s.id()));
-    let configs = world
-        .configs()
-        .filter(|c| c.file().labels.contains_key(KUBE_LABEL));
+    let configs = world.kube_objects(Selection::default());
     let mut all = services
         .chain(secrets)
         .chain(configs.map(|c| (Kind::Config, c.id())));

@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 use skep_proto::grants::Owned;
-use skep_proto::names::{
-    FORM_LABEL, INPUT_ONCE_LABEL, KUBE_OBJECT_LABEL, STACK_LABEL, STANDBY_LABEL, Words,
-};
+use skep_proto::kube::label_form;
+use skep_proto::names::{FORM_LABEL, INPUT_ONCE_LABEL, STACK_LABEL, STANDBY_LABEL, Words};
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     LogDriver, MountType, Network, NetworkAttachment, NetworkSpec, PortConfig, PortProtocol,
@@ -17,7 +16,6 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::kube::KubeObject;
 use super::table::{NEEDS_OPERATOR, host_access_error};
 use super::{Rights, variables};
 use crate::resolve::node_name;
@@ -34,12 +32,7 @@ const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
 const LOG_OPTIONS: &str =
     "max-size max-file compress mode max-buffer-size tag labels labels-regex env env-regex";
 /// Skep's own labels that its clients write for a deployer.
-const OWN_LABELS: [&str; 4] = [
-    FORM_LABEL,
-    INPUT_ONCE_LABEL,
-    KUBE_OBJECT_LABEL,
-    STANDBY_LABEL,
-];
+const OWN_LABELS: [&str; 3] = [FORM_LABEL, INPUT_ONCE_LABEL, STANDBY_LABEL];
 /// Default TCP ports of Skep's APIs and of its PROXY protocol relay.
 const SKEP_TCP_PORTS: [u32; 4] = [2376, 2377, 7946, 24_790];
 /// UDP port at which hosts probe each other.
@@ -150,6 +143,7 @@ impl ProposedSpec<'_> {
             let is_allowed = match key.as_str() {
                 STACK_LABEL => value == self.owner || self.rights.covers_stack(value),
                 key if key.starts_with("io.skep.scale.") => true,
+                key if label_form::is_workload_label(key) => true,
                 key => !key.starts_with("io.skep.") || OWN_LABELS.contains(&key),
             };
             let mut old = self.old.into_iter().flat_map(label_maps);
@@ -233,9 +227,9 @@ impl ProposedSpec<'_> {
             rights.check_scope("secret", secret.name(), secret.owner_stack())?;
         }
         let configs = self.spec.containers().flat_map(|c| &c.configs);
-        for config in configs.filter_map(|reference| world.config(&reference.id)) {
-            if KubeObject::from_labels(&config.file().labels).is_some_and(KubeObject::is_secret) {
-                rights.check_config_scope(config)?;
+        for object in configs.filter_map(|reference| world.kube_object(&reference.id)) {
+            if object.key().is_secret() {
+                rights.check_config_scope(&label_form::to_config_without_data(object))?;
             }
         }
         Ok(())

@@ -1,14 +1,14 @@
 //! Scope of a deployer: objects that certain stacks own, and objects with certain names.
 
 use skep_proto::grants::{Owned, config_stack, labelled_stack};
+use skep_proto::kube::label_form;
 use skep_proto::names::Words;
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Config, FileSpec, Kind, Service};
 use skep_proto::{Error, Result};
 
-use super::Rights;
-use super::kube::{self, KubeObject};
+use super::{Rights, kube};
 use crate::resolve;
 use crate::state::World;
 use crate::state::owner::is_named_after;
@@ -90,7 +90,7 @@ impl Rights {
     /// Refuses a config outside the scope. One that holds an object of Kubernetes' API goes by the
     /// name of that object.
     fn check_config_spec_scope(&self, config: &FileSpec, owner: &str) -> Result<()> {
-        match KubeObject::from_labels(&config.labels) {
+        match label_form::key(&config.labels) {
             None => self.check_scope(Kind::Config.word(), &config.name, owner),
             Some(object) if self.is_in_scope(&object.full_name(), owner) => Ok(()),
             Some(_) => Err(self.out_of_scope_error(&kube::display_name(config), owner)),
@@ -108,7 +108,7 @@ impl Rights {
             let found = resolve::secret(world, reference)?;
             return self.check_scope("secret", found.name(), found.owner_stack());
         }
-        self.check_config_scope(resolve::config(world, reference)?)
+        self.check_config_scope(resolve::any_config(world, reference)?.as_ref())
     }
 
     /// Refuses a new object that would be outside the scope, or have a name of another stack.
@@ -134,7 +134,7 @@ impl Rights {
 
     pub(super) fn check_new_file(&self, world: &World, kind: Kind, spec: &FileSpec) -> Result<()> {
         let labelled = labelled_stack(&spec.labels);
-        if kind == Kind::Secret || KubeObject::from_labels(&spec.labels).is_none() {
+        if kind == Kind::Secret || label_form::key(&spec.labels).is_none() {
             return self.check_new_name(world, kind.word(), &spec.name, labelled);
         }
         let owner = config_stack(&spec.labels);

@@ -1,11 +1,12 @@
 //! Variables that workloads of Kubernetes' API take from Secrets. Their services have them as plain
-//! text. The object as it was written, which a label of the service keeps, tells which they are. What it
+//! text. The object as it was written, which the service's spec keeps, tells which they are. What it
 //! does not tell is hidden.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use skep_proto::names::{KUBE_DEFAULT_SPACE, KUBE_OBJECT_LABEL, STACK_LABEL};
+use skep_proto::kube::label_form;
+use skep_proto::names::{KUBE_DEFAULT_SPACE, STACK_LABEL};
 use skep_proto::v1::{ContainerSpec, Service, ServiceSpec, TaskSpec};
 
 /// Stands for a value, or for a word of a command, that has a secret in it.
@@ -20,12 +21,9 @@ const PODS: [&str; 3] = [
 
 /// Replaces what comes from Secrets in all specs and templates of a service.
 pub(super) fn redact_secret_env(service: &mut Service) {
-    let specs = service.spec.iter_mut().chain(&mut service.previous_spec);
-    let wordings = [&mut service.wording, &mut service.previous_wording];
-    let wordings = wordings.into_iter().filter_map(Option::as_deref_mut);
     let mut is_of_kubernetes = false;
-    for spec in specs.chain(wordings) {
-        is_of_kubernetes |= spec.labels.contains_key(KUBE_OBJECT_LABEL);
+    for spec in service.specs_mut() {
+        is_of_kubernetes |= label_form::workload(spec).is_some();
         redact_spec(spec);
     }
     if !is_of_kubernetes {
@@ -94,7 +92,7 @@ pub(super) fn referenced_secrets(spec: &ServiceSpec) -> BTreeSet<String> {
         }
     }
     let mut names = BTreeSet::new();
-    if let Some(kept) = spec.labels.get(KUBE_OBJECT_LABEL) {
+    if let Some(kept) = label_form::workload(spec) {
         collect_secret_names(&serde_json::from_str(kept).unwrap_or_default(), &mut names);
     }
     names
@@ -196,7 +194,7 @@ impl<'a> EnvSources<'a> {
 /// Returns the pod's spec as it was written, if it may have variables from Secrets; null if it is not where
 /// this version looks for it.
 fn original_pod_spec(spec: &ServiceSpec) -> Option<Value> {
-    let kept = spec.labels.get(KUBE_OBJECT_LABEL)?;
+    let kept = label_form::workload(spec)?;
     // Spares most workloads the parsing.
     if !kept.contains("secretKeyRef") && !kept.contains("secretRef") {
         return None;
@@ -242,6 +240,7 @@ fn redact_value(pair: &mut String) {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use skep_proto::names::KUBE_OBJECT_LABEL;
     use skep_proto::v1::{Companion, ContextRole, Object, Template, object};
 
     use super::*;

@@ -43,7 +43,7 @@ impl WriteAction {
                 Kind::Secret => {
                     resolve::secret(world, reference).map(|s| kube::display_name(s.file()))
                 }
-                _ => resolve::config(world, reference).map(|c| kube::display_name(c.file())),
+                _ => resolve::any_config(world, reference).map(|c| kube::display_name(c.file())),
             };
             name.unwrap_or_else(|_| reference.clone())
         };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use skep_proto::kube::label_form;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     Change, Cluster, Config, Kind, Meta, Network, Node, NodePatch, Object, Removal, Secret,
@@ -42,7 +43,7 @@ pub enum Changed {
     Task(Option<Arc<Task>>, Option<Arc<Task>>),
     /// A secret before and after the change.
     Secret(Option<Arc<Secret>>, Option<Arc<Secret>>),
-    /// A config before and after the change.
+    /// A config, or the one that stands for a Kubernetes object, before and after the change.
     Config(Option<Arc<Config>>, Option<Arc<Config>>),
     /// A network before and after the change.
     Network(Option<Arc<Network>>, Option<Arc<Network>>),
@@ -178,7 +179,7 @@ impl World {
                 self.mark_superseded(&before, new.id(), at_ns, |old| &mut old.superseded_by)
             }
             object::Object::Config(new) if new.superseded_by.is_empty() => {
-                let before = self.config_named(new.name())?.clone();
+                let before = self.any_config_named(new.name())?;
                 self.mark_superseded(&before, new.id(), at_ns, |old| &mut old.superseded_by)
             }
             _ => None,
@@ -206,17 +207,23 @@ impl World {
         Some(match object.object.as_ref()? {
             O::Cluster(new) => self.bump_version(new.clone(), at_ns),
             O::Node(new) => self.bump_version(new.clone(), at_ns),
-            O::Service(new) => self.bump_version(new.clone(), at_ns),
+            O::Service(new) => {
+                let mut new = new.clone();
+                label_form::service_to_typed(&mut new);
+                self.bump_version(new, at_ns)
+            }
             O::Task(new) => self.bump_version(new.clone(), at_ns),
             O::Secret(new) => self.bump_version(new.clone(), at_ns),
             O::Config(new) => self.bump_version(new.clone(), at_ns),
             O::Network(new) => self.bump_version(new.clone(), at_ns),
             O::Volume(new) => self.bump_version(new.clone(), at_ns),
+            O::KubeObject(new) => self.bump_version(label_form::to_config(new), at_ns),
         })
     }
 
     fn bump_version<T: Row>(&mut self, mut new: T, at_ns: i64) -> Changed {
-        let before = T::held(self, new.id()).map(|before| &**before);
+        let held = T::held(self, new.id());
+        let before = held.as_deref();
         let is_renewed = before.is_some_and(|b| new.meta().version > b.meta().version);
         let same_spec = !is_renewed && before.is_some_and(|before| before.same_spec(&new));
         let mut meta = self.next_meta(before, new.id(), same_spec, at_ns);

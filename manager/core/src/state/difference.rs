@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+use super::kube::config_view;
 use super::{Changed, Id, World};
 
 impl World {
@@ -17,6 +18,7 @@ impl World {
             tasks,
             secrets,
             configs,
+            kube_objects,
             networks,
             volumes,
             version: _,
@@ -31,6 +33,13 @@ impl World {
         changed.extend(diff_table(&before.nodes, nodes, Changed::Node));
         changed.extend(diff_table(&before.secrets, secrets, Changed::Secret));
         changed.extend(diff_table(&before.configs, configs, Changed::Config));
+        changed.extend(diff_table(
+            &before.kube_objects,
+            kube_objects,
+            |old, new| {
+                Changed::Config(old.as_ref().map(config_view), new.as_ref().map(config_view))
+            },
+        ));
         changed.extend(diff_table(&before.networks, networks, Changed::Network));
         changed.extend(diff_table(&before.volumes, volumes, Changed::Volume));
         changed.extend(diff_table(&before.services, services, Changed::Service));

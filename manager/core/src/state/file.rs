@@ -165,7 +165,16 @@ pub fn users(world: &World, id: &str) -> BTreeSet<String> {
 /// Returns the secret or config with this id.
 pub fn by_id(world: &World, id: &str) -> Option<(Kind, File)> {
     let secret = world.secret(id).map(|s| (Kind::Secret, s.clone() as File));
-    secret.or_else(|| world.config(id).map(|c| (Kind::Config, c.clone() as File)))
+    secret.or_else(|| world.any_config(id).map(|c| (Kind::Config, c as File)))
+}
+
+/// Returns the newest secret or config with this name, ignoring case.
+pub(crate) fn by_name(world: &World, kind: Kind, name: &str) -> Option<File> {
+    if kind == Kind::Secret {
+        world.secret_named(name).map(|s| s.clone() as File)
+    } else {
+        world.any_config_named(name).map(|c| c as File)
+    }
 }
 
 /// Returns all revisions of the secret or config with this name, ordered by id.
@@ -175,8 +184,8 @@ pub fn revisions(world: &World, kind: Kind, name: &str) -> Vec<File> {
         let all = world.secrets().map(|s| s.clone() as File);
         all.filter(named).collect()
     } else {
-        let all = world.configs().map(|c| c.clone() as File);
-        all.filter(named).collect()
+        let all = world.any_configs(|_, config| config.name().eq_ignore_ascii_case(name));
+        all.into_iter().map(|c| c as File).collect()
     }
 }
 

@@ -10,7 +10,7 @@ use imbl::{OrdMap, OrdSet};
 use skep_proto::grants::{Owned, grant_name};
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
-    Cluster, Config, Network, NetworkAddress, Node, Secret, Service, SwarmVolume, Task,
+    Cluster, Config, KubeObject, Network, NetworkAddress, Node, Secret, Service, SwarmVolume, Task,
 };
 
 use super::file::kept_by;
@@ -29,7 +29,10 @@ pub(super) struct Index {
     pub services_by_owner: OrdMap<String, OrdSet<Id>>,
     /// Ids of secrets by name; only the newest revision has the name.
     pub secret_by_name: OrdMap<String, String>,
+    /// Includes the configs that stand for Kubernetes objects.
     pub config_by_name: OrdMap<String, String>,
+    /// Kubernetes objects by kind and namespace.
+    pub kube_objects_by_kind: OrdMap<(String, String), OrdSet<Id>>,
     /// Ids of networks by name, without removed ones that wait for their last tasks.
     pub network_by_name: OrdMap<String, Id>,
     /// The ingress network.
@@ -255,6 +258,20 @@ impl Index {
 
     pub fn config(&mut self, before: Option<&Arc<Config>>, after: Option<&Arc<Config>>) {
         index_file_name(&mut self.config_by_name, before, after);
+    }
+
+    pub fn kube_object(
+        &mut self,
+        before: Option<&Arc<KubeObject>>,
+        after: Option<&Arc<KubeObject>>,
+    ) {
+        let key = |object: &KubeObject| (object.kind.clone(), object.namespace().to_owned());
+        if let Some(old) = before {
+            remove(&mut self.kube_objects_by_kind, &key(old), &old.id().into());
+        }
+        if let Some(new) = after {
+            insert(&mut self.kube_objects_by_kind, key(new), &new.id().into());
+        }
     }
 
     pub fn network(&mut self, before: Option<&Arc<Network>>, after: Option<&Arc<Network>>) {

@@ -19,6 +19,7 @@ pub mod file;
 mod id;
 mod index;
 pub mod invariants;
+pub(crate) mod kube;
 pub mod network;
 pub mod node;
 pub(crate) mod node_removal;

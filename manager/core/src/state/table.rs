@@ -1,9 +1,10 @@
 //! Generic operations on the replicated state's tables: look up, replace, remove.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Cluster, Config, Meta, Network, Node, Secret, Service, SwarmVolume, Task};
+use skep_proto::v1::{Cluster, Meta, Network, Node, Secret, Service, SwarmVolume, Task};
 
 use super::World;
 use super::apply::Changed;
@@ -12,7 +13,7 @@ use super::id::Id;
 /// An object type that has a table.
 pub(super) trait Row: Identified + Clone {
     /// Returns the object with this id.
-    fn held<'a>(world: &'a World, id: &str) -> Option<&'a Arc<Self>>;
+    fn held<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>>;
 
     /// Replaces or removes the object, in its table and indexes. Returns the old one.
     fn swap(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>>;
@@ -33,8 +34,8 @@ macro_rules! row {
     };
     ($type:ident as $variant:ident in $table:ident, indexed by $index:ident, $same_spec:expr) => {
         impl Row for $type {
-            fn held<'a>(world: &'a World, id: &str) -> Option<&'a Arc<Self>> {
-                world.$table.get(&Id::from(id))
+            fn held<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>> {
+                world.$table.get(&Id::from(id)).map(|row| Cow::Borrowed(&**row))
             }
 
             fn swap(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
@@ -67,15 +68,14 @@ row!(Service in services, indexed by service, |a, b| a.spec == b.spec);
 // Tasks have no spec of their own.
 row!(Task in tasks, indexed by task, |_, _| true);
 row!(Secret in secrets, indexed by secret, |a, b| a.spec == b.spec);
-row!(Config in configs, indexed by config, |a, b| a.spec == b.spec);
 row!(Network in networks, indexed by network, |a, b| a.spec == b.spec);
 // Volumes are specified by the mounts of services.
 row!(SwarmVolume as Volume in volumes, indexed by volume, |_, _| true);
 
 /// There is only one cluster object, so its id is ignored.
 impl Row for Cluster {
-    fn held<'a>(world: &'a World, _: &str) -> Option<&'a Arc<Self>> {
-        world.cluster.as_ref()
+    fn held<'a>(world: &'a World, _: &str) -> Option<Cow<'a, Self>> {
+        world.cluster.as_deref().map(Cow::Borrowed)
     }
 
     fn swap(world: &mut World, _: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {

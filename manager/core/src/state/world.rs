@@ -4,8 +4,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use skep_proto::kube::label_form;
 use skep_proto::v1::{
-    Cluster, Config, Network, Node, Object, Outcome, Secret, Service, SwarmVolume, Task,
+    Cluster, Config, KubeObject, Network, Node, Object, Outcome, Secret, Service, SwarmVolume, Task,
 };
 
 use super::apply::Changed;
@@ -30,6 +31,8 @@ pub struct World {
     pub(super) tasks: OrdMap<Id, Arc<Task>>,
     pub(super) secrets: OrdMap<Id, Arc<Secret>>,
     pub(super) configs: OrdMap<Id, Arc<Config>>,
+    /// Objects of Kubernetes' API, except for workloads, which are part of their services.
+    pub(super) kube_objects: OrdMap<Id, Arc<KubeObject>>,
     pub(super) networks: OrdMap<Id, Arc<Network>>,
     /// By name, which is also a volume's id.
     pub(super) volumes: OrdMap<Id, Arc<SwarmVolume>>,
@@ -303,7 +306,7 @@ impl World {
         self.outcomes.get(request_id).map(|(_, outcome)| outcome)
     }
 
-    /// Iterates over all objects, ordered by table and id.
+    /// Iterates over all objects in their [stored form](Self::stored_form), ordered by table and id.
     pub fn objects(&self) -> impl Iterator<Item = Object> + '_ {
         let cluster = self.cluster.iter().map(|c| Object::from((**c).clone()));
         let nodes = self.nodes.values().map(|n| Object::from((**n).clone()));
@@ -311,6 +314,10 @@ impl World {
         let tasks = self.tasks.values().map(|t| Object::from((**t).clone()));
         let secrets = self.secrets.values().map(|s| Object::from((**s).clone()));
         let configs = self.configs.values().map(|c| Object::from((**c).clone()));
+        let kube = self
+            .kube_objects
+            .values()
+            .map(|k| Object::from((**k).clone()));
         let networks = self.networks.values().map(|n| Object::from((**n).clone()));
         let volumes = self.volumes.values().map(|v| Object::from((**v).clone()));
         cluster
@@ -319,8 +326,10 @@ impl World {
             .chain(tasks)
             .chain(secrets)
             .chain(configs)
+            .chain(kube)
             .chain(networks)
             .chain(volumes)
+            .map(|object| self.stored_form(object))
     }
 
     /// Stores an object as it is, metadata included.
@@ -329,12 +338,16 @@ impl World {
         Some(match object.object? {
             O::Cluster(new) => self.replace(new),
             O::Node(new) => self.replace(new),
-            O::Service(new) => self.replace(new),
+            O::Service(mut new) => {
+                label_form::service_to_typed(&mut new);
+                self.replace(new)
+            }
             O::Task(new) => self.replace(new),
             O::Secret(new) => self.replace(new),
             O::Config(new) => self.replace(new),
             O::Network(new) => self.replace(new),
             O::Volume(new) => self.replace(new),
+            O::KubeObject(new) => self.replace(label_form::to_config(&new)),
         })
     }
 

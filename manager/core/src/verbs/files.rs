@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_proto::grants::{config_stack, grant_name, labelled_stack};
-use skep_proto::names::{KUBE_LABEL, Words};
+use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Change, Config, CreateFile, FileSpec, Kind, Meta, Object, PruneFiles, RemoveFile, Secret,
@@ -30,7 +30,7 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Executi
         .ok_or_else(|| Error::invalid("spec", "is missing"))?;
     let word = kind.word();
     file::validate(kind, spec).map_err(|e| e.on(format!("{word} {}", spec.name)))?;
-    if let Some(other) = find_by_name(context, kind, &spec.name) {
+    if let Some(other) = file::by_name(context.world, kind, &spec.name) {
         return Err(Error::new(
             Code::Exists,
             format!("{word} {} already exists", other.name()),
@@ -278,8 +278,11 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executio
         let secrets = context.world.secrets();
         secrets.map(|s| s.clone() as File).collect()
     } else {
-        let configs = context.world.configs();
-        configs.map(|c| c.clone() as File).collect()
+        // Of Kubernetes objects, only superseded revisions are pruned.
+        let world = context.world;
+        let configs =
+            world.any_configs(|id, c| world.config(id).is_some() || !c.superseded_by.is_empty());
+        configs.into_iter().map(|c| c as File).collect()
     };
     let is_kept = |file: &File| context.world.services_keeping(file.id()).next().is_some();
     let kept_names: BTreeSet<String> = all
@@ -291,9 +294,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executio
         .iter()
         .filter(|file| {
             if file.superseded_by().is_empty() {
-                verb.all
-                    && !kept_names.contains(&file.name().to_lowercase())
-                    && !file.file().labels.contains_key(KUBE_LABEL)
+                verb.all && !kept_names.contains(&file.name().to_lowercase())
             } else {
                 !is_kept(file)
             }
@@ -310,18 +311,8 @@ fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<Fi
     Ok(if kind == Kind::Secret {
         resolve::secret(context.world, reference)?.clone() as File
     } else {
-        resolve::config(context.world, reference)?.clone() as File
+        resolve::any_config(context.world, reference)? as File
     })
-}
-
-fn find_by_name(context: &Context<'_>, kind: Kind, name: &str) -> Option<File> {
-    if kind == Kind::Secret {
-        let secret = context.world.secret_named(name);
-        secret.map(|s| s.clone() as File)
-    } else {
-        let config = context.world.config_named(name);
-        config.map(|c| c.clone() as File)
-    }
 }
 
 fn new_id(context: &Context<'_>, kind: Kind, name: &str) -> Result<String> {
@@ -338,7 +329,7 @@ fn new_id(context: &Context<'_>, kind: Kind, name: &str) -> Result<String> {
 fn revision(context: &Context<'_>, kind: Kind, id: &str) -> u64 {
     match kind {
         Kind::Secret => context.world.secret(id).map_or(1, |s| s.revision),
-        _ => context.world.config(id).map_or(1, |c| c.revision),
+        _ => context.world.any_config(id).map_or(1, |c| c.revision),
     }
 }
 

@@ -37,6 +37,9 @@ mod update_service;
 mod volume;
 mod volume_report;
 
+use std::sync::Arc;
+
+use skep_proto::kube::label_form;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Change, Kind, Object, Transaction, WriteRequest, WriteResponse, change};
@@ -73,6 +76,7 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
                 .hint("run `skep swarm init` first"),
         );
     }
+    let verb = &*label_form::verb_to_typed(verb);
     let context = Context { world, now, seed };
     let execution =
         size_budget::shrink_to_fit(&context, dispatch_verb(&context, verb, request.renew)?);
@@ -266,7 +270,7 @@ fn stored_object(world: &World, kind: Kind, id: &str) -> Option<Object> {
         Kind::Service => (**world.service(id)?).clone().into(),
         Kind::Task => (**world.task(id)?).clone().into(),
         Kind::Secret => (**world.secret(id)?).clone().into(),
-        Kind::Config => (**world.config(id)?).clone().into(),
+        Kind::Config => Arc::unwrap_or_clone(world.any_config(id)?).into(),
         Kind::Network => (**world.network(id)?).clone().into(),
         Kind::Volume => (**world.volume(id)?).clone().into(),
         Kind::Unspecified => return None,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::grants::{Owned, Quota};
-use skep_proto::names::{KUBE_DEFAULT_SPACE, KUBE_LABEL, STACK_LABEL};
-use skep_proto::objects::{Identified, SecretOrConfig};
+use skep_proto::names::{KUBE_DEFAULT_SPACE, STACK_LABEL};
+use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Change, FileSpec, Kind, Meta, Object, SetGrant, SetOwner, StackGrant, change, object,
 };
@@ -42,7 +42,9 @@ pub(super) fn record_owners(world: &World, changes: &mut [Change]) {
             Some(object::Object::Service(new)) => resolve_owner(world.service(new.id()), new),
             Some(object::Object::Network(new)) => resolve_owner(world.network(new.id()), new),
             Some(object::Object::Secret(new)) => resolve_owner(world.secret(new.id()), new),
-            Some(object::Object::Config(new)) => resolve_owner(world.config(new.id()), new),
+            Some(object::Object::Config(new)) => {
+                resolve_owner(world.any_config(new.id()).as_ref(), new)
+            }
             _ => continue,
         };
         if let Some(meta) = stored.meta_mut() {
@@ -74,10 +76,7 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
             let mut service =
                 Arc::unwrap_or_clone(resolve::service(world, &verb.reference)?.clone());
             // A rollback does not undo the transfer.
-            let wordings = [&mut service.wording, &mut service.previous_wording];
-            let wordings = wordings.into_iter().filter_map(Option::as_deref_mut);
-            let specs = service.spec.iter_mut().chain(&mut service.previous_spec);
-            specs.chain(wordings).for_each(|s| relabel(&mut s.labels));
+            service.specs_mut().for_each(|s| relabel(&mut s.labels));
             service.into()
         }
         Kind::Network => {
@@ -97,8 +96,8 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
             secret.into()
         }
         Kind::Config => {
-            let mut config = Arc::unwrap_or_clone(resolve::config(world, &verb.reference)?.clone());
-            if config.file().labels.contains_key(KUBE_LABEL) {
+            let mut config = Arc::unwrap_or_clone(resolve::any_config(world, &verb.reference)?);
+            if world.kube_object(config.id()).is_some() {
                 let message = "a Kubernetes object belongs to its namespace";
                 return Err(Error::precondition(message).hint("create it in the other namespace"));
             }

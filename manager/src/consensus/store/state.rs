@@ -4,8 +4,7 @@ use std::io;
 
 use prost::Message;
 use rocksdb::IteratorMode;
-use skep_proto::objects::Identified;
-use skep_proto::v1::{Head, Kind, Object, Record, Remembered, object, record};
+use skep_proto::v1::{Head, Kind, Record, Remembered, record};
 
 use super::{Batch, STATE, Store};
 use crate::consensus::convert::malformed_error;
@@ -27,26 +26,10 @@ fn response_key(request_id: &str) -> Vec<u8> {
 fn record_key(record: &record::Record) -> Option<Vec<u8>> {
     Some(match record {
         record::Record::Head(_) => HEAD.to_vec(),
-        record::Record::Object(object) => {
-            let (kind, id) = kind_and_id(object)?;
-            object_key(kind, id)
-        }
+        record::Record::Object(object) => object_key(object.kind()?, object.id()),
         record::Record::Remembered(remembered) => {
             response_key(&remembered.outcome.as_ref()?.request_id)
         }
-    })
-}
-
-fn kind_and_id(object: &Object) -> Option<(Kind, &str)> {
-    Some(match object.object.as_ref()? {
-        object::Object::Cluster(o) => (Kind::Cluster, o.id()),
-        object::Object::Node(o) => (Kind::Node, o.id()),
-        object::Object::Service(o) => (Kind::Service, o.id()),
-        object::Object::Task(o) => (Kind::Task, o.id()),
-        object::Object::Secret(o) => (Kind::Secret, o.id()),
-        object::Object::Config(o) => (Kind::Config, o.id()),
-        object::Object::Network(o) => (Kind::Network, o.id()),
-        object::Object::Volume(o) => (Kind::Volume, o.id()),
     })
 }
 
@@ -92,7 +75,7 @@ pub(super) fn put_changes(batch: &mut Batch, world: &World, applied: &Applied) {
     for changed in &applied.changed {
         let (kind, id) = changed.key();
         let key = object_key(kind, id);
-        match changed.after() {
+        match changed.after().map(|object| world.stored_form(object)) {
             Some(object) => batch.put(STATE, key, encode_record(record::Record::Object(object))),
             None => batch.delete(STATE, key),
         }

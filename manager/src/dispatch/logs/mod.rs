@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::companions;
+use skep_proto::kube::label_form;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{LogsRequest, Service, Task};
 use skep_proto::{Error, Result};
@@ -98,7 +99,7 @@ impl LogTarget {
             };
             labels
                 .iter()
-                .all(|(key, value)| spec.labels.get(key) == Some(value))
+                .all(|(key, value)| label_form::service_label(spec, key) == Some(value.as_str()))
         };
         world.services().filter(move |service| has(service))
     }

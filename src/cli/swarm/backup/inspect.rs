@@ -109,7 +109,8 @@ pub fn display_name(object: &Object) -> String {
         Some(O::Network(network)) => network.name(),
         Some(O::Volume(volume)) => &volume.name,
         Some(O::Task(task)) => return task.name(),
-        None => "",
+        // Backups are read in the label form, in which it is a config.
+        Some(O::KubeObject(_)) | None => "",
     };
     name.to_owned()
 }

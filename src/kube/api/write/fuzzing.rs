@@ -2,6 +2,7 @@
 //! for each.
 
 use serde_json::{Value, json};
+use skep_proto::kube::label_form;
 use skep_proto::v1::{Meta, Service};
 
 use super::super::convert::convert;
@@ -9,7 +10,7 @@ use super::super::names::DEFAULT;
 use super::super::path::Route;
 use super::super::request::{ApiRequest, Target};
 use super::super::state::State;
-use super::super::stored::{OBJECT, StoredObject};
+use super::super::stored::StoredObject;
 use super::super::view;
 use super::{BackingObject, Draft, ExistingObject, patch_draft, workload};
 use crate::selector::{Fields, Labels, PARTS_MAX};
@@ -205,8 +206,7 @@ fn state_with(draft: &Draft) -> Option<State> {
     workload::check(draft).ok()?;
     let made = convert(DEFAULT, &draft.record.object, &[]).ok()?;
     let mut spec = made.spec;
-    spec.labels
-        .insert(OBJECT.to_owned(), draft.record.serialize());
+    label_form::set_workload(&mut spec, draft.record.serialize());
     state.services.push(Service {
         meta: Some(meta),
         spec: Some(spec),

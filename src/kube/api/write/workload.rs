@@ -9,6 +9,7 @@ use skep_compose::DesiredFile;
 use skep_proto::error::TEXT_BYTES_MAX;
 use skep_proto::grants::{Owned, grant_name, labelled_stack};
 use skep_proto::image::make_tag_explicit;
+use skep_proto::kube::label_form;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -22,7 +23,7 @@ use super::super::history::History;
 use super::super::merge::merge_specs;
 use super::super::response::object_failure;
 use super::super::router::Router;
-use super::super::stored::{self, OBJECT};
+use super::super::stored;
 use super::super::view::{Workload, is_paused, template_of};
 use super::related::collect_remarks;
 use super::{Draft, WriteResult, claim, pause, pull};
@@ -33,13 +34,13 @@ use crate::text;
 /// Kinds whose earlier templates are kept.
 const HAVE_REVISIONS: &[&str] = &["Deployment", "StatefulSet", "DaemonSet"];
 
-/// Checks what Kubernetes requires of a workload, and that the label of its service can hold it: a larger
+/// Checks what Kubernetes requires of a workload, and that its service can hold it: a larger
 /// one would only be refused after its conversion, which takes long.
 pub(super) fn check(draft: &Draft) -> Result<(), Failure> {
     check_fields(draft)?;
     let bytes = draft.record.serialize().len();
     if bytes > TEXT_BYTES_MAX {
-        let error = Error::too_long(format!("labels[{OBJECT:?}]"), bytes);
+        let error = Error::too_long(label_form::workload_field(), bytes);
         return Err(object_failure(error, &draft.about));
     }
     Ok(())
@@ -140,7 +141,7 @@ pub(super) async fn store(
     if let Some(now) = now.filter(|_| HAVE_REVISIONS.contains(&draft.about.kind.kind)) {
         record.history = History::for_update(now, object);
     }
-    spec.labels.insert(OBJECT.to_owned(), record.serialize());
+    label_form::set_workload(&mut spec, record.serialize());
     let renamed = containers_with_new_image(&before.spec, &after.spec);
     again.retain(|name| !renamed.contains(name));
     for (names, is_anew) in [(renamed, false), (again, true)] {

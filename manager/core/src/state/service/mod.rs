@@ -73,6 +73,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
     let _allowance = template::TimeBudget::begin();
     check::dns_name("name", &spec.name)?;
     check::labels("labels", &spec.labels)?;
+    check::text("kube_workload", spec.kube_workload())?;
     if spec.replicas() > REPLICAS_MAX {
         return Err(Error::invalid(
             "replicated.replicas",

@@ -1,5 +1,6 @@
 //! Recognises volumes and mounts whose data stays on the container's node, and names a slot's volumes.
 
+use skep_proto::kube::label_form;
 use skep_proto::names::EPHEMERAL_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::template::{self, TemplateContext};
@@ -67,11 +68,10 @@ pub fn volume_name_on(service: &Service, slot: u64, node: &Node, source: &str) -
     }
     let description = node.description.clone().unwrap_or_default();
     let platform = description.platform.unwrap_or_default();
-    let labels = service.spec.as_ref().map(|spec| spec.labels.clone());
     let facts = TemplateContext {
         service_id: service.id().to_owned(),
         service_name: service.name().to_owned(),
-        service_labels: labels.unwrap_or_default(),
+        service_labels: label_form::service_labels(service),
         node_id: node.id().to_owned(),
         hostname: description.hostname,
         architecture: platform.architecture,

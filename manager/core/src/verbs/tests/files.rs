@@ -385,5 +385,5 @@ fn objects_of_kubernetes_are_not_pruned() {
     swarm.ok(make(Kind::Config, "mine", b"x"));
     let pruned = swarm.ok(Verb::PruneFiles(PruneFiles { kind, all: true }));
     assert_eq!(pruned.related.len(), 1);
-    assert!(swarm.world.config_named("kept").is_some());
+    assert!(swarm.world.any_config_named("kept").is_some());
 }

@@ -3,12 +3,12 @@
 
 use serde_json::Value;
 use skep_proto::defaults::UPDATE_MONITOR_NS_DEFAULT;
+use skep_proto::kube::label_form;
 use skep_proto::objects::Identified;
 use skep_proto::v1::update_status::State as Update;
 use skep_proto::v1::{Service, Task, TaskState, UpdateStatus};
 
 use super::super::super::state::State;
-use super::super::super::stored::OBJECT;
 use super::super::workload::Workload;
 
 /// Kinds whose status tells how many pods are available.
@@ -71,9 +71,9 @@ pub(in super::super) fn next_available_at(kind: &str, state: &State) -> Option<i
     // Spares most workloads the parsing.
     let may_wait = |service: &&Service| {
         let spec = service.spec.as_ref();
-        let label = spec.and_then(|spec| spec.labels.get(OBJECT));
+        let workload = spec.and_then(label_form::workload);
         let mut tasks = state.tasks.get(service.id()).into_iter().flatten();
-        label.is_some_and(|label| label.contains(LEAST))
+        workload.is_some_and(|workload| workload.contains(LEAST))
             || active_update(service).is_some()
             || tasks.any(follows_failure)
     };

@@ -1,0 +1,125 @@
+//! The table of Kubernetes' objects, and its view as configs.
+//!
+//! The World always holds the typed form. An object in the label form is converted when it is loaded or
+//! applied, one at a time, which is all the migration there is. Stores, snapshots and backups get the
+//! form that the state's level allows, so a swarm below level 3 can still go back to an older version.
+//!
+//! Writes refer to these objects as configs, with which they share ids, names and revisions. They are
+//! applied to that view, so that every manager of a mixed swarm reaches the same state.
+
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use skep_proto::kube::label_form::{self, Selection};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Config, KubeObject, Meta, Object};
+
+use super::table::Row;
+use super::{Changed, Id, World};
+
+/// Level of the state from which the typed form is stored.
+pub(crate) const LEVEL: u32 = 3;
+
+impl World {
+    /// Returns an object in the form that stores, snapshots and backups have at the state's level.
+    pub fn stored_form(&self, mut object: Object) -> Object {
+        if self.level() >= LEVEL {
+            label_form::to_typed(&mut object);
+        } else {
+            label_form::to_labels(&mut object);
+        }
+        object
+    }
+
+    /// Returns the object of Kubernetes' API with this id.
+    pub(crate) fn kube_object(&self, id: &str) -> Option<&Arc<KubeObject>> {
+        self.kube_objects.get(&Id::from(id))
+    }
+
+    /// Iterates over the selected objects of Kubernetes' API, superseded ones included.
+    pub(crate) fn kube_objects<'a>(
+        &'a self,
+        selection: Selection<'a>,
+    ) -> impl Iterator<Item = &'a Arc<KubeObject>> {
+        let groups = self.index.kube_objects_by_kind.iter();
+        groups
+            .filter(move |((kind, namespace), _)| {
+                selection.kind.is_none_or(|wanted| wanted == kind)
+                    && selection.namespace.is_none_or(|wanted| wanted == namespace)
+            })
+            .flat_map(|(_, ids)| ids.iter())
+            .filter_map(|id| self.kube_objects.get(id))
+    }
+
+    /// Returns the config with this id, or the view of the Kubernetes object that has it.
+    pub(crate) fn any_config(&self, id: &str) -> Option<Arc<Config>> {
+        let config = self.config(id).cloned();
+        config.or_else(|| self.kube_object(id).map(config_view))
+    }
+
+    /// Like [`Self::any_config`], for the newest revision with this name, ignoring case.
+    pub(crate) fn any_config_named(&self, name: &str) -> Option<Arc<Config>> {
+        self.any_config(self.index.config_by_name.get(&name.to_lowercase())?)
+    }
+
+    /// Returns the configs and views of Kubernetes objects that `filter` accepts, ordered by id. It
+    /// gets the id, and a config that has at least its name and revision.
+    pub(crate) fn any_configs(&self, filter: impl Fn(&str, &Config) -> bool) -> Vec<Arc<Config>> {
+        let objects = self.kube_objects.values();
+        let objects = objects.filter(|o| o.config.as_ref().is_some_and(|c| filter(o.id(), c)));
+        let configs = self.configs().filter(|c| filter(c.id(), c)).cloned();
+        let mut all: Vec<_> = configs.chain(objects.map(config_view)).collect();
+        all.sort_by(|a, b| a.id().cmp(b.id()));
+        all
+    }
+}
+
+/// Returns the config that stands for an object.
+pub(super) fn config_view(object: &Arc<KubeObject>) -> Arc<Config> {
+    Arc::new(label_form::to_config(object))
+}
+
+/// A config is stored in one of two tables, and an update of its labels may move it to the other.
+impl Row for Config {
+    fn held<'a>(world: &'a World, id: &str) -> Option<Cow<'a, Self>> {
+        let config = world.config(id).map(|config| Cow::Borrowed(&**config));
+        config.or_else(|| Some(Cow::Owned(label_form::to_config(world.kube_object(id)?))))
+    }
+
+    fn swap(world: &mut World, id: &str, new: Option<Arc<Self>>) -> Option<Arc<Self>> {
+        let id = Id::from(id);
+        let old_object = world.kube_objects.remove(&id);
+        let before = world.configs.remove(&id);
+        let before = before.or_else(|| old_object.as_ref().map(config_view));
+        world.index.config(before.as_ref(), new.as_ref());
+        let new_object = new.as_deref().and_then(|config| {
+            // Spares other configs the copy.
+            label_form::key(&config.spec.as_ref()?.labels)?;
+            label_form::take_object(&mut config.clone()).map(Arc::new)
+        });
+        world
+            .index
+            .kube_object(old_object.as_ref(), new_object.as_ref());
+        if let Some(object) = new_object {
+            world.kube_objects.insert(id, object);
+        } else if let Some(config) = new {
+            world.configs.insert(id, config);
+        }
+        before
+    }
+
+    fn meta_mut(&mut self) -> &mut Option<Meta> {
+        &mut self.meta
+    }
+
+    fn same_spec(&self, other: &Self) -> bool {
+        self.spec == other.spec
+    }
+
+    fn changed(before: Option<Arc<Self>>, after: Option<Arc<Self>>) -> Changed {
+        Changed::Config(before, after)
+    }
+}
