@@ -1,87 +1,22 @@
 //! Inflates header blocks: together they are one zlib stream (RFC 1950 and 1951) for the whole
 //! connection, so that a block may copy from earlier ones and from SPDY's dictionary.
 
-use miniz_oxide::inflate::TINFLStatus;
-use miniz_oxide::inflate::core::inflate_flags::TINFL_FLAG_HAS_MORE_INPUT;
-use miniz_oxide::inflate::core::{DecompressorOxide, decompress};
+use flate2::{Decompress, FlushDecompress, Status};
 
 use super::Malformed;
 
-/// Maximum distance of a copy, bytes.
-const WINDOW_BYTES: usize = 32 << 10;
 /// Maximum inflated size of a header block, bytes.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
-/// Adler-32 of the dictionary, by which a stream names it.
-const DICTIONARY_ID: [u8; 4] = [0xe3, 0xc6, 0xa7, 0xc2];
 
 /// First part of SPDY/3's dictionary; each word has its length before it, in four bytes.
-const WORDS: &[&str] = &[
-    "options",
-    "head",
-    "post",
-    "put",
-    "delete",
-    "trace",
-    "accept",
-    "accept-charset",
-    "accept-encoding",
-    "accept-language",
-    "accept-ranges",
-    "age",
-    "allow",
-    "authorization",
-    "cache-control",
-    "connection",
-    "content-base",
-    "content-encoding",
-    "content-language",
-    "content-length",
-    "content-location",
-    "content-md5",
-    "content-range",
-    "content-type",
-    "date",
-    "etag",
-    "expect",
-    "expires",
-    "from",
-    "host",
-    "if-match",
-    "if-modified-since",
-    "if-none-match",
-    "if-range",
-    "if-unmodified-since",
-    "last-modified",
-    "location",
-    "max-forwards",
-    "pragma",
-    "proxy-authenticate",
-    "proxy-authorization",
-    "range",
-    "referer",
-    "retry-after",
-    "server",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-    "user-agent",
-    "vary",
-    "via",
-    "warning",
-    "www-authenticate",
-    "method",
-    "get",
-    "status",
-    "200 OK",
-    "version",
-    "HTTP/1.1",
-    "url",
-    "public",
-    "set-cookie",
-    "keep-alive",
-    "origin",
-];
+const WORDS: &str = "options,head,post,put,delete,trace,accept,accept-charset,accept-encoding,\
+    accept-language,accept-ranges,age,allow,authorization,cache-control,connection,content-base,\
+    content-encoding,content-language,content-length,content-location,content-md5,content-range,\
+    content-type,date,etag,expect,expires,from,host,if-match,if-modified-since,if-none-match,\
+    if-range,if-unmodified-since,last-modified,location,max-forwards,pragma,proxy-authenticate,\
+    proxy-authorization,range,referer,retry-after,server,te,trailer,transfer-encoding,upgrade,\
+    user-agent,vary,via,warning,www-authenticate,method,get,status,200 OK,version,HTTP/1.1,url,\
+    public,set-cookie,keep-alive,origin";
 
 /// Rest of the dictionary.
 const TEXT: &str = "1001012012022052063003023033043053063074024054064074084094104114124134144154164\
@@ -94,7 +29,7 @@ const TEXT: &str = "100101201202205206300302303304305306307402405406407408409410
 
 fn dictionary() -> Vec<u8> {
     let mut all = Vec::new();
-    for word in WORDS {
+    for word in WORDS.split(',') {
         let length = u32::try_from(word.len()).unwrap_or_default();
         all.extend_from_slice(&length.to_be_bytes());
         all.extend_from_slice(word.as_bytes());
@@ -104,88 +39,44 @@ fn dictionary() -> Vec<u8> {
 }
 
 /// State of the zlib stream between two header blocks.
-pub(super) struct Inflater {
-    state: Box<DecompressorOxide>,
-    /// Ring buffer of the latest output, with the dictionary before it.
-    window: Vec<u8>,
-    /// Where the next output begins.
-    position: usize,
-    has_begun: bool,
-}
+#[derive(Debug)]
+pub(super) struct Inflater(Decompress);
 
 impl Default for Inflater {
     fn default() -> Self {
-        Self {
-            state: Box::default(),
-            window: vec![0; WINDOW_BYTES],
-            position: 0,
-            has_begun: false,
-        }
-    }
-}
-
-impl std::fmt::Debug for Inflater {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Inflater").finish_non_exhaustive()
+        Self(Decompress::new(true))
     }
 }
 
 impl Inflater {
     /// Inflates the next header block. It has to end with a flush, as SPDY demands.
-    pub fn inflate_block(&mut self, input: &[u8]) -> Result<Vec<u8>, Malformed> {
-        let mut input = if self.has_begun {
-            input
-        } else {
-            self.read_zlib_header(input)?
-        };
-        let mut block = Vec::new();
+    pub fn inflate_block(&mut self, mut input: &[u8]) -> Result<Vec<u8>, Malformed> {
+        let stream = &mut self.0;
+        // `decompress_vec` stops at the capacity, so one more byte reveals a longer block.
+        let mut block = Vec::with_capacity(BLOCK_BYTES_MAX + 1);
         loop {
-            let (state, window) = (&mut self.state, &mut self.window);
-            let flags = TINFL_FLAG_HAS_MORE_INPUT;
-            let (status, read, written) = decompress(state, input, window, self.position, flags);
-            let end = self.position + written;
-            block.extend_from_slice(window.get(self.position..end).unwrap_or_default());
-            self.position = end % WINDOW_BYTES;
-            input = input.get(read..).unwrap_or_default();
-            if block.len() > BLOCK_BYTES_MAX {
-                return Err(TOO_LONG);
-            }
-            match status {
-                TINFLStatus::NeedsMoreInput if input.is_empty() => return Ok(block),
-                TINFLStatus::NeedsMoreInput | TINFLStatus::HasMoreOutput => {}
-                TINFLStatus::Done => {
-                    return Err(Malformed("the compressed header stream ended unexpectedly"));
+            let before = stream.total_in();
+            match stream.decompress_vec(input, &mut block, FlushDecompress::Sync) {
+                Err(error) if error.needs_dictionary().is_some() => {
+                    stream
+                        .set_dictionary(&dictionary())
+                        .map_err(|_| UNKNOWN_DICTIONARY)?;
+                    let read = usize::try_from(stream.total_in() - before).unwrap_or(usize::MAX);
+                    input = input.get(read..).unwrap_or_default();
                 }
+                Ok(_) if block.len() > BLOCK_BYTES_MAX => return Err(TOO_LONG),
+                Ok(Status::StreamEnd) => return Err(ENDED),
+                // The first block has at least the two bytes of the zlib header.
+                Ok(_) if stream.total_in() >= 2 => return Ok(block),
                 _ => return Err(CORRUPT),
             }
         }
     }
-
-    /// Reads the head of the zlib stream; returns what follows it.
-    fn read_zlib_header<'a>(&mut self, input: &'a [u8]) -> Result<&'a [u8], Malformed> {
-        self.has_begun = true;
-        let [method, flags, rest @ ..] = input else {
-            return Err(CORRUPT);
-        };
-        let check = u16::from_be_bytes([*method, *flags]);
-        if method & 0x0f != 8 || check % 31 != 0 {
-            return Err(CORRUPT);
-        }
-        if flags & 0x20 == 0 {
-            return Ok(rest);
-        }
-        let dictionary = dictionary();
-        if let Some(start) = self.window.get_mut(..dictionary.len()) {
-            start.copy_from_slice(&dictionary);
-        }
-        self.position = dictionary.len();
-        let rest = rest.strip_prefix(&DICTIONARY_ID);
-        rest.ok_or(Malformed(
-            "the headers use an unknown compression dictionary",
-        ))
-    }
 }
 
+const UNKNOWN_DICTIONARY: Malformed =
+    Malformed("the headers use an unknown compression dictionary");
+const ENDED: Malformed = Malformed("the compressed header stream ended unexpectedly");
 const CORRUPT: Malformed = Malformed("failed to decompress the headers");
 const TOO_LONG: Malformed = Malformed("the headers are too long");
 
@@ -221,7 +112,7 @@ mod tests {
             b = (b + a) % 65_521;
         }
         assert_eq!(all.len(), 1_423);
-        assert_eq!((b << 16 | a).to_be_bytes(), DICTIONARY_ID);
+        assert_eq!(b << 16 | a, 0xe3c6_a7c2);
     }
 
     #[test]
@@ -270,7 +161,7 @@ mod tests {
         assert_eq!(refused(b"GET / HTTP/1.1"), CORRUPT);
         let other = refused(&[0x78, 0xf9, 1, 2, 3, 4]);
         assert!(other.0.contains("dictionary"), "{other}");
-        assert!(refused(&[0x78, 1, 3, 0]).0.contains("ended"));
+        assert!(refused(&[0x78, 1, 3, 0, 0, 0, 0, 1]).0.contains("ended"));
         let copies = [plain(b"a", true), endless()].concat();
         assert_eq!(refused(&copies), TOO_LONG);
     }
