@@ -128,7 +128,9 @@ fn register_signal(kind: SignalKind) -> Result<tokio::signal::unix::Signal> {
 }
 
 fn init_logging(settings: &Settings) -> Result<()> {
-    let filter = EnvFilter::try_new(&settings.log_level).map_err(|e| {
+    // Tungstenite would trace all that users type into containers, passwords included.
+    let directives = format!("{},tungstenite=off", settings.log_level);
+    let filter = EnvFilter::try_new(directives).map_err(|e| {
         Error::invalid("log-level", format!("{:?}: {e}", settings.log_level)).hint(
             "use error, warn, info, debug, trace, or a filter such as info,skep_manager=debug",
         )

@@ -95,6 +95,11 @@ mod selector {
     }
 }
 
+pub mod socket {
+    #[deprecated = "use `tungstenite::handshake::derive_accept_key`"]
+    pub const ACCEPT: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+}
+
 pub mod spdy {
 
     #[deprecated = "use `OpenedStream`"]

@@ -1,13 +1,21 @@
 //! WebSocket messages (RFC 6455) as a server reads and writes them. `kubectl exec` uses them: the
 //! first byte of each message is the channel.
 
-use std::fmt;
+use std::collections::VecDeque;
+use std::{fmt, io};
+
+use tungstenite::error::ProtocolError;
+use tungstenite::protocol::frame::Frame;
+use tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tungstenite::{Error, Message as Received, WebSocket};
+
+pub use crate::compat::socket::*;
 
 /// Maximum size of a message, bytes; kubectl sends at most 32 KiB.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-
-/// Text that a server appends to the client's key before it hashes it.
-pub const ACCEPT: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+/// Initial size of a connection's read buffer, bytes.
+const BUFFER_BYTES: usize = 4 << 10;
 
 /// A complete message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,125 +39,114 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
-/// Puts messages together from the bytes of a connection.
+/// Received bytes as a non-blocking stream. Discards tungstenite's own replies, because the
+/// callers of [`Reader`] send theirs.
 #[derive(Debug, Default)]
-pub struct Reader {
-    bytes: Vec<u8>,
-    /// Payload of the frames so far of a message in several frames.
-    begun: Option<Vec<u8>>,
+struct Inbox(VecDeque<u8>);
+
+impl io::Read for Inbox {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.0.read(buffer)? {
+            0 => Err(io::ErrorKind::WouldBlock.into()),
+            length => Ok(length),
+        }
+    }
+}
+
+impl io::Write for Inbox {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Puts messages together from the bytes of a connection.
+#[derive(Debug)]
+pub struct Reader(WebSocket<Inbox>);
+
+impl Default for Reader {
+    fn default() -> Self {
+        let config = WebSocketConfig::default()
+            .read_buffer_size(BUFFER_BYTES)
+            .max_frame_size(Some(MESSAGE_BYTES_MAX))
+            .max_message_size(Some(MESSAGE_BYTES_MAX));
+        Self(WebSocket::from_raw_socket(
+            Inbox::default(),
+            Role::Server,
+            Some(config),
+        ))
+    }
 }
 
 impl Reader {
-    /// Adds bytes in the order of their arrival.
+    /// Adds bytes in the order of their arrival. Ignores those after [`Message::Close`].
     pub fn feed(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(bytes);
+        if self.0.can_read() {
+            self.0.get_mut().0.extend(bytes);
+        }
     }
 
     /// Returns the next message; `None` while it is incomplete.
     pub fn message(&mut self) -> Result<Option<Message>, Malformed> {
-        while let Some((head, payload)) = self.next_frame()? {
-            let is_last = head & 0x80 != 0;
-            match head & 0x0f {
-                0x8 => return Ok(Some(Message::Close)),
-                0x9 => return Ok(Some(Message::Ping(payload))),
-                0xa => {}
-                code @ 0..=2 => {
-                    let mut whole = match (self.begun.take(), code) {
-                        (Some(begun), 0) => begun,
-                        (None, 1 | 2) => Vec::new(),
-                        _ => return Err(Malformed("unexpected or missing continuation frame")),
-                    };
-                    whole.extend_from_slice(&payload);
-                    if whole.len() > MESSAGE_BYTES_MAX {
-                        return Err(Malformed("the message is too long"));
-                    }
-                    if is_last {
-                        return Ok(Some(Message::Data(whole)));
-                    }
-                    self.begun = Some(whole);
+        use ProtocolError::{ExpectedFragment, UnexpectedContinueFrame};
+        let reason = loop {
+            break match self.0.read() {
+                Ok(Received::Pong(_)) => continue,
+                Ok(Received::Ping(data)) => return Ok(Some(Message::Ping(data.into()))),
+                Ok(Received::Close(_)) => return Ok(Some(Message::Close)),
+                Ok(message) => return Ok(Some(Message::Data(message.into_data().into()))),
+                Err(Error::Io(_) | Error::ConnectionClosed | Error::AlreadyClosed) => {
+                    return Ok(None);
                 }
-                _ => return Err(Malformed("unknown frame type")),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Removes the next frame; returns its first byte and its payload.
-    fn next_frame(&mut self) -> Result<Option<(u8, Vec<u8>)>, Malformed> {
-        let [head, short, rest @ ..] = self.bytes.as_slice() else {
-            return Ok(None);
+                Err(Error::Capacity(_)) => "the message is too long",
+                Err(Error::Protocol(error)) => match error {
+                    ProtocolError::UnmaskedFrameFromClient => "the frame is not masked",
+                    ProtocolError::InvalidOpcode(_) => "unknown frame type",
+                    ExpectedFragment(_) | UnexpectedContinueFrame => {
+                        "unexpected or missing continuation frame"
+                    }
+                    _ => "the frame is invalid",
+                },
+                Err(_) => "the text is not UTF-8",
+            };
         };
-        if short & 0x80 == 0 {
-            return Err(Malformed("the frame is not masked"));
-        }
-        let long = match short & 0x7f {
-            126 => 2,
-            127 => 8,
-            _ => 0,
-        };
-        let Some((length, rest)) = rest.split_at_checked(long) else {
-            return Ok(None);
-        };
-        let length = match long {
-            0 => u64::from(short & 0x7f),
-            _ => length
-                .iter()
-                .fold(0, |sum, byte| sum << 8 | u64::from(*byte)),
-        };
-        let length = usize::try_from(length).unwrap_or(usize::MAX);
-        if length > MESSAGE_BYTES_MAX {
-            return Err(Malformed("the frame is too long"));
-        }
-        let Some((mask, payload)) = rest.split_at_checked(4) else {
-            return Ok(None);
-        };
-        let Some(payload) = payload.get(..length) else {
-            return Ok(None);
-        };
-        let clear = payload.iter().zip(mask.iter().cycle());
-        let frame = (*head, clear.map(|(byte, mask)| byte ^ mask).collect());
-        self.bytes.drain(..2 + long + 4 + length);
-        Ok(Some(frame))
+        Err(Malformed(reason))
     }
 }
 
-fn encode_frame(head: u8, payload: &[&[u8]]) -> Vec<u8> {
-    let length: usize = payload.iter().map(|part| part.len()).sum();
-    let mut out = vec![0x80 | head];
-    match (u8::try_from(length), u16::try_from(length)) {
-        (Ok(short @ 0..126), _) => out.push(short),
-        (_, Ok(long)) => {
-            out.push(126);
-            out.extend_from_slice(&long.to_be_bytes());
-        }
-        _ => {
-            out.push(127);
-            let length = u64::try_from(length).unwrap_or(u64::MAX);
-            out.extend_from_slice(&length.to_be_bytes());
-        }
-    }
-    out.extend(payload.iter().copied().flatten());
+fn encode_frame(frame: Frame) -> Vec<u8> {
+    let mut out = Vec::with_capacity(frame.len());
+    // Writing to a vector cannot fail.
+    let _ = frame.format(&mut out);
     out
 }
 
 /// Returns the frame of a message on a channel.
 pub fn data(channel: u8, payload: &[u8]) -> Vec<u8> {
-    encode_frame(0x2, &[&[channel], payload])
+    binary(&[&[channel], payload].concat())
 }
 
 /// Returns the frame of a message without a channel, as tunnels use them.
 pub fn binary(payload: &[u8]) -> Vec<u8> {
-    encode_frame(0x2, &[payload])
+    encode_frame(Frame::message(
+        payload.to_vec(),
+        OpCode::Data(Data::Binary),
+        true,
+    ))
 }
 
 /// Returns the answer to a ping.
 pub fn pong(payload: &[u8]) -> Vec<u8> {
-    encode_frame(0xa, &[payload])
+    encode_frame(Frame::pong(payload.to_vec()))
 }
 
 /// Returns the frame that ends the connection in order.
 pub fn close() -> Vec<u8> {
-    encode_frame(0x8, &[&1000_u16.to_be_bytes()])
+    let (code, reason) = (CloseCode::Normal, "".into());
+    encode_frame(Frame::close(Some(CloseFrame { code, reason })))
 }
 
 #[cfg(test)]
@@ -160,7 +157,7 @@ mod tests {
 
     /// Encodes a frame as clients do, with a mask.
     fn masked(head: u8, payload: &[u8]) -> Vec<u8> {
-        let mut out = encode_frame(head & 0x7f, &[payload]);
+        let mut out = binary(payload);
         out[0] = head;
         let start = out.len() - payload.len();
         out[1] |= 0x80;
@@ -220,7 +217,23 @@ mod tests {
         assert!(refused(&[0x82, 1, 0]).contains("masked"));
         assert!(refused(&masked(0x80, b"x")).contains("continuation frame"));
         assert!(refused(&masked(0x83, b"x")).contains("unknown frame type"));
-        assert!(refused(&[0x82, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0]).contains("too long"));
+        assert!(refused(&[0x82, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3, 4]).contains("too long"));
+        let half = vec![0; MESSAGE_BYTES_MAX / 2 + 1];
+        assert!(refused(&[masked(0x02, &half), masked(0x00, &half)].concat()).contains("too long"));
+        assert!(refused(&masked(0x89, &[0; 126])).contains("invalid"));
+        assert!(refused(&masked(0x81, &[0xff])).contains("UTF-8"));
+    }
+
+    #[test]
+    fn nothing_is_read_or_kept_after_the_close() {
+        let mut reader = Reader::default();
+        reader.feed(&[masked(0x88, b""), masked(0x82, b"late")].concat());
+        assert_eq!(reader.message(), Ok(Some(Message::Close)));
+        for _ in 0..3 {
+            reader.feed(&masked(0x82, b"later"));
+            assert_eq!(reader.message(), Ok(None));
+        }
+        assert!(reader.0.get_ref().0.is_empty());
     }
 
     proptest! {

@@ -1,12 +1,10 @@
 //! Requests that turn their connection into streams: WebSockets, and SPDY for older clients.
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderMap, HeaderName, HeaderValue, UPGRADE};
+use tungstenite::handshake::derive_accept_key;
 
 use super::response::{HttpResponse, buffered_response};
-use crate::socket;
 
 /// Headers with the protocols that a client offers, and that the server has chosen.
 const OF_WEBSOCKETS: HeaderName = HeaderName::from_static("sec-websocket-protocol");
@@ -58,9 +56,7 @@ pub(super) fn switch_protocols(
     fields.insert(UPGRADE, HeaderValue::from_static("websocket"));
     fields.insert(OF_WEBSOCKETS, protocol);
     let key = headers.get("sec-websocket-key").map(HeaderValue::as_bytes);
-    let key = [key.unwrap_or_default(), socket::ACCEPT.as_bytes()].concat();
-    let hash = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, &key);
-    if let Ok(accept) = HeaderValue::from_str(&BASE64_STANDARD.encode(hash)) {
+    if let Ok(accept) = HeaderValue::from_str(&derive_accept_key(key.unwrap_or_default())) {
         fields.insert("sec-websocket-accept", accept);
     }
     Some((carrier, answer))
