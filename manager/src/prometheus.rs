@@ -8,9 +8,9 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use skep_proto::host::connect;
+use skep_proto::http1::send_request;
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::PrometheusMeasure;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -137,22 +137,14 @@ async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     request: Request<Empty<Bytes>>,
 ) -> Result<f64, String> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| unreachable_message(&error))?;
-    let exchange = async move {
-        let response = sender.send_request(request).await;
-        let response = response.map_err(|error| unreachable_message(&error))?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect();
-        let body = body
-            .await
-            .map_err(|error| format!("sent an incomplete response: {error}"))?;
-        parse_response(status, &body.to_bytes())
-    };
-    // Ignores the connection's own result, because `exchange` reports its errors, too.
-    let (answer, _) = futures_util::future::join(exchange, connection).await;
-    answer
+    let response = send_request(stream, request).await;
+    let response = response.map_err(|error| unreachable_message(&error))?;
+    let status = response.status();
+    let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
+        .collect()
+        .await;
+    let body = body.map_err(|error| format!("sent an incomplete response: {error}"))?;
+    parse_response(status, &body.to_bytes())
 }
 
 /// Percent-encodes a byte of the query.

@@ -63,6 +63,8 @@ pub mod format;
 pub mod grants;
 #[cfg(feature = "transport")]
 pub mod host;
+#[cfg(feature = "transport")]
+pub mod http1;
 pub mod human;
 pub mod image;
 pub mod names;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response};
-use hyper_util::rt::TokioIo;
 use skep_proto::engine_socket::direct_path;
+use skep_proto::http1::send_request;
 use skep_proto::{Error, Result};
 use tokio::net::UnixStream;
 
@@ -119,10 +119,7 @@ impl Engine {
         if self.is_guarded && !is_harmless(&method, target) {
             return Err(admin_only_error());
         }
-        let io = TokioIo::new(self.open_connection().await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(io)
-            .await
-            .map_err(|e| connection_error(&e))?;
+        let stream = self.open_connection().await?;
         let request = Request::builder()
             .method(method)
             .uri(target)
@@ -130,10 +127,7 @@ impl Engine {
             .header(hyper::header::CONTENT_TYPE, "application/json")
             .body(Full::new(body))
             .map_err(|e| Error::internal(format!("invalid request target {target}: {e}")))?;
-        // The Tokio task ends with the response, or when the response is dropped.
-        tokio::spawn(connection);
-        sender
-            .send_request(request)
+        send_request(stream, request)
             .await
             .map_err(|e| connection_error(&e))
     }

@@ -23,6 +23,7 @@ mod lists;
 mod load;
 mod reach;
 mod rights;
+pub mod server;
 pub mod stall;
 pub mod terms;
 mod transport;

@@ -8,13 +8,12 @@ use std::time::Duration;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{HeaderValue, SET_COOKIE};
-use hyper::service::service_fn;
 use hyper::{Method, Request};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use skep_client::Client;
+use skep_client::server;
 use skep_client::stall::{StallExemption, WriteTimeoutStream};
 use skep_proto::{Code, Error, Result};
 use tokio::net::{TcpListener, TcpStream};
@@ -147,19 +146,11 @@ impl Dashboard {
 async fn serve_connection(stream: TcpStream, room: Arc<ServerState>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let stream = WriteTimeoutStream::new(stream, StallExemption::default(), STALL_TIMEOUT);
-    let service = service_fn(move |request| {
-        let room = room.clone();
-        async move {
-            let answer = room.handle_request(request).await;
-            Ok::<_, io::Error>(answer.unwrap_or_else(|error| from_error(&error)))
-        }
-    });
-    hyper::server::conn::http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(REQUEST_TIMEOUT)
-        .serve_connection(TokioIo::new(stream), service)
-        .await
-        .map_err(io::Error::other)
+    let respond = |request| async {
+        let response = room.handle_request(request).await;
+        response.unwrap_or_else(|error| from_error(&error))
+    };
+    server::serve(&server::settings(REQUEST_TIMEOUT), stream, respond).await
 }
 
 #[derive(Debug, Deserialize)]

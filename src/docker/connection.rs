@@ -9,9 +9,8 @@ use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::Request;
 use hyper::body::{Bytes, Incoming};
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use skep_client::engine::Engine;
+use skep_client::server;
 use skep_client::stall::{StallExemption, WriteTimeoutStream};
 use skep_proto::Error;
 use skep_proto::transport::OnBehalfOf;
@@ -181,26 +180,21 @@ async fn serve_last_request(
         Err(error) => Err(error.clone()),
     });
     let io = WriteTimeoutStream::new(prepend_buffered(stream, bytes), patience, PIECE_TIMEOUT);
-    let io = TokioIo::new(io);
-    let service = service_fn(|request: Request<Incoming>| {
-        let request = request.map(BodyExt::boxed_unsync);
-        let (router, matched) = (router.clone(), matched.clone());
-        async move {
-            Ok::<_, io::Error>(match matched {
-                Ok(matched) => router.respond(&matched, request).await,
-                Err(error) => finish(Err(error.into())),
-            })
+    let respond = |request: Request<Incoming>| async {
+        match &matched {
+            Ok(matched) => {
+                router
+                    .respond(matched, request.map(BodyExt::boxed_unsync))
+                    .await
+            }
+            Err(error) => finish(Err(error.clone().into())),
         }
-    });
-    let served = hyper::server::conn::http1::Builder::new()
-        // No keepalive, because the next request may be for the engine.
-        .keep_alive(false)
-        .title_case_headers(true)
-        .timer(TokioTimer::new())
-        .serve_connection(io, service)
-        .with_upgrades();
+    };
+    let mut settings = server::settings(HEAD_TIMEOUT);
+    // No keepalive, because the next request may be for the engine.
+    settings.keep_alive(false).title_case_headers(true);
     tokio::select! {
-        served = served => served.map_err(io::Error::other),
+        served = server::serve(&settings, io, respond) => served,
         // Also ends a stream that the engine has a part in, such as events.
         () = router.wait_until_denied() => Ok(()),
     }

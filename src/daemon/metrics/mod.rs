@@ -6,17 +6,15 @@ mod process;
 mod swarm;
 mod text;
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
+use hyper::body::Incoming;
 use hyper::header::{ACCEPT, ALLOW, CONTENT_TYPE};
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use skep_client::body::{Body, full_body};
+use skep_client::server;
 use skep_proto::v1::InfoResponse;
 use skep_proto::{Error, Result};
 use tokio::net::{TcpListener, TcpStream};
@@ -75,22 +73,15 @@ pub async fn serve(listener: TcpListener, host: Arc<Host>, shutdown: Cancellatio
 }
 
 async fn serve_connection(stream: TcpStream, host: Arc<Host>) {
-    let service = service_fn(move |request: Request<Incoming>| {
-        let host = host.clone();
-        async move { Ok::<_, Infallible>(handle_request(&request, host).await) }
-    });
-    let talked = hyper::server::conn::http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .serve_connection(TokioIo::new(stream), service);
-    if let Err(error) = talked.await {
+    let respond = |request| handle_request(request, host.clone());
+    if let Err(error) = server::serve(&server::settings(HEAD_TIMEOUT), stream, respond).await {
         tracing::debug!(%error, "metrics connection failed");
     }
 }
 
-async fn handle_request(request: &Request<Incoming>, host: Arc<Host>) -> Response<Full<Bytes>> {
+async fn handle_request(request: Request<Incoming>, host: Arc<Host>) -> Response<Body> {
     let refuse = |status, text: &'static str| {
-        let mut refusal = Response::new(Full::from(text));
+        let mut refusal = Response::new(full_body(text));
         *refusal.status_mut() = status;
         refusal
     };
@@ -113,7 +104,7 @@ async fn handle_request(request: &Request<Incoming>, host: Arc<Host>) -> Respons
             "failed to collect metrics\n",
         );
     };
-    let mut response = Response::new(Full::from(text));
+    let mut response = Response::new(full_body(text));
     let kind = hyper::header::HeaderValue::from_static(format.media_type());
     response.headers_mut().insert(CONTENT_TYPE, kind);
     response

@@ -3,15 +3,13 @@
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Request;
 use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use skep_client::server;
 use skep_client::stall::{StallExemption, WriteTimeoutStream};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -39,17 +37,10 @@ async fn serve_with_stall_timeout(
 ) -> io::Result<()> {
     let patience = StallExemption::default();
     let stream = WriteTimeoutStream::new(stream, patience.clone(), stall);
-    let service = service_fn(|request: Request<Incoming>| {
+    let respond = |request: Request<Incoming>| {
         let last = request.uri().path().rsplit('/').next();
         patience.set(last.is_some_and(|part| FOR_PEOPLE.contains(&part)));
-        let router = router.clone();
-        async move { Ok::<_, Infallible>(router.handle(request).await) }
-    });
-    hyper::server::conn::http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .serve_connection(TokioIo::new(stream), service)
-        .with_upgrades()
-        .await
-        .map_err(io::Error::other)
+        router.handle(request)
+    };
+    server::serve(&server::settings(HEAD_TIMEOUT), stream, respond).await
 }

@@ -12,9 +12,9 @@ use hyper::header::{
     WWW_AUTHENTICATE,
 };
 use hyper::{Method, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use skep_proto::host::connect;
+use skep_proto::http1::send_request;
 
 use crate::https;
 use crate::prometheus::percent_encode;
@@ -244,20 +244,11 @@ impl RegistryClient {
         let host = host.trim_matches(['[', ']']);
         let stream = stream.map_err(|error| lost(&error))?;
         let stream = https::handshake(stream, host, self.authorities.as_deref()).await;
-        let stream = TokioIo::new(stream.map_err(LookupError::Unreachable)?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream)
-            .await
-            .map_err(|error| lost(&error))?;
-        let exchange = async move {
-            let response = sender.send_request(request).await;
-            let (head, body) = response.map_err(|error| lost(&error))?.into_parts();
-            let body = Limited::new(body, TOKEN_BYTES_MAX).collect().await;
-            let body = body.map_err(|error| lost(&error))?;
-            Ok((head.status, head.headers, body.to_bytes()))
-        };
-        // Ignores the connection's own result, because `exchange` reports its errors, too.
-        let (answer, _) = futures_util::future::join(exchange, connection).await;
-        answer
+        let response = send_request(stream.map_err(LookupError::Unreachable)?, request).await;
+        let (head, body) = response.map_err(|error| lost(&error))?.into_parts();
+        let body = Limited::new(body, TOKEN_BYTES_MAX).collect().await;
+        let body = body.map_err(|error| lost(&error))?;
+        Ok((head.status, head.headers, body.to_bytes()))
     }
 }
 
