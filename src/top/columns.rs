@@ -3,14 +3,20 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use ratatui::layout::Alignment;
+use ratatui::style::Style;
+use ratatui::text::{Line, Span};
+use ratatui::widgets::{self, Table};
 use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::v1::{Availability, NodeState, TaskState};
 
 use super::gauges::{STEPS, cpus};
-use super::line::{GAP, Line, Side, Tone};
+use super::render::{BAD, BOLD, CURVE, DIM, GOOD, PLAIN, WARNING, clip};
 use super::swarm::{Host, Service, Swarm, Task};
 
+/// Blanks between two columns.
+const GAP: usize = 2;
 const UNKNOWN: &str = "--";
 
 /// Host, service or task that is a row in a list.
@@ -114,54 +120,48 @@ pub(super) const TASKS: &[Column] = &[
 ];
 
 impl Field {
-    fn side(self) -> Side {
-        match self {
-            Self::Tasks
-            | Self::Cpu
-            | Self::Memory
-            | Self::Connections
-            | Self::Traffic
-            | Self::Age => Side::Right,
-            _ => Side::Left,
-        }
-    }
-
-    /// Whether a list sorted by this field begins with the highest value.
-    pub fn is_highest_first(self) -> bool {
-        self.side() == Side::Right
+    /// Whether the field is a number, which is aligned right and sorted from the highest.
+    pub fn is_numeric(self) -> bool {
+        use Field::{Age, Connections, Cpu, Memory, Tasks, Traffic};
+        matches!(self, Tasks | Cpu | Memory | Connections | Traffic | Age)
     }
 
     /// Whether a list can be sorted by this field.
-    pub fn has_order(self) -> bool {
+    pub fn is_sortable(self) -> bool {
         !matches!(self, Self::Curve)
     }
 }
 
-/// Chooses the columns that fit into `room`, with their widths. `longest` is the width of the
+/// Chooses the columns that fit into a screen, with their widths. `name_width` is the width of the
 /// longest name.
-pub(super) fn fit(columns: &[Column], room: usize, longest: usize) -> Vec<(&Column, usize)> {
+pub(super) fn fit_columns(
+    columns: &[Column],
+    screen_width: usize,
+    name_width: usize,
+) -> Vec<(&Column, usize)> {
     let mut by_rank: Vec<&Column> = columns.iter().collect();
     by_rank.sort_by_key(|column| column.rank);
-    let mut left = room + GAP;
-    let mut chosen = Vec::new();
+    let mut left = screen_width + GAP;
+    let mut fields = Vec::new();
     for column in by_rank {
         if column.width.0 + GAP > left && column.rank > 0 {
             break;
         }
         left = left.saturating_sub(column.width.0 + GAP);
-        chosen.push(column.field);
+        fields.push(column.field);
     }
-    let shown = columns.iter().filter(|c| chosen.contains(&c.field));
-    let mut shown: Vec<(&Column, usize)> = shown.map(|c| (c, c.width.0)).collect();
+    let shown = columns.iter().filter(|c| fields.contains(&c.field));
+    let mut shown: Vec<(&Column, usize)> =
+        shown.map(|c| (c, c.width.0.min(screen_width))).collect();
     // The remaining width goes to names first, then to curves, nodes and notes.
-    for (field, most) in [
-        (Field::Name, longest),
+    for (field, limit) in [
+        (Field::Name, name_width),
         (Field::Curve, STEPS),
         (Field::Node, MAX),
         (Field::Note, MAX),
     ] {
         for (column, width) in shown.iter_mut().filter(|(c, _)| c.field == field) {
-            let more = most.min(column.width.1).saturating_sub(*width).min(left);
+            let more = limit.min(column.width.1).saturating_sub(*width).min(left);
             *width += more;
             left -= more;
         }
@@ -169,36 +169,33 @@ pub(super) fn fit(columns: &[Column], room: usize, longest: usize) -> Vec<(&Colu
     shown
 }
 
-/// Builds the line of column titles. The column that a list is sorted by has an arrow.
-pub(super) fn titles(columns: &[(&Column, usize)], sort: Field, is_reverse: bool) -> Line {
-    let mut line = Line::default();
-    for (column, width) in columns {
-        let is_down = sort.is_highest_first() != is_reverse;
-        let title = match column.field == sort {
-            true if is_down => format!("{}↓", column.title),
-            true => format!("{}↑", column.title),
-            false => column.title.to_owned(),
-        };
-        line.column(Tone::Strong, &title, *width, column.field.side());
-    }
-    line
-}
-
-/// Builds the line of a host, service or task.
-pub(super) fn cells(columns: &[(&Column, usize)], swarm: &Swarm, row: &Row, now_ns: i64) -> Line {
-    let mut line = Line::default();
-    for (column, width) in columns {
-        let (tone, text) = match column.field {
-            Field::Curve => {
-                let curve = curve(swarm, row);
-                let skipped = STEPS.saturating_sub(*width);
-                (Tone::Curve, curve.chars().skip(skipped).collect())
-            }
-            field => cell(swarm, row, field, now_ns),
-        };
-        line.column(tone, &text, *width, column.field.side());
-    }
-    line
+/// Builds the table of some rows. The title of the `sort` column has an arrow.
+pub(super) fn build_table<'a>(
+    columns: &[(&Column, usize)],
+    (sort, is_descending): (Field, bool),
+    rows: impl Iterator<Item = &'a Row>,
+    swarm: &Swarm,
+    now_ns: i64,
+) -> Table<'static> {
+    let build_row = |content: &dyn Fn(&Column, usize) -> (Style, String)| {
+        widgets::Row::new(columns.iter().map(|&(column, width)| {
+            let (style, text) = content(column, width);
+            let mut line = Line::from(Span::styled(text, style));
+            line.alignment = column.field.is_numeric().then_some(Alignment::Right);
+            clip(line, width)
+        }))
+    };
+    let arrow = if is_descending { "↓" } else { "↑" };
+    let header = build_row(&|column, _| {
+        let arrow = if column.field == sort { arrow } else { "" };
+        (BOLD, format!("{}{arrow}", column.title))
+    });
+    let rows =
+        rows.map(|row| build_row(&|column, width| cell(swarm, row, column.field, width, now_ns)));
+    // Widths are at most that of the screen, which fits.
+    let widths = columns.iter().map(|(_, width)| *width as u16);
+    let table = Table::new(rows, widths).column_spacing(GAP as u16);
+    table.header(header)
 }
 
 /// Draws CPU use over the last minutes.
@@ -206,38 +203,42 @@ pub(super) fn curve(swarm: &Swarm, row: &Row) -> String {
     let Some(gauge) = swarm.gauges.get(row.id()) else {
         return String::new();
     };
-    let full = matches!(row, Row::Host(_)).then(|| cpus(gauge.nano_cpus));
-    gauge.curve(swarm.gauges.end, full)
+    let scale = matches!(row, Row::Host(_)).then(|| cpus(gauge.nano_cpus));
+    gauge.curve(swarm.gauges.newest_step, scale)
 }
 
-fn cell(swarm: &Swarm, row: &Row, field: Field, now_ns: i64) -> (Tone, String) {
-    let load = swarm.gauges.now(row.id());
-    let known = |text: Option<String>| match text {
-        Some(text) => (Tone::Plain, text),
-        None => (Tone::Quiet, UNKNOWN.to_owned()),
+fn cell(swarm: &Swarm, row: &Row, field: Field, width: usize, now_ns: i64) -> (Style, String) {
+    let load = swarm.gauges.latest(row.id());
+    let percent = |share: f64| format!("{:.1}", share * 100.0);
+    let or_unknown = |text: Option<String>| match text {
+        Some(text) => (PLAIN, text),
+        None => (DIM, UNKNOWN.to_owned()),
     };
     match field {
-        Field::Name => (Tone::Plain, row.name(swarm)),
+        Field::Name => (PLAIN, row.name(swarm)),
         Field::State => state(swarm, row),
         Field::Role => match row {
-            Row::Host(host) => (Tone::Plain, host.role.to_owned()),
+            Row::Host(host) => (PLAIN, host.role.to_owned()),
             Row::Service(_) | Row::Task(_) => Default::default(),
         },
         Field::Node => match row {
-            Row::Task(task) => (Tone::Plain, swarm.host_name(&task.node).to_owned()),
+            Row::Task(task) => (PLAIN, swarm.host_name(&task.node).to_owned()),
             Row::Host(_) | Row::Service(_) => Default::default(),
         },
-        Field::Tasks => tasks(swarm, row),
-        Field::Cpu => known(cpu_share(swarm, row).map(|share| format!("{:.1}", share * 100.0))),
-        Field::Curve => (Tone::Curve, curve(swarm, row)),
+        Field::Tasks => task_count(swarm, row),
+        Field::Cpu => or_unknown(cpu_share(swarm, row).map(percent)),
+        Field::Curve => {
+            let skipped = STEPS.saturating_sub(width);
+            (CURVE, curve(swarm, row).chars().skip(skipped).collect())
+        }
         Field::Memory => match row {
-            Row::Host(_) => known(memory_share(swarm, row).map(|s| format!("{:.1}", s * 100.0))),
-            _ => known(load.map(|l| human::bytes(l.memory_bytes))),
+            Row::Host(_) => or_unknown(memory_share(swarm, row).map(percent)),
+            _ => or_unknown(load.map(|l| human::bytes(l.memory_bytes))),
         },
-        Field::Connections => known(load.map(|l| format!("{:.0}", l.connections))),
-        Field::Traffic => known(load.map(|l| bytes(l.received_bytes + l.sent_bytes))),
+        Field::Connections => or_unknown(load.map(|l| format!("{:.0}", l.connections))),
+        Field::Traffic => or_unknown(load.map(|l| format_bytes(l.received_bytes + l.sent_bytes))),
         Field::Age => match row {
-            Row::Task(task) if task.since_ns > 0 => (Tone::Plain, age(now_ns - task.since_ns)),
+            Row::Task(task) if task.since_ns > 0 => (PLAIN, format_age(now_ns - task.since_ns)),
             _ => Default::default(),
         },
         Field::Note => note(swarm, row),
@@ -247,7 +248,7 @@ fn cell(swarm: &Swarm, row: &Row, field: Field, now_ns: i64) -> (Tone, String) {
 /// Returns CPU use: as a share of all CPUs for a host, in CPUs for a service or task.
 pub(super) fn cpu_share(swarm: &Swarm, row: &Row) -> Option<f64> {
     let gauge = swarm.gauges.get(row.id())?;
-    let used = cpus(gauge.now.as_ref()?.nano_cpus);
+    let used = cpus(gauge.latest.as_ref()?.nano_cpus);
     Some(match row {
         Row::Host(_) => used / cpus(gauge.nano_cpus).max(1.0),
         Row::Service(_) | Row::Task(_) => used,
@@ -256,17 +257,17 @@ pub(super) fn cpu_share(swarm: &Swarm, row: &Row) -> Option<f64> {
 
 fn memory_share(swarm: &Swarm, row: &Row) -> Option<f64> {
     let gauge = swarm.gauges.get(row.id())?;
-    let used = gauge.now.as_ref()?.memory_bytes;
+    let used = gauge.latest.as_ref()?.memory_bytes;
     Some(used as f64 / gauge.memory_bytes.max(1) as f64)
 }
 
 /// Formats bytes without a fraction from 10 on, so that columns are narrow.
-pub(super) fn bytes(bytes: f64) -> String {
+pub(super) fn format_bytes(bytes: f64) -> String {
     human::bytes(bytes.round() as i64)
 }
 
 /// Formats a duration in two to three characters: `5s`, `3m`, `12h`, `40d`.
-pub(super) fn age(ns: i64) -> String {
+pub(super) fn format_age(ns: i64) -> String {
     let seconds = ns.max(0) / 1_000_000_000;
     match seconds {
         ..60 => format!("{seconds}s"),
@@ -276,19 +277,19 @@ pub(super) fn age(ns: i64) -> String {
     }
 }
 
-fn state(swarm: &Swarm, row: &Row) -> (Tone, String) {
+fn state(swarm: &Swarm, row: &Row) -> (Style, String) {
     match row {
         Row::Host(host) => {
-            let tone = match host.state {
-                NodeState::Ready if host.is_unreachable => Tone::Bad,
-                NodeState::Ready => Tone::Good,
-                NodeState::Down => Tone::Bad,
-                NodeState::Unknown | NodeState::Suspect => Tone::Warning,
+            let style = match host.state {
+                NodeState::Ready if host.is_unreachable => BAD,
+                NodeState::Ready => GOOD,
+                NodeState::Down => BAD,
+                NodeState::Unknown | NodeState::Suspect => WARNING,
             };
             match host.availability {
-                Availability::Active => (tone, host.state.word().to_owned()),
-                other if host.state == NodeState::Ready => (Tone::Warning, other.word().to_owned()),
-                _ => (tone, host.state.word().to_owned()),
+                Availability::Active => (style, host.state.word().to_owned()),
+                other if host.state == NodeState::Ready => (WARNING, other.word().to_owned()),
+                _ => (style, host.state.word().to_owned()),
             }
         }
         Row::Task(task) => task_state(swarm, task),
@@ -296,57 +297,60 @@ fn state(swarm: &Swarm, row: &Row) -> (Tone, String) {
     }
 }
 
-pub(super) fn task_state(swarm: &Swarm, task: &Task) -> (Tone, String) {
+pub(super) fn task_state(swarm: &Swarm, task: &Task) -> (Style, String) {
     if swarm.is_lost(task) {
-        return (Tone::Bad, "lost".to_owned());
+        return (BAD, "lost".to_owned());
     }
-    let tone = match task.state {
-        _ if !task.is_wanted => Tone::Quiet,
-        TaskState::Running if task.health == "unhealthy" => Tone::Bad,
-        TaskState::Running | TaskState::Complete => Tone::Good,
-        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => Tone::Bad,
-        _ => Tone::Warning,
+    let style = match task.state {
+        _ if !task.should_run => DIM,
+        TaskState::Running if task.health == "unhealthy" => BAD,
+        TaskState::Running | TaskState::Complete => GOOD,
+        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => BAD,
+        _ => WARNING,
     };
     let word = match task.state {
-        state if !task.is_wanted && state <= TaskState::Running => "stopping",
+        state if !task.should_run && state <= TaskState::Running => "stopping",
         TaskState::Running if task.health == "unhealthy" => "unhealthy",
         state => state.word(),
     };
-    (tone, word.to_owned())
+    (style, word.to_owned())
 }
 
-fn tasks(swarm: &Swarm, row: &Row) -> (Tone, String) {
+fn task_count(swarm: &Swarm, row: &Row) -> (Style, String) {
     match row {
-        Row::Host(host) => (Tone::Plain, swarm.running_on(&host.id).to_string()),
+        Row::Host(host) => (PLAIN, swarm.running_on(&host.id).to_string()),
         Row::Service(service) => {
-            let tally = swarm.tally(service);
-            let tone = match tally.running.cmp(&tally.wanted) {
-                Ordering::Less if tally.running == 0 => Tone::Bad,
-                Ordering::Less => Tone::Warning,
-                _ => Tone::Plain,
+            let task_counts = swarm.task_counts(service);
+            let style = match task_counts.running.cmp(&task_counts.desired) {
+                Ordering::Less if task_counts.running == 0 => BAD,
+                Ordering::Less => WARNING,
+                _ => PLAIN,
             };
-            (tone, format!("{}/{}", tally.running, tally.wanted))
+            (
+                style,
+                format!("{}/{}", task_counts.running, task_counts.desired),
+            )
         }
         Row::Task(_) => Default::default(),
     }
 }
 
 /// Returns the text of the column for notes, which says what is wrong.
-fn note(swarm: &Swarm, row: &Row) -> (Tone, String) {
+fn note(swarm: &Swarm, row: &Row) -> (Style, String) {
     match row {
         Row::Host(host) if host.is_unreachable => {
-            (Tone::Bad, "unreachable from other managers".to_owned())
+            (BAD, "unreachable from other managers".to_owned())
         }
-        Row::Host(host) => (Tone::Warning, host.message.clone()),
+        Row::Host(host) => (WARNING, host.message.clone()),
         Row::Service(service) if !service.update.is_empty() => {
-            let tone = if service.is_update_stuck {
-                Tone::Bad
+            let style = if service.is_update_stuck {
+                BAD
             } else {
-                Tone::Warning
+                WARNING
             };
-            (tone, service.update.clone())
+            (style, service.update.clone())
         }
-        Row::Service(service) if service.is_stopped => (Tone::Quiet, "stopped".to_owned()),
+        Row::Service(service) if service.is_stopped => (DIM, "stopped".to_owned()),
         Row::Service(service) => {
             let tasks = swarm.tasks.get(&service.id);
             let tasks = tasks.into_iter().flatten();
@@ -357,58 +361,58 @@ fn note(swarm: &Swarm, row: &Row) -> (Tone, String) {
     }
 }
 
-fn task_note(task: &Task) -> (Tone, String) {
+fn task_note(task: &Task) -> (Style, String) {
     match &task.verdict {
-        Some(verdict) => (Tone::Warning, verdict.summary.clone()),
+        Some(verdict) => (WARNING, verdict.summary.clone()),
         None if task.failures > 0 => {
             let times = match task.failures {
                 1 => "failed once".to_owned(),
                 times => format!("failed {times} times"),
             };
-            (Tone::Bad, format!("{times}: {}", task.error))
+            (BAD, format!("{times}: {}", task.error))
         }
-        None => (Tone::Bad, task.error.clone()),
+        None => (BAD, task.error.clone()),
     }
 }
 
 /// Value by which a list is sorted.
 #[derive(Debug, Clone, PartialEq, PartialOrd)]
-pub(super) enum Key {
+pub(super) enum SortKey {
     Number(f64),
     Text(String),
 }
 
-pub(super) fn key(swarm: &Swarm, row: &Row, field: Field) -> Key {
+pub(super) fn sort_key(swarm: &Swarm, row: &Row, field: Field) -> SortKey {
     let load = |figure: fn(&skep_proto::v1::LoadPoint) -> f64| {
-        Key::Number(swarm.gauges.now(row.id()).map_or(-1.0, figure))
+        SortKey::Number(swarm.gauges.latest(row.id()).map_or(-1.0, figure))
     };
     match field {
-        Field::Name => Key::Text(ordered(&row.name(swarm))),
-        Field::Cpu | Field::Curve => Key::Number(cpu_share(swarm, row).unwrap_or(-1.0)),
+        Field::Name => SortKey::Text(natural_sort_key(&row.name(swarm))),
+        Field::Cpu | Field::Curve => SortKey::Number(cpu_share(swarm, row).unwrap_or(-1.0)),
         Field::Memory => match row {
-            Row::Host(_) => Key::Number(memory_share(swarm, row).unwrap_or(-1.0)),
+            Row::Host(_) => SortKey::Number(memory_share(swarm, row).unwrap_or(-1.0)),
             _ => load(|l| l.memory_bytes as f64),
         },
         Field::Connections => load(|l| l.connections),
         Field::Traffic => load(|l| l.received_bytes + l.sent_bytes),
-        Field::Tasks => Key::Number(match row {
+        Field::Tasks => SortKey::Number(match row {
             Row::Host(host) => swarm.running_on(&host.id) as f64,
-            Row::Service(service) => swarm.tally(service).running as f64,
+            Row::Service(service) => swarm.task_counts(service).running as f64,
             Row::Task(_) => 0.0,
         }),
         // The creation time is negated, so that the oldest task has the highest value.
-        Field::Age => Key::Number(match row {
+        Field::Age => SortKey::Number(match row {
             Row::Task(task) => -(task.since_ns as f64),
             Row::Host(_) | Row::Service(_) => 0.0,
         }),
         Field::State | Field::Role | Field::Node | Field::Note => {
-            Key::Text(ordered(&cell(swarm, row, field, 0).1))
+            SortKey::Text(natural_sort_key(&cell(swarm, row, field, 0, 0).1))
         }
     }
 }
 
 /// Returns a sort key for natural order, in which `web2` comes before `web10`.
-pub(super) fn ordered(text: &str) -> String {
+pub(super) fn natural_sort_key(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 4);
     let mut rest = text;
     while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
@@ -438,10 +442,13 @@ mod tests {
 
     #[test]
     fn narrow_screens_have_the_most_important_columns() {
-        let titles = |room| -> Vec<&str> {
-            let fitting = fit(SERVICES, room, 20);
+        let titles = |screen_width| -> Vec<&str> {
+            let fitting = fit_columns(SERVICES, screen_width, 20);
             let used: usize = fitting.iter().map(|(_, width)| width + GAP).sum();
-            assert!(used <= room + GAP || room < 14, "{room}: {used}");
+            assert!(
+                used <= screen_width + GAP || screen_width < 14,
+                "{screen_width}: {used}"
+            );
             fitting.iter().map(|(column, _)| column.title).collect()
         };
         assert_eq!(titles(5), ["SERVICE"]);
@@ -453,14 +460,14 @@ mod tests {
     #[test]
     fn ages_are_short() {
         let seconds = [5, 61, 7_200, 172_800, 40 * 86_400];
-        let ages = seconds.map(|s| age(s * 1_000_000_000));
+        let ages = seconds.map(|s| format_age(s * 1_000_000_000));
         assert_eq!(ages, ["5s", "1m", "2h", "2d", "40d"]);
     }
 
     proptest! {
         #[test]
         fn keys_sort_as_names_do(a in "[ab0-2-]{0,6}", b in "[ab0-2-]{0,6}") {
-            let by_key = ordered(&a).cmp(&ordered(&b));
+            let by_key = natural_sort_key(&a).cmp(&natural_sort_key(&b));
             if by_key.is_ne() {
                 prop_assert_eq!(by_key, natural(&a, &b), "{} {}", a, b);
             }

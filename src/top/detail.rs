@@ -2,12 +2,18 @@
 
 use std::collections::VecDeque;
 
+use ratatui::buffer::Buffer;
+use ratatui::layout::Constraint::{Fill, Length};
+use ratatui::layout::{Layout, Rect};
+use ratatui::style::Style;
+use ratatui::text::{Line, Span};
+use ratatui::widgets::{Block, Borders, Widget};
 use skep_proto::human;
 use skep_proto::v1::LoadRequest;
 
-use super::columns::{Row, age, bytes, cpu_share, curve, task_state};
-use super::gauges::{STEP_NS, STEPS};
-use super::line::{Line, Tone, wrap};
+use super::columns::{Row, cpu_share, curve, format_age, format_bytes, task_state};
+use super::gauges::with_history;
+use super::render::{BAD, BOLD, CURVE, DIM, PLAIN, WARNING, draw_lines, wrap};
 use super::swarm::{Swarm, Task};
 use crate::ui::plain::one_line;
 
@@ -16,7 +22,7 @@ const LOG_MAX: usize = 2000;
 
 /// Service or task whose details are shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum About {
+pub(super) enum Subject {
     Task(String),
     /// Service, of which only the log is shown.
     Service(String),
@@ -27,181 +33,167 @@ pub(super) enum About {
 pub(super) struct LogLine {
     pub task: String,
     pub text: String,
-    pub tone: Tone,
+    pub style: Style,
 }
 
 #[derive(Debug)]
 pub(super) struct Detail {
-    pub about: About,
+    pub subject: Subject,
     pub title: String,
     log: VecDeque<LogLine>,
     /// Number of log lines below the last visible one; 0 follows the log.
-    back: usize,
+    scrollback: usize,
 }
 
 impl Detail {
-    pub fn new(about: About, title: String) -> Self {
+    pub fn new(subject: Subject, title: String) -> Self {
         Self {
-            about,
+            subject,
             title,
             log: VecDeque::new(),
-            back: 0,
+            scrollback: 0,
         }
     }
 
     /// Returns the id of the service or task.
     pub fn id(&self) -> &str {
-        match &self.about {
-            About::Task(id) | About::Service(id) => id,
+        match &self.subject {
+            Subject::Task(id) | Subject::Service(id) => id,
         }
     }
 
-    pub fn load(&self) -> Option<LoadRequest> {
-        match &self.about {
-            About::Service(_) => None,
-            About::Task(id) => Some(LoadRequest {
+    pub fn load_request(&self) -> Option<LoadRequest> {
+        match &self.subject {
+            Subject::Service(_) => None,
+            Subject::Task(id) => Some(with_history(LoadRequest {
                 tasks: vec![id.clone()],
-                past_ns: STEP_NS * STEPS as i64,
-                step_ns: STEP_NS,
                 ..LoadRequest::default()
-            }),
+            })),
         }
     }
 
-    pub fn take(&mut self, lines: Vec<LogLine>) {
+    pub fn append_log(&mut self, lines: Vec<LogLine>) {
         for line in lines {
             self.log.push_back(line);
             // A log that is scrolled back stays in place when lines are added.
-            self.back += usize::from(self.back > 0);
+            self.scrollback += usize::from(self.scrollback > 0);
         }
         while self.log.len() > LOG_MAX {
             self.log.pop_front();
         }
-        self.back = self.back.min(self.log.len().saturating_sub(1));
+        self.scrollback = self.scrollback.min(self.log.len().saturating_sub(1));
     }
 
-    pub fn go(&mut self, by: isize) {
+    pub fn move_by(&mut self, rows: isize) {
         let last = self.log.len().saturating_sub(1);
-        self.back = self.back.saturating_add_signed(-by).min(last);
+        self.scrollback = self.scrollback.saturating_add_signed(-rows).min(last);
     }
 
-    pub fn draw(&self, swarm: &Swarm, size: (usize, usize), now_ns: i64) -> Vec<Line> {
-        let (width, height) = size;
-        let mut lines = match &self.about {
-            About::Service(_) => Vec::new(),
-            About::Task(id) => match swarm.task(id) {
-                Some(task) => facts(swarm, task, width, now_ns),
-                None => vec![Line::new(
-                    Tone::Warning,
+    pub fn draw(&self, swarm: &Swarm, now_ns: i64, area: Rect, buffer: &mut Buffer) {
+        let width = usize::from(area.width);
+        let lines = match &self.subject {
+            Subject::Service(_) => Vec::new(),
+            Subject::Task(id) => match swarm.task(id) {
+                Some(task) => describe_task(swarm, task, width, now_ns),
+                None => vec![Line::styled(
                     "This task no longer exists. Press Esc to go back.",
+                    WARNING,
                 )],
             },
         };
         // The log gets at least half of the screen.
-        lines.truncate((height / 2).max(1));
-        let title = match self.back {
+        let height = u16::try_from(lines.len()).unwrap_or(u16::MAX);
+        let heights = [Length(height.min((area.height / 2).max(1))), Fill(1)];
+        let [top, bottom] = Layout::vertical(heights).areas(area);
+        draw_lines(lines, top, buffer);
+        let title = match self.scrollback {
             0 => "─ log ".to_owned(),
-            back => format!("─ log, {back} newer lines: End to follow "),
+            scrollback => format!("─ log, {scrollback} newer lines: End to follow "),
         };
-        let rule = "─".repeat(width.saturating_sub(super::line::width(&title)));
-        lines.push(Line::new(Tone::Quiet, &(title + &rule)));
-        lines.extend(self.tail(width, height.saturating_sub(lines.len())));
-        lines
+        let rule = Block::new().borders(Borders::TOP).border_style(DIM);
+        let log = rule.inner(bottom);
+        rule.title(title).render(bottom, buffer);
+        let tail = self.tail(width, log.height.into());
+        draw_lines(tail.into_iter().rev(), log, buffer);
     }
 
-    /// Returns the last log lines that fit, wrapped.
-    fn tail(&self, width: usize, height: usize) -> Vec<Line> {
+    /// Returns the last log lines that fit, wrapped, the newest first.
+    fn tail(&self, width: usize, height: usize) -> Vec<Line<'static>> {
         if self.log.is_empty() {
-            return vec![Line::new(Tone::Quiet, "No log lines yet.")];
+            return vec![Line::styled("No log lines yet.", DIM)];
         }
-        let has_names = matches!(self.about, About::Service(_));
-        let mut lines: VecDeque<Line> = VecDeque::new();
-        for entry in self.log.iter().rev().skip(self.back) {
-            let name = if has_names && !entry.task.is_empty() {
-                format!("{} ", entry.task)
+        let has_names = matches!(self.subject, Subject::Service(_));
+        let entries = self.log.iter().rev().skip(self.scrollback);
+        let lines = entries.flat_map(|entry| {
+            let text = if has_names && !entry.task.is_empty() {
+                &format!("{} {}", entry.task, entry.text)
             } else {
-                String::new()
+                &entry.text
             };
-            let text = format!("{name}{}", entry.text);
-            let pieces = wrap(&one_line(&text), width.max(1));
-            for piece in pieces.iter().rev() {
-                lines.push_front(Line::new(entry.tone, piece));
-            }
-            if lines.len() >= height {
-                break;
-            }
-        }
-        let skipped = lines.len().saturating_sub(height);
-        lines.into_iter().skip(skipped).collect()
+            wrap_lines(entry.style, text, width).into_iter().rev()
+        });
+        lines.take(height).collect()
     }
 }
 
+fn wrap_lines(style: Style, text: &str, width: usize) -> Vec<Line<'static>> {
+    let line = |piece: &str| Span::styled(piece.to_owned(), style).into();
+    wrap(&one_line(text), width).into_iter().map(line).collect()
+}
+
 /// Formats the properties of a task.
-fn facts(swarm: &Swarm, task: &std::sync::Arc<Task>, width: usize, now_ns: i64) -> Vec<Line> {
-    let (tone, state) = task_state(swarm, task);
-    let mut first = Line::new(tone, &state);
+fn describe_task(
+    swarm: &Swarm,
+    task: &std::sync::Arc<Task>,
+    width: usize,
+    now_ns: i64,
+) -> Vec<Line<'static>> {
+    let (style, state) = task_state(swarm, task);
+    let mut first = Line::from(Span::styled(state, style));
     if task.since_ns > 0 {
-        first.push(
-            Tone::Plain,
-            &format!(" for {}", age(now_ns - task.since_ns)),
-        );
+        first.push_span(format!(" for {}", format_age(now_ns - task.since_ns)));
     }
     if !task.node.is_empty() {
-        first.push(Tone::Plain, &format!(" on {}", swarm.host_name(&task.node)));
+        first.push_span(format!(" on {}", swarm.host_name(&task.node)));
     }
     if !task.health.is_empty() {
-        first.push(Tone::Plain, &format!(", {}", task.health));
+        first.push_span(format!(", {}", task.health));
     }
     if let Some(service) = swarm.services.get(&task.service) {
-        first.push(Tone::Quiet, &format!("  {}", service.image));
+        first.push_span(Span::styled(format!("  {}", service.image), DIM));
     }
-    first.push(Tone::Quiet, &format!("  {}", task.id));
+    first.push_span(Span::styled(format!("  {}", task.id), DIM));
     let mut lines = vec![first];
     let row = Row::Task(task.clone());
-    if let Some(load) = swarm.gauges.now(&task.id) {
-        let limit = swarm.gauges.get(&task.id).map_or(0, |g| g.memory_bytes);
-        let limit = match limit {
+    if let Some(load) = swarm.gauges.latest(&task.id) {
+        let limit = match swarm.gauges.get(&task.id).map_or(0, |g| g.memory_bytes) {
             0 => String::new(),
             limit => format!(" of {}", human::bytes(limit)),
         };
         let share = cpu_share(swarm, &row).unwrap_or_default() * 100.0;
-        let line = Line::new(Tone::Plain, &format!("CPU {share:.1} % "))
-            .and(Tone::Curve, &curve(swarm, &row))
-            .and(
-                Tone::Plain,
-                &format!(
-                    "  memory {}{limit}  processes {}",
-                    human::bytes(load.memory_bytes),
-                    load.pids
-                ),
-            );
-        lines.push(line);
-        lines.push(Line::new(
-            Tone::Plain,
-            &format!(
-                "network {}/s in, {}/s out  disk {}/s read, {}/s written",
-                bytes(load.received_bytes),
-                bytes(load.sent_bytes),
-                bytes(load.read_bytes),
-                bytes(load.written_bytes)
-            ),
-        ));
+        let memory = human::bytes(load.memory_bytes);
+        lines.push(Line::from(vec![
+            format!("CPU {share:.1} % ").into(),
+            Span::styled(curve(swarm, &row), CURVE),
+            format!("  memory {memory}{limit}  processes {}", load.pids).into(),
+        ]));
+        lines.push(Line::from(format!(
+            "network {}/s in, {}/s out  disk {}/s read, {}/s written",
+            format_bytes(load.received_bytes),
+            format_bytes(load.sent_bytes),
+            format_bytes(load.read_bytes),
+            format_bytes(load.written_bytes)
+        )));
     }
-    let mut tell = |tone, text: &str| {
-        let pieces = wrap(&one_line(text), width.max(1));
-        lines.extend(pieces.iter().map(|piece| Line::new(tone, piece)));
-    };
+    let mut add_text = |style, text: &str| lines.extend(wrap_lines(style, text, width));
     if task.failures > 0 {
-        tell(
-            Tone::Bad,
-            &format!("Failed {} times in a row.", task.failures),
-        );
+        add_text(BAD, &format!("Failed {} times in a row.", task.failures));
     }
     if !task.error.is_empty() {
-        tell(Tone::Bad, &task.error);
+        add_text(BAD, &task.error);
     }
     if let Some(verdict) = &task.verdict {
-        tell(Tone::Warning, &format!("Waits: {}", verdict.summary));
+        add_text(WARNING, &format!("Waits: {}", verdict.summary));
         for refusal in &verdict.refusals {
             let mut text = format!(
                 "{} of {} hosts: {}",
@@ -213,9 +205,9 @@ fn facts(swarm: &Swarm, task: &std::sync::Arc<Task>, width: usize, now_ns: i64) 
                     refusal.nearest, refusal.missing
                 );
             }
-            tell(Tone::Plain, &text);
+            add_text(PLAIN, &text);
             if !refusal.remedy.is_empty() {
-                tell(Tone::Strong, &format!("  {}", refusal.remedy));
+                add_text(BOLD, &format!("  {}", refusal.remedy));
             }
         }
     }

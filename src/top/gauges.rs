@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use skep_proto::v1::{HostLoad, Load, LoadPoint, LoadResponse};
+use skep_proto::v1::{Load, LoadPoint, LoadRequest, LoadResponse};
 
 /// Interval between two points of a curve.
 pub(super) const STEP_NS: i64 = 15_000_000_000;
@@ -10,19 +10,27 @@ pub(super) const STEP_NS: i64 = 15_000_000_000;
 pub(super) const STEPS: usize = 20;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// Minimum full height of a task's or service's curve, in CPUs, so that idle noise looks flat.
-const FULL_MIN: f64 = 0.1;
+const SCALE_MIN: f64 = 0.1;
 
 /// Load of one host, service or task.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Gauge {
     /// Newest measurements; `None` if nothing is known.
-    pub now: Option<LoadPoint>,
+    pub latest: Option<LoadPoint>,
     /// CPU capacity or limit, in billionths of a CPU; 0 if there is none.
     pub nano_cpus: i64,
     pub memory_bytes: i64,
-    pub host: Option<HostLoad>,
     /// CPUs in use, with the number of the interval; oldest first.
-    past: VecDeque<(i64, f64)>,
+    history: VecDeque<(i64, f64)>,
+}
+
+/// Extends a request to the load of the last minutes.
+pub(super) fn with_history(request: LoadRequest) -> LoadRequest {
+    LoadRequest {
+        past_ns: STEP_NS * STEPS as i64,
+        step_ns: STEP_NS,
+        ..request
+    }
 }
 
 /// Converts nano-CPUs to CPUs.
@@ -31,40 +39,40 @@ pub(super) fn cpus(nano: i64) -> f64 {
 }
 
 impl Gauge {
-    fn take(&mut self, load: Load) {
+    fn update(&mut self, load: Load) {
         self.nano_cpus = load.nano_cpus;
         self.memory_bytes = load.memory_bytes;
-        self.host = load.host;
         for point in &load.points {
-            self.remember(point.at_ns / STEP_NS, cpus(point.nano_cpus));
+            self.record(point.at_ns / STEP_NS, cpus(point.nano_cpus));
         }
-        self.now = load.points.into_iter().next_back();
+        self.latest = load.points.into_iter().next_back();
     }
 
-    fn remember(&mut self, step: i64, value: f64) {
-        match self.past.back_mut() {
+    fn record(&mut self, step: i64, value: f64) {
+        match self.history.back_mut() {
             Some((last, known)) if *last == step => *known = value,
             // An older measurement is dropped: a clock was set back, or the response came late.
             Some((last, _)) if *last > step => {}
-            _ => self.past.push_back((step, value)),
+            _ => self.history.push_back((step, value)),
         }
-        while self.past.len() > STEPS {
-            self.past.pop_front();
+        while self.history.len() > STEPS {
+            self.history.pop_front();
         }
     }
 
-    /// Draws CPU use in the intervals up to `end`, the newest of the swarm. `full` is the value at
+    /// Draws CPU use in the intervals up to `end`, the newest of the swarm. `scale` is the value at
     /// full height; by default, the highest point.
-    pub fn curve(&self, end: i64, full: Option<f64>) -> String {
+    pub fn curve(&self, end: i64, scale: Option<f64>) -> String {
         let steps = i64::try_from(STEPS).unwrap_or(0);
-        let highest = self.past.iter().map(|(_, v)| *v).fold(FULL_MIN, f64::max);
-        let full = full.filter(|full| *full > 0.0).unwrap_or(highest);
-        let at = |step: i64| self.past.iter().find(|(known, _)| *known == step);
+        let values = self.history.iter().map(|(_, value)| *value);
+        let highest = values.fold(SCALE_MIN, f64::max);
+        let scale = scale.filter(|scale| *scale > 0.0).unwrap_or(highest);
+        let at = |step: i64| self.history.iter().find(|(known, _)| *known == step);
         let bar = |step| match at(step) {
             None => ' ',
             Some((_, value)) => {
-                // Index of the bar; a value above `full` gets the highest one.
-                let part = (value / full * BARS.len() as f64) as usize;
+                // Index of the bar; a value above `scale` gets the highest one.
+                let part = (value / scale * BARS.len() as f64) as usize;
                 BARS.get(part.min(BARS.len() - 1)).copied().unwrap_or(' ')
             }
         };
@@ -82,7 +90,7 @@ pub(super) struct Gauges {
     /// Sum of the load of all hosts.
     pub total: Gauge,
     /// Number of the newest interval.
-    pub end: i64,
+    pub newest_step: i64,
 }
 
 impl Gauges {
@@ -91,22 +99,19 @@ impl Gauges {
     }
 
     /// Returns the newest load of an object.
-    pub fn now(&self, id: &str) -> Option<&LoadPoint> {
-        self.get(id)?.now.as_ref()
+    pub fn latest(&self, id: &str) -> Option<&LoadPoint> {
+        self.get(id)?.latest.as_ref()
     }
 
     /// Stores the load of all services and hosts.
-    pub fn take_swarm(&mut self, load: LoadResponse) {
-        let past = load
-            .nodes
-            .iter()
-            .flat_map(|n| n.points.iter().rev().skip(1));
+    pub fn update_swarm(&mut self, load: LoadResponse) {
+        let points = load.nodes.iter().map(|node| &node.points);
         let mut sums: BTreeMap<i64, i64> = BTreeMap::new();
-        for point in past {
+        for point in points.flat_map(|points| points.iter().rev().skip(1)) {
             *sums.entry(point.at_ns / STEP_NS).or_default() += point.nano_cpus;
         }
         for (step, nano) in sums {
-            self.total.remember(step, cpus(nano));
+            self.total.record(step, cpus(nano));
         }
         let newest = load.nodes.iter().filter_map(|n| n.points.last());
         let (mut now, mut end) = (LoadPoint::default(), 0);
@@ -115,30 +120,31 @@ impl Gauges {
             now.memory_bytes += point.memory_bytes;
             end = end.max(point.at_ns / STEP_NS);
         }
-        self.total.remember(end, cpus(now.nano_cpus));
-        self.total.now = Some(now).filter(|_| end > 0);
+        self.total.record(end, cpus(now.nano_cpus));
+        self.total.latest = Some(now).filter(|_| end > 0);
         self.total.nano_cpus = load.nodes.iter().map(|n| n.nano_cpus).sum();
         self.total.memory_bytes = load.nodes.iter().map(|n| n.memory_bytes).sum();
-        let loads = load.services.into_iter().chain(load.nodes);
-        self.end = self.end.max(replace(&mut self.swarm, loads));
+        let loads = load.services.into_iter().chain(load.nodes).collect();
+        self.newest_step = self.newest_step.max(replace_loads(&mut self.swarm, loads));
     }
 
     /// Stores the load of all visible tasks.
-    pub fn take_tasks(&mut self, load: LoadResponse) {
-        self.end = self.end.max(replace(&mut self.tasks, load.tasks));
+    pub fn update_tasks(&mut self, load: LoadResponse) {
+        let step = replace_loads(&mut self.tasks, load.tasks);
+        self.newest_step = self.newest_step.max(step);
     }
 }
 
 /// Replaces the load in a table; objects without any are dropped. Returns the number of the newest
 /// interval.
-fn replace(table: &mut BTreeMap<String, Gauge>, loads: impl IntoIterator<Item = Load>) -> i64 {
+fn replace_loads(table: &mut BTreeMap<String, Gauge>, loads: Vec<Load>) -> i64 {
     let mut before = std::mem::take(table);
     let mut end = 0;
     for load in loads {
         end = end.max(load.points.last().map_or(0, |p| p.at_ns / STEP_NS));
         let id = load.id.clone();
         let mut gauge = before.remove(&id).unwrap_or_default();
-        gauge.take(load);
+        gauge.update(load);
         table.insert(id, gauge);
     }
     end
@@ -166,22 +172,30 @@ mod tests {
     #[test]
     fn a_curve_has_its_last_minutes_and_gaps() {
         let mut gauges = Gauges::default();
-        let answer = |loads: Vec<Load>| LoadResponse {
+        let response = |loads: Vec<Load>| LoadResponse {
             services: loads,
             ..LoadResponse::default()
         };
         let first = load("a", &[(100, 0), (101, 50), (103, 100)]);
-        gauges.take_swarm(answer(vec![first, load("b", &[])]));
-        let curve = |gauges: &Gauges, full| gauges.get("a").unwrap().curve(gauges.end, full);
+        gauges.update_swarm(response(vec![first, load("b", &[])]));
+        let curve =
+            |gauges: &Gauges, scale| gauges.get("a").unwrap().curve(gauges.newest_step, scale);
         assert_eq!(curve(&gauges, None).trim_start(), "▁▅ █");
         assert_eq!(curve(&gauges, Some(4.0)).trim_start(), "▁▂ ▃");
-        assert_eq!(gauges.get("b").unwrap().curve(gauges.end, None).trim(), "");
+        assert_eq!(
+            gauges
+                .get("b")
+                .unwrap()
+                .curve(gauges.newest_step, None)
+                .trim(),
+            ""
+        );
         // A second response within an interval, and one for the next interval.
-        gauges.take_swarm(answer(vec![load("a", &[(103, 50)])]));
-        gauges.take_swarm(answer(vec![load("a", &[(104, 100)])]));
+        gauges.update_swarm(response(vec![load("a", &[(103, 50)])]));
+        gauges.update_swarm(response(vec![load("a", &[(104, 100)])]));
         assert_eq!(curve(&gauges, None).trim_start(), "▁▅ ▅█");
         for step in 105..200 {
-            gauges.take_swarm(answer(vec![load("a", &[(step, 1)])]));
+            gauges.update_swarm(response(vec![load("a", &[(step, 1)])]));
         }
         // An idle service has a flat curve.
         assert_eq!(curve(&gauges, None), "▁".repeat(STEPS));

@@ -1,15 +1,21 @@
 //! List of hosts, services or tasks: its order, its filter, and the selected row.
 
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+use ratatui::text::Line;
+use ratatui::widgets::{StatefulWidget, TableState};
 use skep_proto::v1::LoadRequest;
+use unicode_width::UnicodeWidthStr;
 
-use super::columns::{self, Column, Field, Row, key};
-use super::gauges::STEP_NS;
-use super::line::{Line, Tone, width};
+use super::columns::{self, Column, Field, Row, sort_key};
+use super::gauges::with_history;
+use super::render::{DIM, SELECTED, draw_lines};
 use super::swarm::{Swarm, Task};
+use crate::ui::plain::one_line;
 
 /// Kind of objects that a list shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Of {
+pub(super) enum ListKind {
     Services,
     Hosts,
     Tasks,
@@ -19,129 +25,125 @@ pub(super) enum Of {
 
 #[derive(Debug)]
 pub(super) struct List {
-    pub of: Of,
+    pub kind: ListKind,
     sort: Field,
-    is_reverse: bool,
+    is_reversed: bool,
     pub filter: String,
     /// Id of the selected row; `None` selects the first row, whichever object that is.
-    chosen: Option<String>,
+    selected_id: Option<String>,
     /// Indexes of the selected row and of the first visible one.
-    at: usize,
-    first: usize,
+    selected: usize,
+    first_visible: usize,
     rows: Vec<Row>,
-    longest: usize,
+    name_width: usize,
     /// Whether the rows are outdated and have to be rebuilt.
-    is_old: bool,
+    is_stale: bool,
 }
 
 impl List {
-    pub fn new(of: Of) -> Self {
+    pub fn new(kind: ListKind) -> Self {
         Self {
-            of,
+            kind,
             sort: Field::Name,
-            is_reverse: false,
+            is_reversed: false,
             filter: String::new(),
-            chosen: None,
-            at: 0,
-            first: 0,
+            selected_id: None,
+            selected: 0,
+            first_visible: 0,
             rows: Vec::new(),
-            longest: 0,
-            is_old: true,
+            name_width: 0,
+            is_stale: true,
         }
     }
 
     fn columns(&self) -> &'static [Column] {
-        match self.of {
-            Of::Services => columns::SERVICES,
-            Of::Hosts => columns::HOSTS,
-            Of::Tasks | Of::TasksOfService(_) | Of::TasksOnHost(_) => columns::TASKS,
+        match self.kind {
+            ListKind::Services => columns::SERVICES,
+            ListKind::Hosts => columns::HOSTS,
+            _ => columns::TASKS,
         }
     }
 
     /// Marks the rows as outdated, because objects or their load have changed.
-    pub fn refresh(&mut self) {
-        self.is_old = true;
+    pub fn invalidate(&mut self) {
+        self.is_stale = true;
     }
 
     /// Returns the request for the load of the listed tasks; `None` for services and hosts.
-    pub fn load(&self) -> Option<LoadRequest> {
-        let past_ns = STEP_NS * super::gauges::STEPS as i64;
-        let request = LoadRequest {
-            past_ns,
-            step_ns: STEP_NS,
-            ..LoadRequest::default()
-        };
-        match &self.of {
-            Of::Services | Of::Hosts => None,
+    pub fn load_request(&self) -> Option<LoadRequest> {
+        let request = with_history(LoadRequest::default());
+        match &self.kind {
+            ListKind::Services | ListKind::Hosts => None,
             // Requests no past load, because there may be many thousand tasks.
-            Of::Tasks => Some(LoadRequest::default()),
-            Of::TasksOfService(id) => Some(LoadRequest {
+            ListKind::Tasks => Some(LoadRequest::default()),
+            ListKind::TasksOfService(id) => Some(LoadRequest {
                 services: vec![id.clone()],
                 ..request
             }),
-            Of::TasksOnHost(id) => Some(LoadRequest {
+            ListKind::TasksOnHost(id) => Some(LoadRequest {
                 nodes: vec![id.clone()],
                 ..request
             }),
         }
     }
 
-    fn gather(&self, swarm: &Swarm) -> Vec<Row> {
+    fn collect_rows(&self, swarm: &Swarm) -> Vec<Row> {
         let task = |t: &std::sync::Arc<Task>| Row::Task(t.clone());
-        match &self.of {
-            Of::Services => {
+        match &self.kind {
+            ListKind::Services => {
                 let services = swarm.services.values();
                 services.map(|s| Row::Service(s.clone())).collect()
             }
-            Of::Hosts => swarm.hosts.values().map(|h| Row::Host(h.clone())).collect(),
-            Of::Tasks => swarm.all_tasks().map(task).collect(),
-            Of::TasksOfService(id) => swarm
-                .tasks
-                .get(id)
-                .into_iter()
-                .flatten()
-                .map(task)
-                .collect(),
-            Of::TasksOnHost(id) => {
+            ListKind::Hosts => swarm.hosts.values().map(|h| Row::Host(h.clone())).collect(),
+            ListKind::Tasks => swarm.all_tasks().map(task).collect(),
+            ListKind::TasksOfService(id) => {
+                let tasks = swarm.tasks.get(id).into_iter().flatten();
+                tasks.map(task).collect()
+            }
+            ListKind::TasksOnHost(id) => {
                 let on_host = swarm.all_tasks().filter(|t| t.node == *id);
                 on_host.map(task).collect()
             }
         }
     }
 
-    /// Rebuilds the rows if they are outdated.
-    pub fn update(&mut self, swarm: &Swarm) {
-        if !std::mem::take(&mut self.is_old) {
-            return;
-        }
-        let mut rows = self.gather(swarm);
-        if !self.filter.is_empty() {
-            let wanted = self.filter.to_lowercase();
-            rows.retain(|row| matches(swarm, row, &wanted));
-        }
-        let (sort, is_reverse) = (self.sort, self.is_reverse != self.sort.is_highest_first());
-        let mut keyed: Vec<_> = rows
-            .into_iter()
-            .map(|row| (key(swarm, &row, sort), key(swarm, &row, Field::Name), row))
-            .collect();
-        keyed.sort_by(|a, b| {
-            let order = a.0.partial_cmp(&b.0).unwrap_or(std::cmp::Ordering::Equal);
-            let order = if is_reverse { order.reverse() } else { order };
-            // Objects with equal values are sorted by name.
-            order.then_with(|| a.1.partial_cmp(&b.1).unwrap_or(std::cmp::Ordering::Equal))
-        });
-        self.rows = keyed.into_iter().map(|(_, _, row)| row).collect();
-        let names = self.rows.iter().map(|row| width(&row.name(swarm)));
-        self.longest = names.max().unwrap_or(0);
-        if let Some(id) = &self.chosen {
-            let found = self.rows.iter().position(|row| row.id() == id);
-            self.at = found.unwrap_or(self.at);
-        }
-        self.at = self.at.min(self.rows.len().saturating_sub(1));
+    /// Returns the field that rows are sorted by, and whether they descend.
+    fn order(&self) -> (Field, bool) {
+        (self.sort, self.is_reversed != self.sort.is_numeric())
     }
 
-    pub fn row(&self) -> Option<&Row> {
-        self.rows.get(self.at)
+    /// Rebuilds the rows if they are outdated.
+    fn rebuild(&mut self, swarm: &Swarm) {
+        if !std::mem::take(&mut self.is_stale) {
+            return;
+        }
+        let mut rows = self.collect_rows(swarm);
+        if !self.filter.is_empty() {
+            let needle = self.filter.to_lowercase();
+            rows.retain(|row| matches(swarm, row, &needle));
+        }
+        let (sort, is_descending) = self.order();
+        let key = |row: &Row, field| sort_key(swarm, row, field);
+        let with_keys = |row| (key(&row, sort), key(&row, Field::Name), row);
+        let mut keyed: Vec<_> = rows.into_iter().map(with_keys).collect();
+        keyed.sort_by(|a, b| {
+            let (first, second) = if is_descending { (b, a) } else { (a, b) };
+            // Objects with equal values are sorted by name.
+            let order = (&first.0, &a.1).partial_cmp(&(&second.0, &b.1));
+            order.unwrap_or(std::cmp::Ordering::Equal)
+        });
+        self.rows = keyed.into_iter().map(|(_, _, row)| row).collect();
+        let names = self.rows.iter().map(|row| row.name(swarm));
+        self.name_width = names.map(|name| one_line(&name).width()).max().unwrap_or(0);
+        if let Some(id) = &self.selected_id {
+            let found = self.rows.iter().position(|row| row.id() == id);
+            self.selected = found.unwrap_or(self.selected);
+        }
+        self.selected = self.selected.min(self.rows.len().saturating_sub(1));
+    }
+
+    pub fn selected_row(&self) -> Option<&Row> {
+        self.rows.get(self.selected)
     }
 
     pub fn count(&self) -> usize {
@@ -149,83 +151,72 @@ impl List {
     }
 
     /// Moves the selection by some rows.
-    pub fn go(&mut self, by: isize) {
+    pub fn move_by(&mut self, rows: isize) {
         let last = self.rows.len().saturating_sub(1);
-        self.at = self.at.saturating_add_signed(by).min(last);
-        self.chosen = match self.at {
+        self.selected = self.selected.saturating_add_signed(rows).min(last);
+        self.selected_id = match self.selected {
             0 => None,
-            at => self.rows.get(at).map(|row| row.id().to_owned()),
+            selected => self.rows.get(selected).map(|row| row.id().to_owned()),
         };
     }
 
     pub fn sort_by(&mut self, field: Field) {
-        let has = self.columns().iter().any(|c| c.field == field);
-        match self.sort == field {
-            true => self.is_reverse = !self.is_reverse,
-            false if has => (self.sort, self.is_reverse) = (field, false),
-            false => {}
+        if self.sort == field {
+            self.is_reversed = !self.is_reversed;
+        } else if self.columns().iter().any(|c| c.field == field) {
+            (self.sort, self.is_reversed) = (field, false);
         }
-        self.is_old = true;
+        self.is_stale = true;
     }
 
     pub fn reverse(&mut self) {
-        self.is_reverse = !self.is_reverse;
-        self.is_old = true;
+        self.is_reversed = !self.is_reversed;
+        self.is_stale = true;
     }
 
     /// Sorts by the next column to the right, or to the left.
     pub fn next_column(&mut self, is_right: bool) {
         let fields = self.columns().iter().map(|c| c.field);
-        let fields: Vec<Field> = fields.filter(|f| f.has_order()).collect();
-        let at = fields.iter().position(|f| *f == self.sort).unwrap_or(0);
-        let next = if is_right {
-            at + 1
-        } else {
-            at + fields.len() - 1
-        };
+        let fields: Vec<Field> = fields.filter(|f| f.is_sortable()).collect();
+        let index = fields.iter().position(|f| *f == self.sort).unwrap_or(0);
+        let next = index + if is_right { 1 } else { fields.len() - 1 };
         if let Some(field) = fields.get(next % fields.len().max(1)) {
-            (self.sort, self.is_reverse) = (*field, false);
+            (self.sort, self.is_reversed) = (*field, false);
         }
-        self.is_old = true;
+        self.is_stale = true;
     }
 
     /// Draws titles and rows.
-    pub fn draw(&mut self, swarm: &Swarm, size: (usize, usize), now_ns: i64) -> Vec<Line> {
-        let (width, height) = size;
-        let height = height.saturating_sub(1).max(1);
-        // Scrolls so that the selected row is visible, and no space is left below the last one.
-        let last = self.rows.len().saturating_sub(height);
-        self.first = self
-            .first
-            .min(self.at)
-            .max((self.at + 1).saturating_sub(height));
-        self.first = self.first.min(last);
-        let columns = columns::fit(self.columns(), width, self.longest);
-        let mut lines = vec![columns::titles(&columns, self.sort, self.is_reverse)];
-        let rows = self.rows.iter().enumerate().skip(self.first).take(height);
-        for (at, row) in rows {
-            let line = columns::cells(&columns, swarm, row, now_ns);
-            lines.push(if at == self.at {
-                line.toned(Tone::Chosen, width)
-            } else {
-                line
-            });
-        }
-        if self.rows.is_empty() {
-            let text = match (self.filter.as_str(), &self.of) {
-                ("", Of::Services) => "No services. Create one with skep service create.",
+    pub fn draw(&mut self, swarm: &Swarm, now_ns: i64, area: Rect, buffer: &mut Buffer) {
+        self.rebuild(swarm);
+        let height = usize::from(area.height).saturating_sub(1).max(1);
+        // Scrolls so that the selected row is visible, and no space is left below the last one. The
+        // table gets only the visible rows, because there may be many thousand.
+        let last = self.rows.len().saturating_sub(height).min(self.selected);
+        let first = (self.selected + 1).saturating_sub(height);
+        self.first_visible = self.first_visible.max(first).min(last);
+        let rows = self.rows.iter().skip(self.first_visible).take(height);
+        let columns = columns::fit_columns(self.columns(), area.width.into(), self.name_width);
+        let mut state = TableState::new().with_selected(self.selected - self.first_visible);
+        columns::build_table(&columns, self.order(), rows, swarm, now_ns)
+            .row_highlight_style(SELECTED)
+            .render(area, buffer, &mut state);
+        if self.rows.is_empty()
+            && let Some(below_titles) = area.rows().nth(1)
+        {
+            let text = match (self.filter.as_str(), &self.kind) {
+                ("", ListKind::Services) => "No services. Create one with skep service create.",
                 ("", _) => "None.",
                 _ => "Nothing matches the filter.",
             };
-            lines.push(Line::new(Tone::Quiet, text));
+            draw_lines([Line::styled(text, DIM)], below_titles, buffer);
         }
-        lines
     }
 }
 
 /// Whether an object's name, state or host contains a text in lower case.
-fn matches(swarm: &Swarm, row: &Row, wanted: &str) -> bool {
-    let has = |text: &str| text.to_lowercase().contains(wanted);
+fn matches(swarm: &Swarm, row: &Row, needle: &str) -> bool {
+    let has = |text: &str| text.to_lowercase().contains(needle);
     has(&row.name(swarm))
         || match row {
             Row::Service(service) => has(&service.image),

@@ -9,24 +9,24 @@ use skep_proto::v1::{LogSource, LogStream, LogsRequest, LogsResponse};
 use tokio::sync::mpsc::Sender;
 
 use super::detail::LogLine;
-use super::line::Tone;
-use super::screen::News;
+use super::render::{DIM, PLAIN, WARNING};
+use super::screen::Update;
 
 /// Number of earlier log lines to request per task.
 const TAIL: u64 = 200;
 
-/// Sends log lines to the screen until the log ends or `news` is closed.
-pub(super) async fn follow(client: &Client, of: String, news: Sender<News>) {
-    let end = match lines(client, &of, &news).await {
+/// Sends log lines to the screen until the log ends or `updates` is closed.
+pub(super) async fn follow(client: &Client, target: String, updates: Sender<Update>) {
+    let end = match forward_lines(client, &target, &updates).await {
         Ok(()) => "the log has ended".to_owned(),
         Err(error) => format!("the log has ended: {error}"),
     };
-    let _ = news.send(News::Log(of, vec![note(end)])).await;
+    let _ = updates.send(Update::Log(target, vec![note(end)])).await;
 }
 
-async fn lines(client: &Client, of: &str, news: &Sender<News>) -> Result<()> {
+async fn forward_lines(client: &Client, target: &str, updates: &Sender<Update>) -> Result<()> {
     let request = LogsRequest {
-        reference: of.to_owned(),
+        reference: target.to_owned(),
         follow: true,
         tail: Some(TAIL),
         stdout: true,
@@ -36,8 +36,9 @@ async fn lines(client: &Client, of: &str, news: &Sender<News>) -> Result<()> {
     let mut logs = client.logs(request).await?;
     let mut names = BTreeMap::new();
     while let Some(response) = logs.message().await? {
-        let lines = read(&mut names, response);
-        if !lines.is_empty() && news.send(News::Log(of.to_owned(), lines)).await.is_err() {
+        let lines = to_log_lines(&mut names, response);
+        let update = |lines| Update::Log(target.to_owned(), lines);
+        if !lines.is_empty() && updates.send(update(lines)).await.is_err() {
             return Ok(());
         }
     }
@@ -48,11 +49,11 @@ fn note(text: String) -> LogLine {
     LogLine {
         task: String::new(),
         text,
-        tone: Tone::Quiet,
+        style: DIM,
     }
 }
 
-fn read(names: &mut BTreeMap<String, String>, response: LogsResponse) -> Vec<LogLine> {
+fn to_log_lines(names: &mut BTreeMap<String, String>, response: LogsResponse) -> Vec<LogLine> {
     match response.item {
         Some(Item::Batch(batch)) => {
             let line = |line: &skep_proto::v1::LogLine| LogLine {
@@ -60,15 +61,15 @@ fn read(names: &mut BTreeMap<String, String>, response: LogsResponse) -> Vec<Log
                 text: String::from_utf8_lossy(&line.data)
                     .trim_end_matches(['\n', '\r'])
                     .to_owned(),
-                tone: match line.stream() {
-                    LogStream::Stderr => Tone::Warning,
-                    _ => Tone::Plain,
+                style: match line.stream() {
+                    LogStream::Stderr => WARNING,
+                    _ => PLAIN,
                 },
             };
             batch.lines.iter().map(line).collect()
         }
         Some(Item::Source(source)) => {
-            names.insert(source.task_id.clone(), name(&source));
+            names.insert(source.task_id.clone(), task_name(&source));
             Vec::new()
         }
         Some(Item::Gap(gap)) => {
@@ -82,7 +83,7 @@ fn read(names: &mut BTreeMap<String, String>, response: LogsResponse) -> Vec<Log
 }
 
 /// Returns a task's name: `web.3`, or `agent.alpha` for a global service.
-fn name(source: &LogSource) -> String {
+fn task_name(source: &LogSource) -> String {
     match source.slot {
         0 => format!("{}.{}", source.service_name, source.hostname),
         slot => format!("{}.{slot}", source.service_name),

@@ -13,8 +13,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval, sleep_until};
 
-use super::line::Look;
-use super::screen::{Ask, News, Screen};
+use super::render::Capabilities;
+use super::screen::{Action, Screen, Update};
 use super::{feed, logs};
 use crate::ui::Ui;
 use crate::ui::full::Full;
@@ -24,7 +24,7 @@ const DRAW_PAUSE: Duration = Duration::from_millis(100);
 /// Interval of redraws without new data, because durations grow.
 const TICK: Duration = Duration::from_secs(1);
 /// Maximum messages queued for the screen; further senders wait.
-const NEWS_MAX: usize = 16;
+const UPDATES_MAX: usize = 16;
 
 /// Options of the display.
 #[derive(Debug, Default)]
@@ -40,27 +40,27 @@ pub struct Options {
 /// Shows the swarm until the user quits.
 pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
     let client = Arc::new(client);
-    let look = Look {
+    let capabilities = Capabilities {
         colour: options.colour,
         unicode: options.unicode,
     };
-    let (news, mut news_in) = mpsc::channel(NEWS_MAX);
-    let (load, load_wanted) = watch::channel(None);
+    let (updates, mut receiver) = mpsc::channel(UPDATES_MAX);
+    let (load, requests) = watch::channel(None);
     let tasks = [
-        tokio::spawn(feed::swarm(client.clone(), news.clone())),
-        tokio::spawn(feed::load(client.clone(), load_wanted, news.clone())),
+        tokio::spawn(feed::follow_swarm(client.clone(), updates.clone())),
+        tokio::spawn(feed::poll_load(client.clone(), requests, updates.clone())),
     ];
     let mut session = Session {
         screen: Screen::new(options.service),
         client,
-        news,
+        updates,
         load,
         log: None,
     };
     let terminal = |error: std::io::Error| Error::internal(format!("terminal error: {error}"));
     let mut full = Full::enter(ui).map_err(terminal)?;
     let mut events = full.events();
-    let mut ends = [
+    let mut signals = [
         signal(SignalKind::terminate()).map_err(terminal)?,
         signal(SignalKind::interrupt()).map_err(terminal)?,
         signal(SignalKind::hangup()).map_err(terminal)?,
@@ -68,18 +68,18 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
     let mut tick = interval(TICK);
     let mut draw_at = Some(Instant::now());
     loop {
-        let [terminate, interrupt, hangup] = &mut ends;
+        let [terminate, interrupt, hangup] = &mut signals;
         tokio::select! {
             event = events.recv() => match event {
                 Some(Event::Key(key)) if key.kind != KeyEventKind::Release => {
-                    match session.screen.press(key) {
-                        Some(Ask::Quit) => break,
-                        Some(Ask::Suspend) => full.suspend().map_err(terminal)?,
-                        Some(Ask::Redraw) => full.forget(),
-                        Some(Ask::Scale { service, replicas }) => session.scale(service, replicas),
+                    match session.screen.handle_key(key) {
+                        Some(Action::Quit) => break,
+                        Some(Action::Suspend) => full.suspend().map_err(terminal)?,
+                        Some(Action::Redraw) => full.forget(),
+                        Some(Action::Scale { service, replicas }) => session.scale(service, replicas),
                         None => {}
                     }
-                    session.want();
+                    session.sync_requests();
                     draw_at = Some(Instant::now());
                 }
                 Some(Event::Resize(..)) => {
@@ -90,17 +90,16 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
                 // The terminal is closed.
                 None => break,
             },
-            Some(data) = news_in.recv() => {
-                session.screen.take(data);
-                session.want();
+            Some(data) = receiver.recv() => {
+                session.screen.apply(data);
+                session.sync_requests();
                 draw_at = draw_at.or(Some(Instant::now() + DRAW_PAUSE));
             }
             () = sleep_until(draw_at.unwrap_or_else(Instant::now)), if draw_at.is_some() => {
                 draw_at = None;
                 let (columns, rows) = Full::size();
-                let lines = session.screen.draw(columns, rows, ui.now_ns());
-                let lines = lines.iter().map(|line| line.painted(columns, look));
-                full.draw(ui, lines.collect()).map_err(terminal)?;
+                let buffer = session.screen.draw(columns, rows, ui.now_ns());
+                full.draw(ui, capabilities.encode(&buffer)).map_err(terminal)?;
             }
             _ = tick.tick() => draw_at = draw_at.or(Some(Instant::now())),
             _ = terminate.recv() => break,
@@ -116,7 +115,7 @@ pub async fn run(client: Client, options: Options, ui: &mut Ui) -> Result<()> {
 struct Session {
     screen: Screen,
     client: Arc<Client>,
-    news: mpsc::Sender<News>,
+    updates: mpsc::Sender<Update>,
     load: watch::Sender<Option<skep_proto::v1::LoadRequest>>,
     /// Id of the service or task whose log is followed, and the Tokio task that does.
     log: Option<(String, JoinHandle<()>)>,
@@ -124,43 +123,43 @@ struct Session {
 
 impl Session {
     /// Requests the log and the load that the screen needs.
-    fn want(&mut self) {
-        let load = self.screen.wanted_load();
+    fn sync_requests(&mut self) {
+        let load = self.screen.load_request();
         self.load.send_if_modified(|now| {
             let is_new = *now != load;
             *now = load;
             is_new
         });
-        let wanted = self.screen.wanted_log();
-        if self.log.as_ref().map(|(of, _)| of) == wanted.as_ref() {
+        let wanted = self.screen.log_target();
+        if self.log.as_ref().map(|(target, _)| target) == wanted.as_ref() {
             return;
         }
         if let Some((_, task)) = self.log.take() {
             task.abort();
         }
-        if let Some(of) = wanted {
-            let (client, news, id) = (self.client.clone(), self.news.clone(), of.clone());
-            let task = tokio::spawn(async move { logs::follow(&client, id, news).await });
-            self.log = Some((of, task));
+        if let Some(target) = wanted {
+            let (client, updates, id) = (self.client.clone(), self.updates.clone(), target.clone());
+            let task = tokio::spawn(async move { logs::follow(&client, id, updates).await });
+            self.log = Some((target, task));
         }
     }
 
     fn scale(&self, service: String, replicas: u64) {
-        let (client, news) = (self.client.clone(), self.news.clone());
+        let (client, updates) = (self.client.clone(), self.updates.clone());
         tokio::spawn(async move {
             let verb = Verb::ScaleService(ScaleService { service, replicas });
             let result = match client.write(verb).await {
                 Ok(response) if response.warnings.is_empty() => {
-                    News::Done(format!("Scaling to {replicas}."))
+                    Update::Succeeded(format!("Scaling to {replicas}."))
                 }
-                Ok(response) => News::Refused(
+                Ok(response) => Update::Failed(
                     skep_client::terms::Terms::from_args([])
                         .translate_warning("", &response.warnings.join("; ")),
                 ),
-                Err(error) if error.hint.is_empty() => News::Refused(error.to_string()),
-                Err(error) => News::Refused(format!("{error} ({})", error.hint)),
+                Err(error) if error.hint.is_empty() => Update::Failed(error.to_string()),
+                Err(error) => Update::Failed(format!("{error} ({})", error.hint)),
             };
-            let _ = news.send(result).await;
+            let _ = updates.send(result).await;
         });
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct Task {
     pub slot: u64,
     pub node: String,
     pub state: TaskState,
-    pub is_wanted: bool,
+    pub should_run: bool,
     pub since_ns: i64,
     pub health: String,
     pub failures: u64,
@@ -58,9 +58,9 @@ pub(super) struct Task {
 
 /// Numbers of a service's running and desired tasks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct TaskCounts {
     pub running: u64,
-    pub wanted: u64,
+    pub desired: u64,
 }
 
 /// All objects of the swarm.
@@ -72,37 +72,40 @@ pub(super) struct Swarm {
     /// Current tasks by service id.
     pub tasks: BTreeMap<String, Vec<Arc<Task>>>,
     pub gauges: Gauges,
-    tallies: BTreeMap<String, Tally>,
+    counts_by_service: BTreeMap<String, TaskCounts>,
     /// Numbers of running tasks by host id.
-    on_hosts: BTreeMap<String, u64>,
+    running_by_host: BTreeMap<String, u64>,
 }
 
 impl Swarm {
     /// Applies the result of a read of changed objects.
-    pub fn take(&mut self, changes: Changes) {
+    pub fn apply(&mut self, changes: Changes) {
         if let Some(part) = changes.nodes {
-            let was_lost = self.lost();
-            put(&mut self.hosts, part, host);
-            if was_lost != self.lost() {
+            let down_before = self.down_hosts();
+            apply_part(&mut self.hosts, part, convert_host);
+            if down_before != self.down_hosts() {
                 // Tasks on hosts that are down count as lost.
                 self.count_all();
             }
         }
         if let Some(part) = changes.services {
-            put(&mut self.services, part, service);
+            apply_part(&mut self.services, part, convert_service);
         }
         if let Some(tasks) = changes.tasks {
-            self.take_tasks(&tasks);
+            self.update_tasks(&tasks);
         }
     }
 
-    fn take_tasks(&mut self, tasks: &Tasks) {
+    fn update_tasks(&mut self, tasks: &Tasks) {
         if tasks.all {
             self.tasks.clear();
         }
         for (service, all) in &tasks.by_service {
             self.uncount(service);
-            let shown: Vec<Arc<Task>> = current(all).iter().map(|t| Arc::new(task(t))).collect();
+            let shown: Vec<Arc<Task>> = current(all)
+                .iter()
+                .map(|t| Arc::new(convert_task(t)))
+                .collect();
             if shown.is_empty() {
                 self.tasks.remove(service)
             } else {
@@ -117,24 +120,24 @@ impl Swarm {
         }
     }
 
-    fn lost(&self) -> Vec<String> {
+    fn down_hosts(&self) -> Vec<String> {
         let lost = self.hosts.values().filter(|h| h.state == NodeState::Down);
         lost.map(|h| h.id.clone()).collect()
     }
 
     fn count_all(&mut self) {
-        self.tallies.clear();
-        self.on_hosts.clear();
+        self.counts_by_service.clear();
+        self.running_by_host.clear();
         for service in self.tasks.keys().cloned().collect::<Vec<_>>() {
             self.count(&service);
         }
     }
 
     fn uncount(&mut self, service: &str) {
-        self.tallies.remove(service);
+        self.counts_by_service.remove(service);
         for task in self.tasks.get(service).into_iter().flatten() {
             if self.is_running(task)
-                && let Some(count) = self.on_hosts.get_mut(&task.node)
+                && let Some(count) = self.running_by_host.get_mut(&task.node)
             {
                 *count = count.saturating_sub(1);
             }
@@ -142,15 +145,15 @@ impl Swarm {
     }
 
     fn count(&mut self, service: &str) {
-        let mut tally = Tally::default();
+        let mut counts = TaskCounts::default();
         for task in self.tasks.get(service).into_iter().flatten() {
-            tally.wanted += u64::from(task.is_wanted);
+            counts.desired += u64::from(task.should_run);
             if self.is_running(task) {
-                tally.running += 1;
-                *self.on_hosts.entry(task.node.clone()).or_default() += 1;
+                counts.running += 1;
+                *self.running_by_host.entry(task.node.clone()).or_default() += 1;
             }
         }
-        self.tallies.insert(service.to_owned(), tally);
+        self.counts_by_service.insert(service.to_owned(), counts);
     }
 
     /// Whether a task is known to run, which it is not on a host that is down.
@@ -165,20 +168,21 @@ impl Swarm {
     }
 
     /// Returns the number of running tasks of a service, and how many there should be.
-    pub fn tally(&self, service: &Service) -> Tally {
-        let tally = self.tallies.get(&service.id).copied().unwrap_or_default();
-        Tally {
-            wanted: match service.mode {
+    pub fn task_counts(&self, service: &Service) -> TaskCounts {
+        let counts = self.counts_by_service.get(&service.id);
+        let counts = counts.copied().unwrap_or_default();
+        TaskCounts {
+            desired: match service.mode {
                 _ if service.is_stopped => 0,
                 "replicated" => service.replicas,
-                _ => tally.wanted,
+                _ => counts.desired,
             },
-            ..tally
+            ..counts
         }
     }
 
     pub fn running_on(&self, host: &str) -> u64 {
-        self.on_hosts.get(host).copied().unwrap_or_default()
+        self.running_by_host.get(host).copied().unwrap_or_default()
     }
 
     pub fn all_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
@@ -202,7 +206,11 @@ impl Swarm {
     }
 }
 
-fn put<T: Identified, U>(table: &mut BTreeMap<String, Arc<U>>, part: Part<T>, shown: fn(&T) -> U) {
+fn apply_part<T: Identified, U>(
+    table: &mut BTreeMap<String, Arc<U>>,
+    part: Part<T>,
+    convert: fn(&T) -> U,
+) {
     match &part.scope {
         Scope::All => table.clear(),
         Scope::Ids(ids) => ids.iter().for_each(|id| {
@@ -210,11 +218,11 @@ fn put<T: Identified, U>(table: &mut BTreeMap<String, Arc<U>>, part: Part<T>, sh
         }),
     }
     for object in &part.found {
-        table.insert(object.id().to_owned(), Arc::new(shown(object)));
+        table.insert(object.id().to_owned(), Arc::new(convert(object)));
     }
 }
 
-fn host(node: &v1::Node) -> Host {
+fn convert_host(node: &v1::Node) -> Host {
     let own_name = node.spec.as_ref().map_or("", |s| s.name.as_str());
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
     let status = node.status.as_ref().map_or("", |s| s.message.as_str());
@@ -242,7 +250,7 @@ fn host(node: &v1::Node) -> Host {
     }
 }
 
-fn service(service: &v1::Service) -> Service {
+fn convert_service(service: &v1::Service) -> Service {
     let spec = service.spec.as_ref();
     let update = service.update_status.as_ref().filter(|status| {
         use UpdateState::{Completed, RollbackCompleted};
@@ -272,11 +280,11 @@ fn service(service: &v1::Service) -> Service {
     }
 }
 
-fn task(shown: &Current<'_>) -> Task {
+fn convert_task(shown: &Current<'_>) -> Task {
     let task = shown.task;
     let status = task.status.as_ref();
     let container = status.and_then(|s| s.container.as_ref());
-    let waits = task.state() <= TaskState::Pending;
+    let is_pending = task.state() <= TaskState::Pending;
     Task {
         id: task.id().to_owned(),
         service: task.service_id.clone(),
@@ -284,11 +292,11 @@ fn task(shown: &Current<'_>) -> Task {
         slot: task.slot,
         node: task.node_id.clone(),
         state: task.state(),
-        is_wanted: task.wants_to_run(),
+        should_run: task.wants_to_run(),
         since_ns: status.map_or(0, |s| s.at_ns),
         health: container.map_or_else(String::new, |c| c.health.clone()),
         failures: shown.failures,
         error: shown.error.to_owned(),
-        verdict: task.verdict.clone().filter(|_| waits),
+        verdict: task.verdict.clone().filter(|_| is_pending),
     }
 }

@@ -12,8 +12,8 @@ use skep_proto::v1::{
 
 use super::detail::LogLine;
 use super::gauges::STEP_NS;
-use super::line::Tone;
-use super::screen::{Ask, News, Screen};
+use super::render::{Capabilities, PLAIN};
+use super::screen::{Action, Screen, Update};
 
 const NOW: i64 = 1_767_225_600_000_000_000;
 
@@ -124,10 +124,10 @@ fn all<T>(found: Vec<T>) -> Option<Part<T>> {
 /// Returns a screen of a swarm with a pending task, and one on a host that is down.
 fn screen() -> Screen {
     let mut screen = Screen::new(None);
-    screen.take(News::Name("production".into()));
+    screen.apply(Update::Name("production".into()));
     let web = (1..=10).map(|slot| task("s1", "web", slot, if slot < 10 { "n1" } else { "" }));
     let db = vec![task("s2", "db", 1, "n3")];
-    screen.take(News::Changes(Changes {
+    screen.apply(Update::Changes(Changes {
         nodes: all(vec![
             node("n1", "alpha", NodeState::Ready),
             node("n2", "beta", NodeState::Ready),
@@ -140,7 +140,7 @@ fn screen() -> Screen {
         }),
         ..Changes::default()
     }));
-    screen.take(News::Load(LoadResponse {
+    screen.apply(Update::Load(LoadResponse {
         services: vec![
             load("s1", &[10, 50, 100, 200, 150], 700),
             load("s2", &[], 0),
@@ -151,8 +151,8 @@ fn screen() -> Screen {
     screen
 }
 
-fn press(screen: &mut Screen, code: KeyCode) -> Option<Ask> {
-    screen.press(KeyEvent::new(code, KeyModifiers::NONE))
+fn press(screen: &mut Screen, code: KeyCode) -> Option<Action> {
+    screen.handle_key(KeyEvent::new(code, KeyModifiers::NONE))
 }
 
 fn type_in(screen: &mut Screen, text: &str) {
@@ -164,62 +164,60 @@ fn type_in(screen: &mut Screen, text: &str) {
 }
 
 /// Draws the screen as text.
-fn seen(screen: &mut Screen, columns: usize, rows: usize) -> String {
-    let lines = screen.draw(columns, rows, NOW);
-    assert_eq!(lines.len(), rows);
-    let look = super::line::Look {
+fn render(screen: &mut Screen, columns: usize, rows: usize) -> String {
+    let capabilities = Capabilities {
         colour: false,
         unicode: true,
     };
+    let lines = capabilities.encode(&screen.draw(columns, rows, NOW));
+    assert_eq!(lines.len(), rows);
     let plain = |text: String| text.replace("\x1b[1m", "").replace("\x1b[0m", "");
     let mark = |text: String| text.replace("\x1b[7m", "▶");
-    let text = lines
-        .iter()
-        .map(|line| mark(plain(line.painted(columns, look))));
+    let text = lines.into_iter().map(|line| mark(plain(line)));
     let text: Vec<String> = text.map(|line| line.trim_end().to_owned()).collect();
     text.join("\n")
 }
 
 #[test]
 fn services() {
-    insta::assert_snapshot!(seen(&mut screen(), 80, 24));
+    insta::assert_snapshot!(render(&mut screen(), 80, 24));
 }
 
 #[test]
 fn services_on_a_wide_screen() {
-    insta::assert_snapshot!(seen(&mut screen(), 132, 12));
+    insta::assert_snapshot!(render(&mut screen(), 132, 12));
 }
 
 #[test]
 fn hosts_and_a_narrow_screen() {
     let mut screen = screen();
     press(&mut screen, KeyCode::Char('2'));
-    let wide = seen(&mut screen, 80, 12);
-    let narrow = seen(&mut screen, 36, 8);
+    let wide = render(&mut screen, 80, 12);
+    let narrow = render(&mut screen, 36, 8);
     insta::assert_snapshot!(format!("{wide}\n=====\n{narrow}"));
 }
 
 #[test]
 fn a_waiting_task_says_why() {
     let mut screen = screen();
-    seen(&mut screen, 80, 24);
+    render(&mut screen, 80, 24);
     type_in(&mut screen, "/web");
     press(&mut screen, KeyCode::Enter);
     press(&mut screen, KeyCode::Enter);
-    let tasks = seen(&mut screen, 80, 18);
+    let tasks = render(&mut screen, 80, 18);
     press(&mut screen, KeyCode::End);
     press(&mut screen, KeyCode::Enter);
-    assert_eq!(screen.wanted_log().as_deref(), Some("s1t10"));
-    assert_eq!(screen.wanted_load().unwrap().tasks, ["s1t10"]);
+    assert_eq!(screen.log_target().as_deref(), Some("s1t10"));
+    assert_eq!(screen.load_request().unwrap().tasks, ["s1t10"]);
     let line = |text: &str| LogLine {
         task: "web.10".into(),
         text: text.into(),
-        tone: Tone::Plain,
+        style: PLAIN,
     };
     let lines = vec![line("a\x1b[2Jb"), line(&"long ".repeat(20))];
-    screen.take(News::Log("s1t10".into(), lines));
-    screen.take(News::Log("other".into(), vec![line("of another task")]));
-    let task = seen(&mut screen, 80, 22);
+    screen.apply(Update::Log("s1t10".into(), lines));
+    screen.apply(Update::Log("other".into(), vec![line("of another task")]));
+    let task = render(&mut screen, 80, 22);
     insta::assert_snapshot!(format!("{tasks}\n=====\n{task}"));
 }
 
@@ -227,14 +225,14 @@ fn a_waiting_task_says_why() {
 fn help() {
     let mut screen = screen();
     press(&mut screen, KeyCode::Char('?'));
-    insta::assert_snapshot!(seen(&mut screen, 80, 24));
+    insta::assert_snapshot!(render(&mut screen, 80, 24));
     press(&mut screen, KeyCode::Char('q'));
-    assert!(!seen(&mut screen, 80, 24).contains("any key"));
+    assert!(!render(&mut screen, 80, 24).contains("any key"));
 }
 
 /// Returns the first words of the rows of a list.
 fn names(screen: &mut Screen) -> Vec<String> {
-    let text = seen(screen, 100, 24);
+    let text = render(screen, 100, 24);
     let rows = text.lines().skip(4).take_while(|line| !line.is_empty());
     let first = rows.filter_map(|row| row.trim_start_matches('▶').split_whitespace().next());
     first.map(str::to_owned).collect()
@@ -258,10 +256,10 @@ fn lists_are_sorted_and_filtered_by_key() {
 }
 
 #[test]
-fn the_choice_stays_on_its_row() {
+fn the_selection_stays_on_its_row() {
     let mut screen = screen();
-    let chosen = |screen: &mut Screen| {
-        let text = seen(screen, 80, 24);
+    let selected = |screen: &mut Screen| {
+        let text = render(screen, 80, 24);
         let line = text.lines().skip(3).find(|l| l.starts_with('▶')).unwrap();
         line.trim_start_matches('▶')
             .split(' ')
@@ -269,40 +267,40 @@ fn the_choice_stays_on_its_row() {
             .unwrap()
             .to_owned()
     };
-    assert_eq!(chosen(&mut screen), "db");
+    assert_eq!(selected(&mut screen), "db");
     press(&mut screen, KeyCode::Down);
     press(&mut screen, KeyCode::Down);
-    assert_eq!(chosen(&mut screen), "web");
-    screen.take(News::Changes(Changes {
+    assert_eq!(selected(&mut screen), "web");
+    screen.apply(Update::Changes(Changes {
         services: Some(Part {
             scope: Scope::Ids(vec!["s2".into()]),
             found: vec![service("s2", "zoo", 1)],
         }),
         ..Changes::default()
     }));
-    assert_eq!(chosen(&mut screen), "web");
+    assert_eq!(selected(&mut screen), "web");
     press(&mut screen, KeyCode::Down);
-    assert_eq!(chosen(&mut screen), "zoo");
+    assert_eq!(selected(&mut screen), "zoo");
 }
 
 #[test]
 fn a_service_is_scaled_from_its_row() {
     let mut screen = screen();
-    seen(&mut screen, 80, 24);
+    render(&mut screen, 80, 24);
     press(&mut screen, KeyCode::End);
     type_in(&mut screen, "s1x2");
-    assert!(seen(&mut screen, 80, 24).contains("Replicas of web: 12_"));
-    let asked = press(&mut screen, KeyCode::Enter);
+    assert!(render(&mut screen, 80, 24).contains("Replicas of web: 12_"));
+    let action = press(&mut screen, KeyCode::Enter);
     let service = "s1".to_owned();
     assert_eq!(
-        asked,
-        Some(Ask::Scale {
+        action,
+        Some(Action::Scale {
             service,
             replicas: 12
         })
     );
-    screen.take(News::Refused("no\x1b quorum".into()));
-    assert!(seen(&mut screen, 80, 24).contains("no\\u{1b} quorum"));
+    screen.apply(Update::Failed("no\x1b quorum".into()));
+    assert!(render(&mut screen, 80, 24).contains("no\\u{1b} quorum"));
 }
 
 #[test]
@@ -322,20 +320,53 @@ fn keys_never_fail_on_an_empty_swarm_or_a_tiny_screen() {
     for (columns, rows) in [(0, 0), (1, 1), (3, 2), (10, 5), (200, 60)] {
         for code in codes.iter().chain(codes.iter().rev()) {
             press(&mut screen, *code);
-            assert_eq!(screen.draw(columns, rows, NOW).len(), rows);
+            assert_eq!(
+                usize::from(screen.draw(columns, rows, NOW).area.height),
+                rows
+            );
         }
-        screen.take(News::Changes(Changes::default()));
+        screen.apply(Update::Changes(Changes::default()));
     }
     press(&mut screen, KeyCode::Esc);
     let control = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);
-    assert_eq!(screen.press(control), Some(Ask::Quit));
+    assert_eq!(screen.handle_key(control), Some(Action::Quit));
 }
 
 #[test]
-fn a_lost_connection_is_said_until_data_comes() {
+fn names_stay_text_on_every_screen_of_every_size() {
+    let name = "a\x1b[2J\u{202e}\n日本";
     let mut screen = screen();
-    screen.take(News::Trouble("no manager answers".into()));
-    assert!(seen(&mut screen, 80, 24).contains("Not up to date: no manager answers"));
-    screen.take(News::Changes(Changes::default()));
-    assert!(!seen(&mut screen, 80, 24).contains("Not up to date"));
+    screen.apply(Update::Name(name.into()));
+    screen.apply(Update::Changes(Changes {
+        services: all(vec![service("s1", name, 10)]),
+        ..Changes::default()
+    }));
+    assert_eq!(
+        render(&mut screen, 120, 24)
+            .matches(r"a\u{1b}[2J\u{202e} 日本")
+            .count(),
+        2
+    );
+    for code in [
+        KeyCode::Null,
+        KeyCode::Enter,
+        KeyCode::Enter,
+        KeyCode::Char('s'),
+    ] {
+        press(&mut screen, code);
+        for (columns, rows) in [(1, 1), (2, 3), (13, 4), (41, 10), (120, 24)] {
+            let text = render(&mut screen, columns, rows);
+            assert!(!text.contains(['\x1b', '\u{202e}']), "{text:?}");
+        }
+    }
+    assert_eq!(screen.draw(usize::MAX, 2, NOW).area.width, 1000);
+}
+
+#[test]
+fn a_lost_connection_is_shown_until_data_arrives() {
+    let mut screen = screen();
+    screen.apply(Update::Stale("no manager answers".into()));
+    assert!(render(&mut screen, 80, 24).contains("Not up to date: no manager answers"));
+    screen.apply(Update::Changes(Changes::default()));
+    assert!(!render(&mut screen, 80, 24).contains("Not up to date"));
 }
