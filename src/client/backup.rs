@@ -34,13 +34,7 @@ impl BackupStream {
 impl Client {
     /// Starts a backup of the swarm's state, from whichever manager answers.
     pub async fn backup(&self) -> Result<BackupStream> {
-        let parts = self
-            .call_with_retry(|mut control, left| {
-                let mut request = tonic::Request::new(BackupRequest {});
-                request.set_timeout(left);
-                async move { control.backup(request).await }
-            })
-            .await?;
+        let parts = call!(self, backup, BackupRequest {}).await?;
         Ok(BackupStream {
             parts,
             timeout: self.timeout(),

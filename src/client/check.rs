@@ -18,13 +18,7 @@ impl Client {
         let check = CheckRequest {
             writes: verbs.into_iter().map(write).collect(),
         };
-        let checked = self
-            .call_with_retry(|mut control, left| {
-                let mut request = tonic::Request::new(check.clone());
-                request.set_timeout(left);
-                async move { control.check(request).await }
-            })
-            .await;
+        let checked = call!(self, check, check.clone()).await;
         match checked {
             Ok(checked) => Ok(checked
                 .refused
@@ -38,13 +32,7 @@ impl Client {
 
     /// Returns each host's progress in setting up its networks.
     pub async fn check_networks(&self) -> Result<Vec<HostCheck>> {
-        let response = self
-            .call_with_retry(|mut control, left| {
-                let mut request = tonic::Request::new(CheckNetworksRequest {});
-                request.set_timeout(left);
-                async move { control.check_networks(request).await }
-            })
-            .await?;
+        let response = call!(self, check_networks, CheckNetworksRequest {}).await?;
         Ok(response.hosts)
     }
 }

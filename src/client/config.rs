@@ -110,7 +110,7 @@ impl Contexts {
         if name != DEFAULT_CONTEXT {
             self.load(name)?;
         }
-        self.create_dir(&self.dir)?;
+        create_dir(&self.dir)?;
         let path = self.dir.join("current-context");
         fs::write(&path, format!("{name}\n")).map_err(|e| io_error("write", &path, &e))
     }
@@ -158,7 +158,7 @@ impl Contexts {
     pub fn save(&self, bundle: &Bundle) -> Result<()> {
         self.check_free(&bundle.name)?;
         let dir = self.context_dir(&bundle.name);
-        self.create_dir(&dir)?;
+        create_dir(&dir)?;
         write_private(&dir.join("context.json"), bundle)
     }
 
@@ -174,14 +174,6 @@ impl Contexts {
         }
         let dir = self.context_dir(name);
         fs::remove_dir_all(&dir).map_err(|e| io_error("remove", &dir, &e))
-    }
-
-    fn create_dir(&self, dir: &Path) -> Result<()> {
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(dir)
-            .map_err(|e| io_error("make", dir, &e))
     }
 }
 
@@ -217,12 +209,16 @@ pub fn write_private(path: &Path, bundle: &Bundle) -> Result<()> {
 
 /// Writes a new file that only its owner may read to `dir`, which is made if it is absent.
 pub fn write_secret(dir: &Path, name: &str, data: &[u8]) -> Result<()> {
+    create_dir(dir)?;
+    write_new(&dir.join(name), data)
+}
+
+fn create_dir(dir: &Path) -> Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(dir)
-        .map_err(|e| io_error("make", dir, &e))?;
-    write_new(&dir.join(name), data)
+        .map_err(|e| io_error("make", dir, &e))
 }
 
 fn write_new(path: &Path, data: &[u8]) -> Result<()> {

@@ -1,9 +1,9 @@
-//! Chooses a service's current tasks among all its task records.
+//! Chooses a service's current tasks among all its task records, and groups those that wait.
 
 use std::collections::BTreeMap;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{RestartHistory, Task, TaskState};
+use skep_proto::v1::{RestartHistory, Task, TaskState, Verdict};
 
 /// Current task of a slot, as opposed to a record of an earlier one.
 #[derive(Debug, Clone, Copy)]
@@ -72,6 +72,24 @@ fn to_current<'a>(task: &'a Task, last_error: &'a str) -> Current<'a> {
         },
         failures: if is_up { 0 } else { failures },
     }
+}
+
+/// Groups tasks without a node by the scheduler's reason.
+pub fn group_unplaced_tasks<'a>(tasks: &[&'a Task]) -> Vec<(&'a Verdict, Vec<String>)> {
+    let mut groups: Vec<(&Verdict, Vec<String>)> = Vec::new();
+    for task in tasks.iter().filter(|t| t.state() <= TaskState::Pending) {
+        let Some(verdict) = &task.verdict else {
+            continue;
+        };
+        let same = |(v, _): &&mut (&Verdict, Vec<String>)| {
+            v.summary == verdict.summary && v.refusals == verdict.refusals
+        };
+        match groups.iter_mut().find(same) {
+            Some((_, names)) => names.push(task.short_name()),
+            None => groups.push((verdict, vec![task.short_name()])),
+        }
+    }
+    groups
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use tonic::transport::Uri;
 use tower::service_fn;
 
 use super::Bundle;
-use super::transport::{Transport, from_channel, with_via};
+use super::transport::{Transport, from_channel};
 
 /// Default socket of the local daemon.
 pub const DEFAULT_SOCKET: &str = "/run/skep/skep.sock";
@@ -68,17 +68,16 @@ impl Target {
 
 /// A server and its connection, which is opened on first use.
 #[derive(Debug)]
-pub(super) enum Endpoint {
-    Local {
-        path: PathBuf,
-        transport: Transport,
-    },
-    Remote {
-        addr: String,
-        trust: Trust,
-        transport: Transport,
-    },
-    Inside(Transport),
+pub(super) struct Endpoint {
+    server: Server,
+    pub transport: Transport,
+}
+
+#[derive(Debug)]
+enum Server {
+    Local(PathBuf),
+    Remote(String, Trust),
+    InProcess,
 }
 
 impl Endpoint {
@@ -93,62 +92,47 @@ impl Endpoint {
         });
         let channel = tonic::transport::Endpoint::from_static("http://skep")
             .connect_with_connector_lazy(connector);
-        Self::Local {
-            path: path.to_owned(),
+        Self {
+            server: Server::Local(path.to_owned()),
             transport: super::foreign_socket::detect_foreign_server(from_channel(channel), path),
         }
     }
 
     fn remote(addr: &str, trust: &Trust) -> Self {
-        Self::Remote {
-            addr: addr.to_owned(),
-            trust: trust.clone(),
+        Self {
+            server: Server::Remote(addr.to_owned(), trust.clone()),
             transport: from_channel(dial_lazy(addr, trust, &dial_options())),
         }
     }
 
     pub(super) fn is_local(&self) -> bool {
-        matches!(self, Self::Local { .. } | Self::Inside(_))
+        !matches!(self.server, Server::Remote(..))
     }
 
-    /// Names the user's interface in every request.
-    pub(super) fn set_via(&mut self, via: &'static str) {
-        match self {
-            Self::Local { transport, .. }
-            | Self::Remote { transport, .. }
-            | Self::Inside(transport) => *transport = with_via(transport.clone(), via),
-        }
-    }
-
-    pub(super) fn transport(&self) -> Transport {
-        match self {
-            Self::Local { transport, .. }
-            | Self::Remote { transport, .. }
-            | Self::Inside(transport) => transport.clone(),
-        }
+    pub(super) fn in_process(transport: Transport) -> Self {
+        let server = Server::InProcess;
+        Self { server, transport }
     }
 
     /// Checks that the server accepts connections; the error says why not and what to do.
     pub(super) async fn probe(&self) -> Result<()> {
-        match self {
-            Self::Local { path, .. } => match UnixStream::connect(path).await {
+        match &self.server {
+            Server::Local(path) => match UnixStream::connect(path).await {
                 Ok(_) => Ok(()),
                 Err(error) => Err(connect_error(path, &error)),
             },
-            Self::Remote { addr, trust, .. } => {
-                dial(addr, trust, &dial_options()).await.map(|_| ())
-            }
-            Self::Inside(_) => Ok(()),
+            Server::Remote(addr, trust) => dial(addr, trust, &dial_options()).await.map(|_| ()),
+            Server::InProcess => Ok(()),
         }
     }
 }
 
 impl std::fmt::Display for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Local { path, .. } => write!(f, "the daemon at {}", path.display()),
-            Self::Remote { addr, .. } => write!(f, "the manager at {addr}"),
-            Self::Inside(_) => f.write_str("this daemon"),
+        match &self.server {
+            Server::Local(path) => write!(f, "the daemon at {}", path.display()),
+            Server::Remote(addr, _) => write!(f, "the manager at {addr}"),
+            Server::InProcess => f.write_str("this daemon"),
         }
     }
 }

@@ -115,9 +115,6 @@ impl<'a> Holds<'a> {
         for slot in std::mem::take(&mut self.slots) {
             failed = failed.or(self.write_hold(&slot, Duration::ZERO, false).await.err());
         }
-        match failed {
-            None => Ok(()),
-            Some(error) => Err(error),
-        }
+        failed.map_or(Ok(()), Err)
     }
 }

@@ -5,7 +5,27 @@
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod audit;
+/// Calls a method of the control service with retries, and tells the manager the deadline.
+macro_rules! call {
+    ($client:ident, $method:ident, $message:expr) => {
+        $client.call_with_retry(|mut control, left| {
+            let mut request = tonic::Request::new($message);
+            request.set_timeout(left);
+            async move { control.$method(request).await }
+        })
+    };
+}
+
+/// Returns the objects of one kind among those of a list.
+macro_rules! objects_of_kind {
+    ($kind:ident, $objects:expr) => {
+        Vec::from_iter($objects.into_iter().filter_map(|o| match o.object {
+            Some(skep_proto::v1::object::Object::$kind(found)) => Some(found),
+            _ => None,
+        }))
+    };
+}
+
 mod backup;
 pub mod body;
 mod check;
@@ -20,7 +40,6 @@ mod follow;
 mod foreign_socket;
 mod hold;
 mod lists;
-mod load;
 mod reach;
 mod rights;
 pub mod stall;
@@ -39,10 +58,10 @@ use skep_proto::v1::images_client::ImagesClient;
 use skep_proto::v1::local_client::LocalClient;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    Cluster, Event, ExplainRequest, Explanation, FilterTerm, GetRequest, InfoRequest, InfoResponse,
-    IssueOperatorRequest, Kind, LogsRequest, LogsResponse, MarkRequest, Network, Node, Object,
-    PlanRequest, PlanResponse, Service, StateMark, Task, UnlockKeyRequest, WatchRequest,
-    WriteRequest, WriteResponse, object,
+    AuditRequest, AuditResponse, Cluster, Event, ExplainRequest, Explanation, FilterTerm,
+    GetRequest, InfoRequest, InfoResponse, IssueOperatorRequest, Kind, LoadRequest, LoadResponse,
+    LogsRequest, LogsResponse, MarkRequest, Network, Node, Object, PlanRequest, PlanResponse,
+    Service, StateMark, Task, UnlockKeyRequest, WatchRequest, WriteRequest, WriteResponse, object,
 };
 use skep_proto::{Code, Error, Result};
 use tonic::service::Routes;
@@ -52,7 +71,7 @@ pub use crate::compat::root::*;
 pub use config::{
     Bundle, Contexts, DEFAULT_CONTEXT, parse as parse_bundle, write_private, write_secret,
 };
-pub use current::{Current, current};
+pub use current::{Current, current, group_unplaced_tasks};
 use endpoint::Endpoint;
 pub use endpoint::{DEFAULT_SOCKET, Target};
 pub use follow::{Changes, Follower, Part, Scope, Tasks, managers};
@@ -119,7 +138,7 @@ impl Client {
     /// Creates such a client for a caller that the daemon has authenticated, with that one's rights.
     pub fn in_process_for(behalf: Option<OnBehalfOf>, daemon: Routes, timeout: Duration) -> Self {
         Self {
-            endpoints: vec![Endpoint::Inside(transport::in_process(daemon, behalf))],
+            endpoints: vec![Endpoint::in_process(transport::in_process(daemon, behalf))],
             current: AtomicUsize::new(0),
             timeout,
             credentials: None,
@@ -129,7 +148,9 @@ impl Client {
     /// Names the interface that the user works with, for the audit log.
     #[must_use]
     pub fn with_via(mut self, via: &'static str) -> Self {
-        self.endpoints.iter_mut().for_each(|to| to.set_via(via));
+        for endpoint in &mut self.endpoints {
+            endpoint.transport = transport::with_via(endpoint.transport.clone(), via);
+        }
         self
     }
 
@@ -168,7 +189,7 @@ impl Client {
 
     fn transport(&self) -> Result<Transport> {
         self.endpoint()
-            .map(Endpoint::transport)
+            .map(|endpoint| endpoint.transport.clone())
             .ok_or_else(|| Error::unavailable("no manager to connect to"))
     }
 
@@ -217,7 +238,12 @@ impl Client {
             // Jitter, so that many clients do not retry at the same time.
             let pause = delay.mul_f64(rand::random::<f64>().mul_add(0.5, 0.75));
             if deadline.saturating_duration_since(Instant::now()) <= pause {
-                return Err(error.hint_or("the swarm may have lost its quorum; check skep info"));
+                let hint = "the swarm may have lost its quorum; check skep info";
+                return Err(if error.hint.is_empty() {
+                    error.hint(hint)
+                } else {
+                    error
+                });
             }
             self.current.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(pause).await;
@@ -250,12 +276,7 @@ impl Client {
             verb: Some(verb),
             ..WriteRequest::default()
         };
-        self.call_with_retry(|mut control, left| {
-            let mut request = tonic::Request::new(request.clone());
-            request.set_timeout(left);
-            async move { control.write(request).await }
-        })
-        .await
+        call!(self, write, request.clone()).await
     }
 
     /// Returns an object by id, name or unique prefix.
@@ -271,22 +292,12 @@ impl Client {
             reference: reference.to_owned(),
             version,
         };
-        self.call_with_retry(|mut control, left| {
-            let mut request = tonic::Request::new(get.clone());
-            request.set_timeout(left);
-            async move { control.get(request).await }
-        })
-        .await
+        call!(self, get, get.clone()).await
     }
 
     /// Returns a marker that changes whenever the swarm's state does.
     pub async fn mark(&self) -> Result<StateMark> {
-        self.call_with_retry(|mut control, left| {
-            let mut request = tonic::Request::new(MarkRequest {});
-            request.set_timeout(left);
-            async move { control.mark(request).await }
-        })
-        .await
+        call!(self, mark, MarkRequest {}).await
     }
 
     /// Explains why a service's tasks are, or are not, where they should be.
@@ -294,12 +305,7 @@ impl Client {
         let explain = ExplainRequest {
             reference: reference.to_owned(),
         };
-        self.call_with_retry(|mut control, left| {
-            let mut request = tonic::Request::new(explain.clone());
-            request.set_timeout(left);
-            async move { control.explain(request).await }
-        })
-        .await
+        call!(self, explain, explain.clone()).await
     }
 
     /// Returns the effects of a write without applying it (dry run).
@@ -311,12 +317,7 @@ impl Client {
                 ..WriteRequest::default()
             }),
         };
-        self.call_with_retry(|mut control, left| {
-            let mut request = tonic::Request::new(plan.clone());
-            request.set_timeout(left);
-            async move { control.plan(request).await }
-        })
-        .await
+        call!(self, plan, plan.clone()).await
     }
 
     /// Streams events from now on, until the connection ends.
@@ -337,15 +338,23 @@ impl Client {
         .await
     }
 
+    /// Streams the audit records of all managers.
+    pub async fn audit(&self, audit: AuditRequest) -> Result<Streaming<AuditResponse>> {
+        self.call_with_retry(|mut control, _| {
+            let audit = audit.clone();
+            async move { control.audit(audit).await }
+        })
+        .await
+    }
+
+    /// Returns the resource use of the selected services, nodes and tasks, or of the whole swarm.
+    pub async fn load(&self, load: LoadRequest) -> Result<LoadResponse> {
+        call!(self, load, load.clone()).await
+    }
+
     /// Returns the key that unlocks managers; empty if autolock is off.
     pub async fn unlock_key(&self) -> Result<String> {
-        let response = self
-            .call_with_retry(|mut control, left| {
-                let mut request = tonic::Request::new(UnlockKeyRequest {});
-                request.set_timeout(left);
-                async move { control.get_unlock_key(request).await }
-            })
-            .await?;
+        let response = call!(self, get_unlock_key, UnlockKeyRequest {}).await?;
         Ok(response.key)
     }
 
@@ -449,21 +458,6 @@ fn unexpected_object(wanted: &str, got: Option<&object::Object>) -> Error {
 /// Generates a unique request id, by which managers deduplicate retries.
 fn new_request_id() -> String {
     format!("{:032x}", rand::random::<u128>())
-}
-
-/// Adds a hint to an error that has none.
-trait DefaultHint {
-    fn hint_or(self, hint: &str) -> Self;
-}
-
-impl DefaultHint for Error {
-    fn hint_or(self, hint: &str) -> Self {
-        if self.hint.is_empty() {
-            self.hint(hint)
-        } else {
-            self
-        }
-    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     FilterTerm, Kind, ListRequest, Network, Node, NodeState, Object, Service, Task, TaskState,
-    object,
 };
 
 use super::Client;
@@ -23,19 +22,14 @@ impl Client {
     }
 
     async fn send_list_request(&self, list: ListRequest) -> Result<Vec<Object>> {
-        let response = self
-            .call_with_retry(|mut control, left| {
-                let mut request = tonic::Request::new(list.clone());
-                request.set_timeout(left);
-                async move { control.list(request).await }
-            })
-            .await?;
+        let response = call!(self, list, list.clone()).await?;
         Ok(response.objects)
     }
 
     /// Lists the services that match `filters`.
     pub async fn services(&self, filters: Vec<FilterTerm>) -> Result<Vec<Service>> {
-        Ok(into_services(self.list(Kind::Service, filters).await?))
+        let objects = self.list(Kind::Service, filters).await?;
+        Ok(objects_of_kind!(Service, objects))
     }
 
     /// Lists them with only what a row of a table shows. An older manager sends them whole.
@@ -45,43 +39,26 @@ impl Client {
             filters,
             brief: true,
         };
-        Ok(into_services(self.send_list_request(list).await?))
+        let objects = self.send_list_request(list).await?;
+        Ok(objects_of_kind!(Service, objects))
     }
 
     /// Lists the nodes that match `filters`.
     pub async fn nodes(&self, filters: Vec<FilterTerm>) -> Result<Vec<Node>> {
         let objects = self.list(Kind::Node, filters).await?;
-        Ok(objects
-            .into_iter()
-            .filter_map(|o| match o.object {
-                Some(object::Object::Node(node)) => Some(node),
-                _ => None,
-            })
-            .collect())
+        Ok(objects_of_kind!(Node, objects))
     }
 
     /// Lists the networks that match `filters`.
     pub async fn networks(&self, filters: Vec<FilterTerm>) -> Result<Vec<Network>> {
         let objects = self.list(Kind::Network, filters).await?;
-        Ok(objects
-            .into_iter()
-            .filter_map(|o| match o.object {
-                Some(object::Object::Network(network)) => Some(network),
-                _ => None,
-            })
-            .collect())
+        Ok(objects_of_kind!(Network, objects))
     }
 
     /// Lists the tasks that match `filters`.
     pub async fn tasks(&self, filters: Vec<FilterTerm>) -> Result<Vec<Task>> {
         let objects = self.list(Kind::Task, filters).await?;
-        Ok(objects
-            .into_iter()
-            .filter_map(|o| match o.object {
-                Some(object::Object::Task(task)) => Some(task),
-                _ => None,
-            })
-            .collect())
+        Ok(objects_of_kind!(Task, objects))
     }
 
     /// Lists all tasks for counting running ones; those on nodes that are down are marked orphaned.
@@ -91,14 +68,6 @@ impl Client {
         mark_orphaned(&mut tasks, &nodes);
         Ok(tasks)
     }
-}
-
-fn into_services(objects: Vec<Object>) -> Vec<Service> {
-    let services = objects.into_iter().filter_map(|o| match o.object {
-        Some(object::Object::Service(service)) => Some(service),
-        _ => None,
-    });
-    services.collect()
 }
 
 /// Marks unfinished tasks on nodes that are down as orphaned, because their last reported status is

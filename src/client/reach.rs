@@ -7,6 +7,7 @@ use skep_proto::v1::{
     reach_request,
 };
 use skep_proto::{Code, Error, Result};
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -15,6 +16,8 @@ use super::Client;
 
 /// Maximum messages buffered on the way to the container.
 const WAITING_MAX: usize = 4;
+/// Buffer size for reads of input, in bytes.
+const PIECE_BYTES: usize = 32 << 10;
 
 /// An open stream to a container. Dropping both directions closes it.
 #[derive(Debug)]
@@ -113,6 +116,20 @@ impl ContainerSender {
     /// Sends bytes; waits while the buffer is full (backpressure).
     pub async fn send_data(&self, data: impl Into<hyper::body::Bytes>) -> Result<()> {
         self.send_item(reach_request::Item::Data(data.into())).await
+    }
+
+    /// Sends `input`, and then its end. Returns `false` if the container is gone before.
+    pub async fn forward(self, mut input: impl AsyncRead + Unpin) -> bool {
+        let mut piece = vec![0; PIECE_BYTES];
+        while let Ok(read @ 1..) = input.read(&mut piece).await {
+            let data = piece.get(..read).unwrap_or_default().to_vec();
+            if self.send_data(data).await.is_err() {
+                return false;
+            }
+        }
+        // An error means that the other side is gone.
+        let _ = self.end().await;
+        true
     }
 
     /// Closes the input; output still arrives.

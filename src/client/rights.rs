@@ -37,10 +37,8 @@ impl Client {
             what: Some(what),
             ..Reach::default()
         };
-        match self.check_permission(Deed::Reach(reach), true).await? {
-            Some(refused) => Err(refused),
-            None => Ok(()),
-        }
+        let refused = self.check_permission(Deed::Reach(reach), true).await?;
+        refused.map_or(Ok(()), Err)
     }
 
     /// Returns how much a stack uses of each quota, in the order of [`Quota::ALL`].
@@ -62,11 +60,7 @@ impl Client {
             deed: Some(deed),
             begins,
         };
-        let answer = self.call_with_retry(|mut control, left| {
-            let mut request = tonic::Request::new(asked.clone());
-            request.set_timeout(left);
-            async move { control.check_rights(request).await }
-        });
+        let answer = call!(self, check_rights, asked.clone());
         Ok(answer.await?.refused)
     }
 }

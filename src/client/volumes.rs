@@ -251,11 +251,7 @@ impl Client {
             Err(error) if error.code() == Code::Invalid => Vec::new(),
             objects => objects?,
         };
-        let records = objects.into_iter().filter_map(|o| match o.object {
-            Some(object::Object::Volume(record)) => Some(record),
-            _ => None,
-        });
-        Ok(records.collect())
+        Ok(objects_of_kind!(Volume, objects))
     }
 
     /// Returns the swarm's record of the volume with exactly this name, if it has one.
