@@ -12,6 +12,8 @@ use crate::json::ConversionError;
 pub(crate) struct ApiError {
     pub status: StatusCode,
     pub message: String,
+    /// Whether the cause is that this host is not a manager; Docker's message depends on its state.
+    pub needs_manager: bool,
 }
 
 impl ApiError {
@@ -19,6 +21,7 @@ impl ApiError {
         Self {
             status,
             message: message.into(),
+            needs_manager: false,
         }
     }
 
@@ -94,6 +97,7 @@ impl From<Error> for ApiError {
             "" => error.to_string(),
             hint => format!("{error} ({hint})"),
         };
+        let needs_manager = error.code() == Code::NotManager;
         let status = match error.code() {
             Code::Invalid | Code::Ambiguous | Code::Precondition => StatusCode::BAD_REQUEST,
             Code::NotFound => StatusCode::NOT_FOUND,
@@ -106,8 +110,7 @@ impl From<Error> for ApiError {
             }
         };
         let message = match error.code() {
-            Code::NotFound => error.message,
-            Code::Ambiguous => error.message,
+            Code::NotFound | Code::Ambiguous => error.message,
             Code::Invalid if error.field.starts_with("filters") => error.message,
             Code::OutOfSequence => format_rpc_error("Unknown", "update out of sequence"),
             Code::Exists => match error.object.split_once(' ') {
@@ -132,7 +135,11 @@ impl From<Error> for ApiError {
             Code::Exhausted => format_rpc_error("ResourceExhausted", &text),
             Code::Unavailable | Code::NotManager | Code::Internal => text,
         };
-        Self { status, message }
+        Self {
+            status,
+            message,
+            needs_manager,
+        }
     }
 }
 

@@ -43,15 +43,9 @@ impl EventHistory {
         }
         let end = until.map_or(now, |until| until.min(now));
         let ask = |query: String| format!("{}?{query}", call.path());
-        let engine = call.router.engine();
         let mut events = Vec::new();
-        match engine
-            .send_empty(
-                Method::GET,
-                &ask(call.query.encode_with("until", &format_timestamp(end))),
-            )
-            .await
-        {
+        let target = ask(call.query.encode_with("until", &format_timestamp(end)));
+        match call.ask_engine(Method::GET, &target).await {
             Ok(response) if response.status() == StatusCode::OK => {
                 let lines = response.body().split_inclusive(|byte| *byte == b'\n');
                 events.extend(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use hyper::upgrade::OnUpgrade;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::json;
 use skep_client::{ContainerSender, ContainerStream};
@@ -84,12 +84,8 @@ struct StartExecBody {
 }
 
 impl ExecRegistry {
-    fn lock(&self) -> MutexGuard<'_, ExecInstances> {
-        self.0.lock()
-    }
-
     fn find(&self, id: &str) -> Result<Arc<ExecInstance>, ApiError> {
-        let found = self.lock().by_id.get(id).cloned();
+        let found = self.0.lock().by_id.get(id).cloned();
         found.ok_or_else(|| {
             let message = format!("No such exec instance: {id}");
             ApiError::new(StatusCode::NOT_FOUND, message)
@@ -97,7 +93,7 @@ impl ExecRegistry {
     }
 
     fn add(&self, task_id: &str, exec: ExecCommand) -> Result<String, ApiError> {
-        let mut instances = self.lock();
+        let mut instances = self.0.lock();
         if instances.by_id.len() >= COMMANDS_MAX {
             let idle = instances
                 .by_id
@@ -129,12 +125,8 @@ impl ExecRegistry {
 }
 
 impl ExecInstance {
-    fn state(&self) -> MutexGuard<'_, ExecState> {
-        self.state.lock()
-    }
-
     fn is_idle(&self) -> bool {
-        matches!(*self.state(), ExecState::Created | ExecState::Ended(_))
+        matches!(*self.state.lock(), ExecState::Created | ExecState::Ended(_))
     }
 }
 
@@ -148,7 +140,7 @@ pub(super) async fn resize(call: &ApiCall<'_>) -> ApiResult {
         text.parse::<u32>().map_err(bad)
     };
     let (rows, columns) = (side("h")?, side("w")?);
-    let speaker = match &*command.state() {
+    let speaker = match &*command.state.lock() {
         ExecState::Running(speaker) => Some(speaker.clone()),
         ExecState::Created | ExecState::Starting | ExecState::Ended(_) => None,
     };
@@ -159,7 +151,7 @@ pub(super) async fn resize(call: &ApiCall<'_>) -> ApiResult {
         ));
     };
     let size = TerminalSize { rows, columns };
-    speaker.size(size).await.map_err(ApiError::from)?;
+    speaker.size(size).await?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -176,9 +168,7 @@ pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     if wanted.cmd.is_empty() {
         return Err(ApiError::bad_request("No exec command specified"));
     }
-    let task = call
-        .call_swarm(|client| client.task(call.path_param()))
-        .await?;
+    let task = call.client().task(call.path_param()).await?;
     let exec = ExecCommand {
         command: wanted.cmd,
         env: wanted.env,
@@ -207,7 +197,7 @@ pub(super) async fn start(
     let command = call.router.exec_registry().find(id)?;
     let wanted: StartExecBody = body::read_json(sent).await?;
     {
-        let mut state = command.state();
+        let mut state = command.state.lock();
         if !matches!(*state, ExecState::Created) {
             return Err(ApiError::new(
                 StatusCode::CONFLICT,
@@ -221,14 +211,14 @@ pub(super) async fn start(
     let line = match open_task_stream(call, &command.task_id, What::Exec(exec)).await {
         Ok(reached) => reached,
         Err(error) => {
-            *command.state() = ExecState::Created;
+            *command.state.lock() = ExecState::Created;
             return Err(error);
         }
     };
-    *command.state() = ExecState::Running(line.to.clone());
+    *command.state.lock() = ExecState::Running(line.to.clone());
     let ended = {
         let command = command.clone();
-        move |code| *command.state() = ExecState::Ended(code)
+        move |code| *command.state.lock() = ExecState::Ended(code)
     };
     let stream = AttachedStream::new(line, ended);
     if wanted.detach {
@@ -240,9 +230,7 @@ pub(super) async fn start(
 
 /// Answers `POST /tasks/{task}/attach`: attaches to the task's main process.
 pub(super) async fn attach(call: &ApiCall<'_>, upgrade: Option<OnUpgrade>) -> ApiResult {
-    let task = call
-        .call_swarm(|client| client.task(call.path_param()))
-        .await?;
+    let task = call.client().task(call.path_param()).await?;
     let stdin = call.query.flag("stdin");
     let attach = What::Attach(AttachStreams { stdin });
     let line = open_task_stream(call, task.id(), attach).await?;
@@ -261,14 +249,14 @@ async fn open_task_stream(
         Err(error) if error.code() == Code::Precondition => {
             Err(ApiError::new(StatusCode::CONFLICT, error.message))
         }
-        Err(error) => Err(call.api_error(error).await),
+        Err(error) => Err(error.into()),
     }
 }
 
 /// Returns an exec instance in Docker's inspect format.
 fn inspect_json(id: &str, command: &ExecInstance) -> serde_json::Value {
     let exec = &command.exec;
-    let (running, code) = match *command.state() {
+    let (running, code) = match *command.state.lock() {
         ExecState::Created => (false, None),
         ExecState::Starting | ExecState::Running(_) => (true, None),
         ExecState::Ended(code) => (false, Some(code)),
@@ -309,15 +297,15 @@ mod tests {
         let commands = ExecRegistry::default();
         let first = commands.add("t", ExecCommand::default()).unwrap();
         let second = commands.add("t", ExecCommand::default()).unwrap();
-        *commands.find(&first).unwrap().state() = ExecState::Starting;
+        *commands.find(&first).unwrap().state.lock() = ExecState::Starting;
         for _ in 2..=COMMANDS_MAX {
             commands.add("t", ExecCommand::default()).unwrap();
         }
         assert!(commands.find(&first).is_ok());
         let error = commands.find(&second).unwrap_err();
         assert_eq!(error.status, StatusCode::NOT_FOUND);
-        for command in commands.lock().by_id.values() {
-            *command.state() = ExecState::Starting;
+        for command in commands.0.lock().by_id.values() {
+            *command.state.lock() = ExecState::Starting;
         }
         let error = commands.add("t", ExecCommand::default()).unwrap_err();
         assert_eq!(error.status, StatusCode::TOO_MANY_REQUESTS);
@@ -346,7 +334,7 @@ mod tests {
             (&false.into(), &json!(null))
         );
         assert_eq!(json["ProcessConfig"]["entrypoint"], "sh");
-        *command.state() = ExecState::Ended(3);
+        *command.state.lock() = ExecState::Ended(3);
         assert_eq!(inspect_json(&id, &command)["ExitCode"], 3);
     }
 }

@@ -10,21 +10,17 @@ use std::time::Duration;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use skep_proto::transport::{Caller, OnBehalfOf, Origin, Peer, tune};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use super::connection::Stream;
+
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bidirectional byte stream of a client.
-pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
-
 /// Connection of an authenticated client.
-pub(super) type ClientStream = Pin<Box<dyn Duplex>>;
+pub(super) type ClientStream = Pin<Box<dyn Stream>>;
 
 /// API names for the audit log.
 const VIA_SOCKET: &str = "docker";

@@ -25,9 +25,7 @@ const CONTEXT: &str = "com.docker.swarm";
 /// Answers `GET /services/{service}/logs`.
 pub(super) async fn service_logs(call: &ApiCall<'_>) -> ApiResult {
     let options = LogOptions::from_query(&call.query)?;
-    let service = call
-        .call_swarm(|client| client.service(call.path_param()))
-        .await?;
+    let service = call.client().service(call.path_param()).await?;
     let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     stream_logs(call, options, service.id(), has_terminal(task)).await
 }
@@ -35,13 +33,9 @@ pub(super) async fn service_logs(call: &ApiCall<'_>) -> ApiResult {
 /// Answers `GET /tasks/{task}/logs`.
 pub(super) async fn task_logs(call: &ApiCall<'_>) -> ApiResult {
     let options = LogOptions::from_query(&call.query)?;
-    let task = call
-        .call_swarm(|client| client.task(call.path_param()))
-        .await?;
+    let task = call.client().task(call.path_param()).await?;
     // A task record may outlive its service.
-    let service = call
-        .call_swarm(|client| client.service(&task.service_id))
-        .await;
+    let service = call.client().service(&task.service_id).await;
     let template = service.as_ref().ok();
     let template = template.and_then(|s| s.template(task.template_version));
     let spec = template.and_then(|template| template.task.as_ref());
@@ -59,10 +53,7 @@ async fn stream_logs(
     id: &str,
     terminal: bool,
 ) -> ApiResult {
-    let lines = match call.router.client().logs(options.to_request(id)).await {
-        Ok(lines) => lines,
-        Err(error) => return Err(call.api_error(error).await),
-    };
+    let lines = call.client().logs(options.to_request(id)).await?;
     let printer = LogFormatter::new(&options, !terminal);
     let state = Some((lines, printer));
     let pieces = stream::unfold(state, |state| async move {

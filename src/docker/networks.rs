@@ -36,7 +36,7 @@ async fn swarm_networks(
 ) -> Result<Vec<Network>, ApiError> {
     let info = call.router.info().await?;
     if info.manager && info.state() == SwarmState::Active {
-        return call.call_swarm(|client| client.networks(filters)).await;
+        return Ok(call.client().networks(filters).await?);
     }
     let here = LocalNetwork::list(call.router.engine()).await?.into_iter();
     let here = here.filter(|local| local.matches(&filters));
@@ -45,11 +45,7 @@ async fn swarm_networks(
 
 /// Answers `GET /networks`.
 pub(super) async fn list(call: &ApiCall<'_>) -> ApiResult {
-    let response = call
-        .router
-        .engine()
-        .send_empty(Method::GET, &call.target)
-        .await?;
+    let response = call.ask_engine(Method::GET, &call.target).await?;
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }
@@ -86,7 +82,7 @@ async fn resolve(call: &ApiCall<'_>, reference: &str) -> Result<Option<Network>,
     if !info.manager || call.query.get("scope") == "local" {
         return Ok(None);
     }
-    let client = call.router.client();
+    let client = call.client();
     let found = match client.network(reference).await {
         Ok(found) => found,
         Err(error) if [Code::NotFound, Code::Ambiguous].contains(&error.code()) => {
@@ -98,11 +94,7 @@ async fn resolve(call: &ApiCall<'_>, reference: &str) -> Result<Option<Network>,
         return Ok(Some(found));
     }
     let target = format!("/networks/{}", percent_encode(reference));
-    let response = call
-        .router
-        .engine()
-        .send_empty(Method::GET, &target)
-        .await?;
+    let response = call.ask_engine(Method::GET, &target).await?;
     Ok((response.status() == StatusCode::NOT_FOUND).then_some(found))
 }
 
@@ -167,20 +159,14 @@ pub(super) async fn inspect(call: &ApiCall<'_>) -> ApiResult {
         };
     }
     let Some(network) = found else {
-        let response = call
-            .router
-            .engine()
-            .send_empty(Method::GET, &call.target)
-            .await?;
+        let response = call.ask_engine(Method::GET, &call.target).await?;
         return Ok(forward_response(response));
     };
     let mut shown = network::Network::from(&network);
     if is_manager && call.query.flag("verbose") {
-        let services = call
-            .call_swarm(|client| client.services(Vec::new()))
-            .await?;
-        let tasks = call.call_swarm(|client| client.tasks(Vec::new())).await?;
-        let nodes = call.call_swarm(|client| client.nodes(Vec::new())).await?;
+        let services = call.client().services(Vec::new()).await?;
+        let tasks = call.client().tasks(Vec::new()).await?;
+        let nodes = call.client().nodes(Vec::new()).await?;
         shown = shown.with_members(&services, &tasks, &nodes);
     }
     let mut shown = to_json(&shown)?;
@@ -229,9 +215,7 @@ pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     }
     let spec = NetworkSpec::try_from(wanted)?;
     let verb = CreateNetwork { spec: Some(spec) };
-    let done = call
-        .call_swarm(|client| client.write(Verb::CreateNetwork(verb)))
-        .await?;
+    let done = call.client().write(Verb::CreateNetwork(verb)).await?;
     let answer = json!({ "Id": done.id, "Warning": done.warnings.join("; ") });
     json(StatusCode::CREATED, &answer)
 }
@@ -239,16 +223,13 @@ pub(super) async fn create(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
 /// Answers `DELETE /networks/{network}`.
 pub(super) async fn remove(call: &ApiCall<'_>) -> ApiResult {
     let Some(network) = resolve(call, call.path_param()).await? else {
-        let engine = call.router.engine();
-        return Ok(forward_response(
-            engine.send_empty(Method::DELETE, &call.target).await?,
-        ));
+        let response = call.ask_engine(Method::DELETE, &call.target).await?;
+        return Ok(forward_response(response));
     };
     let verb = RemoveNetwork {
         network: network.id().to_owned(),
     };
-    call.call_swarm(|client| client.write(Verb::RemoveNetwork(verb)))
-        .await?;
+    call.client().write(Verb::RemoveNetwork(verb)).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
@@ -259,11 +240,7 @@ pub(super) async fn prune(call: &ApiCall<'_>) -> ApiResult {
     let engines = [filters.clone(), vec![term("label!", LABEL)]].concat();
     let engines = percent_encode(&filters_json(&engines));
     let target = format!("/networks/prune?filters={engines}");
-    let response = call
-        .router
-        .engine()
-        .send_empty(Method::POST, &target)
-        .await?;
+    let response = call.ask_engine(Method::POST, &target).await?;
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }
@@ -278,9 +255,7 @@ pub(super) async fn prune(call: &ApiCall<'_>) -> ApiResult {
         let verb = PruneNetworks {
             filters: convert_until_filters(filters)?,
         };
-        let done = call
-            .call_swarm(|client| client.write(Verb::PruneNetworks(verb)))
-            .await?;
+        let done = call.client().write(Verb::PruneNetworks(verb)).await?;
         deleted.extend(done.related.into_iter().map(Value::String));
     }
     // Docker sends null for an empty list.

@@ -29,10 +29,11 @@ pub(super) async fn pin_digest(
         registry_auth: container.registry_auth.clone(),
         local: false,
     };
-    let found = call.call_swarm(|client| async move {
+    let client = call.client();
+    let found = async {
         let mut images = client.images()?;
         client.call_with_timeout(images.resolve(request)).await
-    });
+    };
     let found = found.await.unwrap_or_default();
     if !found.is_known() {
         return Some(format!(

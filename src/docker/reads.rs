@@ -19,7 +19,7 @@ const NETWORKS_OF_TASKS_SINCE: Version = Version(1, 25);
 
 /// Answers `GET /swarm`.
 pub(super) async fn inspect_swarm(call: &ApiCall<'_>) -> ApiResult {
-    let cluster = call.call_swarm(|client| client.cluster()).await?;
+    let cluster = call.client().cluster().await?;
     let shown = json::Cluster::new(&cluster, View::Api).with_tokens(&cluster);
     json(StatusCode::OK, &shown)
 }
@@ -27,7 +27,7 @@ pub(super) async fn inspect_swarm(call: &ApiCall<'_>) -> ApiResult {
 /// Answers `GET /nodes`.
 pub(super) async fn list_nodes(call: &ApiCall<'_>) -> ApiResult {
     let filters = call.query.filters()?;
-    let nodes = call.call_swarm(|client| client.nodes(filters)).await?;
+    let nodes = call.client().nodes(filters).await?;
     let root = root_ca(call).await?;
     let shown: Vec<_> = nodes
         .iter()
@@ -38,15 +38,13 @@ pub(super) async fn list_nodes(call: &ApiCall<'_>) -> ApiResult {
 
 /// Answers `GET /nodes/{node}`.
 pub(super) async fn inspect_node(call: &ApiCall<'_>) -> ApiResult {
-    let node = call
-        .call_swarm(|client| client.node(call.path_param()))
-        .await?;
+    let node = call.client().node(call.path_param()).await?;
     let root = root_ca(call).await?;
     json(StatusCode::OK, &json::Node::for_api(&node, root.as_ref()))
 }
 
 async fn root_ca(call: &ApiCall<'_>) -> Result<Option<RootCa>, ApiError> {
-    Ok(call.call_swarm(|client| client.cluster()).await?.root_ca)
+    Ok(call.client().cluster().await?.root_ca)
 }
 
 /// Returns the swarm's networks if `is_needed`, else none.
@@ -54,9 +52,7 @@ async fn network_index(call: &ApiCall<'_>, is_needed: bool) -> Result<NetworkInd
     if !is_needed {
         return Ok(NetworkIndex::default());
     }
-    let networks = call
-        .call_swarm(|client| client.networks(Vec::new()))
-        .await?;
+    let networks = call.client().networks(Vec::new()).await?;
     Ok(NetworkIndex::new(networks))
 }
 
@@ -68,10 +64,10 @@ fn has_virtual_addresses(service: &Service) -> bool {
 pub(super) async fn list_services(call: &ApiCall<'_>) -> ApiResult {
     let filters = call.query.filters()?;
     let with_status = call.version >= STATUS_SINCE && call.query.strict_flag("status")?;
-    let services = call.call_swarm(|client| client.services(filters)).await?;
+    let services = call.client().services(filters).await?;
     let mut tasks: BTreeMap<String, Vec<Task>> = BTreeMap::new();
     if with_status && !services.is_empty() {
-        for task in call.call_swarm(|client| client.tasks_to_count()).await? {
+        for task in call.client().tasks_to_count().await? {
             tasks.entry(task.service_id.clone()).or_default().push(task);
         }
     }
@@ -91,9 +87,7 @@ pub(super) async fn list_services(call: &ApiCall<'_>) -> ApiResult {
 /// Answers `GET /services/{service}`.
 pub(super) async fn inspect_service(call: &ApiCall<'_>) -> ApiResult {
     let with_defaults = call.query.strict_flag("insertDefaults")?;
-    let mut service = call
-        .call_swarm(|client| client.service(call.path_param()))
-        .await?;
+    let mut service = call.client().service(call.path_param()).await?;
     if with_defaults {
         let specs = service
             .spec
@@ -125,14 +119,12 @@ fn service_for_version(
 /// Answers `GET /tasks`.
 pub(super) async fn list_tasks(call: &ApiCall<'_>) -> ApiResult {
     let filters = call.query.filters()?;
-    let tasks = call.call_swarm(|client| client.tasks(filters)).await?;
+    let tasks = call.client().tasks(filters).await?;
     let services = if tasks.is_empty() {
         BTreeMap::new()
     } else {
-        index_by_id(
-            call.call_swarm(|client| client.services(Vec::new()))
-                .await?,
-        )
+        let services = call.client().services(Vec::new()).await?.into_iter();
+        services.map(|s| (s.id().to_owned(), s)).collect()
     };
     let is_on_any = tasks.iter().any(|task| !task.addresses.is_empty());
     let networks = network_index(call, is_on_any).await?;
@@ -143,22 +135,11 @@ pub(super) async fn list_tasks(call: &ApiCall<'_>) -> ApiResult {
     json(StatusCode::OK, &shown)
 }
 
-fn index_by_id(services: Vec<Service>) -> BTreeMap<String, Service> {
-    services
-        .into_iter()
-        .map(|service| (service.id().to_owned(), service))
-        .collect()
-}
-
 /// Answers `GET /tasks/{task}`.
 pub(super) async fn inspect_task(call: &ApiCall<'_>) -> ApiResult {
-    let task = call
-        .call_swarm(|client| client.task(call.path_param()))
-        .await?;
+    let task = call.client().task(call.path_param()).await?;
     // A task record may outlive its service.
-    let service = call
-        .call_swarm(|client| client.service(&task.service_id))
-        .await;
+    let service = call.client().service(&task.service_id).await;
     let networks = network_index(call, !task.addresses.is_empty()).await?;
     let shown = json::Task::for_api(&task, service.as_ref().ok(), &networks);
     json(StatusCode::OK, &shown)
@@ -168,28 +149,22 @@ pub(super) async fn inspect_task(call: &ApiCall<'_>) -> ApiResult {
 pub(super) async fn list_files(call: &ApiCall<'_>, kind: Kind) -> ApiResult {
     let mut filters = call.query.filters()?;
     // Docker's `names` filter of secrets matches whole names; `name` matches a prefix.
-    let mut whole = Vec::new();
+    let mut whole: Vec<FilterTerm> = Vec::new();
     if kind == Kind::Secret {
         (whole, filters) = filters.into_iter().partition(|term| term.key == "names");
     }
-    let objects = call.call_swarm(|client| client.list(kind, filters)).await?;
+    let objects = call.client().list(kind, filters).await?;
     let shown: Vec<_> = objects
         .iter()
         .filter_map(|object| json::File::new(object, View::Api))
-        .filter(|file| whole.is_empty() || matches_name_filter(file.name(), &whole))
+        .filter(|file| whole.is_empty() || whole.iter().any(|term| term.value == file.name()))
         .collect();
     json(StatusCode::OK, &shown)
 }
 
-fn matches_name_filter(name: &str, whole: &[FilterTerm]) -> bool {
-    whole.iter().any(|term| term.value == name)
-}
-
 /// Answers `GET /secrets/{secret}` and `GET /configs/{config}`.
 pub(super) async fn inspect_file(call: &ApiCall<'_>, kind: Kind) -> ApiResult {
-    let object: Object = call
-        .call_swarm(|client| client.get(kind, call.path_param()))
-        .await?;
+    let object: Object = call.client().get(kind, call.path_param()).await?;
     match json::File::new(&object, View::Api) {
         Some(file) => json(StatusCode::OK, &file),
         None => Err(ApiError::not_found()),

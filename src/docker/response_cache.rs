@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_proto::v1::StateMark;
 use skep_proto::{Error, Result};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -79,7 +79,7 @@ impl ResponseCache {
         new: impl Future<Output = WireResponse>,
     ) -> Result<WireResponse> {
         let (cached, mut mark) = {
-            let entries = self.shared.entries();
+            let entries = self.shared.entries.lock();
             (entries.by_target.get(target).cloned(), entries.newest)
         };
         if let Some((from, response)) = cached {
@@ -92,7 +92,7 @@ impl ResponseCache {
         // state did not change in between, so the response is still valid.
         let response = new.await;
         if response.status == StatusCode::OK
-            && self.shared.entries().insert(target, mark, &response)
+            && self.shared.entries.lock().insert(target, mark, &response)
         {
             self.shared.first.notify_one();
         }
@@ -104,12 +104,6 @@ impl ResponseCache {
         let (sender, receiver) = oneshot::channel();
         self.requests.send(sender).await.map_err(|_| stopped())?;
         receiver.await.unwrap_or_else(|_| Err(stopped()))
-    }
-}
-
-impl CacheState {
-    fn entries(&self) -> MutexGuard<'_, CacheEntries> {
-        self.entries.lock()
     }
 }
 
@@ -152,12 +146,12 @@ async fn run_quorum_checks<F, M>(
     let mut round = Vec::new();
     let mut sizes = (0, 0);
     loop {
-        let is_empty = shared.entries().by_target.is_empty();
+        let is_empty = shared.entries.lock().by_target.is_empty();
         tokio::select! {
             waiting = received.recv_many(&mut round, ASKING_MAX) => if waiting == 0 { return },
             () = shared.first.notified(), if is_empty => continue,
             () = tokio::time::sleep(idle), if !is_empty => {
-                shared.entries().clear();
+                shared.entries.lock().clear();
                 continue;
             }
         }
@@ -166,7 +160,7 @@ async fn run_quorum_checks<F, M>(
         sizes = (sizes.1, round.len());
         let mark = newest().await;
         if let Ok(mark) = &mark {
-            shared.entries().newest = Some(*mark);
+            shared.entries.lock().newest = Some(*mark);
         }
         for sender in round.drain(..) {
             let _ = sender.send(mark.clone());
@@ -281,7 +275,7 @@ mod tests {
         for _ in 0..2 {
             swarm.read(&cache, "/a").await;
             let forgotten = async {
-                while cache.shared.entries().bytes > 0 {
+                while cache.shared.entries.lock().bytes > 0 {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
             };
@@ -297,7 +291,7 @@ mod tests {
         let long = "x".repeat(BYTES_MAX / 8);
         for n in 0..20 {
             swarm.read(&cache, &format!("{n}{long}")).await;
-            let entries = cache.shared.entries();
+            let entries = cache.shared.entries.lock();
             let held = entries.by_target.iter();
             let bytes: usize = held.map(|(t, (_, said))| t.len() + said.size_bytes()).sum();
             assert_eq!(entries.bytes, bytes);
@@ -305,6 +299,13 @@ mod tests {
         }
         let too_long = "x".repeat(BYTES_MAX);
         swarm.read(&cache, &too_long).await;
-        assert!(!cache.shared.entries().by_target.contains_key(&too_long));
+        assert!(
+            !cache
+                .shared
+                .entries
+                .lock()
+                .by_target
+                .contains_key(&too_long)
+        );
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hyper::body::Bytes;
 use hyper::header::{HeaderMap, UPGRADE};
 use hyper::upgrade::OnUpgrade;
-use hyper::{Method, Request};
+use hyper::{Method, Request, Response};
 use skep_client::Client;
 use skep_client::engine::{Engine, split_version};
 use skep_proto::shares::Shares;
@@ -289,7 +289,7 @@ impl Router {
                 Ok(request) => self.handle(matched, request).await,
                 Err(error) => Err(error),
             };
-            WireResponse::new(finish(result), head.method()).await
+            WireResponse::new(self.finish(result).await, head.method()).await
         });
         if self.is_context || matched.reply_mode() != ReplyMode::Cached {
             return new.await;
@@ -298,8 +298,8 @@ impl Router {
         match self.shared.cache.get_or_compute(&key, new).await {
             Ok(response) => response,
             Err(error) => {
-                let error = self.api_error(error).await;
-                WireResponse::new(finish(Err(error)), head.method()).await
+                let response = self.finish(Err(error.into())).await;
+                WireResponse::new(response, head.method()).await
             }
         }
     }
@@ -320,13 +320,11 @@ impl Router {
         matched: &MatchedRoute,
         request: Request<Incoming>,
     ) -> ApiResponse {
-        finish(self.handle(matched, request).await)
+        self.finish(self.handle(matched, request).await).await
     }
 
     async fn handle(&self, matched: &MatchedRoute, mut request: Request<Incoming>) -> ApiResult {
-        if let Err(error) = self.check_access().await {
-            return Err(self.api_error(error).await);
-        }
+        self.check_access().await?;
         let upgrade = request
             .headers()
             .contains_key(UPGRADE)
@@ -346,14 +344,14 @@ impl Router {
         (matched.route.handler)(&call, Payload { body, upgrade }).await
     }
 
-    /// Converts an error to Docker's response.
-    async fn api_error(&self, error: Error) -> ApiError {
-        if error.code() == Code::NotManager
+    /// Completes a response. The error of a host that is not a manager says what the host is instead.
+    async fn finish(&self, result: ApiResult) -> ApiResponse {
+        if result.as_ref().is_err_and(|error| error.needs_manager)
             && let Ok(info) = self.info().await
         {
-            return ApiError::not_a_manager(info.state());
+            return finish(Err(ApiError::not_a_manager(info.state())));
         }
-        error.into()
+        finish(result)
     }
 }
 
@@ -387,23 +385,14 @@ impl ApiCall<'_> {
         self.target.split('?').next().unwrap_or(&self.target)
     }
 
-    /// Calls the swarm; converts its error to Docker's response.
-    pub async fn call_swarm<'c, T, F>(
-        &'c self,
-        asked: impl FnOnce(&'c Client) -> F,
-    ) -> Result<T, ApiError>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        match asked(&self.router.client).await {
-            Ok(answer) => Ok(answer),
-            Err(error) => Err(self.api_error(error).await),
-        }
+    /// Returns the daemon's client, with the rights of the API's client.
+    pub fn client(&self) -> &Client {
+        &self.router.client
     }
 
-    /// Converts an error to Docker's response.
-    pub async fn api_error(&self, error: Error) -> ApiError {
-        self.router.api_error(error).await
+    /// Sends a request without a body to the engine.
+    pub async fn ask_engine(&self, method: Method, target: &str) -> Result<Response<Bytes>, Error> {
+        self.router.engine.send_empty(method, target).await
     }
 }
 

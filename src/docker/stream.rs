@@ -10,7 +10,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use skep_client::{ContainerMessage, ContainerReceiver, ContainerSender, ContainerStream};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
+use tokio::io::{AsyncWriteExt, split};
 
 use super::response::{self, ApiResponse};
 use super::version::Version;
@@ -19,9 +19,6 @@ use super::version::Version;
 const MULTIPLEXED_SINCE: Version = Version(1, 42);
 const RAW: &str = "application/vnd.docker.raw-stream";
 const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
-
-/// Maximum bytes per read from a client.
-const PIECE_BYTES: usize = 32 << 10;
 
 /// Stream numbers in a frame's header.
 pub(super) const STDOUT: u8 = 1;
@@ -151,17 +148,10 @@ async fn copy_upgraded(mut stream: AttachedStream, upgrade: OnUpgrade) {
             return;
         }
     };
-    let (mut read, mut write) = split(TokioIo::new(client));
+    let (read, mut write) = split(TokioIo::new(client));
     let to = stream.to.clone();
     let up = async move {
-        let mut piece = vec![0; PIECE_BYTES];
-        while let Ok(length @ 1..) = read.read(&mut piece).await {
-            let data = piece.get(..length).unwrap_or_default().to_vec();
-            if to.send_data(data).await.is_err() {
-                break;
-            }
-        }
-        let _ = to.end().await;
+        to.forward(read).await;
         std::future::pending::<Infallible>().await
     };
     let down = async {

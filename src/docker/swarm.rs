@@ -26,7 +26,7 @@ const SUBNET_BITS: u32 = 24;
 
 /// Answers `GET /swarm/unlockkey`; the key is empty if autolock is off.
 pub(super) async fn unlock_key(call: &ApiCall<'_>) -> ApiResult {
-    let key = call.call_swarm(|client| client.unlock_key()).await?;
+    let key = call.client().unlock_key().await?;
     json(StatusCode::OK, &json!({ "UnlockKey": key }))
 }
 
@@ -42,11 +42,10 @@ pub(super) async fn unlock(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     let request = UnlockRequest {
         key: wanted.unlock_key,
     };
-    call.call_swarm(|client| async move {
-        let mut local = client.local("unlock")?;
-        client.call_with_timeout(local.unlock(request)).await
-    })
-    .await?;
+    let mut local = call.client().local("unlock")?;
+    call.client()
+        .call_with_timeout(local.unlock(request))
+        .await?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -109,12 +108,8 @@ pub(super) async fn init(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
         check_not_in_swarm(call).await?;
     }
     let request = wanted.into_request(call.version)?;
-    let done = call
-        .call_swarm(|client| async move {
-            let mut local = client.local("init")?;
-            client.call_with_timeout(local.init(request)).await
-        })
-        .await?;
+    let mut local = call.client().local("init")?;
+    let done = call.client().call_with_timeout(local.init(request)).await?;
     json(StatusCode::OK, &done.node_id)
 }
 
@@ -130,26 +125,18 @@ pub(super) async fn join(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
         availability: parse_availability(&wanted.availability)?.into(),
         data_path_addr: wanted.data_path_addr,
     };
-    call.call_swarm(|client| async move {
-        let mut local = client.local("join")?;
-        client.call_with_timeout(local.join(request)).await
-    })
-    .await?;
+    let mut local = call.client().local("join")?;
+    call.client().call_with_timeout(local.join(request)).await?;
     Ok(empty(StatusCode::OK))
 }
 
 /// Answers `POST /swarm/leave`.
 pub(super) async fn leave(call: &ApiCall<'_>) -> ApiResult {
     let force = call.query.flag("force");
-    let left = call
-        .call_swarm(|client| async move {
-            let mut local = client.local("leave")?;
-            client
-                .call_without_timeout(local.leave(LeaveRequest { force }))
-                .await
-        })
-        .await;
-    match left {
+    let client = call.client();
+    let mut local = client.local("leave")?;
+    let left = client.call_without_timeout(local.leave(LeaveRequest { force }));
+    match left.await.map_err(ApiError::from) {
         Ok(_) => Ok(empty(StatusCode::OK)),
         // Docker's status for any reason that prevents leaving.
         Err(error) if error.status == StatusCode::BAD_REQUEST => Err(ApiError {
@@ -167,7 +154,7 @@ pub(super) async fn update(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     let rotate_worker_token = call.query.strict_flag("rotateWorkerToken")?;
     let rotate_manager_token = call.query.strict_flag("rotateManagerToken")?;
     let rotate_unlock_key = call.query.strict_flag("rotateManagerUnlockKey")?;
-    let cluster = call.call_swarm(|client| client.cluster()).await?;
+    let cluster = call.client().cluster().await?;
     let rotation = wanted.requested_rotation(&cluster);
     let spec = wanted.merge_onto(cluster.spec.unwrap_or_default())?;
     let verb = UpdateCluster {
@@ -180,11 +167,9 @@ pub(super) async fn update(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
         ..UpdateCluster::default()
     };
     // Updates the spec before the rotation, so that the new certificates follow it.
-    call.call_swarm(|client| client.renew(Verb::UpdateCluster(verb)))
-        .await?;
+    call.client().renew(Verb::UpdateCluster(verb)).await?;
     if let Some(rotation) = rotation {
-        call.call_swarm(|client| client.write(Verb::RotateRootCa(rotation)))
-            .await?;
+        call.client().write(Verb::RotateRootCa(rotation)).await?;
     }
     Ok(empty(StatusCode::OK))
 }

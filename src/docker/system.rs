@@ -20,16 +20,9 @@ const API_VERSION: &str = "api-version";
 /// Answers a ping with the engine's response and this host's state in the swarm. Without an engine
 /// the ping fails, but its headers still have that state.
 pub(super) async fn ping(call: &ApiCall<'_>) -> ApiResult {
-    let router = call.router;
-    let swarm = router
-        .info()
-        .await
-        .map_or("error", |info| swarm_header_value(&info));
-    let mut response = match router
-        .engine()
-        .send_empty(call.method.clone(), call.path())
-        .await
-    {
+    let info = call.router.info().await;
+    let swarm = info.map_or("error", |info| swarm_header_value(&info));
+    let mut response = match call.ask_engine(call.method.clone(), call.path()).await {
         Ok(response) => forward_response(response),
         Err(error) => error_response(&error.into()),
     };
@@ -46,11 +39,7 @@ pub(super) async fn ping(call: &ApiCall<'_>) -> ApiResult {
 
 /// Returns the engine's versions; the API version is capped at the newest that Skep supports.
 pub(super) async fn version(call: &ApiCall<'_>) -> ApiResult {
-    let response = call
-        .router
-        .engine()
-        .send_empty(Method::GET, call.path())
-        .await?;
+    let response = call.ask_engine(Method::GET, call.path()).await?;
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }
@@ -73,11 +62,7 @@ pub(super) async fn version(call: &ApiCall<'_>) -> ApiResult {
 
 /// Returns the engine's info with Skep's swarm in place of its own.
 pub(super) async fn info(call: &ApiCall<'_>) -> ApiResult {
-    let response = call
-        .router
-        .engine()
-        .send_empty(Method::GET, call.path())
-        .await?;
+    let response = call.ask_engine(Method::GET, call.path()).await?;
     if response.status() != StatusCode::OK {
         return Ok(forward_response(response));
     }

@@ -25,7 +25,7 @@ const REGISTRY_AUTH: &str = "x-registry-auth";
 
 /// Writes with a new object version, even if nothing changes.
 async fn write(call: &ApiCall<'_>, verb: Verb) -> Result<WriteResponse, ApiError> {
-    call.call_swarm(|client| client.renew(verb)).await
+    Ok(call.client().renew(verb).await?)
 }
 
 /// Converts a client's spec, so that the client reads it back as it wrote it. `base` supplies the
@@ -58,9 +58,7 @@ pub(super) async fn create_service(call: &ApiCall<'_>, sent: Incoming) -> ApiRes
 pub(super) async fn update_service(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     let wanted = body::read_service_spec(sent, call.version).await?;
     let version = call.query.version("service")?;
-    let service = call
-        .call_swarm(|client| client.service_at(call.path_param(), version))
-        .await?;
+    let service = call.client().service_at(call.path_param(), version).await?;
     let rollback = match call.query.get("rollback") {
         "" | "none" => false,
         "previous" => true,
@@ -155,9 +153,7 @@ pub(super) async fn remove_node(call: &ApiCall<'_>) -> ApiResult {
     };
     // Waits for a recent demotion to finish, so that the node can be removed; its error is
     // ignored, since the removal reports what is wrong.
-    let _ = call
-        .call_swarm(|client| client.wait_for_demotion(node))
-        .await;
+    let _ = call.client().wait_for_demotion(node).await;
     write(call, Verb::RemoveNode(verb)).await?;
     Ok(empty(StatusCode::OK))
 }
@@ -166,9 +162,7 @@ pub(super) async fn remove_node(call: &ApiCall<'_>) -> ApiResult {
 pub(super) async fn update_node(call: &ApiCall<'_>, sent: Incoming) -> ApiResult {
     let wanted: node::NodeSpec = body::read_json(sent).await?;
     let version = call.query.version("node")?;
-    let node = call
-        .call_swarm(|client| client.node(call.path_param()))
-        .await?;
+    let node = call.client().node(call.path_param()).await?;
     let node_id = &node.id().to_owned();
     let verb = UpdateNode {
         node: node_id.clone(),
@@ -176,9 +170,7 @@ pub(super) async fn update_node(call: &ApiCall<'_>, sent: Incoming) -> ApiResult
         spec: Some(wanted.merge_onto(node.spec.unwrap_or_default())?),
     };
     write(call, Verb::UpdateNode(verb)).await?;
-    let _ = call
-        .call_swarm(|client| client.wait_for_demotion(node_id))
-        .await;
+    let _ = call.client().wait_for_demotion(node_id).await;
     Ok(empty(StatusCode::OK))
 }
 
