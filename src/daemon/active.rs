@@ -85,10 +85,10 @@ impl ActiveNode {
             let raft_id = *node.raft_id.get_or_insert_with(new_raft_id);
             // Only a node that is saved as a member can wait for space; others are being set up.
             let resumes = !force_new_cluster
-                && matches!(host.data_dir().read_node(), Ok(Some(saved)) if saved.raft_member);
+                && matches!(host.data.read_node(), Ok(Some(saved)) if saved.raft_member);
             match open_manager(&host, &node, raft_id, &credentials, force_new_cluster).await {
                 Ok(started) => manager = Some(started),
-                Err(error) if resumes && Manager::lacks_space(&host.data_dir().raft_path()) => {
+                Err(error) if resumes && Manager::lacks_space(&host.data.raft_path()) => {
                     tracing::error!(
                         %error,
                         "this node's manager cannot start yet; its tasks keep running"
@@ -99,20 +99,12 @@ impl ActiveNode {
             }
         }
         if let Some(started) = &manager {
+            let deadline = Instant::now() + JOIN_TIMEOUT;
             let entered = match &found {
-                Some(request) => {
-                    started
-                        .found(request.clone(), Instant::now() + JOIN_TIMEOUT)
-                        .await
-                }
-                None if force_new_cluster => {
-                    started.forget_others(Instant::now() + JOIN_TIMEOUT).await
-                }
+                Some(request) => started.found(request.clone(), deadline).await,
+                None if force_new_cluster => started.forget_others(deadline).await,
                 None if node.raft_member => Ok(()),
-                None => {
-                    let deadline = Instant::now() + JOIN_TIMEOUT;
-                    started.join(&node.managers, deadline).await
-                }
+                None => started.join(&node.managers, deadline).await,
             };
             if let Err(error) = entered {
                 started.stop().await;
@@ -120,32 +112,32 @@ impl ActiveNode {
             }
             if found.is_none() && !node.raft_member {
                 node.raft_member = true;
-                host.data_dir().write_node(&node)?;
+                host.data.write_node(&node)?;
             }
         }
         let is_manager = manager.is_some() || failure.is_some();
         let mut config = WorkerConfig::new(
-            host.data_dir().worker_path(),
-            host.settings().hostname.clone(),
-            host.settings().engine_socket.display().to_string(),
+            host.data.worker_path(),
+            host.settings.hostname.clone(),
+            host.settings.engine_socket.display().to_string(),
             credentials.clone(),
             with_own_addr(
                 node.managers.clone(),
                 is_manager.then(|| node.advertise_addr.clone()),
             ),
         );
-        config.files_dir = host.settings().files_dir();
+        config.files_dir = host.settings.files_dir();
         config.registry_config = Some(registry_config_path());
-        config.remove_images_after = host.settings().remove_images_after;
-        config.peer_addr = host.settings().peer_port.map(|port| {
+        config.remove_images_after = host.settings.remove_images_after;
+        config.peer_addr = host.settings.peer_port.map(|port| {
             let listen = node.listen_addr.parse::<SocketAddr>();
             let ip = listen.map_or(Ipv4Addr::UNSPECIFIED.into(), |listen| listen.ip());
             SocketAddr::new(ip, port)
         });
         config.data_addr.clone_from(&node.data_addr);
-        config.generic.clone_from(&host.settings().generic);
+        config.generic.clone_from(&host.settings.generic);
         let given = config.managers.clone();
-        let task_socket = docker_socket::served_task_socket(host.settings());
+        let task_socket = docker_socket::served_task_socket(&host.settings);
         let worker = match Worker::start_with_socket(config, task_socket).await {
             Ok(worker) => worker,
             Err(error) => {
@@ -159,7 +151,7 @@ impl ActiveNode {
         let manager = Arc::new(Mutex::new(manager));
         let renewal = Renewer::start_with(
             credentials.clone(),
-            host.keeper().clone(),
+            host.keeper.clone(),
             Managers {
                 listed: worker.managers(),
                 given,
@@ -234,7 +226,10 @@ impl ActiveNode {
 
     /// Returns the role in this node's certificate.
     pub fn role(&self) -> Role {
-        to_role(self.credentials.peer().role)
+        match self.credentials.peer().role {
+            PeerRole::Manager => Role::Manager,
+            _ => Role::Worker,
+        }
     }
 
     /// Returns the swarm's root certificates, PEM.
@@ -365,14 +360,10 @@ impl ActiveNode {
         self.manager.lock().take()
     }
 
-    fn set_manager(&self, manager: Option<Arc<Manager>>) {
-        *self.manager.lock() = manager;
-    }
-
     fn update_node_file(&self, change: impl FnOnce(&mut NodeFile)) -> Result<()> {
         let mut node = self.node_file();
         change(&mut node);
-        self.host.data_dir().write_node(&node)?;
+        self.host.data.write_node(&node)?;
         *self.node.lock() = node;
         Ok(())
     }
@@ -393,7 +384,7 @@ impl ActiveNode {
     /// Keeps this node's private key encrypted on disk while autolock is enabled.
     fn watch_node_key(self: &Arc<Self>) -> Result<()> {
         if self.is_manager() {
-            let keys = self.host.keys().open(self.host.data_dir())?;
+            let keys = self.host.keys.open(&self.host.data)?;
             tokio::spawn(wrap_node_key(
                 self.clone(),
                 Arc::downgrade(&keys),
@@ -418,7 +409,7 @@ async fn wrap_node_key(
             let (Some(keys), true) = (keys.upgrade(), host.is_manager()) else {
                 return Ok(false);
             };
-            let lay_open = host.host.keeper().wrap_with(wrap.as_ref())?;
+            let lay_open = host.host.keeper.wrap_with(wrap.as_ref())?;
             keys.record_wrapping_key(wrap.as_ref())?;
             Ok(lay_open)
         });
@@ -492,11 +483,4 @@ fn with_own_addr(mut managers: Vec<String>, own: Option<String>) -> Vec<String> 
         managers.push(own);
     }
     managers
-}
-
-fn to_role(role: PeerRole) -> Role {
-    match role {
-        PeerRole::Manager => Role::Manager,
-        _ => Role::Worker,
-    }
 }

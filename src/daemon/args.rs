@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use skep_compose::parse;
 use skep_compose::text;
 use skep_proto::suggest;
@@ -25,10 +25,12 @@ const PEER_PORT: u16 = 7946;
 ///
 /// Every setting can also be given in the configuration file, under the flag's name.
 /// Flags override the environment, and the environment overrides the file.
-#[derive(Debug, Clone, Default, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args, Deserialize)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Args {
     /// Configuration file (default /etc/skep/skep.toml, if it exists)
     #[arg(long, value_name = "FILE", env = "SKEP_CONFIG")]
+    #[serde(skip)]
     pub config: Option<PathBuf>,
     /// Directory for this node's state [default: /var/lib/skep]
     #[arg(long, value_name = "DIR", env = "SKEP_DATA_DIR")]
@@ -68,6 +70,7 @@ pub struct Args {
     pub advertise_addr: Option<String>,
     /// TCP port on which other nodes get images and volumes, or off [default: 7946]
     #[arg(long, value_name = "PORT", env = "SKEP_PEER_PORT")]
+    #[serde(deserialize_with = "deserialize_port")]
     pub peer_port: Option<String>,
     /// Remove images fetched for tasks once no service has needed them for so long, such as 168h
     /// [default: never]
@@ -97,6 +100,7 @@ pub struct Args {
         env = "SKEP_CERT_EXPIRY_SECONDS",
         hide = true
     )]
+    #[serde(skip)]
     pub cert_expiry_seconds: Option<u32>,
 }
 
@@ -108,28 +112,11 @@ enum PeerPort {
     Word(String),
 }
 
-/// Configuration file; its keys are the flags' names.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-struct ConfigFile {
-    data_dir: Option<PathBuf>,
-    socket: Option<PathBuf>,
-    docker_socket: Option<PathBuf>,
-    docker_tcp: Option<String>,
-    tlscacert: Option<PathBuf>,
-    tlscert: Option<PathBuf>,
-    tlskey: Option<PathBuf>,
-    group: Option<String>,
-    engine: Option<String>,
-    hostname: Option<String>,
-    listen_addr: Option<String>,
-    advertise_addr: Option<String>,
-    peer_port: Option<PeerPort>,
-    remove_images_after: Option<String>,
-    generic_resource: Option<Vec<String>>,
-    metrics_addr: Option<String>,
-    log_level: Option<String>,
-    log_format: Option<String>,
+fn deserialize_port<'de, D: Deserializer<'de>>(value: D) -> Result<Option<String>, D::Error> {
+    Ok(Some(match PeerPort::deserialize(value)? {
+        PeerPort::Number(port) => port.to_string(),
+        PeerPort::Word(word) => word,
+    }))
 }
 
 /// Effective settings.
@@ -248,13 +235,13 @@ impl Settings {
                 .unwrap_or_else(|| "0.0.0.0:2377".into()),
             listen_setting,
             advertise_addr: args.advertise_addr.or(file.advertise_addr),
-            peer_port: resolve_peer_port(args.peer_port, file.peer_port)?,
+            peer_port: parse_peer_port(args.peer_port.or(file.peer_port))?,
             remove_images_after: match args.remove_images_after.or(file.remove_images_after) {
                 Some(after) => Some(parse_remove_after(&after)?),
                 None => None,
             },
             generic: skep_worker::declared_resources(&if args.generic_resource.is_empty() {
-                file.generic_resource.unwrap_or_default()
+                file.generic_resource
             } else {
                 args.generic_resource
             })?,
@@ -289,12 +276,8 @@ fn parse_remove_after(text: &str) -> Result<Duration> {
     }
 }
 
-fn resolve_peer_port(flag: Option<String>, file: Option<PeerPort>) -> Result<Option<u16>> {
-    let said = flag.or(file.map(|port| match port {
-        PeerPort::Number(port) => port.to_string(),
-        PeerPort::Word(word) => word,
-    }));
-    match said.as_deref() {
+fn parse_peer_port(text: Option<String>) -> Result<Option<u16>> {
+    match text.as_deref() {
         None => Ok(Some(PEER_PORT)),
         Some("off") => Ok(None),
         Some(port) => port.parse().map(Some).map_err(|_| {
@@ -303,7 +286,7 @@ fn resolve_peer_port(flag: Option<String>, file: Option<PeerPort>) -> Result<Opt
     }
 }
 
-fn read_config_file(named: Option<&Path>) -> Result<ConfigFile> {
+fn read_config_file(named: Option<&Path>) -> Result<Args> {
     let path = named.unwrap_or(Path::new(DEFAULT_FILE));
     let unread = |error: String| {
         let message = format!("cannot read {}: {error}", path.display());
@@ -312,7 +295,7 @@ fn read_config_file(named: Option<&Path>) -> Result<ConfigFile> {
     let text = match std::fs::read(path) {
         Ok(data) => text::decode(data).map_err(unread)?,
         Err(error) if named.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
-            return Ok(ConfigFile::default());
+            return Ok(Args::default());
         }
         Err(error) => return Err(unread(error.to_string())),
     };

@@ -125,23 +125,24 @@ impl DataDir {
     /// Removes all data of the swarm from this host.
     pub fn remove_swarm_data(&self) -> Result<()> {
         for name in ["node.json", "raft", "certificates", "worker", "audit"] {
-            let path = self.path.join(name);
-            let gone = if path.is_dir() {
-                std::fs::remove_dir_all(&path)
-            } else {
-                std::fs::remove_file(&path)
-            };
-            match gone {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(Error::precondition(format!(
-                        "cannot remove {}: {error}",
-                        path.display()
-                    )));
-                }
-                _ => {}
-            }
+            remove_path(&self.path.join(name))?;
         }
         Ok(())
+    }
+}
+
+/// Removes a file, or a directory with its content, unless it is missing.
+pub(super) fn remove_path(path: &Path) -> Result<()> {
+    let removed = if path.is_dir() {
+        std::fs::remove_dir_all(path)
+    } else {
+        std::fs::remove_file(path)
+    };
+    match removed {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::precondition(
+            format!("cannot remove {}: {error}", path.display()),
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -1,6 +1,5 @@
 //! In-memory copy of the manager's keys.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -9,7 +8,7 @@ use skep_proto::seal::Key;
 use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, Result};
 
-use super::data_dir::DataDir;
+use super::data_dir::{DataDir, remove_path};
 
 /// The manager's keys, loaded once per process. They are kept when a manager restarts, because
 /// locked keys could not be read again.
@@ -20,7 +19,7 @@ impl KeyCache {
     /// Returns the keys; loads or creates them on first use. A store without keys was written by a
     /// version without encryption.
     pub fn open(&self, data: &DataDir) -> Result<Arc<ManagerKeys>> {
-        let mut held = self.lock_cache();
+        let mut held = self.0.lock();
         if let Some(keys) = &*held {
             return Ok(keys.clone());
         }
@@ -36,7 +35,7 @@ impl KeyCache {
 
     /// Returns the locked keys that have to be unlocked before the node can start, if any.
     pub fn locked_keys(&self, data: &DataDir) -> Result<Option<LockedKeys>> {
-        if self.lock_cache().is_some() {
+        if self.0.lock().is_some() {
             return Ok(None);
         }
         Ok(match ManagerKeys::load(&data.manager_keys_path())? {
@@ -48,7 +47,7 @@ impl KeyCache {
     /// Decrypts the keys with the unlock key and keeps them in memory.
     pub fn unlock(&self, data: &DataDir, key: &UnlockKey) -> Result<()> {
         if let Some(locked) = self.locked_keys(data)? {
-            *self.lock_cache() = Some(locked.open(key)?);
+            *self.0.lock() = Some(locked.open(key)?);
         }
         Ok(())
     }
@@ -63,28 +62,15 @@ impl KeyCache {
 
     /// Drops the keys from memory.
     pub fn clear(&self) {
-        *self.lock_cache() = None;
+        *self.0.lock() = None;
     }
 
     /// Drops the keys from memory and deletes them from disk.
     pub fn remove(&self, data: &DataDir) -> Result<()> {
-        let mut held = self.lock_cache();
-        let path = data.manager_keys_path();
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(Error::precondition(format!(
-                    "cannot remove {}: {error}",
-                    path.display()
-                )));
-            }
-            _ => {}
-        }
+        let mut held = self.0.lock();
+        remove_path(&data.manager_keys_path())?;
         *held = None;
         Ok(())
-    }
-
-    fn lock_cache(&self) -> parking_lot::MutexGuard<'_, Option<Arc<ManagerKeys>>> {
-        self.0.lock()
     }
 }
 

@@ -11,18 +11,9 @@ use skep_proto::v1::control_server::{Control, ControlServer};
 use skep_proto::v1::images_server::Images;
 use skep_proto::v1::local_server::Local as LocalApi;
 use skep_proto::v1::{
-    AuditRequest, AuditResponse, BackupPart, BackupRequest, CheckNetworksRequest,
-    CheckNetworksResponse, CheckRequest, CheckResponse, CheckRightsRequest, CheckRightsResponse,
-    EndManagerRequest, EndManagerResponse, Event, ExplainRequest, Explanation, GetRequest,
-    ImageSources, InfoRequest, InfoResponse, InitRequest, InitResponse, IssueOperatorRequest,
-    IssueOperatorResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse,
-    ListImagesRequest, ListRequest, ListResponse, LoadRequest, LoadResponse, LocateImageRequest,
-    LogsRequest, LogsResponse, MarkRequest, MayReadRequest, MayReadResponse, MoveVolumeRequest,
-    NeededImages, NeededImagesRequest, NodeImages, NodeVolumes, Object, PlanRequest, PlanResponse,
-    PushImageRequest, PushedImage, ReachRequest, ReachResponse, RejoinRequest, RejoinResponse,
-    ResolveImageRequest, ResolvedImage, RestoreRequest, RestoreResponse, StateMark,
-    UnlockKeyRequest, UnlockKeyResponse, UnlockRequest, UnlockResponse, VolumeMoved,
-    VolumesRequest, WatchRequest, WriteRequest, WriteResponse,
+    self, InfoRequest, InfoResponse, InitRequest, InitResponse, IssueOperatorRequest,
+    IssueOperatorResponse, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, RejoinRequest,
+    RejoinResponse, RestoreRequest, RestoreResponse, UnlockRequest, UnlockResponse,
 };
 use skep_proto::{Code, Error};
 use tonic::{Request, Response, Status, Streaming};
@@ -37,14 +28,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The daemon's own gRPC service: init, join, leave, unlock and status.
-pub struct LocalService(Arc<Host>);
-
-impl LocalService {
-    /// Creates the gRPC service for this host.
-    pub fn new(host: Arc<Host>) -> Self {
-        Self(host)
-    }
-}
+pub struct LocalService(pub Arc<Host>);
 
 #[tonic::async_trait]
 impl LocalApi for LocalService {
@@ -54,16 +38,14 @@ impl LocalApi for LocalService {
 
     async fn init(&self, request: Request<InitRequest>) -> RpcResult<InitResponse> {
         let (host, request) = (self.0.clone(), request.into_inner());
-        Ok(Response::new(
-            run_to_completion(async move { host.init(request).await }).await?,
-        ))
+        let response = run_to_completion(async move { host.init(request).await }).await?;
+        Ok(Response::new(response))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> RpcResult<JoinResponse> {
         let (host, request) = (self.0.clone(), request.into_inner());
-        Ok(Response::new(
-            run_to_completion(async move { host.join(request).await }).await?,
-        ))
+        let response = run_to_completion(async move { host.join(request).await }).await?;
+        Ok(Response::new(response))
     }
 
     async fn restore(
@@ -73,9 +55,8 @@ impl LocalApi for LocalService {
         self.0.require_inactive()?;
         let received = ReceivedBackup::from_stream(request.into_inner()).await?;
         let host = self.0.clone();
-        Ok(Response::new(
-            run_to_completion(async move { host.restore(received).await }).await?,
-        ))
+        let response = run_to_completion(async move { host.restore(received).await }).await?;
+        Ok(Response::new(response))
     }
 
     async fn rejoin(&self, request: Request<RejoinRequest>) -> RpcResult<RejoinResponse> {
@@ -116,14 +97,7 @@ async fn run_to_completion<T: Send + 'static>(
 }
 
 /// gRPC services of this host's current manager, to which requests are forwarded.
-pub struct ManagerProxy(Arc<Host>);
-
-impl ManagerProxy {
-    /// Creates the gRPC services for this host.
-    pub fn new(host: Arc<Host>) -> Self {
-        Self(host)
-    }
-}
+pub struct ManagerProxy(pub Arc<Host>);
 
 /// Returns the gRPC server of the control service for this host's sockets.
 pub(crate) fn control_server<T: Control>(service: T) -> ControlServer<T> {
@@ -151,162 +125,69 @@ pub(super) fn not_a_manager(in_a_swarm: bool) -> Error {
     }
 }
 
-// Methods name `BoxStream` and not `Self::…Stream`: for each that does, the compiler proves anew that
-// the whole host is `Send` and `Sync`, which takes about a second.
-#[tonic::async_trait]
-impl Control for ManagerProxy {
-    type WatchStream = BoxStream<Event>;
-    type LogsStream = BoxStream<LogsResponse>;
-    type ReachStream = BoxStream<ReachResponse>;
-    type BackupStream = BoxStream<BackupPart>;
-    type AuditStream = BoxStream<AuditResponse>;
-    type VolumesStream = BoxStream<NodeVolumes>;
-    type MoveVolumeStream = BoxStream<VolumeMoved>;
+/// Implements a gRPC service for [`ManagerProxy`] by passing each call to `Host::$target()`.
+///
+/// Methods name `BoxStream` and not `Self::…Stream`: for each that does, the compiler proves again that
+/// the whole host is `Send` and `Sync`, which takes about a second.
+macro_rules! forward {
+    (
+        $service:ident to $target:ident;
+        calls { $($call:ident($request:ty) -> $response:ty;)* }
+        streams { $($open:ident($opening:ty) -> $stream:ident<$item:ty>;)* }
+    ) => {
+        #[tonic::async_trait]
+        impl $service for ManagerProxy {
+            $(type $stream = BoxStream<$item>;)*
 
-    async fn write(&self, request: Request<WriteRequest>) -> RpcResult<WriteResponse> {
-        self.0.control().await?.write(request).await
+            $(async fn $call(&self, request: Request<$request>) -> RpcResult<$response> {
+                self.0.$target()?.$call(request).await
+            })*
+
+            $(async fn $open(&self, request: Request<$opening>) -> RpcResult<BoxStream<$item>> {
+                let response = self.0.$target()?.$open(request).await?;
+                Ok(response.map(|stream| stream.boxed() as BoxStream<$item>))
+            })*
+        }
+    };
+}
+
+forward! {
+    Control to control;
+    calls {
+        write(v1::WriteRequest) -> v1::WriteResponse;
+        get(v1::GetRequest) -> v1::Object;
+        list(v1::ListRequest) -> v1::ListResponse;
+        mark(v1::MarkRequest) -> v1::StateMark;
+        explain(v1::ExplainRequest) -> v1::Explanation;
+        plan(v1::PlanRequest) -> v1::PlanResponse;
+        check(v1::CheckRequest) -> v1::CheckResponse;
+        check_rights(v1::CheckRightsRequest) -> v1::CheckRightsResponse;
+        end_manager(v1::EndManagerRequest) -> v1::EndManagerResponse;
+        check_networks(v1::CheckNetworksRequest) -> v1::CheckNetworksResponse;
+        load(v1::LoadRequest) -> v1::LoadResponse;
+        get_unlock_key(v1::UnlockKeyRequest) -> v1::UnlockKeyResponse;
     }
-
-    async fn get(&self, request: Request<GetRequest>) -> RpcResult<Object> {
-        self.0.control().await?.get(request).await
-    }
-
-    async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
-        self.0.control().await?.list(request).await
-    }
-
-    async fn mark(&self, request: Request<MarkRequest>) -> RpcResult<StateMark> {
-        self.0.control().await?.mark(request).await
-    }
-
-    async fn watch(&self, request: Request<WatchRequest>) -> RpcResult<BoxStream<Event>> {
-        let stream = self.0.control().await?.watch(request).await?;
-        Ok(stream.map_into())
-    }
-
-    async fn explain(&self, request: Request<ExplainRequest>) -> RpcResult<Explanation> {
-        self.0.control().await?.explain(request).await
-    }
-
-    async fn plan(&self, request: Request<PlanRequest>) -> RpcResult<PlanResponse> {
-        self.0.control().await?.plan(request).await
-    }
-
-    async fn check(&self, request: Request<CheckRequest>) -> RpcResult<CheckResponse> {
-        self.0.control().await?.check(request).await
-    }
-
-    async fn check_rights(
-        &self,
-        request: Request<CheckRightsRequest>,
-    ) -> RpcResult<CheckRightsResponse> {
-        self.0.control().await?.check_rights(request).await
-    }
-
-    async fn logs(&self, request: Request<LogsRequest>) -> RpcResult<BoxStream<LogsResponse>> {
-        let stream = self.0.control().await?.logs(request).await?;
-        Ok(stream.map_into())
-    }
-
-    async fn reach(
-        &self,
-        request: Request<Streaming<ReachRequest>>,
-    ) -> RpcResult<BoxStream<ReachResponse>> {
-        let stream = self.0.control().await?.reach(request).await?;
-        Ok(stream.map_into())
-    }
-
-    async fn end_manager(
-        &self,
-        request: Request<EndManagerRequest>,
-    ) -> RpcResult<EndManagerResponse> {
-        self.0.control().await?.end_manager(request).await
-    }
-
-    async fn check_networks(
-        &self,
-        request: Request<CheckNetworksRequest>,
-    ) -> RpcResult<CheckNetworksResponse> {
-        self.0.control().await?.check_networks(request).await
-    }
-
-    async fn load(&self, request: Request<LoadRequest>) -> RpcResult<LoadResponse> {
-        self.0.control().await?.load(request).await
-    }
-
-    async fn get_unlock_key(
-        &self,
-        request: Request<UnlockKeyRequest>,
-    ) -> RpcResult<UnlockKeyResponse> {
-        self.0.control().await?.get_unlock_key(request).await
-    }
-
-    async fn backup(&self, request: Request<BackupRequest>) -> RpcResult<BoxStream<BackupPart>> {
-        let stream = self.0.control().await?.backup(request).await?;
-        Ok(stream.map_into())
-    }
-
-    async fn audit(&self, request: Request<AuditRequest>) -> RpcResult<BoxStream<AuditResponse>> {
-        let stream = self.0.control().await?.audit(request).await?;
-        Ok(stream.map_into())
-    }
-
-    async fn volumes(&self, request: Request<VolumesRequest>) -> RpcResult<BoxStream<NodeVolumes>> {
-        let stream = self.0.control().await?.volumes(request).await?;
-        Ok(stream.map_into())
-    }
-
-    async fn move_volume(
-        &self,
-        request: Request<MoveVolumeRequest>,
-    ) -> RpcResult<BoxStream<VolumeMoved>> {
-        let stream = self.0.control().await?.move_volume(request).await?;
-        Ok(stream.map_into())
+    streams {
+        watch(v1::WatchRequest) -> WatchStream<v1::Event>;
+        logs(v1::LogsRequest) -> LogsStream<v1::LogsResponse>;
+        reach(Streaming<v1::ReachRequest>) -> ReachStream<v1::ReachResponse>;
+        backup(v1::BackupRequest) -> BackupStream<v1::BackupPart>;
+        audit(v1::AuditRequest) -> AuditStream<v1::AuditResponse>;
+        volumes(v1::VolumesRequest) -> VolumesStream<v1::NodeVolumes>;
+        move_volume(v1::MoveVolumeRequest) -> MoveVolumeStream<v1::VolumeMoved>;
     }
 }
 
-#[tonic::async_trait]
-impl Images for ManagerProxy {
-    type ListStream = BoxStream<NodeImages>;
-    type PushStream = BoxStream<PushedImage>;
-
-    async fn list(&self, request: Request<ListImagesRequest>) -> RpcResult<BoxStream<NodeImages>> {
-        let stream = self.0.images().await?.list(request).await?;
-        Ok(stream.map_into())
+forward! {
+    Images to images;
+    calls {
+        resolve(v1::ResolveImageRequest) -> v1::ResolvedImage;
+        locate(v1::LocateImageRequest) -> v1::ImageSources;
+        needed(v1::NeededImagesRequest) -> v1::NeededImages;
+        may_read(v1::MayReadRequest) -> v1::MayReadResponse;
     }
-
-    async fn resolve(&self, request: Request<ResolveImageRequest>) -> RpcResult<ResolvedImage> {
-        self.0.images().await?.resolve(request).await
-    }
-
-    async fn push(&self, request: Request<PushImageRequest>) -> RpcResult<BoxStream<PushedImage>> {
-        let stream = self.0.images().await?.push(request).await?;
-        Ok(stream.map_into())
-    }
-
-    async fn locate(&self, request: Request<LocateImageRequest>) -> RpcResult<ImageSources> {
-        self.0.images().await?.locate(request).await
-    }
-
-    async fn needed(&self, request: Request<NeededImagesRequest>) -> RpcResult<NeededImages> {
-        self.0.images().await?.needed(request).await
-    }
-
-    async fn may_read(&self, request: Request<MayReadRequest>) -> RpcResult<MayReadResponse> {
-        self.0.images().await?.may_read(request).await
-    }
-}
-
-/// Boxes a response stream of any type.
-trait BoxResponseStream<T> {
-    fn map_into(self) -> Response<BoxStream<T>>;
-}
-
-impl<T, S> BoxResponseStream<T> for Response<S>
-where
-    S: Stream<Item = Result<T, Status>> + Send + 'static,
-{
-    fn map_into(self) -> Response<BoxStream<T>> {
-        self.map(|stream| stream.boxed() as BoxStream<T>)
+    streams {
+        list(v1::ListImagesRequest) -> ListStream<v1::NodeImages>;
+        push(v1::PushImageRequest) -> PushStream<v1::PushedImage>;
     }
 }

@@ -18,6 +18,7 @@ mod host_description;
 mod keys;
 mod local;
 mod log_level;
+mod membership;
 mod metrics;
 mod node;
 mod renewal;

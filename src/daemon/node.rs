@@ -1,22 +1,20 @@
-//! This host's membership: in no swarm, joining one, or a node of it.
+//! This host's state: in no swarm, joining one, or a node of it, which it resumes at a start.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 use skep_manager::control::ControlService;
-use skep_manager::identity::{FoundOptions, found};
 use skep_manager::images::ImagesService;
 use skep_manager::keys::LockedKeys;
 use skep_manager::manager::Manager;
-use skep_proto::transport::Origin;
+use skep_proto::transport::{Credentials, Origin};
 use skep_proto::unlock::UnlockKey;
 use skep_proto::v1::{
-    InfoResponse, InitRequest, InitResponse, IssueOperatorRequest, IssueOperatorResponse,
-    JoinRequest, JoinResponse, ManagerStatus, NodeDescription, Role, SwarmState,
+    InfoResponse, IssueOperatorRequest, IssueOperatorResponse, NodeDescription, SwarmState,
 };
 use skep_proto::{Error, Result};
-use skep_worker::identity::{CertificateFiles, Keeper, join};
+use skep_worker::identity::{CertificateFiles, Keeper};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +27,7 @@ use super::{Settings, addr};
 
 /// Timeout for joining a swarm. Shorter than the command line's, so that the client receives the
 /// reason for a failure.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum and minimum backoff between attempts to start this node.
 const RESUME_PAUSE_MAX: Duration = Duration::from_secs(10);
 const RESUME_PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -48,14 +46,14 @@ pub(super) enum MembershipState {
 
 /// This host's daemon, whether or not the host is in a swarm.
 pub struct Host {
-    settings: Settings,
-    data: DataDir,
-    keys: KeyCache,
-    keeper: Arc<Keeper>,
+    pub(super) settings: Settings,
+    pub(super) data: DataDir,
+    pub(super) keys: KeyCache,
+    pub(super) keeper: Arc<Keeper>,
     state: RwLock<MembershipState>,
     /// Serializes changes of the state (init, join, leave).
     pub(super) changing: Mutex<()>,
-    end: mpsc::Sender<()>,
+    pub(super) end: mpsc::Sender<()>,
     shutdown: CancellationToken,
 }
 
@@ -118,7 +116,7 @@ impl Host {
     }
 
     /// Returns the saved node with the address to listen on now, because the host may have moved.
-    fn with_current_addr(&self, node: &NodeFile) -> Result<NodeFile> {
+    pub(super) fn with_current_addr(&self, node: &NodeFile) -> Result<NodeFile> {
         let setting = self.settings.listen_setting.as_deref();
         let listen = addr::current_listen_addr(&node.listen_addr, setting, &addr::interfaces()?)?;
         Ok(NodeFile {
@@ -151,174 +149,19 @@ impl Host {
                      with --force and join again",
                 )
             })?;
-            ActiveNode::start(
-                self.start_params(self.with_current_addr(node)?, files.credentials()?),
-            )
-            .await
+            let node = self.with_current_addr(node)?;
+            ActiveNode::start(self.start_params(node, files.credentials()?)).await
         };
-        match started.await {
-            Ok(active) => {
-                self.set_state(MembershipState::Active(active));
-                Ok(())
-            }
-            Err(error) => {
-                self.record_start_failure(&error);
-                Err(error)
-            }
-        }
+        self.finish_start(started.await).map(drop)
     }
 
-    /// Creates a swarm, or with `force_new_cluster` restores one from this manager's disk.
-    pub async fn init(self: &Arc<Self>, request: InitRequest) -> Result<InitResponse> {
-        let _changing = self.changing.lock().await;
-        if request.force_new_cluster {
-            return self.force_new_cluster().await;
+    /// Completes the start of a saved node: sets the new state, or keeps the reason for the failure.
+    pub(super) fn finish_start(&self, started: Result<Arc<ActiveNode>>) -> Result<Arc<ActiveNode>> {
+        match &started {
+            Ok(active) => self.set_state(MembershipState::Active(active.clone())),
+            Err(error) => self.record_start_failure(error),
         }
-        self.require_inactive()?;
-        let Addresses {
-            listen,
-            advertise,
-            data,
-        } = self.resolve_addresses(
-            &request.listen_addr,
-            &request.advertise_addr,
-            &request.data_path_addr,
-        )?;
-        let raft_id = new_raft_id();
-        let founding = found(FoundOptions {
-            spec: request.spec.clone().unwrap_or_default(),
-            availability: request.availability(),
-            description: self.describe(),
-            manager: ManagerStatus {
-                raft_id,
-                addr: advertise.clone(),
-                ..ManagerStatus::default()
-            },
-            cert_expiry_ns: self.settings.cert_expiry_ns,
-        })?;
-        let files = CertificateFiles {
-            cert_pem: founding.cert_pem,
-            key_pem: founding.key_pem,
-            root_pem: founding.root_pem,
-        };
-        let node = NodeFile {
-            node_id: founding.node_id.clone(),
-            cluster_id: founding.cluster_id,
-            listen_addr: listen,
-            advertise_addr: advertise.clone(),
-            raft_id: Some(raft_id),
-            raft_member: true,
-            managers: Vec::new(),
-            data_addr: data,
-        };
-        self.set_state(MembershipState::Pending);
-        let started = async {
-            let mut start = self.start_params(node.clone(), files.credentials()?);
-            start.found = Some(founding.request);
-            let active = ActiveNode::start(start).await?;
-            // The node is saved only after a complete start, so that a crash in between leaves a
-            // host that is in no swarm and says so.
-            self.keeper.save(&files)?;
-            self.data.write_node(&node)?;
-            Ok(active)
-        };
-        let active = self.finish_change(started.await)?;
-        let token = active.join_tokens().map(|t| t.worker);
-        Ok(InitResponse {
-            node_id: founding.node_id,
-            addr: advertise,
-            worker_token: token.unwrap_or_default(),
-        })
-    }
-
-    async fn force_new_cluster(self: &Arc<Self>) -> Result<InitResponse> {
-        self.require_unlocked()?;
-        let node = self
-            .data
-            .read_node()?
-            .filter(|node| node.raft_member)
-            .ok_or_else(|| not_a_manager(true))?;
-        if let Some(active) = self.active() {
-            active.stop().await;
-        }
-        self.set_state(MembershipState::Pending);
-        let started = async {
-            let files = self
-                .load_certificates()?
-                .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
-            let mut start = self.start_params(self.with_current_addr(&node)?, files.credentials()?);
-            start.force_new_cluster = true;
-            ActiveNode::start(start).await
-        };
-        match started.await {
-            Ok(active) => {
-                let token = active.join_tokens().map(|t| t.worker);
-                self.set_state(MembershipState::Active(active));
-                Ok(InitResponse {
-                    node_id: node.node_id,
-                    addr: node.advertise_addr,
-                    worker_token: token.unwrap_or_default(),
-                })
-            }
-            Err(error) => {
-                self.record_start_failure(&error);
-                Err(error)
-            }
-        }
-    }
-
-    /// Joins the swarm that the token belongs to.
-    pub async fn join(self: &Arc<Self>, request: JoinRequest) -> Result<JoinResponse> {
-        let _changing = self.changing.lock().await;
-        self.require_inactive()?;
-        let deadline = Instant::now() + JOIN_TIMEOUT;
-        // Resolves addresses before the swarm gets a request, so that errors leave no trace there.
-        let addresses = self.resolve_addresses(
-            &request.listen_addr,
-            &request.advertise_addr,
-            &request.data_path_addr,
-        )?;
-        self.set_state(MembershipState::Pending);
-        let joined = self.join_as(&request, addresses, deadline).await;
-        self.finish_change(joined.map(|(active, _)| active))?;
-        let active = self.active().ok_or_else(|| not_a_manager(false))?;
-        let role = active.role();
-        Ok(JoinResponse {
-            node_id: active.node_file().node_id,
-            role: role.into(),
-        })
-    }
-
-    async fn join_as(
-        self: &Arc<Self>,
-        request: &JoinRequest,
-        addresses: Addresses,
-        deadline: Instant,
-    ) -> Result<(Arc<ActiveNode>, Role)> {
-        let joined = join(
-            &request.remote_addrs,
-            &request.token,
-            request.availability(),
-            self.describe(),
-            deadline,
-        )
-        .await?;
-        let is_manager = joined.role == Role::Manager;
-        let node = NodeFile {
-            node_id: joined.node_id.clone(),
-            cluster_id: joined.cluster_id.clone(),
-            listen_addr: addresses.listen,
-            advertise_addr: addresses.advertise,
-            raft_id: is_manager.then(new_raft_id),
-            raft_member: false,
-            managers: addr::manager_addrs(&joined.managers, &request.remote_addrs),
-            data_addr: addresses.data,
-        };
-        self.keeper.save(&joined.files)?;
-        self.data.write_node(&node)?;
-        let start = self.start_params(node, joined.files.credentials()?);
-        let active = ActiveNode::start(start).await?;
-        Ok((active, joined.role))
+        started
     }
 
     /// Unlocks and starts a locked manager, if the key is right. A start that then fails is retried
@@ -350,31 +193,6 @@ impl Host {
         }
     }
 
-    /// Leaves the swarm: stops its tasks and removes all its data from this host.
-    pub async fn leave(self: &Arc<Self>, force: bool) -> Result<()> {
-        let _changing = self.changing.lock().await;
-        if let Some(active) = self.active() {
-            active.leave(force).await?;
-        } else if self.data.read_node()?.is_none() {
-            return Err(Error::precondition("This node is not part of a swarm"));
-        } else if !force && matches!(self.current_state(), MembershipState::Locked(_)) {
-            return Err(Error::precondition(
-                "Swarm is encrypted and locked. Please unlock it first or use `--force` to \
-                 ignore this message.",
-            ));
-        } else if !force {
-            return Err(Error::precondition(
-                "this node failed to start, so it cannot leave the swarm cleanly",
-            )
-            .hint(
-                "use --force to discard its swarm state, then remove it on a manager: skep node rm",
-            ));
-        }
-        self.remove_swarm_data()?;
-        self.set_state(MembershipState::Inactive);
-        Ok(())
-    }
-
     /// Transfers leadership and stops the node; containers keep running.
     pub async fn stop(&self) {
         if let Some(active) = self.active() {
@@ -383,12 +201,12 @@ impl Host {
     }
 
     /// Returns the gRPC control service of this host's manager.
-    pub async fn control(&self) -> Result<ControlService> {
+    pub fn control(&self) -> Result<ControlService> {
         self.require_manager().map(|manager| manager.control())
     }
 
     /// Returns the gRPC images service of this host's manager.
-    pub async fn images(&self) -> Result<ImagesService> {
+    pub fn images(&self) -> Result<ImagesService> {
         self.require_manager().map(|manager| manager.images())
     }
 
@@ -414,7 +232,7 @@ impl Host {
         request: &IssueOperatorRequest,
         origin: &Origin,
     ) -> Result<IssueOperatorResponse> {
-        let control = self.control().await?;
+        let control = self.control()?;
         let deadline = Instant::now() + JOIN_TIMEOUT;
         control.issue_context(request, origin, deadline).await
     }
@@ -465,7 +283,7 @@ impl Host {
     pub(super) fn start_params(
         self: &Arc<Self>,
         node: NodeFile,
-        credentials: skep_proto::transport::Credentials,
+        credentials: Credentials,
     ) -> StartParams {
         StartParams {
             host: self.clone(),
@@ -529,30 +347,6 @@ impl Host {
             .hint("use skep swarm leave to leave this swarm, then join another one"))
     }
 
-    pub(super) fn resolve_addresses(
-        &self,
-        listen: &str,
-        advertise: &str,
-        data: &str,
-    ) -> Result<Addresses> {
-        let listen = if listen.is_empty() {
-            &self.settings.listen_addr
-        } else {
-            listen
-        };
-        let said = (!advertise.is_empty())
-            .then_some(advertise)
-            .or(self.settings.advertise_addr.as_deref());
-        let interfaces = addr::interfaces()?;
-        let listen = addr::listen(listen, &interfaces)?;
-        let advertise = addr::advertise(said, listen, &interfaces)?;
-        Ok(Addresses {
-            listen: listen.to_string(),
-            advertise,
-            data: addr::data_path(data, &interfaces)?,
-        })
-    }
-
     /// Describes this host without its engine's details, which the worker reports in its first
     /// session.
     pub(super) fn describe(&self) -> NodeDescription {
@@ -566,7 +360,7 @@ impl Host {
         }
     }
 
-    fn current_state(&self) -> MembershipState {
+    pub(super) fn current_state(&self) -> MembershipState {
         self.state.read().clone()
     }
 
@@ -574,38 +368,10 @@ impl Host {
         *self.state.write() = state;
     }
 
-    pub(super) fn settings(&self) -> &Settings {
-        &self.settings
-    }
-
-    pub(super) fn data_dir(&self) -> &DataDir {
-        &self.data
-    }
-
-    pub(super) fn keeper(&self) -> &Arc<Keeper> {
-        &self.keeper
-    }
-
-    pub(super) fn keys(&self) -> &KeyCache {
-        &self.keys
-    }
-
-    pub(super) fn stop_sender(&self) -> mpsc::Sender<()> {
-        self.end.clone()
-    }
-
     /// Marks this node as removed from the swarm or unable to be in it.
     pub(super) fn mark_removed(&self, why: &str) {
         self.set_state(MembershipState::Error(why.to_owned()));
     }
-}
-
-/// Addresses of this node.
-pub(super) struct Addresses {
-    pub listen: String,
-    pub advertise: String,
-    /// Address for overlay traffic; if empty, the one from which managers see this node connect.
-    pub data: String,
 }
 
 /// Generates a Raft id of 63 random bits: never 0, and in practice never reused.

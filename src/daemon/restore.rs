@@ -10,8 +10,8 @@ use skep_proto::backup::{Decoder, Item};
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial};
 use skep_proto::v1::identity_client::IdentityClient;
 use skep_proto::v1::{
-    BackupHead, ManagerStatus, Record, RestoreOptions, RestoreRequest, RestoreResponse,
-    RootCertificateRequest, record,
+    BackupHead, Record, RestoreOptions, RestoreRequest, RestoreResponse, RootCertificateRequest,
+    record,
 };
 use skep_proto::{Code, Error, Result};
 use skep_worker::identity::CertificateFiles;
@@ -20,7 +20,7 @@ use tonic::Streaming;
 use super::active::ActiveNode;
 use super::clock;
 use super::data_dir::NodeFile;
-use super::node::{Addresses, Host, MembershipState, new_raft_id};
+use super::node::{Host, MembershipState, new_raft_id};
 
 /// Timeout for the next chunk of a backup, which may come from a slow disk.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -89,11 +89,7 @@ impl Host {
             head,
             world,
         } = received;
-        let Addresses {
-            listen,
-            advertise,
-            data,
-        } = self.resolve_addresses(
+        let addresses = self.resolve_addresses(
             &options.listen_addr,
             &options.advertise_addr,
             &options.data_path_addr,
@@ -105,27 +101,15 @@ impl Host {
             identity::HostOptions {
                 availability: options.availability(),
                 description: self.describe(),
-                manager: ManagerStatus {
-                    raft_id,
-                    addr: advertise.clone(),
-                    ..ManagerStatus::default()
-                },
-                cert_expiry_ns: self.settings().cert_expiry_ns,
+                manager: addresses.manager_status(raft_id),
+                cert_expiry_ns: self.settings.cert_expiry_ns,
             },
         )?;
-        let node = NodeFile {
-            node_id: restored.node_id.clone(),
-            cluster_id: head.cluster_id.clone(),
-            listen_addr: listen,
-            advertise_addr: advertise.clone(),
-            raft_id: Some(raft_id),
-            raft_member: true,
-            managers: Vec::new(),
-            data_addr: data,
-        };
+        let node =
+            addresses.founder_file(restored.node_id.clone(), head.cluster_id.clone(), raft_id);
         let response = RestoreResponse {
             node_id: restored.node_id.clone(),
-            addr: advertise,
+            addr: node.advertise_addr.clone(),
             cluster_id: head.cluster_id,
             version: head.version,
             at_ns: head.at_ns,
@@ -156,8 +140,8 @@ impl Host {
         };
         let credentials = files.credentials()?;
         let config = Config::new(
-            self.data_dir().raft_path(),
-            self.keys().open(self.data_dir())?,
+            self.data.raft_path(),
+            self.keys.open(&self.data)?,
             node.raft_id.unwrap_or_default(),
             node.node_id.clone(),
             node.advertise_addr.clone(),
@@ -173,8 +157,8 @@ impl Host {
                 manager.fresh_world(Instant::now() + LEAD_TIMEOUT).await?;
             }
             // Saves the node last, so that a crash before this leaves a host that is in no swarm.
-            self.keeper().save(&files)?;
-            self.data_dir().write_node(node)
+            self.keeper.save(&files)?;
+            self.data.write_node(node)
         };
         if let Err(error) = settled.await {
             active.stop().await;
@@ -188,7 +172,7 @@ impl Host {
         {
             let _changing = self.changing.lock().await;
             self.require_unlocked()?;
-            let node = self.data_dir().read_node()?.ok_or_else(|| {
+            let node = self.data.read_node()?.ok_or_else(|| {
                 Error::precondition("This node is not part of a swarm")
                     .hint("join one with skep swarm join")
             })?;
@@ -208,7 +192,7 @@ impl Host {
             if let Some(active) = self.active() {
                 active.stop().await;
             }
-            self.data_dir().write_node(&NodeFile { managers, ..node })?;
+            self.data.write_node(&NodeFile { managers, ..node })?;
         }
         self.resume().await;
         self.wait_for_session().await

@@ -57,9 +57,9 @@ pub async fn run(args: Args) -> Result<()> {
     if let Some(listener) = metrics_listener {
         tokio::spawn(metrics::serve(listener, host.clone(), shutdown.clone()));
     }
-    let services = Routes::new(LocalServer::new(LocalService::new(host.clone())))
-        .add_service(control_server(ManagerProxy::new(host.clone())))
-        .add_service(ImagesServer::new(ManagerProxy::new(host.clone())))
+    let services = Routes::new(LocalServer::new(LocalService(host.clone())))
+        .add_service(control_server(ManagerProxy(host.clone())))
+        .add_service(ImagesServer::new(ManagerProxy(host.clone())))
         .prepare();
     let serve = tonic::transport::Server::builder()
         .layer(AccessLayer::new(|_| Ok(())))

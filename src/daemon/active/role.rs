@@ -11,7 +11,7 @@ use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 
 use super::{ActiveNode, HAND_OVER_TIMEOUT, JOIN_TIMEOUT, ROLE_PAUSE};
-use crate::daemon::data_dir::NodeFile;
+use crate::daemon::data_dir::{NodeFile, remove_path};
 use crate::daemon::node::{Host, new_raft_id};
 use crate::daemon::{backups, fault_injection};
 
@@ -74,8 +74,8 @@ impl ActiveNode {
             node.raft_member = false;
         })?;
         let node = self.node_file();
-        remove_raft_dir(&self.host)?;
-        self.host.keys().remove(self.host.data_dir())?;
+        remove_path(&self.host.data.raft_path())?;
+        self.host.keys.remove(&self.host.data)?;
         let manager = open_manager(&self.host, &node, raft_id, &self.credentials, false).await?;
         let known: Vec<String> = peer_addrs(&self.managers.borrow());
         if let Err(error) = manager.join(&known, Instant::now() + JOIN_TIMEOUT).await {
@@ -83,7 +83,7 @@ impl ActiveNode {
             return Err(error);
         }
         self.update_node_file(|node| node.raft_member = true)?;
-        self.set_manager(Some(manager));
+        *self.manager.lock() = Some(manager);
         self.watch_node_key()?;
         tracing::info!("this node is now a manager");
         Ok(())
@@ -91,19 +91,19 @@ impl ActiveNode {
 
     async fn demote(&self) -> Result<()> {
         // Decrypts the private key first, because its wrapping key is removed with the manager.
-        self.host.keeper().wrap_with(None)?;
+        self.host.keeper.wrap_with(None)?;
         if let Some(manager) = self.take_manager() {
             manager.hand_over(Instant::now() + HAND_OVER_TIMEOUT).await;
             manager.stop().await;
         }
         // Decrypts the key again, because `wrap_node_key` may have encrypted it in the meantime.
-        self.host.keeper().wrap_with(None)?;
+        self.host.keeper.wrap_with(None)?;
         self.update_node_file(|node| {
             node.raft_id = None;
             node.raft_member = false;
         })?;
-        remove_raft_dir(&self.host)?;
-        self.host.keys().remove(self.host.data_dir())?;
+        remove_path(&self.host.data.raft_path())?;
+        self.host.keys.remove(&self.host.data)?;
         self.set_failure(None);
         tracing::info!("this node is now a worker");
         Ok(())
@@ -135,7 +135,7 @@ impl ActiveNode {
         };
         let opened = open_manager(&self.host, &node, raft_id, &self.credentials, false).await;
         let manager = opened.inspect_err(|error| self.set_failure(Some(error.clone())))?;
-        self.set_manager(Some(manager));
+        *self.manager.lock() = Some(manager);
         self.set_failure(None);
         tracing::info!("this node's manager is running again");
         Ok(())
@@ -192,32 +192,22 @@ pub(super) async fn open_manager(
     })?;
     let (end, ends) = mpsc::channel(1);
     let manager = Manager::start(manager::Config {
-        dir: host.data_dir().raft_path(),
-        keys: host.keys().open(host.data_dir())?,
+        dir: host.data.raft_path(),
+        keys: host.keys.open(&host.data)?,
         raft_id,
         node_id: node.node_id.clone(),
         listen,
         advertise_addr: node.advertise_addr.clone(),
         credentials: credentials.clone(),
         force_new_cluster,
-        cert_expiry_ns: host.settings().cert_expiry_ns,
+        cert_expiry_ns: host.settings.cert_expiry_ns,
         end,
     })
     .await?;
     manager.back_up_to(Arc::new(backups::ScheduledBackupWriter::default()));
     manager.back_up_volumes_to(Arc::new(backups::VolumeBackupWriter::for_manager(&manager)));
-    fault_injection::serve(&manager, ends, host.stop_sender(), listen.port());
+    fault_injection::serve(&manager, ends, host.end.clone(), listen.port());
     Ok(manager)
-}
-
-fn remove_raft_dir(host: &Host) -> Result<()> {
-    let path = host.data_dir().raft_path();
-    match std::fs::remove_dir_all(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::precondition(
-            format!("cannot remove {}: {error}", path.display()),
-        )),
-        _ => Ok(()),
-    }
 }
 
 fn peer_addrs(managers: &[ManagerPeer]) -> Vec<String> {

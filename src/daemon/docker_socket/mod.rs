@@ -160,11 +160,13 @@ impl ProxySockets {
             }
             self.changed.send_replace(());
         }
-        let result = match self.for_tasks.is_some() && self.link.is_wanted() {
+        let result = if self.for_tasks.is_none() || !self.link.is_wanted() {
+            self.unlink()
+        } else if seen.is_some() {
+            self.ensure_linked().await
+        } else {
             // An engine that starts replaces whatever is at its path.
-            true if seen.is_none() => Ok(()),
-            true => self.ensure_linked().await,
-            false => self.unlink(),
+            Ok(())
         };
         self.log_result(result);
     }

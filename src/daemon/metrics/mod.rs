@@ -132,7 +132,7 @@ fn render_metrics(host: &Host, format: Format) -> String {
             containers::write(&mut page, &loads, &info.node_id, now_s);
         }
         if let Some(manager) = active.manager() {
-            let store_bytes = node::dir_size(&host.data_dir().raft_path());
+            let store_bytes = node::dir_size(&host.data.raft_path());
             node::write_manager(&mut page, &manager, store_bytes);
             if manager.leads() {
                 swarm::write(&mut page, &manager.world());

@@ -1,0 +1,223 @@
+//! Creates, joins and leaves a swarm.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use skep_manager::identity::{FoundOptions, found};
+use skep_proto::v1::{InitRequest, InitResponse, JoinRequest, JoinResponse, ManagerStatus, Role};
+use skep_proto::{Error, Result};
+use skep_worker::identity::{CertificateFiles, join};
+
+use super::active::ActiveNode;
+use super::addr;
+use super::data_dir::NodeFile;
+use super::local::not_a_manager;
+use super::node::{Host, JOIN_TIMEOUT, MembershipState, new_raft_id};
+
+impl Host {
+    /// Creates a swarm, or with `force_new_cluster` restores one from this manager's disk.
+    pub async fn init(self: &Arc<Self>, request: InitRequest) -> Result<InitResponse> {
+        let _changing = self.changing.lock().await;
+        if request.force_new_cluster {
+            return self.force_new_cluster().await;
+        }
+        self.require_inactive()?;
+        let addresses = self.resolve_addresses(
+            &request.listen_addr,
+            &request.advertise_addr,
+            &request.data_path_addr,
+        )?;
+        let raft_id = new_raft_id();
+        let founding = found(FoundOptions {
+            spec: request.spec.clone().unwrap_or_default(),
+            availability: request.availability(),
+            description: self.describe(),
+            manager: addresses.manager_status(raft_id),
+            cert_expiry_ns: self.settings.cert_expiry_ns,
+        })?;
+        let files = CertificateFiles {
+            cert_pem: founding.cert_pem,
+            key_pem: founding.key_pem,
+            root_pem: founding.root_pem,
+        };
+        let node = addresses.founder_file(founding.node_id, founding.cluster_id, raft_id);
+        self.set_state(MembershipState::Pending);
+        let started = async {
+            let mut start = self.start_params(node.clone(), files.credentials()?);
+            start.found = Some(founding.request);
+            let active = ActiveNode::start(start).await?;
+            // The node is saved only after a complete start, so that a crash in between leaves a
+            // host that is in no swarm and says so.
+            self.keeper.save(&files)?;
+            self.data.write_node(&node)?;
+            Ok(active)
+        };
+        let active = self.finish_change(started.await)?;
+        Ok(init_response(node, &active))
+    }
+
+    async fn force_new_cluster(self: &Arc<Self>) -> Result<InitResponse> {
+        self.require_unlocked()?;
+        let node = self
+            .data
+            .read_node()?
+            .filter(|node| node.raft_member)
+            .ok_or_else(|| not_a_manager(true))?;
+        if let Some(active) = self.active() {
+            active.stop().await;
+        }
+        self.set_state(MembershipState::Pending);
+        let started = async {
+            let files = self
+                .load_certificates()?
+                .ok_or_else(|| Error::precondition("this node's certificates are missing"))?;
+            let mut start = self.start_params(self.with_current_addr(&node)?, files.credentials()?);
+            start.force_new_cluster = true;
+            ActiveNode::start(start).await
+        };
+        let active = self.finish_start(started.await)?;
+        Ok(init_response(node, &active))
+    }
+
+    /// Joins the swarm that the token belongs to.
+    pub async fn join(self: &Arc<Self>, request: JoinRequest) -> Result<JoinResponse> {
+        let _changing = self.changing.lock().await;
+        self.require_inactive()?;
+        let deadline = Instant::now() + JOIN_TIMEOUT;
+        // Resolves addresses before the swarm gets a request, so that errors leave no trace there.
+        let addresses = self.resolve_addresses(
+            &request.listen_addr,
+            &request.advertise_addr,
+            &request.data_path_addr,
+        )?;
+        self.set_state(MembershipState::Pending);
+        let joined = self.join_as(&request, addresses, deadline).await;
+        self.finish_change(joined)?;
+        let active = self.active().ok_or_else(|| not_a_manager(false))?;
+        Ok(JoinResponse {
+            node_id: active.node_file().node_id,
+            role: active.role().into(),
+        })
+    }
+
+    async fn join_as(
+        self: &Arc<Self>,
+        request: &JoinRequest,
+        addresses: Addresses,
+        deadline: Instant,
+    ) -> Result<Arc<ActiveNode>> {
+        let joined = join(
+            &request.remote_addrs,
+            &request.token,
+            request.availability(),
+            self.describe(),
+            deadline,
+        )
+        .await?;
+        let is_manager = joined.role == Role::Manager;
+        let node = NodeFile {
+            node_id: joined.node_id.clone(),
+            cluster_id: joined.cluster_id.clone(),
+            listen_addr: addresses.listen,
+            advertise_addr: addresses.advertise,
+            raft_id: is_manager.then(new_raft_id),
+            raft_member: false,
+            managers: addr::manager_addrs(&joined.managers, &request.remote_addrs),
+            data_addr: addresses.data,
+        };
+        self.keeper.save(&joined.files)?;
+        self.data.write_node(&node)?;
+        let start = self.start_params(node, joined.files.credentials()?);
+        ActiveNode::start(start).await
+    }
+
+    /// Leaves the swarm: stops its tasks and removes all its data from this host.
+    pub async fn leave(self: &Arc<Self>, force: bool) -> Result<()> {
+        let _changing = self.changing.lock().await;
+        if let Some(active) = self.active() {
+            active.leave(force).await?;
+        } else if self.data.read_node()?.is_none() {
+            return Err(Error::precondition("This node is not part of a swarm"));
+        } else if !force && matches!(self.current_state(), MembershipState::Locked(_)) {
+            return Err(Error::precondition(
+                "Swarm is encrypted and locked. Please unlock it first or use `--force` to \
+                 ignore this message.",
+            ));
+        } else if !force {
+            return Err(Error::precondition(
+                "this node failed to start, so it cannot leave the swarm cleanly",
+            )
+            .hint(
+                "use --force to discard its swarm state, then remove it on a manager: skep node rm",
+            ));
+        }
+        self.remove_swarm_data()?;
+        self.set_state(MembershipState::Inactive);
+        Ok(())
+    }
+
+    pub fn resolve_addresses(
+        &self,
+        listen: &str,
+        advertise: &str,
+        data: &str,
+    ) -> Result<Addresses> {
+        let listen = if listen.is_empty() {
+            &self.settings.listen_addr
+        } else {
+            listen
+        };
+        let said = (!advertise.is_empty())
+            .then_some(advertise)
+            .or(self.settings.advertise_addr.as_deref());
+        let interfaces = addr::interfaces()?;
+        let listen = addr::listen(listen, &interfaces)?;
+        let advertise = addr::advertise(said, listen, &interfaces)?;
+        Ok(Addresses {
+            listen: listen.to_string(),
+            advertise,
+            data: addr::data_path(data, &interfaces)?,
+        })
+    }
+}
+
+/// Addresses of this node.
+pub struct Addresses {
+    listen: String,
+    advertise: String,
+    /// Address for overlay traffic; if empty, the one from which managers see this node connect.
+    data: String,
+}
+
+impl Addresses {
+    /// Returns the status of a manager at the advertised address.
+    pub fn manager_status(&self, raft_id: u64) -> ManagerStatus {
+        ManagerStatus {
+            raft_id,
+            addr: self.advertise.clone(),
+            ..ManagerStatus::default()
+        }
+    }
+
+    /// Returns the node file of a swarm's first manager.
+    pub fn founder_file(self, node_id: String, cluster_id: String, raft_id: u64) -> NodeFile {
+        NodeFile {
+            node_id,
+            cluster_id,
+            listen_addr: self.listen,
+            advertise_addr: self.advertise,
+            raft_id: Some(raft_id),
+            raft_member: true,
+            managers: Vec::new(),
+            data_addr: self.data,
+        }
+    }
+}
+
+fn init_response(node: NodeFile, active: &ActiveNode) -> InitResponse {
+    InitResponse {
+        node_id: node.node_id,
+        addr: node.advertise_addr,
+        worker_token: active.join_tokens().unwrap_or_default().worker,
+    }
+}
