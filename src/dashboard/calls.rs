@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use skep_client::Client;
+use skep_client::{Client, group_unplaced_tasks};
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Availability, Explanation, HostCheck, PlanResponse, RestartService, ScaleService, SteerUpdate,
-    Task, TaskState, UpdateNode, UpdateService, Verdict, steer_update,
+    Task, UpdateNode, UpdateService, Verdict, steer_update,
 };
 use skep_proto::{Error, Result};
 
@@ -172,8 +172,6 @@ struct PendingTasks<'a> {
     tasks: Vec<String>,
     summary: &'a str,
     refusals: Vec<Value>,
-    #[serde(skip)]
-    verdict: &'a Verdict,
 }
 
 /// Explains why a service's tasks are, or are not, where they should be.
@@ -188,28 +186,16 @@ pub(super) async fn explain(client: &Client, of: &ObjectRef) -> Result<Value> {
 fn explanation_view(explanation: &Explanation) -> ExplanationView<'_> {
     let mut tasks: Vec<&Task> = explanation.tasks.iter().collect();
     tasks.sort_by(|a, b| natural(&a.short_name(), &b.short_name()));
-    let mut verdicts: Vec<PendingTasks<'_>> = Vec::new();
-    for task in tasks.iter().filter(|t| t.state() <= TaskState::Pending) {
-        let Some(verdict) = &task.verdict else {
-            continue;
-        };
-        let same = |waiting: &&mut PendingTasks<'_>| {
-            waiting.summary == verdict.summary && waiting.verdict.refusals == verdict.refusals
-        };
-        match verdicts.iter_mut().find(same) {
-            Some(waiting) => waiting.tasks.push(task.short_name()),
-            None => verdicts.push(PendingTasks {
-                tasks: vec![task.short_name()],
-                summary: &verdict.summary,
-                refusals: refusals_json(verdict),
-                verdict,
-            }),
-        }
-    }
+    let groups = group_unplaced_tasks(&tasks).into_iter();
+    let verdicts = groups.map(|(verdict, tasks)| PendingTasks {
+        tasks,
+        summary: &verdict.summary,
+        refusals: refusals_json(verdict),
+    });
     ExplanationView {
         headline: &explanation.headline,
         notes: &explanation.notes,
-        verdicts,
+        verdicts: verdicts.collect(),
     }
 }
 
@@ -245,6 +231,7 @@ fn host_check_json(host: &HostCheck) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use skep_proto::v1::TaskState;
     use skep_proto::v1::{Meta, Refusal, TaskStatus};
 
     use super::*;

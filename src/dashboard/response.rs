@@ -1,19 +1,16 @@
 //! HTTP responses, each with the headers that keep other sites out of the page.
 
-use std::convert::Infallible;
-
-use futures_util::{Stream, StreamExt};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, StreamBody};
-use hyper::body::{Bytes, Frame};
+use futures_util::Stream;
+use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
+use skep_client::body::{Body, full_body, streaming_body};
 use skep_proto::{Code, Error};
 
 use super::snapshot;
 
-pub(super) type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub(super) type HttpResponse = Response<Body>;
 
 /// Security headers: no external content, no inline scripts, no framing by other sites.
 const HEADERS: &[(&str, &str)] = &[
@@ -30,11 +27,7 @@ const HEADERS: &[(&str, &str)] = &[
     ("cache-control", "no-store"),
 ];
 
-fn build_response(
-    status: StatusCode,
-    kind: &'static str,
-    body: UnsyncBoxBody<Bytes, Infallible>,
-) -> HttpResponse {
+fn build_response(status: StatusCode, kind: &'static str, body: Body) -> HttpResponse {
     let mut answer = Response::new(body);
     *answer.status_mut() = status;
     let headers = answer.headers_mut();
@@ -50,7 +43,7 @@ fn build_response(
 
 /// Returns a complete response.
 pub(super) fn from_bytes(kind: &'static str, body: impl Into<Bytes>) -> HttpResponse {
-    build_response(StatusCode::OK, kind, Full::new(body.into()).boxed_unsync())
+    build_response(StatusCode::OK, kind, full_body(body))
 }
 
 /// Returns a streamed response with backpressure: the browser's reading sets the pace.
@@ -58,8 +51,7 @@ pub(super) fn stream(
     kind: &'static str,
     pieces: impl Stream<Item = Bytes> + Send + 'static,
 ) -> HttpResponse {
-    let body = StreamBody::new(pieces.map(|piece| Ok(Frame::data(piece))));
-    build_response(StatusCode::OK, kind, body.boxed_unsync())
+    build_response(StatusCode::OK, kind, streaming_body(pieces))
 }
 
 /// Returns a response of JSON values, one a line.

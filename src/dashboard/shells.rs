@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::{Stream, stream};
 use hyper::body::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use skep_client::{Client, ContainerMessage, ContainerReceiver, ContainerSender};
@@ -32,8 +32,8 @@ pub(super) struct Shells(Arc<Mutex<BTreeMap<String, ContainerSender>>>);
 #[derive(Debug, Deserialize)]
 pub(super) struct ShellRequest {
     task: String,
-    columns: u32,
-    rows: u32,
+    #[serde(flatten)]
+    size: Size,
 }
 
 /// Input of a shell: keys, a new size, or both.
@@ -69,43 +69,35 @@ struct Shell {
 
 impl Drop for Shell {
     fn drop(&mut self) {
-        self.all.lock().remove(&self.id);
+        self.all.0.lock().remove(&self.id);
     }
 }
 
 impl Shells {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, ContainerSender>> {
-        self.0.lock()
-    }
-
     /// Starts a shell and streams its output until it ends or the viewer leaves.
     pub async fn open(
         &self,
         client: &Client,
         wanted: ShellRequest,
     ) -> Result<impl Stream<Item = Bytes> + Send + use<>> {
-        if self.lock().len() >= SHELLS_MAX {
+        if self.0.lock().len() >= SHELLS_MAX {
             return Err(Error::new(
                 Code::Exhausted,
                 format!("too many open shells (limit {SHELLS_MAX})"),
             )
             .hint("close some of them"));
         }
-        let size = Size {
-            columns: wanted.columns,
-            rows: wanted.rows,
-        };
         let exec = ExecCommand {
             command: ["/bin/sh", "-c", START].map(str::to_owned).to_vec(),
             env: vec!["TERM=xterm-256color".to_owned()],
             stdin: true,
             tty: true,
-            size: Some(size.into()),
+            size: Some(wanted.size.into()),
             ..ExecCommand::default()
         };
         let line = client.reach(&wanted.task, What::Exec(exec)).await?;
         let id = format!("{:032x}", rand::random::<u128>());
-        self.lock().insert(id.clone(), line.to);
+        self.0.lock().insert(id.clone(), line.to);
         let first = json!({ "id": id });
         let shell = Shell {
             id,
@@ -126,7 +118,7 @@ impl Shells {
 
     /// Passes input to a shell.
     pub async fn send_input(&self, typed: ShellInput) -> Result<Value> {
-        let speaker = self.lock().get(&typed.id).cloned();
+        let speaker = self.0.lock().get(&typed.id).cloned();
         let speaker = speaker.ok_or_else(|| Error::precondition("this shell has exited"))?;
         if let Some(size) = typed.size {
             speaker.size(size.into()).await?;

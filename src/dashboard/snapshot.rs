@@ -2,7 +2,7 @@
 //!
 //! Invariant: pure. A viewer that has a snapshot and all later deltas has the same objects.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::Serialize;
 use skep_client::Scope;
@@ -111,15 +111,15 @@ impl Snapshot {
         objects: impl IntoIterator<Item = (&'a str, T)>,
     ) {
         let table = self.tables.entry(kind).or_default();
-        let mut absent: Table = match scope {
-            Scope::All => table.keys().map(|id| (id.clone(), String::new())).collect(),
-            Scope::Ids(ids) => ids.iter().map(|id| (id.clone(), String::new())).collect(),
+        let mut absent: BTreeSet<String> = match scope {
+            Scope::All => table.keys().cloned().collect(),
+            Scope::Ids(ids) => ids.iter().cloned().collect(),
         };
         for (id, object) in objects {
             absent.remove(id);
             delta.record_change(table, kind, id, to_json(&object));
         }
-        for id in absent.into_keys() {
+        for id in absent {
             delta.record_removal(table, kind, id);
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use hyper::body::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_proto::Error;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast};
@@ -55,10 +55,6 @@ impl ViewerHub {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HubState> {
-        self.state.lock()
-    }
-
     /// Whether there are viewers.
     pub fn has_viewers(&self) -> bool {
         self.messages.receiver_count() > 0
@@ -78,7 +74,7 @@ impl ViewerHub {
 
     /// Edits the known state, and sends the changes to the viewers.
     pub fn update<T>(&self, edit: impl FnOnce(&mut Snapshot, &mut Delta) -> T) -> T {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let mut delta = Delta::default();
         let result = edit(&mut state.snapshot, &mut delta);
         if delta.is_empty() {
@@ -96,7 +92,7 @@ impl ViewerHub {
 
     /// Sends the first snapshot to the viewers, once all objects are read.
     pub fn publish_snapshot(&self, name: &str) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.name.as_deref() != Some(name) {
             state.name = Some(name.to_owned());
             state.whole = None;
@@ -110,7 +106,7 @@ impl ViewerHub {
     /// Stores the load of the past hour, as JSON, and sends it to the viewers.
     pub fn publish_load_history(&self, load: &str) {
         let message = format_event("load", load);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.past = Some(message.clone());
         // Viewers get load only after a snapshot, because the page ignores load of unknown objects.
         if state.name.is_some() {
@@ -120,14 +116,14 @@ impl ViewerHub {
 
     /// Sends the newest load, as JSON, to the viewers.
     pub fn publish_load(&self, load: &str) {
-        if self.lock().name.is_some() {
+        if self.state.lock().name.is_some() {
             let _ = self.messages.send(format_event("load", load));
         }
     }
 
     /// Marks the known state as outdated, because it is not updated without viewers.
     pub fn mark_stale(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.name = None;
         state.whole = None;
     }
@@ -153,7 +149,7 @@ impl ViewerHub {
 
     /// Subscribes a viewer: returns the current state, if it is known, and all later messages.
     fn subscribe(&self) -> (Vec<Bytes>, broadcast::Receiver<Bytes>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let messages = self.messages.subscribe();
         let snapshot = self.snapshot(&mut state);
         let past = state.past.clone().filter(|_| snapshot.is_some());
@@ -186,7 +182,7 @@ struct Viewer {
 
 impl Drop for Viewer {
     fn drop(&mut self) {
-        let mut state = self.board.lock();
+        let mut state = self.board.state.lock();
         // This is the last one: the next may come much later.
         if self.board.messages.receiver_count() <= 1 {
             state.whole = None;
@@ -278,7 +274,14 @@ mod tests {
     #[tokio::test]
     async fn viewers_share_one_snapshot_until_it_changes_or_they_have_gone() {
         let board = Arc::new(ViewerHub::new(false));
-        let whole = |board: &ViewerHub| board.lock().whole.as_ref().map(|whole| whole.as_ptr());
+        let whole = |board: &ViewerHub| {
+            board
+                .state
+                .lock()
+                .whole
+                .as_ref()
+                .map(|whole| whole.as_ptr())
+        };
         size(&board, 1);
         board.publish_snapshot("default");
         let mut viewers = [0; 2].map(|_| Box::pin(board.clone().viewer_stream()));

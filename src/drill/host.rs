@@ -2,17 +2,16 @@
 //!
 //! The cut is a short lease that the drill renews, so it ends by itself if the drill does.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use skep_client::term;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    EndManagerRequest, FilterTerm, Kind, Node, NodeState, Reachability, Task, end_manager_request,
-    object,
-};
+use skep_proto::v1::{EndManagerRequest, Node, NodeState, Reachability, Task, end_manager_request};
 use skep_proto::{Error, Result};
 
 use super::Manager;
-use super::round::{find_manager, is_running, list_nodes, list_objects};
+use super::round::{find_manager, is_running};
 
 /// Duration of the cut after each renewal.
 const LEASE: Duration = Duration::from_secs(10);
@@ -56,7 +55,7 @@ impl HostDrill {
     /// drill runs.
     pub async fn prepare(managers: &[Manager], all: &[Node], node: Node) -> Result<Self> {
         let leader = find_manager(managers, check_safe_to_isolate(all, &node)?)?.clone();
-        let mut tasks = list_tasks(&leader, "node", [node.id()]).await?;
+        let mut tasks = leader.tasks(vec![term("node", node.id())]).await?;
         // The tasks of global services have no slot, and stay.
         tasks.retain(|task| is_running(task) && task.slot != 0);
         tasks.sort_by_key(Task::short_name);
@@ -142,8 +141,10 @@ impl HostDrill {
     /// Returns all nodes, and the tasks of the affected services.
     async fn observe(&self) -> Result<(Vec<Node>, Vec<Task>)> {
         let services = self.tasks.iter().map(|task| task.service_id.as_str());
-        let tasks = list_tasks(&self.leader, "service", services.collect::<Vec<_>>()).await?;
-        Ok((list_nodes(&self.leader).await?, tasks))
+        let services = BTreeSet::from_iter(services).into_iter();
+        let filters = services.map(|id| term("service", id)).collect();
+        let tasks = self.leader.tasks(filters).await?;
+        Ok((self.leader.nodes().await?, tasks))
     }
 
     fn has_state(&self, nodes: &[Node], state: NodeState) -> bool {
@@ -161,13 +162,8 @@ impl HostDrill {
             isolate_node_number: self.node.number,
         });
         request.set_timeout(LEASE);
-        match self
-            .leader
-            .control()
-            .end_manager(request)
-            .await
-            .map_err(Error::from)
-        {
+        let response = self.leader.control().end_manager(request).await;
+        match response.map_err(Error::from) {
             Err(error) if error.message.contains("a drill ends only the leader") => Err(
                 Error::precondition("the leader's version of skep cannot cut off a host")
                     .hint("upgrade the managers first"),
@@ -203,23 +199,4 @@ fn check_safe_to_isolate<'a>(all: &'a [Node], node: &Node) -> Result<&'a str> {
     leader
         .map(|(id, _)| id)
         .ok_or_else(|| Error::precondition("the swarm has no leader"))
-}
-
-async fn list_tasks<'a>(
-    manager: &Manager,
-    key: &str,
-    values: impl IntoIterator<Item = &'a str>,
-) -> Result<Vec<Task>> {
-    let term = |value: &str| FilterTerm {
-        key: key.to_owned(),
-        value: value.to_owned(),
-    };
-    let values: std::collections::BTreeSet<&str> = values.into_iter().collect();
-    let filters = values.into_iter().map(term).collect();
-    let objects = list_objects(manager, Kind::Task, filters).await?;
-    let tasks = objects.into_iter().filter_map(|o| match o.object {
-        Some(object::Object::Task(task)) => Some(task),
-        _ => None,
-    });
-    Ok(tasks.collect())
 }

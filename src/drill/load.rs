@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Manager, Options};
+use super::{Manager, Options, with_timeout};
 
 /// Timeout of a client's call; long, because a manager delays calls during an election.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -171,8 +171,7 @@ pub(super) fn create_request(name: String) -> WriteRequest {
 }
 
 async fn create_service(manager: &Manager, name: String) -> Result<String> {
-    let mut request = tonic::Request::new(create_request(name.clone()));
-    request.set_timeout(CALL_TIMEOUT);
+    let request = with_timeout(create_request(name.clone()), CALL_TIMEOUT);
     manager.control().write(request).await?;
     Ok(name)
 }

@@ -15,11 +15,13 @@ mod timeline;
 
 use std::time::Duration;
 
+use skep_proto::Result;
 use skep_proto::access::ANSWER_BYTES_MAX;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
-use skep_proto::v1::Node;
 use skep_proto::v1::control_client::ControlClient;
+use skep_proto::v1::object::Object;
+use skep_proto::v1::{FilterTerm, Kind, ListRequest, Node, Task};
 use tonic::transport::Channel;
 
 pub use check::{Survivors, plan};
@@ -33,6 +35,9 @@ pub(crate) use host::{HostDrill, HostReport};
 pub(crate) use partition::{MinorityReport, Reaction};
 pub(crate) use report::format_duration;
 pub(crate) use round::run_round;
+
+/// Timeout of a request that is not part of the load.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Way in which the leader fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,7 +124,50 @@ impl Manager {
         managers.collect()
     }
 
+    /// Lists the objects of a kind that match `filters`, and keeps what `select` returns for them.
+    async fn list<T>(
+        &self,
+        kind: Kind,
+        filters: Vec<FilterTerm>,
+        select: impl Fn(Object) -> Option<T>,
+    ) -> Result<Vec<T>> {
+        let list = ListRequest {
+            kind: kind.into(),
+            filters,
+            ..ListRequest::default()
+        };
+        let response = self
+            .control()
+            .list(with_timeout(list, CHECK_TIMEOUT))
+            .await?;
+        let objects = response.into_inner().objects.into_iter();
+        Ok(objects.filter_map(|o| select(o.object?)).collect())
+    }
+
+    async fn nodes(&self) -> Result<Vec<Node>> {
+        let select = |object| match object {
+            Object::Node(node) => Some(node),
+            _ => None,
+        };
+        self.list(Kind::Node, Vec::new(), select).await
+    }
+
+    async fn tasks(&self, filters: Vec<FilterTerm>) -> Result<Vec<Task>> {
+        let select = |object| match object {
+            Object::Task(task) => Some(task),
+            _ => None,
+        };
+        self.list(Kind::Task, filters, select).await
+    }
+
     fn control(&self) -> ControlClient<Channel> {
         ControlClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
+}
+
+/// Returns a request that tells the manager its deadline.
+fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.set_timeout(timeout);
+    request
 }

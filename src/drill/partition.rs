@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use skep_proto::v1::{Kind, ListRequest, RemoveService, WriteRequest, write_request::Verb};
 use skep_proto::{Code, Error};
-use tonic::{Request, Status};
+use tonic::Status;
 
-use super::Manager;
 use super::load::create_request;
+use super::{Manager, with_timeout};
 
 /// Timeout of a call to the minority; it has to end well before the cut does.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -61,11 +61,11 @@ pub(super) async fn probe(manager: &Manager, prefix: &str) -> Vec<(&'static str,
     // The removal goes first, so that it does not just wait behind an entry that cannot commit.
     let mut remover = manager.control();
     let (read, removal, write) = tokio::join!(
-        reader.list(with_deadline(list)),
-        remover.write(with_deadline(remove)),
+        reader.list(with_timeout(list, PROBE_TIMEOUT)),
+        remover.write(with_timeout(remove, PROBE_TIMEOUT)),
         async {
             tokio::time::sleep(PROBE_TIMEOUT / 10).await;
-            writer.write(with_deadline(create)).await
+            writer.write(with_timeout(create, PROBE_TIMEOUT)).await
         },
     );
     vec![
@@ -73,12 +73,6 @@ pub(super) async fn probe(manager: &Manager, prefix: &str) -> Vec<(&'static str,
         ("write", classify_reaction(write.err())),
         ("lookup", classify_reaction(removal.err())),
     ]
-}
-
-fn with_deadline<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(PROBE_TIMEOUT);
-    request
 }
 
 fn classify_reaction(failure: Option<Status>) -> Reaction {

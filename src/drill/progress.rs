@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::load::{Client, Sample};
 
@@ -19,35 +19,31 @@ struct ProgressState {
 }
 
 impl Progress {
-    fn lock(&self) -> MutexGuard<'_, ProgressState> {
-        self.0.lock()
-    }
-
     /// Sets the clients, and the log to which they append their calls.
     pub(super) fn begin(&self, clients: Vec<Client>, samples: Arc<Mutex<Vec<Sample>>>) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.clients = clients;
         state.samples = samples;
     }
 
     /// Sets the time of the leader's failure.
     pub(super) fn set_ended_at(&self, at: Instant) {
-        self.lock().ended_at = Some(at);
+        self.0.lock().ended_at = Some(at);
     }
 
     /// Returns the clients by number; none before the load has started.
     pub fn clients(&self) -> Vec<Client> {
-        self.lock().clients.clone()
+        self.0.lock().clients.clone()
     }
 
     /// Returns when the leader failed.
     pub fn ended_at(&self) -> Option<Instant> {
-        self.lock().ended_at
+        self.0.lock().ended_at
     }
 
     /// Returns the calls that ended after the first `seen` ones.
     pub fn samples(&self, seen: usize) -> Vec<Sample> {
-        let samples = self.lock().samples.clone();
+        let samples = self.0.lock().samples.clone();
         let samples = samples.lock();
         samples.get(seen..).unwrap_or_default().to_vec()
     }

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{ToSocketAddrs, UdpSocket};
 use std::time::{Duration, Instant};
 
+use skep_client::term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    EndManagerRequest, FilterTerm, Kind, ListRequest, Node, Object, Reachability, RemoveService,
-    Task, TaskState, WriteRequest, end_manager_request, object, write_request::Verb,
+    EndManagerRequest, Kind, Reachability, RemoveService, Task, TaskState, WriteRequest,
+    end_manager_request, object, write_request::Verb,
 };
 use skep_proto::{Error, Result};
 
@@ -16,10 +17,8 @@ use super::load::{Call, LoadGenerator, Sample};
 use super::partition::{MinorityReport, probe};
 use super::progress::Progress;
 use super::report::{ClientReport, Report};
-use super::{Manager, Mode, Options};
+use super::{CHECK_TIMEOUT, Manager, Mode, Options};
 
-/// Timeout of a request that is not part of the load.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for ending the leader or cutting its network.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval for the state of the managers.
@@ -183,35 +182,22 @@ async fn take_down_leader(leader: &Manager, term: u64, options: &Options) -> Res
     let told_at = Instant::now();
     let answer = leader.control().end_manager(request).await;
     let gone_at = Instant::now();
-    match answer {
-        Ok(_) if options.mode == Mode::Cut => Ok(FailureTimes {
-            at: gone_at,
-            gone_at,
-        }),
-        Ok(_) => Ok(FailureTimes {
-            at: told_at,
-            gone_at,
-        }),
-        // A process that aborts does not answer.
-        Err(status)
-            if options.mode != Mode::Cut
-                && matches!(
-                    status.code(),
-                    tonic::Code::Unavailable
-                        | tonic::Code::Unknown
-                        | tonic::Code::Cancelled
-                        | tonic::Code::DeadlineExceeded
-                        | tonic::Code::Internal
-                )
-                && status.details().is_empty() =>
-        {
-            Ok(FailureTimes {
-                at: told_at,
-                gone_at,
-            })
-        }
-        Err(status) => Err(Error::from(status)),
+    let is_cut = options.mode == Mode::Cut;
+    // A process that aborts does not answer.
+    if let Err(status) = answer
+        && (is_cut || !is_connection_lost(&status))
+    {
+        return Err(status.into());
     }
+    let at = if is_cut { gone_at } else { told_at };
+    Ok(FailureTimes { at, gone_at })
+}
+
+/// Whether a call failed in transport; only the manager's own errors have details.
+fn is_connection_lost(status: &tonic::Status) -> bool {
+    use tonic::Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
+    [Unavailable, Unknown, Cancelled, DeadlineExceeded, Internal].contains(&status.code())
+        && status.details().is_empty()
 }
 
 /// Waits until the new leader has served every client.
@@ -249,7 +235,7 @@ async fn wait_until_served(
 async fn wait_for_return(witness: &Manager, node_id: &str, patience: Duration) -> Option<Duration> {
     let began = Instant::now();
     while began.elapsed() < patience {
-        let is_back = list_nodes(witness).await.is_ok_and(|nodes| {
+        let is_back = witness.nodes().await.is_ok_and(|nodes| {
             nodes.iter().any(|n| {
                 n.id() == node_id
                     && n.manager
@@ -280,19 +266,13 @@ fn count_changed_tasks(
 
 /// Returns the running tasks with their container ids.
 async fn running_tasks(manager: &Manager) -> Result<BTreeMap<String, String>> {
-    let objects = list_objects(manager, Kind::Task, Vec::new()).await?;
-    Ok(objects
-        .into_iter()
-        .filter_map(|o| match o.object {
-            Some(object::Object::Task(task)) if is_running(&task) => Some((
-                task.id().to_owned(),
-                task.status
-                    .and_then(|s| s.container)
-                    .map_or_else(String::new, |c| c.container_id),
-            )),
-            _ => None,
-        })
-        .collect())
+    let tasks = manager.tasks(Vec::new()).await?;
+    let running = tasks.into_iter().filter(is_running).map(|task| {
+        let id = task.id().to_owned();
+        let container = task.status.and_then(|s| s.container).unwrap_or_default();
+        (id, container.container_id)
+    });
+    Ok(running.collect())
 }
 
 pub(super) fn is_running(task: &Task) -> bool {
@@ -305,7 +285,7 @@ async fn plan_via_any_manager(managers: &[Manager]) -> Result<Survivors> {
     let mut refused = None;
     let mut why = Error::precondition("the swarm has no managers");
     for manager in managers {
-        match list_nodes(manager).await {
+        match manager.nodes().await {
             Ok(nodes) => match plan(&nodes) {
                 Ok(plan) => return Ok(plan),
                 Err(error) => refused = Some(error),
@@ -316,44 +296,13 @@ async fn plan_via_any_manager(managers: &[Manager]) -> Result<Survivors> {
     Err(refused.unwrap_or(why))
 }
 
-pub(super) async fn list_nodes(manager: &Manager) -> Result<Vec<Node>> {
-    let objects = list_objects(manager, Kind::Node, Vec::new()).await?;
-    Ok(objects
-        .into_iter()
-        .filter_map(|o| match o.object {
-            Some(object::Object::Node(node)) => Some(node),
-            _ => None,
-        })
-        .collect())
-}
-
 async fn list_services(manager: &Manager, prefix: &str) -> Result<Vec<String>> {
-    let filter = FilterTerm {
-        key: "name".into(),
-        value: prefix.into(),
+    let select = |object| match object {
+        object::Object::Service(service) => Some(service.name().to_owned()),
+        _ => None,
     };
-    let objects = list_objects(manager, Kind::Service, vec![filter]).await?;
-    Ok(objects
-        .into_iter()
-        .filter_map(|o| match o.object {
-            Some(object::Object::Service(service)) => Some(service.name().to_owned()),
-            _ => None,
-        })
-        .collect())
-}
-
-pub(super) async fn list_objects(
-    manager: &Manager,
-    kind: Kind,
-    filters: Vec<FilterTerm>,
-) -> Result<Vec<Object>> {
-    let mut request = tonic::Request::new(ListRequest {
-        kind: kind.into(),
-        filters,
-        ..ListRequest::default()
-    });
-    request.set_timeout(LOOK_TIMEOUT);
-    Ok(manager.control().list(request).await?.into_inner().objects)
+    let filters = vec![term("name", prefix)];
+    manager.list(Kind::Service, filters, select).await
 }
 
 /// Removes the services that the load created.
@@ -368,7 +317,7 @@ async fn remove_drill_services(manager: &Manager, prefix: &str) {
             verb: Some(Verb::RemoveService(RemoveService { service: name })),
             ..WriteRequest::default()
         });
-        request.set_timeout(LOOK_TIMEOUT);
+        request.set_timeout(CHECK_TIMEOUT);
         if let Err(error) = manager.control().write(request).await {
             tracing::warn!(%error, "cannot remove one of the drill's services");
         }

@@ -10,7 +10,7 @@ use serde::ser::{self, Serialize, Serializer};
 use serde_json::{Map, Value as Json};
 
 type Error = serde_json::Error;
-type Result = std::result::Result<Go, Error>;
+type Result<T = Go> = std::result::Result<T, Error>;
 
 /// Converts a value to the form that templates access.
 pub(super) fn to_template_value<T: Serialize + ?Sized>(value: &T) -> Result {
@@ -138,19 +138,15 @@ impl Serializer for TemplateSerializer {
         )])))
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> std::result::Result<SeqSerializer, Error> {
+    fn serialize_seq(self, _: Option<usize>) -> Result<SeqSerializer> {
         Ok(SeqSerializer::default())
     }
 
-    fn serialize_tuple(self, _: usize) -> std::result::Result<SeqSerializer, Error> {
+    fn serialize_tuple(self, _: usize) -> Result<SeqSerializer> {
         Ok(SeqSerializer::default())
     }
 
-    fn serialize_tuple_struct(
-        self,
-        _: &'static str,
-        _: usize,
-    ) -> std::result::Result<SeqSerializer, Error> {
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<SeqSerializer> {
         Ok(SeqSerializer::default())
     }
 
@@ -160,22 +156,18 @@ impl Serializer for TemplateSerializer {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> std::result::Result<SeqSerializer, Error> {
+    ) -> Result<SeqSerializer> {
         Ok(SeqSerializer {
             variant: Some(variant),
             ..SeqSerializer::default()
         })
     }
 
-    fn serialize_map(self, _: Option<usize>) -> std::result::Result<MapSerializer, Error> {
+    fn serialize_map(self, _: Option<usize>) -> Result<MapSerializer> {
         Ok(MapSerializer::default())
     }
 
-    fn serialize_struct(
-        self,
-        _: &'static str,
-        _: usize,
-    ) -> std::result::Result<MapSerializer, Error> {
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<MapSerializer> {
         Ok(MapSerializer::default())
     }
 
@@ -185,7 +177,7 @@ impl Serializer for TemplateSerializer {
         _: u32,
         variant: &'static str,
         _: usize,
-    ) -> std::result::Result<MapSerializer, Error> {
+    ) -> Result<MapSerializer> {
         Ok(MapSerializer {
             variant: Some(variant),
             ..MapSerializer::default()
@@ -213,7 +205,7 @@ macro_rules! items {
             type Ok = Go;
             type Error = Error;
 
-            fn $add<T: Serialize + ?Sized>(&mut self, value: &T) -> std::result::Result<(), Error> {
+            fn $add<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
                 self.items.push(to_template_value(value)?);
                 Ok(())
             }
@@ -243,7 +235,7 @@ impl ser::SerializeMap for MapSerializer {
     type Ok = Go;
     type Error = Error;
 
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> std::result::Result<(), Error> {
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
         self.key = match to_template_value(key)? {
             Go::String(key) => key,
             key => key.to_string(),
@@ -251,10 +243,7 @@ impl ser::SerializeMap for MapSerializer {
         Ok(())
     }
 
-    fn serialize_value<T: Serialize + ?Sized>(
-        &mut self,
-        value: &T,
-    ) -> std::result::Result<(), Error> {
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
         let key = std::mem::take(&mut self.key);
         self.entries.insert(key, to_template_value(value)?);
         Ok(())
@@ -275,12 +264,12 @@ macro_rules! fields {
                 &mut self,
                 key: &'static str,
                 value: &T,
-            ) -> std::result::Result<(), Error> {
+            ) -> Result<()> {
                 self.entries.insert(key.to_owned(), to_template_value(value)?);
                 Ok(())
             }
 
-            fn skip_field(&mut self, key: &'static str) -> std::result::Result<(), Error> {
+            fn skip_field(&mut self, key: &'static str) -> Result<()> {
                 self.entries.insert(key.to_owned(), Go::NoValue);
                 Ok(())
             }
