@@ -9,8 +9,9 @@ use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditFilter, AuditRecord, AuditRequest, FilterTerm};
 use skep_proto::{Code, Error, Result};
 
-use super::{CommandError, CommandResult, Session, parse};
-use crate::format::Template;
+use super::inspect::Format;
+use super::values::parse_time;
+use super::{CommandResult, Session, parse};
 use crate::ui::Ui;
 
 /// Delay before reconnecting a stream that ended.
@@ -42,11 +43,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let format = Format::parse(args.format.as_deref())?;
-    let since_ns = match &args.since {
-        Some(text) => parse::point_in_time(text, ui.now_ns())
-            .map_err(|why| CommandError::usage(Error::invalid("--since", why)))?,
-        None => 0,
-    };
+    let since_ns = parse_time("--since", args.since.as_deref(), ui.now_ns())?.unwrap_or(0);
     let users = args.user.into_iter().map(|value| AuditFilter {
         key: "user".to_owned(),
         value,
@@ -74,7 +71,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                     Some(Item::Batch(batch)) => {
                         for record in &batch.records {
                             request.since_ns = record.at_ns.saturating_add(1);
-                            ui.line(&format.render(record)?)?;
+                            ui.line(&render_record(&format, record)?)?;
                         }
                     }
                     Some(Item::Gap(gap)) => ui.warning(&format!(
@@ -98,30 +95,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
 }
 
-enum Format {
-    Line,
-    Json,
-    Template(Template),
-}
-
-impl Format {
-    fn parse(text: Option<&str>) -> Result<Self> {
-        Ok(match text.map(str::trim) {
-            None | Some("") => Self::Line,
-            Some("json") => Self::Json,
-            Some(text) => Self::Template(Template::parse(text)?),
-        })
-    }
-
-    fn render(&self, record: &AuditRecord) -> Result<String> {
-        match self {
-            Self::Line => Ok(format_record(record)),
-            Self::Json => serde_json::to_string(&RecordView::from(record))
-                .map_err(|e| Error::internal(format!("failed to encode a record as JSON: {e}"))),
-            Self::Template(template) => {
-                template.render(&RecordView::from(&sanitize_record(record)))
-            }
-        }
+fn render_record(format: &Format, record: &AuditRecord) -> Result<String> {
+    match format {
+        Format::Default => Ok(format_record(record)),
+        Format::Json => serde_json::to_string(&RecordView::from(record))
+            .map_err(|e| Error::internal(format!("failed to encode a record as JSON: {e}"))),
+        Format::Template(template) => template.render(&RecordView::from(&sanitize_record(record))),
     }
 }
 
@@ -226,7 +205,7 @@ mod tests {
             refused: "the role viewer does not allow exec".into(),
             manager: "alpha".into(),
         };
-        let render = |format| Format::parse(format).unwrap().render(&record).unwrap();
+        let render = |format| render_record(&Format::parse(format).unwrap(), &record).unwrap();
         assert_eq!(
             render(None),
             "2026-01-02T03:04:05.600000000Z ann exec web.1 (role=viewer, via=docker-tcp, \
@@ -257,7 +236,7 @@ mod tests {
                 object: name.into(),
                 ..AuditRecord::default()
             };
-            let render = |format| Format::parse(format).unwrap().render(&record).unwrap();
+            let render = |format| render_record(&Format::parse(format).unwrap(), &record).unwrap();
             let json = render(Some("json"));
             assert!(!json.contains(['\n', '\r', '\u{1b}']), "{json}");
             let fields: serde_json::Value = serde_json::from_str(&json).unwrap();

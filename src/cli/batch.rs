@@ -2,7 +2,7 @@
 
 use skep_proto::Result;
 
-use super::{CommandError, CommandResult, Exit};
+use super::{CommandResult, fail_if};
 use crate::ui::Ui;
 
 /// Whether any item has failed.
@@ -26,17 +26,28 @@ impl BatchOutcome {
 
     /// Returns an error if any item failed.
     pub fn finish(self) -> CommandResult {
-        if self.failed {
-            Err(CommandError::already_reported(Exit::Failed))
-        } else {
-            Ok(())
-        }
+        fail_if(self.failed)
     }
+}
+
+/// Fetches an object for each reference. Returns those that were found, and the command's result.
+pub async fn fetch_each<'a, T, F: Future<Output = Result<T>>>(
+    ui: &mut Ui,
+    references: &'a [String],
+    fetch: impl Fn(&'a str) -> F,
+) -> (Vec<T>, CommandResult) {
+    let mut found = Vec::new();
+    let mut each = BatchOutcome::default();
+    for reference in references {
+        found.extend(each.record(ui, fetch(reference).await));
+    }
+    (found, each.finish())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::Exit;
     use skep_proto::Error;
 
     #[test]

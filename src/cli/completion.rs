@@ -11,8 +11,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Kind, VolumesRequest};
 use skep_proto::{Error, Result};
 
-use super::file::StoredFile;
-use super::stack::count_services_by_stack as stacks_of;
+use super::rows::count_services_by_stack;
+use super::stored_file::StoredFile;
 use super::{CommandError, CommandResult, Connection, Session};
 use crate::ui::Ui;
 
@@ -72,11 +72,11 @@ pub fn networks() -> Vec<CompletionCandidate> {
 /// Returns the names of volumes, with their node where several have one.
 pub fn volumes() -> Vec<CompletionCandidate> {
     collect_candidates(async {
-        let volumes = connect_client()
-            .await?
+        let client = connect_client().await?;
+        Ok(client
             .volumes(VolumesRequest::default())
-            .await?;
-        Ok(volumes.references())
+            .await?
+            .references())
     })
 }
 
@@ -87,7 +87,12 @@ pub fn tasks() -> Vec<CompletionCandidate> {
 
 /// Returns the names of stacks, for shell completion.
 pub fn stacks() -> Vec<CompletionCandidate> {
-    collect_candidates(stack_names())
+    collect_candidates(async {
+        let labelled = vec![term("label", NAMESPACE)];
+        let services = connect_client().await?.services_in_brief(labelled).await?;
+        let stacks = count_services_by_stack(&services);
+        Ok(stacks.iter().map(|(name, _)| (*name).to_owned()).collect())
+    })
 }
 
 /// Returns the names of contexts, for shell completion.
@@ -129,15 +134,6 @@ async fn connect_client() -> Result<Client> {
     session.client().await
 }
 
-async fn stack_names() -> Result<Vec<String>> {
-    let labelled = vec![term("label", NAMESPACE)];
-    let services = connect_client().await?.services_in_brief(labelled).await?;
-    Ok(stacks_of(&services)
-        .into_iter()
-        .map(|(name, _)| name)
-        .collect())
-}
-
 async fn object_names(kind: Kind) -> Result<Vec<String>> {
     let client = connect_client().await?;
     Ok(match kind {
@@ -154,12 +150,8 @@ async fn object_names(kind: Kind) -> Result<Vec<String>> {
             networks.iter().map(|n| n.name().to_owned()).collect()
         }
         Kind::Secret | Kind::Config => {
-            let files = client.list(kind, Vec::new()).await?;
-            files
-                .iter()
-                .filter_map(StoredFile::from_object)
-                .map(|file| file.spec.name)
-                .collect()
+            let files = StoredFile::list(&client, kind, Vec::new()).await?;
+            files.into_iter().map(|file| file.spec.name).collect()
         }
         _ => {
             let tasks = client.tasks(Vec::new()).await?;

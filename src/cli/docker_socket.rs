@@ -66,11 +66,9 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
             wait_for_link(&link, false, session.timeout()).await?;
             ui.status(&format!("{path} no longer serves the swarm"));
         }
-        Command::Status => ui.line(match link.is_wanted() {
-            true if link.exists() && daemon_runs => "linked",
-            true => "pending",
-            false => "unlinked",
-        })?,
+        Command::Status if !link.is_wanted() => ui.line("unlinked")?,
+        Command::Status if link.exists() && daemon_runs => ui.line("linked")?,
+        Command::Status => ui.line("pending")?,
     }
     Ok(())
 }

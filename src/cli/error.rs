@@ -50,6 +50,15 @@ pub struct CommandError {
 /// Result of every command.
 pub type CommandResult = Result<(), CommandError>;
 
+/// Ends a command whose failures, if there are any, have been reported already.
+pub(crate) fn fail_if(failed: bool) -> CommandResult {
+    if failed {
+        Err(CommandError::already_reported(Exit::Failed))
+    } else {
+        Ok(())
+    }
+}
+
 impl CommandError {
     /// Creates an error with an exit status.
     pub fn new(exit: Exit, error: Error) -> Self {

@@ -8,8 +8,9 @@ use skep_proto::names::Words;
 use skep_proto::v1::{Event, FilterTerm, WatchRequest};
 use skep_proto::{Code, Error, Result};
 
-use super::{CommandError, CommandResult, Session, parse};
-use crate::format::Template;
+use super::inspect::Format;
+use super::values::{join_pairs, parse_time};
+use super::{CommandResult, Session, parse};
 use crate::ui::Ui;
 
 /// Delay before reconnecting an event stream that ended.
@@ -39,14 +40,8 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let format = Format::parse(args.format.as_deref())?;
     let client = session.client().await?;
-    let moment = |flag: &str, text: &Option<String>| match text {
-        Some(text) => parse::point_in_time(text, ui.now_ns())
-            .map(Some)
-            .map_err(|why| CommandError::usage(Error::invalid(flag, why))),
-        None => Ok(None),
-    };
-    let since_ns = moment("--since", &args.since)?;
-    let until_ns = moment("--until", &args.until)?;
+    let since_ns = parse_time("--since", args.since.as_deref(), ui.now_ns())?;
+    let until_ns = parse_time("--until", args.until.as_deref(), ui.now_ns())?;
     let left = until_ns.map(|until_ns| until_ns.saturating_sub(ui.now_ns()));
     let past = left.is_some_and(|left| left <= 0);
     let mut watch = WatchRequest {
@@ -78,7 +73,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             }
             Ok(Some(event)) => {
                 watch.since_ns = event.at_ns.saturating_add(1);
-                ui.line(&format.render(&event)?)?;
+                ui.line(&render_event(&format, &event)?)?;
                 continue;
             }
             Ok(None) if past => return Ok(()),
@@ -102,44 +97,23 @@ async fn sleep_until_deadline(moment: Option<Instant>) {
     }
 }
 
-enum Format {
-    Line,
-    Json,
-    Template(Template),
-}
-
-impl Format {
-    fn parse(text: Option<&str>) -> Result<Self> {
-        Ok(match text.map(str::trim) {
-            None | Some("") => Self::Line,
-            Some("json") => Self::Json,
-            Some(text) => Self::Template(Template::parse(text)?),
-        })
-    }
-
-    fn render(&self, event: &Event) -> Result<String> {
-        match self {
-            Self::Line => Ok(format_event(event)),
-            Self::Json => Ok(json::value(&json::Event::from(event))?.to_string()),
-            Self::Template(template) => template.render(&json::Event::from(event)),
-        }
+fn render_event(format: &Format, event: &Event) -> Result<String> {
+    match format {
+        Format::Default => Ok(format_event(event)),
+        Format::Json => Ok(json::value(&json::Event::from(event))?.to_string()),
+        Format::Template(template) => template.render(&json::Event::from(event)),
     }
 }
 
 /// Formats an event: `2026-… service update q0x… (name=web, replicas.new=5, replicas.old=3)`
 fn format_event(event: &Event) -> String {
-    let attributes: Vec<String> = event
-        .attributes
-        .iter()
-        .map(|(key, value)| format!("{key}={value}"))
-        .collect();
     format!(
         "{} {} {} {} ({})",
         human::rfc3339_fixed(event.at_ns),
         event.kind().word(),
         json::action_word(event.action()),
         event.id,
-        attributes.join(", ")
+        join_pairs(&event.attributes, ", ")
     )
 }
 
@@ -164,7 +138,7 @@ mod tests {
             version: 9,
             missed: 0,
         };
-        let render = |format| Format::parse(format).unwrap().render(&event).unwrap();
+        let render = |format| render_event(&Format::parse(format).unwrap(), &event).unwrap();
         assert_eq!(
             render(None),
             "2026-01-02T03:04:05.600000000Z service update s1 (name=web, replicas.new=5)"

@@ -1,15 +1,16 @@
 //! `skep explain`
 
 use clap_complete::ArgValueCandidates;
+use skep_client::group_unplaced_tasks;
 use skep_docker::json;
 use skep_proto::Error;
 use skep_proto::human;
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Explanation, Problem, Refusal, Task, TaskState, Verdict};
+use skep_proto::v1::{Explanation, Problem, Refusal, Task, TaskState};
 
 use super::rows::status_reason;
-use super::{CommandError, CommandResult, Exit, Session, completion, inspect};
+use super::{CommandError, CommandResult, Session, completion, fail_if, inspect};
 use crate::ui::Ui;
 use crate::ui::table::{columns_with, natural};
 
@@ -59,48 +60,25 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         reference => reference.unwrap_or_default(),
     };
     let explanation = session.client().await?.explain(reference).await?;
-    print_explanation(ui, &args.format, &explanation)?;
-    if reference.is_empty() && !explanation.problems.is_empty() {
-        Err(CommandError::already_reported(Exit::Failed))
-    } else {
-        Ok(())
-    }
+    let text = format_explanation(&explanation, ui.now_ns());
+    args.format
+        .print_or_text(ui, ExplanationOutput::from(&explanation), &text)?;
+    fail_if(reference.is_empty() && !explanation.problems.is_empty())
 }
 
-fn print_explanation(
-    ui: &mut Ui,
-    format: &inspect::FormatFlag,
-    explanation: &Explanation,
-) -> CommandResult {
-    match format.format.as_deref() {
-        Some(format) if !format.trim().is_empty() => {
-            let shape = ExplanationOutput {
-                headline: explanation.headline.clone(),
-                desired: explanation.desired,
-                running: explanation.running,
-                notes: explanation.notes.clone(),
-                tasks: explanation
-                    .tasks
-                    .iter()
-                    .map(|t| {
-                        json::Task::new(
-                            t,
-                            explanation.service.as_ref(),
-                            &json::NetworkIndex::default(),
-                        )
-                    })
-                    .collect(),
-                problems: explanation
-                    .problems
-                    .iter()
-                    .map(ProblemOutput::from)
-                    .collect(),
-            };
-            inspect::print(ui, Some(format), &[shape])
-        }
-        _ => {
-            ui.data(&format_explanation(explanation, ui.now_ns()))?;
-            Ok(())
+impl From<&Explanation> for ExplanationOutput {
+    fn from(explanation: &Explanation) -> Self {
+        let (service, networks) = (explanation.service.as_ref(), json::NetworkIndex::default());
+        let tasks = explanation.tasks.iter();
+        Self {
+            headline: explanation.headline.clone(),
+            desired: explanation.desired,
+            running: explanation.running,
+            notes: explanation.notes.clone(),
+            tasks: tasks
+                .map(|t| json::Task::new(t, service, &networks))
+                .collect(),
+            problems: explanation.problems.iter().map(Into::into).collect(),
         }
     }
 }
@@ -176,24 +154,6 @@ fn write_placed_tasks(text: &mut String, explanation: &Explanation, tasks: &[&Ta
     }
 }
 
-/// Groups tasks without a node by the scheduler's reason.
-fn group_unplaced_tasks<'a>(tasks: &[&'a Task]) -> Vec<(&'a Verdict, Vec<String>)> {
-    let mut groups: Vec<(&Verdict, Vec<String>)> = Vec::new();
-    for task in tasks.iter().filter(|t| t.state() <= TaskState::Pending) {
-        let Some(verdict) = &task.verdict else {
-            continue;
-        };
-        let same = |(v, _): &&mut (&Verdict, Vec<String>)| {
-            v.summary == verdict.summary && v.refusals == verdict.refusals
-        };
-        match groups.iter_mut().find(same) {
-            Some((_, names)) => names.push(task.short_name()),
-            None => groups.push((verdict, vec![task.short_name()])),
-        }
-    }
-    groups
-}
-
 fn write_refusals(text: &mut String, refusals: &[Refusal]) {
     if refusals.is_empty() {
         return;
@@ -231,6 +191,7 @@ fn write_refusals(text: &mut String, refusals: &[Refusal]) {
 #[cfg(test)]
 mod tests {
     use skep_proto::v1::Filter;
+    use skep_proto::v1::Verdict;
 
     use super::*;
     use crate::cli::rows::tests::{NOW, node, service, task};

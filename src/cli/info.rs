@@ -6,12 +6,10 @@ use serde::Serialize;
 use skep_client::Client;
 use skep_docker::json::{BackupSchedule, BackupStatus};
 use skep_proto::human;
-use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{self, Cluster, InfoResponse, Node, Reachability, SwarmState};
 
-use super::rows::capitalize;
-use super::swarm::schedule;
+use super::backup_status::format_schedule;
 use super::{CommandResult, Session, inspect};
 use crate::ui::Ui;
 
@@ -86,7 +84,7 @@ impl BackupInfo {
         Self {
             backup: schedule.map(Into::into),
             backup_status: status.map(Into::into),
-            text: schedule::format_schedule(schedule, status),
+            text: format_schedule(schedule, status),
         }
     }
 }
@@ -129,22 +127,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         return print_remote_info(&client, args, ui).await;
     }
     let info = convert_info(client.info().await?);
-    for warning in &info.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&info.warnings);
     if !info.engine_error.is_empty() {
         ui.warning(&format!(
             "the Docker Engine is unavailable: {}",
             info.engine_error
         ));
     }
-    match args.format.format.as_deref() {
-        Some(format) if !format.trim().is_empty() => inspect::print(ui, Some(format), &[info]),
-        _ => {
-            ui.data(&format_info(&info))?;
-            Ok(())
-        }
-    }
+    args.format.print_or_text(ui, &info, &format_info(&info))
 }
 
 fn convert_info(info: InfoResponse) -> Info {
@@ -283,13 +273,7 @@ async fn print_remote_info(client: &Client, args: Args, ui: &mut Ui) -> CommandR
         client.tasks(Vec::new()),
     )?;
     let remote = RemoteSwarmInfo::from_cluster(&cluster, &nodes, services.len(), tasks.len());
-    match args.format.format.as_deref() {
-        Some(format) if !format.trim().is_empty() => inspect::print(ui, Some(format), &[remote]),
-        _ => {
-            ui.data(&remote.to_text())?;
-            Ok(())
-        }
-    }
+    args.format.print_or_text(ui, &remote, &remote.to_text())
 }
 
 #[derive(Debug, Serialize)]
@@ -344,16 +328,14 @@ impl RemoteSwarmInfo {
 
     fn to_text(&self) -> String {
         format!(
-            "Swarm: {}\n ClusterID: {}\n Leader: {}\n Managers: {} ({} reachable)\n \
-             Nodes: {} ({} {})\n Services: {}\n Tasks: {}\n State Level: {}\n{}",
-            "active",
+            "Swarm: active\n ClusterID: {}\n Leader: {}\n Managers: {} ({} reachable)\n \
+             Nodes: {} ({} ready)\n Services: {}\n Tasks: {}\n State Level: {}\n{}",
             self.cluster_id,
             self.leader,
             self.managers,
             self.reachable_managers,
             self.nodes,
             self.ready_nodes,
-            capitalize(skep_proto::v1::NodeState::Ready.word()).to_lowercase(),
             self.services,
             self.tasks,
             self.level,

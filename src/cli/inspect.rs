@@ -1,12 +1,10 @@
 //! Common parts of all `inspect` commands.
 
-use std::future::Future;
-
 use serde::Serialize;
 use skep_docker::json;
+use skep_proto::Result;
 
-use super::batch::BatchOutcome;
-use super::{CommandError, CommandResult};
+use super::CommandResult;
 use crate::format::Template;
 use crate::ui::Ui;
 
@@ -18,56 +16,56 @@ pub struct FormatFlag {
     pub format: Option<String>,
 }
 
+impl FormatFlag {
+    /// Prints objects as JSON, or in the requested format.
+    pub fn print<T: Serialize>(
+        &self,
+        ui: &mut Ui,
+        objects: impl IntoIterator<Item = T>,
+    ) -> CommandResult {
+        print(ui, self.format.as_deref(), &Vec::from_iter(objects))
+    }
+
+    /// Prints `object` in the requested format, or `text` if there is none.
+    pub fn print_or_text(&self, ui: &mut Ui, object: impl Serialize, text: &str) -> CommandResult {
+        match self.format.as_deref().map(str::trim) {
+            None | Some("") => Ok(ui.data(text)?),
+            format => print(ui, format, &[object]),
+        }
+    }
+}
+
+/// Value of `--format` for commands that print no table.
+pub enum Format {
+    Default,
+    Json,
+    Template(Template),
+}
+
+impl Format {
+    pub fn parse(text: Option<&str>) -> Result<Self> {
+        Ok(match text.map(str::trim) {
+            None | Some("") => Self::Default,
+            Some("json") => Self::Json,
+            Some(text) => Self::Template(Template::parse(text)?),
+        })
+    }
+}
+
 /// Prints objects as JSON, or in `format` if given.
 pub fn print<T: Serialize>(ui: &mut Ui, format: Option<&str>, objects: &[T]) -> CommandResult {
-    match format.map(str::trim) {
-        None | Some("") => ui.line(&json::pretty(&objects)?)?,
-        Some("json") => {
+    match Format::parse(format)? {
+        Format::Default => ui.line(&json::pretty(&objects)?)?,
+        Format::Json => {
             for object in objects {
                 ui.line(&json::value(object)?.to_string())?;
             }
         }
-        Some(format) => {
-            let template = Template::parse(format)?;
+        Format::Template(template) => {
             for object in objects {
                 ui.line(&template.render(object)?)?;
             }
         }
     }
     Ok(())
-}
-
-/// Runs `act` for each reference; reports failures and continues with the next.
-pub async fn inspect_each<T, F>(
-    ui: &mut Ui,
-    references: &[String],
-    act: impl Fn(String) -> F,
-) -> Result<Vec<T>, (Vec<T>, CommandError)>
-where
-    F: Future<Output = skep_proto::Result<T>>,
-{
-    let mut done = Vec::new();
-    let mut each = BatchOutcome::default();
-    for reference in references {
-        done.extend(each.record(ui, act(reference.clone()).await));
-    }
-    match each.finish() {
-        Ok(()) => Ok(done),
-        Err(error) => Err((done, error)),
-    }
-}
-
-/// Prints the objects that were found, then returns the error, if any.
-pub fn print_found<T: Serialize>(
-    ui: &mut Ui,
-    format: Option<&str>,
-    found: Result<Vec<T>, (Vec<T>, CommandError)>,
-) -> CommandResult {
-    match found {
-        Ok(objects) => print(ui, format, &objects),
-        Err((objects, error)) => {
-            print(ui, format, &objects)?;
-            Err(error)
-        }
-    }
 }

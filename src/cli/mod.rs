@@ -4,6 +4,7 @@
 //! Invariant: makes no decisions about the swarm; queries a manager and renders the response.
 
 mod audit;
+mod backup_status;
 mod batch;
 mod completion;
 mod context;
@@ -22,17 +23,19 @@ mod inspect;
 mod man;
 mod network;
 mod node;
-mod suggestions;
-pub(crate) use skep_compose::parse;
+mod prompt;
 mod restart_delay;
 mod rows;
 pub(crate) mod service;
 mod session;
 mod stack;
 mod stats;
+mod stored_file;
+mod suggestions;
 mod swarm;
 mod task;
 mod top;
+mod values;
 mod version;
 mod volume;
 
@@ -41,9 +44,11 @@ use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+pub(crate) use skep_compose::parse;
 use skep_proto::Error;
 use tokio::runtime::Builder;
 
+use error::fail_if;
 pub use error::{CommandError, CommandResult, Exit};
 pub use session::{Connection, Session};
 

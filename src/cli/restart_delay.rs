@@ -1,25 +1,25 @@
 //! Explains in `service ps` that a task has not started yet because its restart is delayed.
 
+use std::time::Duration;
+
 use skep_proto::v1::{RestartHistory, Task, TaskState};
 
 /// Returns `restarts in 20 s: failed 4 times in a row, last: …` for a task that is prepared
 /// and waits for its start time; `before` is the previous task in its slot.
 pub fn describe_restart_delay(task: &Task, before: Option<&Task>, now_ns: i64) -> Option<String> {
-    let wait_ns = task.start_at_ns.saturating_sub(now_ns);
-    if task.desired() != TaskState::Ready || wait_ns <= 0 {
+    let wait = u64::try_from(task.start_at_ns.saturating_sub(now_ns)).ok()?;
+    let wait = Duration::from_nanos(wait);
+    if task.desired() != TaskState::Ready || wait.is_zero() {
         return None;
     }
     let times = task
         .restarts
         .as_ref()
         .map_or(0, RestartHistory::consecutive_failures);
-    let mut text = match times {
-        0 | 1 => format!("restarts in {}", format_span(wait_ns)),
-        _ => format!(
-            "restarts in {}: failed {times} times in a row",
-            format_span(wait_ns)
-        ),
-    };
+    let mut text = format!("restarts in {}", format_span(wait));
+    if times > 1 {
+        text.push_str(&format!(": failed {times} times in a row"));
+    }
     let last = before.and_then(|t| t.status.as_ref());
     if let Some(status) = last.filter(|s| !s.error.is_empty()) {
         let joint = if times > 1 { ", last" } else { "" };
@@ -29,10 +29,10 @@ pub fn describe_restart_delay(task: &Task, before: Option<&Task>, now_ns: i64) -
 }
 
 /// Formats a duration, rounded up: `20 s`, `3 min`.
-fn format_span(ns: i64) -> String {
-    match ns.saturating_add(999_999_999) / 1_000_000_000 {
+fn format_span(span: Duration) -> String {
+    match span.as_nanos().div_ceil(Duration::from_secs(1).as_nanos()) {
         seconds @ 0..=119 => format!("{seconds} s"),
-        seconds => format!("{} min", (seconds + 59) / 60),
+        seconds => format!("{} min", seconds.div_ceil(60)),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use skep_client::Client;
+use skep_compose::NAMESPACE;
 use skep_proto::Result;
 use skep_proto::human;
 use skep_proto::names::Words;
@@ -165,9 +166,10 @@ impl TaskListFormat {
                 } else {
                     without_digest(&image)
                 },
-                match self.no_resolve {
-                    true => task.node_id.clone(),
-                    false => names.node_name(&task.node_id),
+                if self.no_resolve {
+                    task.node_id.clone()
+                } else {
+                    names.node_name(&task.node_id)
                 },
                 capitalize(task.desired().word()),
                 current_state(task, now_ns),
@@ -561,4 +563,18 @@ pub(super) mod tests {
         assert!(!image_has_name("web:1@sha256:d1", "web:1@sha256:d2"));
         assert!(!image_has_name("web:1@sha256:d1", "web"));
     }
+}
+
+/// Returns the names of stacks with their number of services.
+pub fn count_services_by_stack(services: &[Service]) -> Vec<(&str, usize)> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for service in services {
+        let labels = service.spec.as_ref().map(|s| &s.labels);
+        if let Some(name) = labels.and_then(|l| l.get(NAMESPACE)) {
+            *counts.entry(name).or_default() += 1;
+        }
+    }
+    let mut stacks = Vec::from_iter(counts);
+    stacks.sort_by(|a, b| natural(a.0, b.0));
+    stacks
 }

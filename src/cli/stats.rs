@@ -1,6 +1,5 @@
 //! `skep stats`
 
-use std::cmp::Ordering;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -99,8 +98,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 fn render(mut rows: Vec<Load>, by: GroupBy, format: Option<&str>) -> Result<String> {
-    let order = |a: &Load, b: &Load| -> Ordering { natural(&a.name, &b.name) };
-    rows.sort_by(order);
+    rows.sort_by(|a, b| natural(&a.name, &b.name));
     let mut listing = Listing::new(COLUMNS);
     for load in &rows {
         listing.push(load_row(load, by));
@@ -110,29 +108,21 @@ fn render(mut rows: Vec<Load>, by: GroupBy, format: Option<&str>) -> Result<Stri
 
 fn load_row(load: &Load, by: GroupBy) -> Vec<String> {
     let Some(point) = load.points.last() else {
-        let mut row = vec![UNKNOWN.to_owned(); COLUMNS.len()];
-        for (cell, text) in row
-            .iter_mut()
-            .zip([&load.name, &format_task_count(load, by, 0)])
-        {
-            cell.clone_from(text);
-        }
-        if let Some(id) = row.last_mut() {
-            id.clone_from(&load.id);
-        }
+        let mut row = vec![load.name.clone(), format_task_count(load, by, 0)];
+        row.resize(COLUMNS.len() - 1, UNKNOWN.to_owned());
+        row.push(load.id.clone());
         return row;
     };
     let cpus = match by {
         GroupBy::Node => load.nano_cpus.max(1_000_000_000),
         GroupBy::Service | GroupBy::Task => 1_000_000_000,
     };
-    let memory_share = match load.memory_bytes {
-        0 => UNKNOWN.to_owned(),
-        limit => format_percent(point.memory_bytes, limit),
-    };
-    let limit = match load.memory_bytes {
-        0 => UNKNOWN.to_owned(),
-        limit => human::bytes(limit),
+    let (limit, memory_share) = match load.memory_bytes {
+        0 => (UNKNOWN.to_owned(), UNKNOWN.to_owned()),
+        limit => (
+            human::bytes(limit),
+            format_percent(point.memory_bytes, limit),
+        ),
     };
     vec![
         load.name.clone(),

@@ -43,12 +43,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
                 .map(|e| e.version.clone()),
         }),
     };
-    match args.format.format.as_deref() {
-        Some(format) if !format.trim().is_empty() => {
-            inspect::print(ui, Some(format), &[versions])?;
-        }
-        _ => ui.data(&format_versions(&versions))?,
-    }
+    args.format
+        .print_or_text(ui, &versions, &format_versions(&versions))?;
     server.map(|_| ()).map_err(Into::into)
 }
 

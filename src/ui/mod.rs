@@ -138,6 +138,13 @@ impl Ui {
         self.bytes(b"\n")
     }
 
+    /// Writes lines of data to stdout.
+    pub(crate) fn lines(&mut self, lines: impl IntoIterator<Item: AsRef<str>>) -> io::Result<()> {
+        lines
+            .into_iter()
+            .try_for_each(|line| self.line(line.as_ref()))
+    }
+
     /// Writes raw bytes to stdout, such as container output, which need not be text.
     pub fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.write_all(bytes)
@@ -164,6 +171,11 @@ impl Ui {
     pub fn warning(&mut self, text: &str) {
         let label = self.styled(Style::Warning, "Warning:");
         self.write_stderr(&format!("{label} {}\n", plain(text)));
+    }
+
+    /// Prints each of the warnings.
+    pub(crate) fn warnings(&mut self, warnings: &[String]) {
+        warnings.iter().for_each(|warning| self.warning(warning));
     }
 
     /// Prints the managers' warnings about a service, in the user's terms.

@@ -6,6 +6,7 @@ use clap_complete::ArgValueCandidates;
 use skep_client::{Contexts, write_private, write_secret};
 use skep_proto::Error;
 
+use crate::cli::prompt::refuse_terminal;
 use crate::cli::{CommandResult, completion};
 use crate::ui::Ui;
 
@@ -43,13 +44,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
         .clone()
         .unwrap_or_else(|| format!("{}.skep", args.name).into());
     if path.as_os_str() == "-" {
-        if ui.is_out_terminal() {
-            return Err(
-                Error::invalid("FILE", "refusing to write a private key to a terminal")
-                    .hint("specify a file, or redirect stdout")
-                    .into(),
-            );
-        }
+        refuse_terminal(ui, "a private key")?;
         ui.line(
             &serde_json::to_string_pretty(&bundle).map_err(|e| {
                 Error::internal(format!("failed to encode the context as JSON: {e}"))

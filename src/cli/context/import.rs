@@ -39,17 +39,12 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
 }
 
 fn read_bundle_file(path: &Path) -> std::io::Result<String> {
-    let mut text = String::new();
-    if path.as_os_str() == "-" {
-        std::io::stdin()
-            .take(FILE_BYTES_MAX)
-            .read_to_string(&mut text)?;
+    let input: Box<dyn Read> = if path.as_os_str() == "-" {
+        Box::new(std::io::stdin())
     } else {
-        std::fs::File::open(path)?
-            .take(FILE_BYTES_MAX)
-            .read_to_string(&mut text)?;
-    }
-    Ok(text)
+        Box::new(std::fs::File::open(path)?)
+    };
+    std::io::read_to_string(input.take(FILE_BYTES_MAX))
 }
 
 /// Checks that certificate, key and root match, before they are stored.

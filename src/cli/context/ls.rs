@@ -49,9 +49,7 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut listing = Listing::new(COLUMNS);
     let names = contexts.names()?;
     if args.quiet && !args.all {
-        for name in std::iter::once(DEFAULT_CONTEXT).chain(names.iter().map(String::as_str)) {
-            ui.line(name)?;
-        }
+        ui.lines(std::iter::once(DEFAULT_CONTEXT).chain(names.iter().map(String::as_str)))?;
         return Ok(());
     }
     let mut swarm = fetch_swarm_contexts(args, session).await?;
@@ -109,9 +107,7 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     if args.quiet {
-        for name in &shown {
-            ui.line(name)?;
-        }
+        ui.lines(&shown)?;
         return Ok(());
     }
     ui.data(&listing.render(args.format.as_deref())?)?;

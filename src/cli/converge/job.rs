@@ -7,6 +7,7 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Node, Service, Task, TaskState};
 
+use super::view::{label_rows, progress_step};
 use super::{hints, start_failures};
 use crate::cli::rows::status_reason;
 use crate::ui::Progress;
@@ -162,11 +163,8 @@ impl JobView {
 
     /// Returns the error for a job run without progress for `patience`.
     pub fn stalled_error(&self, name: &str, patience: std::time::Duration) -> Error {
-        let why = self.rows.iter().map(|r| r.reason.as_str());
-        let why = why
-            .filter(|r| !r.is_empty())
-            .map(|r| format!(": {r}"))
-            .next();
+        let row = self.rows.iter().find(|r| !r.reason.is_empty());
+        let why = row.map(|r| format!(": {}", r.reason));
         Error::precondition(format!(
             "job {name}: {} of {} tasks completed, with no progress for {patience:?}{}",
             self.completed,
@@ -186,16 +184,11 @@ impl JobView {
             self.concurrent
         ));
         let with_bars = progress.is_live();
-        let width = self.rows.iter().map(|r| r.label.chars().count()).max();
-        let width = width.unwrap_or(0);
-        let rows = self.rows.iter().enumerate().map(|(index, row)| {
-            let text = row.text(with_bars);
-            (
-                format!("{index:04}"),
-                format!("{:<width$}: {text}", row.label),
-            )
-        });
-        progress.rows(&rows.collect());
+        let rows = self
+            .rows
+            .iter()
+            .map(|r| (r.label.as_str(), r.text(with_bars)));
+        progress.rows(&label_rows(rows));
     }
 }
 
@@ -210,10 +203,7 @@ impl TaskRow {
             };
         }
         if with_bar {
-            format!(
-                "{word:<9} {}",
-                bar(super::view::progress_step(self.state), STEPS)
-            )
+            format!("{word:<9} {}", bar(progress_step(self.state), STEPS))
         } else {
             word.to_owned()
         }

@@ -17,7 +17,8 @@ use skep_proto::{Code, Error, Result};
 use tokio::time::Instant;
 use tonic::Streaming;
 
-use super::{CommandError, CommandResult, Exit, parse};
+use super::{CommandError, CommandResult, Exit};
+use crate::cli::values::parse_duration;
 use crate::ui::{Progress, Ui};
 use job::JobView;
 use update::UpdateProgress;
@@ -34,7 +35,7 @@ const PLACEMENT_PATIENCE: Duration = Duration::from_secs(10);
 /// restarting.
 const HOPELESS_PATIENCE: Duration = Duration::from_secs(5);
 /// Default time to monitor tasks after the last one has started.
-const MONITOR_NS: i64 = 5_000_000_000;
+const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
 
 /// Flags for waiting until a service has converged.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -49,8 +50,8 @@ pub struct WaitFlags {
     #[arg(long, short)]
     quiet: bool,
     /// Stop waiting after this long without progress; 0 waits forever
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse::duration)]
-    converge_timeout: i64,
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
+    converge_timeout: Duration,
     #[arg(skip)]
     goal: Goal,
 }
@@ -101,8 +102,7 @@ impl WaitFlags {
     }
 
     fn patience(&self) -> Option<Duration> {
-        let ns = u64::try_from(self.converge_timeout).unwrap_or(0);
-        (ns > 0).then(|| Duration::from_nanos(ns))
+        Some(self.converge_timeout).filter(|timeout| !timeout.is_zero())
     }
 }
 
@@ -134,9 +134,7 @@ pub async fn converge(
         _ = tokio::signal::ctrl_c() => Err(CommandError::already_reported(Exit::NotConverged)),
     };
     progress.end();
-    for warning in &warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&warnings);
     if let Err(CommandError {
         exit: Exit::NotConverged,
         error: None,
@@ -207,22 +205,20 @@ async fn poll_until_converged(
             progress.footer(&format!("waiting for volume {volume} to move"));
             wait.blocked_since = None;
         }
-        if service.is_job() {
-            if let Some(said) = idle_job_reason(&service, waiting.goal) {
-                progress.footer(&said);
+        let result = if service.is_job() {
+            if let Some(reason) = idle_job_reason(&service, waiting.goal) {
+                progress.footer(&reason);
                 return Ok(());
             }
             let view = JobView::new(&service, &tasks, &nodes);
             view.show(progress);
-            if let Some(result) = wait.evaluate_job(progress, &service, &view, &tasks, waiting) {
-                return add_explanation(client, &service, result).await;
-            }
-            wait_for_event(&mut events).await;
-            continue;
-        }
-        let view = ServiceView::new(&service, &tasks, &nodes, waiting.goal == Goal::Scale);
-        view.show(progress);
-        if let Some(result) = wait.evaluate_service(progress, &service, &view, waiting) {
+            wait.evaluate_job(progress, &service, &view, &tasks, waiting)
+        } else {
+            let view = ServiceView::new(&service, &tasks, &nodes, waiting.goal == Goal::Scale);
+            view.show(progress);
+            wait.evaluate_service(progress, &service, &view, waiting)
+        };
+        if let Some(result) = result {
             return add_explanation(client, &service, result).await;
         }
         wait_for_event(&mut events).await;
@@ -301,7 +297,7 @@ impl WaitState {
             }
             Some(false) => {
                 let error = view.run_failed_error(name, tasks);
-                return Some(Err(CommandError::new(Exit::NotConverged, error)));
+                return give_up(Exit::NotConverged, error);
             }
             None => {}
         }
@@ -310,22 +306,14 @@ impl WaitState {
             self.most_running = view.progress_score();
             self.progress_at = now;
         }
-        let error = |exit, error| Some(Err(CommandError::new(exit, error)));
-        if view.is_blocked() {
-            let since = *self.blocked_since.get_or_insert(now);
-            let patience = waiting.patience().unwrap_or(PLACEMENT_PATIENCE);
-            if now.saturating_duration_since(since) >= PLACEMENT_PATIENCE.min(patience) {
-                return error(Exit::NotPlaced, view.unplaced_error(name));
-            }
-        } else {
-            self.blocked_since = None;
+        if self.stays_blocked(view.is_blocked(), waiting, now) {
+            return give_up(Exit::NotPlaced, view.unplaced_error(name));
         }
-        if let Some(end) = self.fail_if_persistent(view.start_failure_error(name), now) {
-            return Some(end);
-        }
-        let still = now.saturating_duration_since(self.progress_at);
-        let patience = waiting.patience().filter(|patience| still >= *patience)?;
-        error(Exit::NotConverged, view.stalled_error(name, patience))
+        self.fail_if_persistent(view.start_failure_error(name), now)
+            .or_else(|| {
+                let patience = self.exceeded_patience(waiting, now)?;
+                give_up(Exit::NotConverged, view.stalled_error(name, patience))
+            })
     }
 
     /// Returns the result of waiting for a service, or `None` while it may still converge.
@@ -344,7 +332,7 @@ impl WaitState {
         };
         match said {
             UpdateProgress::Failed(error) => {
-                return Some(Err(CommandError::new(Exit::NotConverged, error)));
+                return give_up(Exit::NotConverged, error);
             }
             UpdateProgress::Canary(message) => {
                 progress.footer(&format!("verify: {message}"));
@@ -354,7 +342,7 @@ impl WaitState {
                 let bad = service.update_status.as_ref().filter(|s| s.failures > 0);
                 if let Some(status) = bad.filter(|_| !view.is_converged()) {
                     let error = update::partial_failure_error(name, status);
-                    return Some(Err(CommandError::new(Exit::NotConverged, error)));
+                    return give_up(Exit::NotConverged, error);
                 }
                 if view.is_converged() {
                     progress.footer(&format!("verify: Service {name} converged"));
@@ -397,17 +385,8 @@ impl WaitState {
             progress.footer("verify: Detected task failure");
         }
         self.note_progress(service, view, now);
-        if view.is_blocked() {
-            let since = *self.blocked_since.get_or_insert(now);
-            let patience = waiting.patience().unwrap_or(PLACEMENT_PATIENCE);
-            if now.saturating_duration_since(since) >= PLACEMENT_PATIENCE.min(patience) {
-                return Some(Err(CommandError::new(
-                    Exit::NotPlaced,
-                    view.unplaced_error(name),
-                )));
-            }
-        } else {
-            self.blocked_since = None;
+        if self.stays_blocked(view.is_blocked(), waiting, now) {
+            return give_up(Exit::NotPlaced, view.unplaced_error(name));
         }
         self.fail_if_persistent(view.start_failure_error(name), now)
             .or_else(|| self.fail_if_stalled(name, view, waiting, now))
@@ -440,25 +419,38 @@ impl WaitState {
         waiting: &WaitFlags,
         now: Instant,
     ) -> Option<CommandResult> {
-        match waiting.patience() {
-            Some(patience) if now.saturating_duration_since(self.progress_at) >= patience => {
-                Some(Err(CommandError::new(
-                    Exit::NotConverged,
-                    view.stalled_error(name, patience),
-                )))
-            }
-            _ => None,
-        }
+        let patience = self.exceeded_patience(waiting, now)?;
+        give_up(Exit::NotConverged, view.stalled_error(name, patience))
     }
+
+    /// Returns the timeout, if there has been no progress for that long.
+    fn exceeded_patience(&self, waiting: &WaitFlags, now: Instant) -> Option<Duration> {
+        let still = now.saturating_duration_since(self.progress_at);
+        waiting.patience().filter(|patience| still >= *patience)
+    }
+
+    /// Whether the missing tasks have been without a node for too long.
+    fn stays_blocked(&mut self, is_blocked: bool, waiting: &WaitFlags, now: Instant) -> bool {
+        self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
+        let patience = waiting
+            .patience()
+            .unwrap_or(PLACEMENT_PATIENCE)
+            .min(PLACEMENT_PATIENCE);
+        self.blocked_since
+            .is_some_and(|since| now.saturating_duration_since(since) >= patience)
+    }
+}
+
+/// Ends the wait with an error.
+fn give_up(exit: Exit, error: Error) -> Option<CommandResult> {
+    Some(Err(CommandError::new(exit, error)))
 }
 
 /// Returns by how much the service's health check prolongs the default monitor period.
 fn extra_monitor_period(service: &Service) -> Duration {
-    let ns = service
-        .spec
-        .as_ref()
-        .map_or(0, |spec| spec.monitor_ns(None));
-    Duration::from_nanos(u64::try_from(ns - MONITOR_NS).unwrap_or(0))
+    let spec = service.spec.as_ref();
+    let ns = spec.map_or(0, |spec| spec.monitor_ns(None));
+    Duration::from_nanos(u64::try_from(ns).unwrap_or(0)).saturating_sub(DEFAULT_MONITOR)
 }
 
 /// Returns how long tasks are watched outside an update. Nothing is rolled back then, so the health
@@ -475,32 +467,27 @@ fn monitor_period(service: &Service, view: &ServiceView) -> Duration {
             s.update
         }
     });
-    let ns = config
-        .and_then(|c| c.monitor_ns)
-        .filter(|ns| *ns > 0)
-        .unwrap_or(MONITOR_NS);
-    Duration::from_nanos(u64::try_from(ns).unwrap_or(0))
+    let ns = config.and_then(|c| c.monitor_ns).filter(|ns| *ns > 0);
+    ns.map_or(DEFAULT_MONITOR, |ns| {
+        Duration::from_nanos(ns.unsigned_abs())
+    })
 }
 
 /// Adds the scheduler's explanation to an error about tasks without a node.
 async fn add_explanation(
     client: &Client,
     service: &Service,
-    result: CommandResult,
+    mut result: CommandResult,
 ) -> CommandResult {
-    match result {
-        Err(CommandError {
-            exit: Exit::NotPlaced,
-            error: Some(mut error),
-        }) => {
-            if let Ok(explanation) = client.explain(service.name()).await
-                && let Some(note) = explanation.notes.first()
-                && !error.message.contains(note.as_str())
-            {
-                error.message = format!("{}; {note}", error.message);
-            }
-            Err(CommandError::new(Exit::NotPlaced, error))
-        }
-        other => other,
+    if let Err(CommandError {
+        exit: Exit::NotPlaced,
+        error: Some(error),
+    }) = &mut result
+        && let Ok(explanation) = client.explain(service.name()).await
+        && let Some(note) = explanation.notes.first()
+        && !error.message.contains(note.as_str())
+    {
+        error.message = format!("{}; {note}", error.message);
     }
+    result
 }

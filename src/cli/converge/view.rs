@@ -154,7 +154,7 @@ impl ServiceView {
         if waiting.is_empty() {
             return self.is_global && self.wanted == 0 && !self.is_stopped;
         }
-        waiting.iter().all(|s| s.is_unplaced())
+        waiting.iter().all(|s| s.unplaced)
     }
 
     /// Returns an error if every missing task keeps failing before it runs, or is not restarted.
@@ -176,7 +176,7 @@ impl ServiceView {
 
     /// Returns the error for tasks that have no node.
     pub fn unplaced_error(&self, name: &str) -> Error {
-        let unplaced: Vec<&SlotView> = self.slots.iter().filter(|s| s.is_unplaced()).collect();
+        let unplaced: Vec<&SlotView> = self.slots.iter().filter(|s| s.unplaced).collect();
         let why = unplaced
             .first()
             .map_or("no suitable node", |s| s.reason.as_str());
@@ -242,30 +242,26 @@ impl ServiceView {
             .filter(|s| all || !s.counts)
             .take(ROWS_MAX)
             .collect();
-        let width = shown
-            .iter()
-            .map(|s| s.label.chars().count())
-            .max()
-            .unwrap_or(0);
-        shown
-            .iter()
-            .enumerate()
-            .map(|(index, slot)| {
-                let label = format!("{:<width$}", slot.label);
-                (
-                    format!("{index:04}"),
-                    format!("{label}: {}", slot.text(with_bars)),
-                )
-            })
-            .collect()
+        label_rows(
+            shown
+                .iter()
+                .map(|slot| (slot.label.as_str(), slot.text(with_bars))),
+        )
     }
 }
 
-impl SlotView {
-    fn is_unplaced(&self) -> bool {
-        self.unplaced
-    }
+/// Aligns the texts after their labels, under keys that keep the rows in order.
+pub(super) fn label_rows<'a>(
+    rows: impl Iterator<Item = (&'a str, String)>,
+) -> BTreeMap<String, String> {
+    let rows: Vec<_> = rows.collect();
+    let width = rows.iter().map(|(label, _)| label.chars().count()).max();
+    let width = width.unwrap_or(0);
+    let row = |(index, (label, text))| (format!("{index:04}"), format!("{label:<width$}: {text}"));
+    rows.into_iter().enumerate().map(row).collect()
+}
 
+impl SlotView {
     fn text(&self, with_bar: bool) -> String {
         if !self.reason.is_empty() {
             return if self.state <= TaskState::Pending || self.node.is_empty() {

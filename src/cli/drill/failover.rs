@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use skep_proto::{Code, Error};
 
-use super::super::{CommandError, CommandResult, Exit, Session, parse};
+use super::super::{CommandError, CommandResult, Exit, Session};
 use super::{COLUMNS, connect_to_managers, print_json};
+use crate::cli::values::parse_duration;
 use crate::drill::{self, Mode, Options, Report};
 use crate::ui::Ui;
 
@@ -26,8 +27,8 @@ pub struct Args {
     #[arg(long, group = "mode")]
     cut: bool,
     /// Duration of a cut
-    #[arg(long, value_name = "DURATION", default_value = "2500ms", value_parser = parse::duration)]
-    cut_for: i64,
+    #[arg(long, value_name = "DURATION", default_value = "2500ms", value_parser = parse_duration)]
+    cut_for: Duration,
     /// Number of rounds, each against the current leader
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
@@ -35,8 +36,8 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
     clients: u32,
     /// Timeout for the swarm to serve again, and for the failed manager to return
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse::duration)]
-    wait: i64,
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    wait: Duration,
     /// text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", value_parser = ["text", "json"])]
     format: String,
@@ -88,7 +89,6 @@ pub(super) fn check_reports(reports: &[Report]) -> CommandResult {
 }
 
 fn drill_options(args: &Args) -> Options {
-    let duration = |ns: i64| Duration::from_nanos(u64::try_from(ns).unwrap_or(0));
     Options {
         mode: match (args.stop, args.cut) {
             (true, _) => Mode::Stop,
@@ -96,9 +96,9 @@ fn drill_options(args: &Args) -> Options {
             _ => Mode::Kill,
         },
         rounds: args.rounds,
-        cut_for: duration(args.cut_for),
+        cut_for: args.cut_for,
         clients: usize::try_from(args.clients).unwrap_or(1),
-        patience: duration(args.wait),
+        patience: args.wait,
         ..Options::default()
     }
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use skep_proto::{Code, Error};
 
-use super::super::volume::read_confirmation;
-use super::super::{CommandError, CommandResult, Exit, Session, parse};
+use super::super::{CommandError, CommandResult, Exit, Session};
 use super::{connect_to_managers, print_json};
+use crate::cli::prompt::confirm;
+use crate::cli::values::parse_duration;
 use crate::drill::{HostDrill, HostReport, format_duration};
 use crate::ui::Ui;
 
@@ -25,8 +26,8 @@ pub struct Args {
     #[arg(short, long)]
     force: bool,
     /// Timeout for the tasks to run elsewhere, and for the host to return
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse::duration)]
-    wait: i64,
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    wait: Duration,
     /// text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", value_parser = ["text", "json"])]
     format: String,
@@ -44,20 +45,13 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         tasks.join(", ")
     ));
     if !args.force {
-        ui.status("Are you sure you want to continue? [y/N]");
-        if !read_confirmation().await? {
-            let error = Error::precondition(format!("{name} was not cut off"));
-            return Err(error.hint("answer y, or add --force").into());
-        }
+        confirm(ui, format!("{name} was not cut off")).await?;
     }
-    let patience = Duration::from_nanos(u64::try_from(args.wait).unwrap_or(0));
-    let report = drill.run(patience).await?;
+    let report = drill.run(args.wait).await?;
     if args.format == "json" {
         print_json(ui, &to_json(name, &report))?;
     } else {
-        for line in report_lines(name, &report) {
-            ui.line(&line)?;
-        }
+        ui.lines(report_lines(name, &report))?;
     }
     let waiting = report.tasks.iter().filter(|t| t.running.is_none()).count();
     let why = match (waiting, report.back_after) {

@@ -5,9 +5,10 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 use skep_proto::{Code, Error};
 
-use super::super::{CommandError, CommandResult, Exit, Session, parse};
+use super::super::{CommandError, CommandResult, Exit, Session};
 use super::failover::check_reports;
 use super::{COLUMNS, connect_to_managers, print_json};
+use crate::cli::values::parse_duration;
 use crate::drill::{self, MinorityReport, Mode, Options, Progress, Reaction};
 use crate::ui::Ui;
 
@@ -19,8 +20,8 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Timeout for the majority to serve, and for the old leader to return
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse::duration)]
-    wait: i64,
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    wait: Duration,
     /// text or json
     #[arg(long, value_name = "FORMAT", default_value = "text", value_parser = ["text", "json"])]
     format: String,
@@ -29,7 +30,7 @@ pub struct Args {
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let options = Options {
         mode: Mode::Cut,
-        patience: Duration::from_nanos(u64::try_from(args.wait).unwrap_or(0)),
+        patience: args.wait,
         ..Options::default()
     };
     let managers = connect_to_managers(&session.client().await?).await?;

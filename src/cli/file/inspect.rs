@@ -6,10 +6,11 @@ use std::marker::PhantomData;
 use clap_complete::ArgValueCandidates;
 use skep_docker::json;
 use skep_proto::human;
-use skep_proto::v1::{Kind, Object};
+use skep_proto::v1::Kind;
 
 use super::{FileKind, StoredFile};
-use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
+use crate::cli::batch::fetch_each;
+use crate::cli::inspect::FormatFlag;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -30,28 +31,19 @@ pub struct Args<K: FileKind> {
 
 pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = inspect_each(ui, &args.names, |name| {
-        let client = &client;
-        async move { client.get(K::KIND, &name).await }
-    })
-    .await;
+    let (objects, result) = fetch_each(ui, &args.names, |name| client.get(K::KIND, name)).await;
     if args.pretty {
-        let (objects, result) = match found {
-            Ok(objects) => (objects, Ok(())),
-            Err((objects, error)) => (objects, Err(error)),
-        };
         let texts: Vec<String> = objects
             .iter()
             .filter_map(StoredFile::from_object)
             .map(|file| format_pretty(K::KIND, &file))
             .collect();
         ui.data(&texts.join("\n"))?;
-        return result;
+    } else {
+        args.format
+            .print(ui, objects.iter().filter_map(json::File::from_object))?;
     }
-    let shapes =
-        |objects: Vec<Object>| objects.iter().filter_map(json::File::from_object).collect();
-    let found = found.map(shapes).map_err(|(o, e)| (shapes(o), e));
-    print_found(ui, args.format.format.as_deref(), found)
+    result
 }
 
 /// Formats a secret or config for `--pretty`, in Docker's layout.

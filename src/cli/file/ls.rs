@@ -6,6 +6,7 @@ use skep_proto::human;
 use skep_proto::v1::{FilterTerm, Kind};
 
 use super::{FileKind, StoredFile};
+use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -46,14 +47,10 @@ const CONFIGS: &[Column] = &[
 
 pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let objects = client.list(K::KIND, args.filter).await?;
-    let mut found: Vec<StoredFile> = objects.iter().filter_map(StoredFile::from_object).collect();
+    let mut found = StoredFile::list(&client, K::KIND, args.filter).await?;
     found.sort_by(|a, b| natural(&a.spec.name, &b.spec.name));
     if args.quiet {
-        for file in &found {
-            ui.line(&file.meta.id)?;
-        }
-        return Ok(());
+        return Ok(ui.lines(found.iter().map(|file| &file.meta.id))?);
     }
     let now_ns = ui.now_ns();
     ui.data(&render(K::KIND, &found, now_ns, args.format.as_deref())?)?;
@@ -69,18 +66,13 @@ pub(super) fn render(
     let is_secret = kind == Kind::Secret;
     let mut listing = Listing::new(if is_secret { SECRETS } else { CONFIGS });
     for StoredFile { meta, spec } in found {
-        let labels: Vec<String> = spec
-            .labels
-            .iter()
-            .map(|(k, v)| format!("{k}={v}"))
-            .collect();
         let mut cells = vec![meta.id.clone(), spec.name.clone()];
         if is_secret {
             cells.push(String::new());
         }
         cells.push(human::ago(now_ns, meta.created_at_ns).to_lowercase());
         cells.push(human::ago(now_ns, meta.updated_at_ns).to_lowercase());
-        cells.push(labels.join(","));
+        cells.push(join_pairs(&spec.labels, ","));
         listing.push(cells);
     }
     listing.render(format)

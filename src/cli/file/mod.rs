@@ -11,8 +11,9 @@ mod update;
 use std::fmt::Debug;
 
 use clap_complete::engine::CompletionCandidate;
-use skep_proto::v1::{FileSpec, Kind, Meta, Object, object};
+use skep_proto::v1::Kind;
 
+use super::stored_file::StoredFile;
 use super::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -72,30 +73,6 @@ pub async fn run<K: FileKind>(
         Command::Update(args) => update::run(args, ui, session).await,
         Command::Rm(args) => rm::run(args, ui, session).await,
         Command::Prune(args) => prune::run(args, ui, session).await,
-    }
-}
-
-/// A secret or config, as returned by a manager.
-#[derive(Debug, Clone, Default)]
-pub struct StoredFile {
-    /// Id, version and timestamps.
-    pub meta: Meta,
-    /// Spec as given; without data for a secret.
-    pub spec: FileSpec,
-}
-
-impl StoredFile {
-    /// Returns the object if it is a secret or config, else `None`.
-    pub fn from_object(object: &Object) -> Option<Self> {
-        let (meta, spec) = match object.object.as_ref()? {
-            object::Object::Secret(s) => (&s.meta, &s.spec),
-            object::Object::Config(c) => (&c.meta, &c.spec),
-            _ => return None,
-        };
-        Some(Self {
-            meta: meta.clone().unwrap_or_default(),
-            spec: spec.clone().unwrap_or_default(),
-        })
     }
 }
 

@@ -39,8 +39,6 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
         all: args.all,
     });
     let response = client.write(verb).await?;
-    for id in &response.related {
-        ui.line(id)?;
-    }
+    ui.lines(&response.related)?;
     Ok(())
 }

@@ -31,9 +31,7 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
         });
         if let Some(response) = each.record(ui, client.write(verb).await) {
             ui.line(name)?;
-            for warning in &response.warnings {
-                ui.warning(warning);
-            }
+            ui.warnings(&response.warnings);
         }
     }
     each.finish()

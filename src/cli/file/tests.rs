@@ -1,5 +1,7 @@
 //! Tests of the lists and details of secrets and configs.
 
+use skep_proto::v1::{FileSpec, Meta};
+
 use super::*;
 
 fn found(name: &str) -> StoredFile {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap_complete::ArgValueCandidates;
 use skep_compose::parse::{self, Pair};
 use skep_proto::Error;
+use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{FileSpec, UpdateFile};
 
@@ -82,17 +83,14 @@ pub async fn run<K: FileKind>(args: Args<K>, ui: &mut Ui, session: &Session) -> 
         }))
         .await?;
     ui.line(&response.id)?;
-    for warning in &response.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&response.warnings);
     if response.related.is_empty() {
         return Ok(());
     }
     ui.status(&format!("updates {}", response.related.join(", ")));
     for name in &response.related {
-        let id = client.service(name).await?;
-        let id = skep_proto::objects::Identified::id(&id).to_owned();
-        converge(ui, &client, &id, &args.waiting).await?;
+        let service = client.service(name).await?;
+        converge(ui, &client, service.id(), &args.waiting).await?;
     }
     Ok(())
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
-use skep_proto::human;
 use skep_proto::v1::{PushImageRequest, TakenImage};
 use skep_proto::{Code, Error};
 
+use crate::cli::values::format_bytes;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
 
@@ -73,7 +73,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
 }
 
 fn progress_row(node: &str, taken: &TakenImage) -> (String, String) {
-    let bytes = |bytes: u64| human::bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
     let text = if taken.done {
         "has it".to_owned()
     } else if !taken.error.is_empty() {
@@ -84,7 +83,7 @@ fn progress_row(node: &str, taken: &TakenImage) -> (String, String) {
             .saturating_mul(100)
             .checked_div(taken.total_bytes)
         {
-            Some(percent) => format!("{percent} % of {}", bytes(taken.total_bytes)),
+            Some(percent) => format!("{percent} % of {}", format_bytes(taken.total_bytes)),
             None => "begins".to_owned(),
         }
     };

@@ -2,33 +2,23 @@
 
 use skep_client::Client;
 use skep_docker::import::plan::{ExistingNames, Plan, plan};
+use skep_docker::import::takeover::setup::create_file;
 use skep_docker::import::takeover::subnets::SubnetAllocator;
 use skep_proto::Result;
+use skep_proto::v1::Kind;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{CreateFile, CreateNetwork, CreateService, Kind, object};
 
+use super::Args;
 use super::swarm::DockerSwarm;
 use super::volumes::{ExistingObjects, VolumeAdoptions};
-use crate::cli::file::StoredFile;
 use crate::cli::node::update_spec;
-use crate::cli::{CommandError, CommandResult, Exit, Session};
+use crate::cli::stack::apply::{network_verb, service_verb};
+use crate::cli::stored_file::StoredFile;
+use crate::cli::values::join_pairs;
+use crate::cli::{CommandError, CommandResult, Session, fail_if};
 use crate::ui::Ui;
 
-/// Options for executing the migration plan.
-#[derive(Debug, Clone, Copy)]
-pub struct ImportOptions {
-    /// Whether to apply the plan, not only show it.
-    pub apply: bool,
-    /// Whether to create services without starting them.
-    pub stopped: bool,
-}
-
-pub async fn run(
-    socket: &str,
-    how: &ImportOptions,
-    ui: &mut Ui,
-    session: &Session,
-) -> CommandResult {
+pub async fn run(socket: &str, args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let (there, tasks) = DockerSwarm::from_socket(socket)?.objects().await?;
     let client = session.client().await;
     let here = match &client {
@@ -40,7 +30,7 @@ pub async fn run(
     let (here, present) = match here {
         Ok(here) => here,
         // The plan can be shown without a swarm to apply it to.
-        Err(error) if !how.apply => {
+        Err(error) if !args.apply => {
             ui.warning(&format!(
                 "cannot list this swarm's existing objects: {error}"
             ));
@@ -54,7 +44,7 @@ pub async fn run(
     if plan.is_empty() && volumes.is_empty() {
         ui.status("Everything in the Docker Swarm has already been imported.");
     }
-    let failed = match (&client, how.apply) {
+    let failed = match (&client, args.apply) {
         (Ok(client), true) => {
             let mut subnets = SubnetAllocator::new(
                 &there.networks,
@@ -63,7 +53,7 @@ pub async fn run(
             for network in &mut plan.networks {
                 subnets.assign(network)?;
             }
-            apply_plan(ui, client, &plan, &mut volumes, how).await?
+            apply_plan(ui, client, &plan, &mut volumes, args.stopped).await?
         }
         _ => {
             print_plan(ui, &plan, &volumes)?;
@@ -73,43 +63,28 @@ pub async fn run(
     for what in &plan.present {
         ui.status(&format!("{what}: already exists, skipped"));
     }
-    for line in remarks.lines() {
-        ui.warning(&line);
-    }
+    ui.warnings(&remarks.lines());
     for error in &plan.refused {
         ui.error(error);
     }
     print_secret_instructions(ui, &plan);
-    if failed || !plan.refused.is_empty() {
-        Err(CommandError::already_reported(Exit::Failed))
-    } else {
-        Ok(())
-    }
+    fail_if(failed || !plan.refused.is_empty())
 }
 
 pub(super) async fn fetch_existing_names(client: &Client) -> Result<ExistingNames> {
     let (networks, services, configs, secrets, nodes) = tokio::try_join!(
-        client.list(Kind::Network, Vec::new()),
+        client.networks(Vec::new()),
         client.services(Vec::new()),
-        client.list(Kind::Config, Vec::new()),
-        client.list(Kind::Secret, Vec::new()),
+        StoredFile::list(client, Kind::Config, Vec::new()),
+        StoredFile::list(client, Kind::Secret, Vec::new()),
         client.nodes(Vec::new()),
     )?;
-    let names = |files: Vec<_>| {
-        let found = files.iter().filter_map(StoredFile::from_object);
-        found.map(|file| file.spec.name.to_lowercase()).collect()
-    };
+    let names = |files: Vec<StoredFile>| files.iter().map(|f| f.spec.name.to_lowercase()).collect();
     Ok(ExistingNames {
         services: services.iter().map(|s| s.name().to_lowercase()).collect(),
         configs: names(configs),
         secrets: names(secrets),
-        networks: networks
-            .into_iter()
-            .filter_map(|object| match object.object? {
-                object::Object::Network(network) => Some(network.name().to_lowercase()),
-                _ => None,
-            })
-            .collect(),
+        networks: networks.iter().map(|n| n.name().to_lowercase()).collect(),
         nodes: nodes
             .into_iter()
             .map(|node| {
@@ -128,8 +103,8 @@ fn print_plan(ui: &mut Ui, plan: &Plan, volumes: &VolumeAdoptions) -> Result<(),
         ui.line(&format!("config {}: create", config.name))?;
     }
     for (node, labels) in &plan.labels {
-        let labels: Vec<String> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
-        ui.line(&format!("node {node}: add labels {}", labels.join(", ")))?;
+        let labels = join_pairs(labels, ", ");
+        ui.line(&format!("node {node}: add labels {labels}"))?;
     }
     for secret in &plan.secrets {
         ui.line(&format!("secret {}: create manually", secret.name))?;
@@ -154,22 +129,16 @@ async fn apply_plan(
     client: &Client,
     plan: &Plan,
     volumes: &mut VolumeAdoptions,
-    how: &ImportOptions,
+    stopped: bool,
 ) -> Result<bool, CommandError> {
     let mut failed = false;
     for network in &plan.networks {
         ui.line(&format!("Creating network {}", network.name))?;
-        let verb = Verb::CreateNetwork(CreateNetwork {
-            spec: Some(network.clone()),
-        });
-        failed |= !try_write(ui, client, verb).await;
+        failed |= !try_write(ui, client, network_verb(network)).await;
     }
     for config in &plan.configs {
         ui.line(&format!("Creating config {}", config.name))?;
-        let verb = Verb::CreateFile(CreateFile {
-            kind: Kind::Config.into(),
-            spec: Some(config.clone()),
-        });
+        let verb = create_file(Kind::Config, config.clone());
         failed |= !try_write(ui, client, verb).await;
     }
     for (node, labels) in &plan.labels {
@@ -178,13 +147,7 @@ async fn apply_plan(
             spec.labels.extend(labels.clone());
             Ok(())
         });
-        match changed.await {
-            Ok(warnings) => warnings.iter().for_each(|w| ui.warning(w)),
-            Err(error) => {
-                ui.error(&error);
-                failed = true;
-            }
-        }
+        failed |= !report(ui, changed.await);
     }
     failed |= !volumes.adopt(ui, client).await?;
     for service in &plan.services {
@@ -201,26 +164,25 @@ async fn apply_plan(
         }
         ui.line(&format!("Creating service {}", service.name))?;
         let mut spec = service.clone();
-        spec.stopped |= how.stopped;
+        spec.stopped |= stopped;
         volumes.stop_if_unsafe(ui, &mut spec);
-        let verb = Verb::CreateService(CreateService { spec: Some(spec) });
-        failed |= !try_write(ui, client, verb).await;
+        failed |= !try_write(ui, client, service_verb(spec, None)).await;
     }
     Ok(failed)
 }
 
 /// Returns whether the write succeeded. Reports a failure, which does not stop the migration.
 pub(super) async fn try_write(ui: &mut Ui, client: &Client, verb: Verb) -> bool {
-    match client.write(verb).await {
-        Ok(response) => {
-            response.warnings.iter().for_each(|w| ui.warning(w));
-            true
-        }
-        Err(error) => {
-            ui.error(&error);
-            false
-        }
+    report(ui, client.write(verb).await.map(|done| done.warnings))
+}
+
+/// Prints the warnings or the error of a write; returns whether it succeeded.
+fn report(ui: &mut Ui, written: Result<Vec<String>>) -> bool {
+    match &written {
+        Ok(warnings) => ui.warnings(warnings),
+        Err(error) => ui.error(error),
     }
+    written.is_ok()
 }
 
 /// Explains how to recreate the secrets, whose content Docker does not return.

@@ -35,9 +35,7 @@ pub fn run(command: &Command, ui: &mut Ui) -> CommandResult {
     };
     let imported = import(system, &read_manifest(file)?)?;
     ui.data(&imported.file.print()?)?;
-    for line in imported.remarks.lines() {
-        ui.warning(&line);
-    }
+    ui.warnings(&imported.remarks.lines());
     Ok(())
 }
 

@@ -43,13 +43,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     match (&args.command, &args.from_docker) {
         (Some(Command::Takeover(args)), _) => takeover::run(args, ui, session).await,
         (Some(Command::Manifest(command)), _) => manifest::run(command, ui),
-        (None, Some(socket)) => {
-            let how = docker::ImportOptions {
-                apply: args.apply,
-                stopped: args.stopped,
-            };
-            docker::run(socket, &how, ui, session).await
-        }
+        (None, Some(socket)) => docker::run(socket, &args, ui, session).await,
         (None, None) => Err(CommandError::usage(
             Error::invalid("import", "no import source specified")
                 .hint("for example --from-docker unix:///var/run/docker.sock, or kube FILE"),

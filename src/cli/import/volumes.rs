@@ -5,12 +5,11 @@ use skep_client::Client;
 use skep_docker::import::plan::{DockerObjects, Plan};
 use skep_docker::import::volumes::{AdoptionStep, MISSING_LABEL, UsedVolume, locate_volumes};
 use skep_proto::Result;
-use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
-use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{AdoptVolume, Node, Service, ServiceSpec, SwarmVolume, UpdateService};
+use skep_proto::v1::{AdoptVolume, Node, Service, ServiceSpec, SwarmVolume};
 
 use crate::cli::CommandResult;
+use crate::cli::stack::apply::service_verb;
 use crate::ui::Ui;
 
 /// Objects of this swarm that decide about volumes.
@@ -111,7 +110,7 @@ impl VolumeAdoptions {
                 stack: used.stack,
             });
             match client.change_volume(&used.name, adopt).await {
-                Ok(response) => response.warnings.iter().for_each(|w| ui.warning(w)),
+                Ok(response) => ui.warnings(&response.warnings),
                 Err(error) => {
                     let why = format!("failed to adopt its volume {}: {error}", used.name);
                     let same = self.used.iter_mut().filter(|other| other.name == used.name);
@@ -130,12 +129,7 @@ impl VolumeAdoptions {
                 continue;
             }
             ui.line(&format!("Updating service {}", spec.name))?;
-            let update = Verb::UpdateService(UpdateService {
-                service: service.id().to_owned(),
-                version: service.meta().version,
-                spec: Some(spec),
-                ..UpdateService::default()
-            });
+            let update = service_verb(spec, Some(service));
             succeeded &= super::docker::try_write(ui, client, update).await;
         }
         Ok(succeeded)

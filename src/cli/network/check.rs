@@ -3,7 +3,7 @@
 use skep_proto::Result;
 use skep_proto::v1::HostCheck;
 
-use crate::cli::{CommandError, CommandResult, Exit, Session};
+use crate::cli::{CommandResult, Session, fail_if};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
 use crate::ui::table::natural;
@@ -30,11 +30,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut hosts = client.check_networks().await?;
     hosts.sort_by(|a, b| natural(&a.hostname, &b.hostname));
     ui.data(&render(&hosts, args.format.as_deref())?)?;
-    if hosts.iter().all(|host| state_name(host) == READY) {
-        Ok(())
-    } else {
-        Err(CommandError::already_reported(Exit::Failed))
-    }
+    fail_if(hosts.iter().any(|host| state_name(host) != READY))
 }
 
 const READY: &str = "ready";

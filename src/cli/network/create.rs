@@ -14,14 +14,8 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Network driver: overlay, as for all swarm networks
-    #[arg(
-        long,
-        short,
-        value_name = "NAME",
-        default_value = "",
-        hide_default_value = true
-    )]
-    driver: String,
+    #[arg(long, short, value_name = "NAME")]
+    driver: Option<String>,
     /// Driver option, such as encrypted or com.docker.network.driver.mtu=1400 (can be repeated)
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = parse::key_value)]
     opt: Vec<Pair>,
@@ -116,7 +110,7 @@ impl Args {
         Ok(NetworkSpec {
             name: self.name,
             labels: self.label.into_iter().collect(),
-            driver: self.driver,
+            driver: self.driver.unwrap_or_default(),
             options: self.opt.into_iter().collect(),
             internal: self.internal,
             attachable: self.attachable,
@@ -171,9 +165,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let verb = Verb::CreateNetwork(CreateNetwork { spec: Some(spec) });
     let response = client.write(verb).await?;
     ui.line(&response.id)?;
-    for warning in &response.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&response.warnings);
     Ok(())
 }
 

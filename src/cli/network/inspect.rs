@@ -3,7 +3,8 @@
 use clap_complete::ArgValueCandidates;
 use skep_docker::json::network;
 
-use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
+use crate::cli::batch::fetch_each;
+use crate::cli::inspect::FormatFlag;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -29,24 +30,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         members = tokio::try_join!(client.services(Vec::new()), client.tasks(Vec::new()))?;
     }
     let (services, tasks) = &members;
-    let found = inspect_each(ui, &args.networks, |name| {
-        let client = &client;
-        async move { client.network(&name).await }
-    })
-    .await;
-    let shapes = |networks: Vec<_>| {
-        let shown = networks.iter().map(|found| {
-            let shown = network::Network::from(found).with_containers(found, nodes);
-            if args.verbose {
-                shown.with_members(services, tasks, nodes)
-            } else {
-                shown
-            }
-        });
-        shown.collect::<Vec<_>>()
-    };
-    let found = found
-        .map(shapes)
-        .map_err(|(networks, error)| (shapes(networks), error));
-    print_found(ui, args.format.format.as_deref(), found)
+    let (networks, result) = fetch_each(ui, &args.networks, |name| client.network(name)).await;
+    let shown = networks.iter().map(|found| {
+        let shown = network::Network::from(found).with_containers(found, nodes);
+        if args.verbose {
+            shown.with_members(services, tasks, nodes)
+        } else {
+            shown
+        }
+    });
+    args.format.print(ui, shown)?;
+    result
 }

@@ -7,6 +7,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{FilterTerm, Network};
 
 use crate::cli::rows::short_id;
+use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -55,10 +56,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     };
     if args.quiet {
-        for network in &networks {
-            ui.line(&id(network))?;
-        }
-        return Ok(());
+        return Ok(ui.lines(networks.iter().map(id))?);
     }
     ui.data(&render(&networks, id, args.format.as_deref())?)?;
     Ok(())
@@ -73,11 +71,6 @@ fn render(
     for network in networks {
         let spec = network.spec.clone().unwrap_or_default();
         let subnets: Vec<&str> = network.subnets.iter().map(|s| s.subnet.as_str()).collect();
-        let labels: Vec<String> = spec
-            .labels
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
         let driver = match spec.driver.as_str() {
             "" => OVERLAY,
             driver => driver,
@@ -91,7 +84,7 @@ fn render(
             spec.internal.to_string(),
             "true".to_owned(),
             spec.ipv6.to_string(),
-            labels.join(","),
+            join_pairs(&spec.labels, ","),
             human::rfc3339(network.meta().created_at_ns),
         ]);
     }

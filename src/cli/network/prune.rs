@@ -42,8 +42,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if !response.related.is_empty() {
         ui.status("Deleted Networks:");
     }
-    for name in &response.related {
-        ui.line(name)?;
-    }
+    ui.lines(&response.related)?;
     Ok(())
 }

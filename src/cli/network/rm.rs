@@ -30,15 +30,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             network: name.clone(),
         });
         let removed = client.write(verb).await;
-        let is_gone = |code| code == Code::NotFound;
-        if args.force && removed.as_ref().is_err_and(|error| is_gone(error.code())) {
+        if args.force && removed.as_ref().is_err_and(|e| e.code() == Code::NotFound) {
             continue;
         }
         if let Some(response) = each.record(ui, removed) {
             ui.line(name)?;
-            for warning in &response.warnings {
-                ui.warning(warning);
-            }
+            ui.warnings(&response.warnings);
         }
     }
     each.finish()

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::volumes::{DrainMoves, outgoing_move};
 use crate::cli::rows::NameResolver;
+use crate::cli::values::format_count;
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::{Progress, Ui};
 
@@ -72,9 +73,12 @@ async fn poll_until_drained(
             progress.footer(&format!("{name} is drained: no tasks are left on it"));
             return Ok(());
         }
-        let mut counts = format_count(left.len(), "task");
+        let mut counts = format_count(left.len() as u64, "task");
         if !volumes.is_empty() {
-            counts = format!("{counts} and {}", format_count(volumes.len(), "volume"));
+            counts = format!(
+                "{counts} and {}",
+                format_count(volumes.len() as u64, "volume")
+            );
         }
         progress.footer(&format!("{counts} left on {name}"));
         match moves.trouble.filter(|_| !moves.is_active) {
@@ -89,10 +93,6 @@ async fn poll_until_drained(
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
-}
-
-fn format_count(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn timeout_error(

@@ -4,8 +4,9 @@ use clap_complete::ArgValueCandidates;
 use skep_docker::json;
 
 use super::{drain, pretty};
+use crate::cli::batch::fetch_each;
 use crate::cli::completion;
-use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
+use crate::cli::inspect::FormatFlag;
 use crate::cli::rows::NameResolver;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
@@ -25,16 +26,8 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = inspect_each(ui, &args.nodes, |node| {
-        let client = &client;
-        async move { client.node(&node).await }
-    })
-    .await;
+    let (nodes, result) = fetch_each(ui, &args.nodes, |node| client.node(node)).await;
     if args.pretty {
-        let (nodes, result) = match found {
-            Ok(nodes) => (nodes, Ok(())),
-            Err((nodes, error)) => (nodes, Err(error)),
-        };
         let names = if nodes.iter().any(drain::is_drained) {
             NameResolver::fetch(&client).await?
         } else {
@@ -46,9 +39,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             texts.push(pretty::format_node(node, &left));
         }
         ui.data(&texts.join("\n"))?;
-        return result;
+    } else {
+        args.format.print(ui, nodes.iter().map(json::Node::from))?;
     }
-    let shapes = |nodes: Vec<_>| nodes.iter().map(json::Node::from).collect();
-    let found = found.map(shapes).map_err(|(nodes, e)| (shapes(nodes), e));
-    print_found(ui, args.format.format.as_deref(), found)
+    result
 }

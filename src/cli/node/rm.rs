@@ -31,9 +31,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             force: args.force,
         });
         if let Some(response) = each.record(ui, client.write(verb).await) {
-            for warning in &response.warnings {
-                ui.warning(warning);
-            }
+            ui.warnings(&response.warnings);
             ui.line(node)?;
         }
     }

@@ -41,9 +41,7 @@ pub async fn run(args: Args, role: Role, ui: &mut Ui, session: &Session) -> Comm
             Ok(())
         });
         if let Some(warnings) = each.record(ui, changed.await) {
-            for warning in &warnings {
-                ui.warning(warning);
-            }
+            ui.warnings(&warnings);
             if role == Role::Worker && !client.wait_for_demotion(node.id()).await.unwrap_or(false) {
                 ui.warning(&format!(
                     "{reference} is still a member of the Raft group: its removal is retried \

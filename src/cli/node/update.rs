@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap_complete::ArgValueCandidates;
 use skep_client::Client;
 use skep_compose::parse::{self, Pair};
-use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Availability, Node, NodePermissions, NodeSpec, Role, UpdateNode};
@@ -14,6 +13,7 @@ use skep_proto::{Error, Result};
 use super::address::change_manager_addr;
 use super::{drain, volumes};
 use crate::cli::service::plan::DryRun;
+use crate::cli::values::{parse_duration, parse_word};
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
 
@@ -24,19 +24,19 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", value_parser = parse_availability)]
+    #[arg(long, value_name = "WORD", value_parser = parse_word::<Availability>)]
     availability: Option<Availability>,
     /// With --availability drain: wait until the node's tasks and volumes have left
     #[arg(long, requires = "availability")]
     wait: bool,
     /// Give up waiting after this long; 0 waits for ever
     #[arg(long, value_name = "DURATION", default_value = "10m", requires = "wait",
-          value_parser = parse::duration)]
-    timeout: i64,
+          value_parser = parse_duration)]
+    timeout: Duration,
     #[command(flatten)]
     dry_run: DryRun,
     /// Role of the node: worker or manager
-    #[arg(long, value_name = "ROLE", value_parser = parse_role)]
+    #[arg(long, value_name = "ROLE", value_parser = parse_word::<Role>)]
     role: Option<Role>,
     /// Add or change a label (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
@@ -56,11 +56,6 @@ pub struct Args {
     /// Id, hostname, unique prefix, or self
     #[arg(value_name = "NODE", add = ArgValueCandidates::new(completion::nodes))]
     node: String,
-}
-
-fn parse_availability(word: &str) -> std::result::Result<Availability, String> {
-    Availability::from_word(word)
-        .ok_or_else(|| format!("expected one of {}", Availability::all_words()))
 }
 
 /// One of a node's permissions.
@@ -107,10 +102,6 @@ fn apply_permissions(args: &Args, spec: &mut NodeSpec) -> Result<()> {
         spec.allow = Some(allow);
     }
     Ok(())
-}
-
-fn parse_role(word: &str) -> std::result::Result<Role, String> {
-    Role::from_word(word).ok_or_else(|| format!("expected one of {}", Role::all_words()))
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -186,16 +177,13 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             )),
         }
     }
-    for warning in &update_spec(&client, &args.node, edit).await? {
-        ui.warning(warning);
-    }
+    ui.warnings(&update_spec(&client, &args.node, edit).await?);
     ui.line(&args.node)?;
     for volume in &planned {
         ui.status(&volumes::describe(volume));
     }
     if args.wait {
-        let patience = Duration::from_nanos(u64::try_from(args.timeout).unwrap_or(0));
-        return drain::wait_until_drained(ui, &client, &args.node, &planned, patience).await;
+        return drain::wait_until_drained(ui, &client, &args.node, &planned, args.timeout).await;
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use skep_proto::{Error, Result};
 use super::drain::is_drained;
 use crate::cli::rows::NameResolver;
 use crate::cli::service::plan::{self, DryRun, Outcome};
+use crate::cli::values::format_bytes;
 use crate::cli::{CommandResult, inspect};
 use crate::ui::Ui;
 
@@ -47,9 +48,7 @@ pub async fn dry_run(
     drain: UpdateNode,
 ) -> CommandResult {
     let plan = plan::request_plan(client, Verb::UpdateNode(drain)).await?;
-    for warning in &plan.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&plan.warnings);
     let name = node.hostname();
     let moves = plan.volumes.iter().any(|volume| !volume.to_node.is_empty());
     let outcome = match plan.unplaced {
@@ -201,7 +200,7 @@ fn describe_move(moving: &VolumeMove, names: &NameResolver, with_bytes: bool) ->
     match moving.stage() {
         _ if is_failing_on_target(moving) => format!("is on {to}: {error}"),
         Stage::Copying if with_bytes => {
-            let bytes = human::bytes(i64::try_from(moving.bytes).unwrap_or(i64::MAX));
+            let bytes = format_bytes(moving.bytes);
             format!("is being copied to {to}: {bytes}")
         }
         Stage::Copying => format!("is being copied to {to}"),

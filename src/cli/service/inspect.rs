@@ -5,7 +5,8 @@ use skep_docker::json;
 use skep_proto::v1::Service;
 
 use super::pretty;
-use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
+use crate::cli::batch::fetch_each;
+use crate::cli::inspect::FormatFlag;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -25,14 +26,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = inspect_each(ui, &args.services, |service| {
-        let client = &client;
-        async move { client.service(&service).await }
-    })
-    .await;
-    let services = match &found {
-        Ok(services) | Err((services, _)) => services,
-    };
+    let (services, result) = fetch_each(ui, &args.services, |name| client.service(name)).await;
     let is_on_any = |service: &Service| {
         let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
         let is_attached = task.is_some_and(|task| !task.networks.is_empty());
@@ -45,26 +39,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     };
     let format = args.format.format.as_deref().map(str::trim);
     if args.pretty || format == Some("pretty") {
-        let (services, result) = match found {
-            Ok(services) => (services, Ok(())),
-            Err((services, error)) => (services, Err(error)),
-        };
         let now_ns = ui.now_ns();
         let texts: Vec<String> = services
             .iter()
             .map(|s| pretty::format_service(s, &networks, now_ns))
             .collect();
         ui.data(&texts.join("\n"))?;
-        return result;
+    } else {
+        let objects = services.iter().map(|s| json::Service::new(s, &networks));
+        args.format.print(ui, objects)?;
     }
-    let shapes = |services: Vec<Service>| {
-        let services = services.iter();
-        services
-            .map(|service| json::Service::new(service, &networks))
-            .collect()
-    };
-    let found = found
-        .map(shapes)
-        .map_err(|(services, e)| (shapes(services), e));
-    print_found(ui, format, found)
+    result
 }

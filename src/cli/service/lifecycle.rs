@@ -15,29 +15,13 @@ use crate::ui::Ui;
 /// Services to act on, and the flags for waiting.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
-struct TargetServices {
+pub struct TargetServices {
     #[command(flatten)]
     waiting: WaitFlags,
     /// Id, name or unique prefix
     #[arg(value_name = "SERVICE", required = true,
           add = ArgValueCandidates::new(completion::services))]
     services: Vec<String>,
-}
-
-/// Stop all tasks of services, but keep their specs and numbers of replicas
-///
-/// Returns when the containers have ended. Tasks on nodes that are down are named in a warning.
-#[derive(Debug, clap::Args)]
-pub struct StopArgs {
-    #[command(flatten)]
-    services: TargetServices,
-}
-
-/// Start stopped services
-#[derive(Debug, clap::Args)]
-pub struct StartArgs {
-    #[command(flatten)]
-    services: TargetServices,
 }
 
 /// Restart services: replace all tasks as their --update-* settings define
@@ -53,20 +37,20 @@ pub struct RestartArgs {
     services: Vec<String>,
 }
 
-pub async fn stop(mut args: StopArgs, ui: &mut Ui, session: &Session) -> CommandResult {
-    args.services.waiting = args.services.waiting.for_stop();
+pub async fn stop(mut args: TargetServices, ui: &mut Ui, session: &Session) -> CommandResult {
+    args.waiting = args.waiting.for_stop();
     let verb = |service| {
         Verb::SetStopped(SetStopped {
             service,
             stopped: true,
         })
     };
-    apply_to_each(args.services, &[&verb], ui, session).await
+    apply_to_each(args, &[&verb], ui, session).await
 }
 
-pub async fn start(args: StartArgs, ui: &mut Ui, session: &Session) -> CommandResult {
+pub async fn start(args: TargetServices, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    for reference in &args.services.services {
+    for reference in &args.services {
         match client.service(reference).await {
             Ok(service) => import::check_start(&service)?,
             // Reported below, where it does not keep the others from starting.
@@ -80,7 +64,7 @@ pub async fn start(args: StartArgs, ui: &mut Ui, session: &Session) -> CommandRe
             stopped: false,
         })
     };
-    apply_to_each(args.services, &[&verb], ui, session).await
+    apply_to_each(args, &[&verb], ui, session).await
 }
 
 pub async fn restart(args: RestartArgs, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -126,9 +110,7 @@ async fn apply_to_each(
         if let Some(response) = each.record(ui, write_first_match(&client, service, requests).await)
         {
             ui.line(service)?;
-            for warning in &response.warnings {
-                ui.warning(warning);
-            }
+            ui.warnings(&response.warnings);
             asked.push(response.id);
         }
     }

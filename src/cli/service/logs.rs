@@ -12,7 +12,8 @@ use skep_proto::{Code, Error};
 
 use super::reach::container_reference;
 use crate::cli::rows::short_id;
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion, parse};
+use crate::cli::values::{join_pairs, parse_time};
+use crate::cli::{CommandResult, Session, completion, fail_if};
 use crate::ui::Ui;
 
 /// Delay before a broken log stream is requested again.
@@ -32,7 +33,7 @@ pub struct Args {
 }
 
 /// Flags that select log lines and their format.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub(in crate::cli) struct LogFlags {
     /// Follow log output
     #[arg(long, short)]
@@ -93,11 +94,7 @@ pub(in crate::cli) async fn print_logs(
     ui: &mut Ui,
     session: &Session,
 ) -> CommandResult {
-    let since_ns = match &args.since {
-        Some(text) => parse::point_in_time(text, ui.now_ns())
-            .map_err(|why| CommandError::usage(Error::invalid("--since", why)))?,
-        None => 0,
-    };
+    let since_ns = parse_time("--since", args.since.as_deref(), ui.now_ns())?.unwrap_or(0);
     let client = session.client().await?;
     let request = LogsRequest {
         follow: args.follow,
@@ -154,10 +151,7 @@ pub(in crate::cli) async fn print_logs(
             }
         }
     }
-    if gaps {
-        return Err(CommandError::already_reported(Exit::Failed));
-    }
-    Ok(())
+    fail_if(gaps)
 }
 
 /// Returns the request that resumes the logs after the newest line shown.
@@ -174,12 +168,7 @@ fn resume_request(request: &LogsRequest, newest_ns: i64) -> LogsRequest {
 
 /// Formats log lines, each with a prefix that names its source.
 struct LogPrinter {
-    raw: bool,
-    timestamps: bool,
-    details: bool,
-    task_ids: bool,
-    resolve: bool,
-    trunc: bool,
+    flags: LogFlags,
     sources: BTreeMap<String, String>,
     width: usize,
 }
@@ -187,12 +176,7 @@ struct LogPrinter {
 impl LogPrinter {
     fn new(args: &LogFlags) -> Self {
         Self {
-            raw: args.raw,
-            timestamps: args.timestamps,
-            details: args.details,
-            task_ids: !args.no_task_ids,
-            resolve: !args.no_resolve,
-            trunc: !args.no_trunc,
+            flags: args.clone(),
             sources: BTreeMap::new(),
             width: 0,
         }
@@ -200,10 +184,10 @@ impl LogPrinter {
 
     /// Remembers a source's prefix, such as `web.1.qs3ux2qz9lzy@alpha`.
     fn add_source(&mut self, source: LogSource) {
-        let service = if self.resolve {
-            &source.service_name
-        } else {
+        let service = if self.flags.no_resolve {
             &source.service_id
+        } else {
+            &source.service_name
         };
         let slot = match source.slot {
             0 => source.node_id.clone(),
@@ -211,16 +195,16 @@ impl LogPrinter {
         };
         let (task_id, container) = companions::split(&source.task_id);
         let mut name = format!("{service}.{slot}");
-        if self.task_ids {
-            let id = if self.trunc {
-                short_id(task_id)
-            } else {
+        if !self.flags.no_task_ids {
+            let id = if self.flags.no_trunc {
                 task_id.to_owned()
+            } else {
+                short_id(task_id)
             };
             name = format!("{name}.{id}");
         }
         name = companions::reference(&name, container);
-        let node = if self.resolve && !source.hostname.is_empty() {
+        let node = if !self.flags.no_resolve && !source.hostname.is_empty() {
             &source.hostname
         } else {
             &source.node_id
@@ -232,19 +216,19 @@ impl LogPrinter {
 
     fn print(&self, ui: &mut Ui, line: &LogLine) -> std::io::Result<()> {
         let mut text = Vec::with_capacity(line.data.len() + 64);
-        if self.timestamps {
+        if self.flags.timestamps {
             text.extend_from_slice(human::rfc3339_fixed(line.at_ns).as_bytes());
             text.push(b' ');
         }
-        if !self.raw {
+        if !self.flags.raw {
             let name = self.sources.get(&line.task_id).unwrap_or(&line.task_id);
             let pad = self.width.saturating_sub(name.chars().count());
             text.extend_from_slice(name.as_bytes());
             text.extend(std::iter::repeat_n(b' ', pad));
             text.extend_from_slice(b"    | ");
         }
-        if self.details {
-            text.extend_from_slice(format_details(&line.details).as_bytes());
+        if self.flags.details {
+            text.extend_from_slice(join_pairs(&line.details, ",").as_bytes());
             // The separator follows even empty details, so that lines can be parsed.
             text.push(b' ');
         }
@@ -257,12 +241,6 @@ impl LogPrinter {
             LogStream::Stderr => ui.error_bytes(&text),
         }
     }
-}
-
-/// Formats a line's details as `app=web,zone=eu`.
-fn format_details(details: &BTreeMap<String, String>) -> String {
-    let pairs: Vec<String> = details.iter().map(|(k, v)| format!("{k}={v}")).collect();
-    pairs.join(",")
 }
 
 #[cfg(test)]

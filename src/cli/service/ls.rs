@@ -56,10 +56,7 @@ pub async fn print(
 ) -> CommandResult {
     services.sort_by(|a, b| natural(a.name(), b.name()));
     if quiet {
-        for service in &services {
-            ui.line(&short_id(service.id()))?;
-        }
-        return Ok(());
+        return Ok(ui.lines(services.iter().map(|s| short_id(s.id())))?);
     }
     let tasks = if services.is_empty() {
         Vec::new()

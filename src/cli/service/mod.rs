@@ -22,6 +22,8 @@ mod scale;
 mod update;
 mod update_control;
 
+use skep_proto::v1::steer_update::Action;
+
 use super::{CommandResult, Session, box_future};
 use crate::ui::Ui;
 
@@ -35,8 +37,12 @@ pub enum Command {
     Plan(Box<update::PlanArgs>),
     Scale(scale::Args),
     Run(run::Args),
-    Stop(lifecycle::StopArgs),
-    Start(lifecycle::StartArgs),
+    /// Stop all tasks of services, but keep their specs and numbers of replicas
+    ///
+    /// Returns when the containers have ended. Tasks on nodes that are down are named in a warning.
+    Stop(lifecycle::TargetServices),
+    /// Start stopped services
+    Start(lifecycle::TargetServices),
     Restart(lifecycle::RestartArgs),
     Rebalance(rebalance::Args),
     Logs(logs::Args),
@@ -49,9 +55,14 @@ pub enum Command {
     Rm(rm::Args),
     Rollback(rollback::Args),
     Pause(update_control::PauseArgs),
-    Resume(update_control::ResumeArgs),
-    Promote(update_control::PromoteArgs),
-    Abort(update_control::AbortArgs),
+    /// Resume a paused update or rollback
+    ///
+    /// If it was paused because of failures, their count is reset.
+    Resume(update_control::Args),
+    /// Promote an update from its canaries to all tasks
+    Promote(update_control::Args),
+    /// Abort an update and roll it back
+    Abort(update_control::Args),
 }
 
 /// Runs a subcommand. Large futures are boxed, because together they would overflow a small stack.
@@ -82,11 +93,13 @@ pub async fn run(command: Command, ui: &mut Ui, session: &Session) -> CommandRes
         Command::Rollback(args) => box_future(move || rollback::run(args, ui, session)).await,
         Command::Pause(args) => box_future(move || update_control::pause(args, ui, session)).await,
         Command::Resume(args) => {
-            box_future(move || update_control::resume(args, ui, session)).await
+            box_future(move || update_control::run(Action::Resume, args, ui, session)).await
         }
         Command::Promote(args) => {
-            box_future(move || update_control::promote(args, ui, session)).await
+            box_future(move || update_control::run(Action::Promote, args, ui, session)).await
         }
-        Command::Abort(args) => box_future(move || update_control::abort(args, ui, session)).await,
+        Command::Abort(args) => {
+            box_future(move || update_control::run(Action::Abort, args, ui, session)).await
+        }
     }
 }

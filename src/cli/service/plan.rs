@@ -8,6 +8,7 @@ use skep_proto::v1::planned_task::Action;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{PlanResponse, PlannedTask, Verdict};
 
+use crate::cli::values::format_count;
 use crate::cli::{CommandError, CommandResult, Exit, inspect};
 use crate::ui::Ui;
 use crate::ui::table::{columns_with, natural};
@@ -319,13 +320,6 @@ fn write_tasks(text: &mut String, plan: &PlanResponse) {
     text.push_str(&columns_with(&rows, 0, 3));
     if plan.rolling {
         text.push_str("  tasks are replaced gradually, according to the update config\n");
-    }
-}
-
-fn format_count(n: u64, what: &str) -> String {
-    match n {
-        1 => format!("1 {what}"),
-        n => format!("{n} {what}s"),
     }
 }
 

@@ -5,7 +5,7 @@ use skep_client::term;
 use skep_proto::objects::Identified;
 use skep_proto::v1::FilterTerm;
 
-use crate::cli::inspect::inspect_each;
+use crate::cli::batch::fetch_each;
 use crate::cli::rows::{NameResolver, TaskListFormat};
 use crate::cli::{CommandResult, Session, completion, parse};
 use crate::ui::Ui;
@@ -26,15 +26,7 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
-    let found = inspect_each(ui, &args.services, |reference| {
-        let client = &client;
-        async move { client.service(&reference).await }
-    })
-    .await;
-    let (services, result) = match found {
-        Ok(services) => (services, Ok(())),
-        Err((services, error)) => (services, Err(error)),
-    };
+    let (services, result) = fetch_each(ui, &args.services, |name| client.service(name)).await;
     if services.is_empty() {
         return result;
     }

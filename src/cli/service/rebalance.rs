@@ -48,9 +48,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         } else {
             client.write(verb).await.map(|done| done.warnings)
         };
-        for line in each.record(ui, said).into_iter().flatten() {
-            ui.line(&line)?;
-        }
+        let lines = each.record(ui, said).unwrap_or_default();
+        ui.lines(lines)?;
     }
     each.finish()
 }

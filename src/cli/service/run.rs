@@ -25,8 +25,6 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     });
     let response = client.write(verb).await?;
     ui.line(&args.service)?;
-    for warning in &response.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&response.warnings);
     converge(ui, &client, &response.id, &args.waiting.for_run()).await
 }

@@ -19,31 +19,8 @@ pub struct PauseArgs {
     service: String,
 }
 
-/// Resume a paused update or rollback
-///
-/// If it was paused because of failures, their count is reset.
 #[derive(Debug, clap::Args)]
-pub struct ResumeArgs {
-    #[command(flatten)]
-    on: ServiceWaitArgs,
-}
-
-/// Promote an update from its canaries to all tasks
-#[derive(Debug, clap::Args)]
-pub struct PromoteArgs {
-    #[command(flatten)]
-    on: ServiceWaitArgs,
-}
-
-/// Abort an update and roll it back
-#[derive(Debug, clap::Args)]
-pub struct AbortArgs {
-    #[command(flatten)]
-    on: ServiceWaitArgs,
-}
-
-#[derive(Debug, clap::Args)]
-struct ServiceWaitArgs {
+pub struct Args {
     #[command(flatten)]
     waiting: WaitFlags,
     /// Id, name or unique prefix
@@ -67,9 +44,7 @@ async fn control_update(
         }))
         .await?;
     ui.line(reference)?;
-    for warning in &response.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&response.warnings);
     match waiting {
         Some(waiting) => converge(ui, &client, service.id(), waiting).await,
         None => Ok(()),
@@ -80,32 +55,12 @@ pub async fn pause(args: PauseArgs, ui: &mut Ui, session: &Session) -> CommandRe
     control_update(Action::Pause, &args.service, None, ui, session).await
 }
 
-pub async fn resume(args: ResumeArgs, ui: &mut Ui, session: &Session) -> CommandResult {
-    // A rollback may be resumed as well, so a completed one is no failure here.
-    let waiting = args.on.waiting.for_rollback();
-    control_update(
-        Action::Resume,
-        &args.on.service,
-        Some(&waiting),
-        ui,
-        session,
-    )
-    .await
-}
-
-pub async fn promote(args: PromoteArgs, ui: &mut Ui, session: &Session) -> CommandResult {
-    let waiting = args.on.waiting;
-    control_update(
-        Action::Promote,
-        &args.on.service,
-        Some(&waiting),
-        ui,
-        session,
-    )
-    .await
-}
-
-pub async fn abort(args: AbortArgs, ui: &mut Ui, session: &Session) -> CommandResult {
-    let waiting = args.on.waiting.for_rollback();
-    control_update(Action::Abort, &args.on.service, Some(&waiting), ui, session).await
+/// Resumes, promotes or aborts an update, and waits for the service.
+pub async fn run(action: Action, args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
+    let waiting = match action {
+        Action::Promote => args.waiting,
+        // A rollback may be resumed as well, so a completed one is no failure here.
+        _ => args.waiting.for_rollback(),
+    };
+    control_update(action, &args.service, Some(&waiting), ui, session).await
 }

@@ -5,20 +5,21 @@ use std::collections::BTreeSet;
 use skep_client::Client;
 use skep_compose::{DesiredFile, DesiredService, Stack};
 use skep_proto::Result;
+use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::service_spec::Mode;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    CreateFile, CreateNetwork, CreateService, Kind, Network, NetworkAttachment, NetworkSpec,
-    RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, TaskSpec, UpdateFile,
-    UpdateService,
+    ContainerSpec, CreateFile, CreateNetwork, CreateService, Kind, Network, NetworkAttachment,
+    NetworkSpec, RemoveFile, RemoveNetwork, RemoveService, Service, ServiceSpec, TaskSpec,
+    UpdateFile, UpdateService,
 };
 
-use super::deployed::{DeployedStack, FILES, kind_name};
+use super::deployed::{DeployedStack, FILES};
 use crate::cli::CommandError;
-use crate::cli::file::StoredFile;
 use crate::cli::rows::image_has_name;
 use crate::cli::service::plan::{self, DryRun};
+use crate::cli::stored_file::StoredFile;
 use crate::ui::Ui;
 
 /// A network of every engine, which stands in for those that a dry run cannot create.
@@ -31,25 +32,19 @@ pub fn desired_spec(wanted: &DesiredService, now: Option<&Service>) -> ServiceSp
         return spec;
     };
     if let (Some(task), Some(before)) = (&mut spec.task, &old.task) {
-        keep_companions(task, before);
-    }
-    // Keeps the resolved image until a deploy resolves the name again.
-    if let (Some(task), Some(before)) = (&mut spec.task, &old.task)
-        && let (Some(container), Some(image)) = (&mut task.container, &before.container)
-        && container.image_id.is_empty()
-        && image_has_name(&image.image, &container.image)
-    {
-        container.image.clone_from(&image.image);
-        container.image_id.clone_from(&image.image_id);
-        if let Some(placement) = &before.placement
+        for companion in &mut task.companions {
+            keep_image(
+                companion.container.as_mut(),
+                before.container_named(&companion.name),
+            );
+        }
+        if keep_image(task.container.as_mut(), before.container.as_ref())
+            && let Some(placement) = &before.placement
             && !placement.platforms.is_empty()
         {
-            let platforms = placement.platforms.clone();
-            task.placement.get_or_insert_default().platforms = platforms;
+            task.placement.get_or_insert_default().platforms = placement.platforms.clone();
         }
-    }
-    // Keeps the counter of forced updates, because a change of it would cause an update.
-    if let (Some(task), Some(before)) = (&mut spec.task, &old.task) {
+        // Keeps the counter of forced updates, because a change of it would cause an update.
         task.force_update = before.force_update;
     }
     if !wanted.counted
@@ -60,19 +55,17 @@ pub fn desired_spec(wanted: &DesiredService, now: Option<&Service>) -> ServiceSp
     spec
 }
 
-/// Keeps the resolved images of a task's further containers.
-fn keep_companions(task: &mut TaskSpec, before: &TaskSpec) {
-    for companion in &mut task.companions {
-        if let (Some(container), Some(image)) = (
-            &mut companion.container,
-            before.container_named(&companion.name),
-        ) && container.image_id.is_empty()
-            && image_has_name(&image.image, &container.image)
-        {
-            container.image.clone_from(&image.image);
-            container.image_id.clone_from(&image.image_id);
-        }
+/// Keeps the resolved image until a deploy resolves the name again. Returns whether it was kept.
+fn keep_image(container: Option<&mut ContainerSpec>, before: Option<&ContainerSpec>) -> bool {
+    if let (Some(container), Some(before)) = (container, before)
+        && container.image_id.is_empty()
+        && image_has_name(&before.image, &container.image)
+    {
+        container.image.clone_from(&before.image);
+        container.image_id.clone_from(&before.image_id);
+        return true;
     }
+    false
 }
 
 /// Creates the service, or updates the existing one.
@@ -229,7 +222,6 @@ pub async fn show_plan(
     how: &DryRun,
 ) -> Result<(), CommandError> {
     let present = DeployedStack::fetch(client, &stack.name).await?;
-    let mut outcome = plan::Outcome::Nothing;
     let mut changes = Vec::new();
     let mut new: BTreeSet<(Kind, &str)> = BTreeSet::new();
     let mut hidden: Vec<&str> = Vec::new();
@@ -237,7 +229,6 @@ pub async fn show_plan(
         let name = network.name.as_str();
         if !present.networks.contains_key(name) {
             new.insert((Kind::Network, name));
-            outcome = outcome.max(plan::Outcome::Something);
             changes.push(format!("network {name}: create"));
         }
     }
@@ -257,24 +248,24 @@ pub async fn show_plan(
             hidden.push(name);
         }
         if let Some(what) = describe_file_change(file, now.as_ref()) {
-            outcome = outcome.max(plan::Outcome::Something);
-            changes.push(format!("{} {name}: {what}", kind_name(file.kind)));
+            changes.push(format!("{} {name}: {what}", file.kind.word()));
         }
     }
     if prune {
         for (kind, file) in surplus_files(stack, &present) {
-            outcome = outcome.max(plan::Outcome::Something);
-            changes.push(format!("{} {}: remove", kind_name(kind), file.spec.name));
+            changes.push(format!("{} {}: remove", kind.word(), file.spec.name));
         }
         for network in surplus_networks(stack, &present) {
-            outcome = outcome.max(plan::Outcome::Something);
             changes.push(format!("network {}: remove", network.name()));
         }
     }
+    let mut outcome = if changes.is_empty() {
+        plan::Outcome::Nothing
+    } else {
+        plan::Outcome::Something
+    };
     if !how.is_machine_readable() {
-        for line in &changes {
-            ui.line(line)?;
-        }
+        ui.lines(&changes)?;
     }
     for service in &stack.services {
         let now = present.services.get(&service.spec.name);

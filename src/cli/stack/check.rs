@@ -2,12 +2,13 @@
 
 use skep_client::Client;
 use skep_compose::Stack;
+use skep_proto::names::Words;
 use skep_proto::v1::Kind;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::{Code, Error};
 
 use super::apply;
-use super::deployed::{DeployedStack, kind_name};
+use super::deployed::DeployedStack;
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::Ui;
 
@@ -26,13 +27,10 @@ pub async fn validate_deploy(
         planned_writes(stack, present).into_iter().unzip();
     let refused = client.check(verbs).await?;
     let errors = label_refusals(&about, refused);
-    let Some((last, before)) = errors.split_last() else {
+    if errors.is_empty() {
         return Ok(());
-    };
-    for error in before {
-        ui.error(error);
     }
-    ui.error(last);
+    errors.iter().for_each(|error| ui.error(error));
     ui.status("Nothing in the stack was created or changed.");
     Err(CommandError::already_reported(Exit::Failed))
 }
@@ -42,12 +40,12 @@ fn planned_writes(stack: &Stack, present: &DeployedStack) -> Vec<(String, Verb)>
     let mut writes = Vec::new();
     let new = |name: &String| !present.networks.contains_key(name);
     for network in stack.networks.iter().filter(|n| new(&n.name)) {
-        let about = format!("{} {}", kind_name(Kind::Network), network.name);
+        let about = format!("{} {}", Kind::Network.word(), network.name);
         writes.push((about, apply::network_verb(network)));
     }
     let mut room = DATA_BYTES_MAX;
     for file in &stack.files {
-        let about = format!("{} {}", kind_name(file.kind), file.spec.name);
+        let about = format!("{} {}", file.kind.word(), file.spec.name);
         let now = present.files(file.kind).get(&file.spec.name);
         let mut file = file.clone();
         match room.checked_sub(file.spec.data.len()) {

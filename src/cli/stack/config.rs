@@ -19,9 +19,7 @@ pub struct Args {
 
 pub fn run(args: Args, ui: &mut Ui) -> CommandResult {
     let loaded = args.source.load(args.skip_interpolation)?;
-    for warning in &loaded.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&loaded.warnings);
     ui.data(&loaded.print()?)?;
     Ok(())
 }

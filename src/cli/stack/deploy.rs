@@ -6,21 +6,23 @@ use clap_complete::ArgValueCandidates;
 use skep_client::Client;
 use skep_compose::{DesiredFile, DesiredService, Stack};
 use skep_proto::Error;
+use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{MountType, TaskSpec};
 
 use super::apply;
 use super::check::validate_deploy;
-use super::deployed::{DeployedStack, check_external, kind_name};
+use super::deployed::{DeployedStack, check_external};
 use super::source::ComposeSource;
+use crate::cli::batch::BatchOutcome;
 use crate::cli::converge::{WaitFlags, converge};
-use crate::cli::file::StoredFile;
 use crate::cli::rows::image_has_name;
 use crate::cli::service::build::build_image;
 use crate::cli::service::flags::task_mut;
 use crate::cli::service::image::PinningFlags;
 use crate::cli::service::plan::DryRun;
 use crate::cli::service::registry;
+use crate::cli::stored_file::StoredFile;
 use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
 use crate::ui::Ui;
 
@@ -205,9 +207,7 @@ async fn deploy_networks(
         }
         ui.line(&format!("Creating network {name}"))?;
         let response = client.write(apply::network_verb(network)).await?;
-        for warning in &response.warnings {
-            ui.warning(warning);
-        }
+        ui.warnings(&response.warnings);
     }
     Ok(())
 }
@@ -221,13 +221,11 @@ async fn deploy_files<'a>(
 ) -> Result<Vec<(&'a DesiredFile, StoredFile)>, CommandError> {
     let mut renewed = Vec::new();
     for file in &stack.files {
-        let word = kind_name(file.kind);
+        let word = file.kind.word();
         let name = &file.spec.name;
         let now = present.files(file.kind).get(name);
         let response = client.write(apply::file_verb(file, now, true)).await?;
-        for warning in &response.warnings {
-            ui.warning(warning);
-        }
+        ui.warnings(&response.warnings);
         let after = response.object.as_ref().and_then(StoredFile::from_object);
         match (now, after) {
             (None, _) => ui.line(&format!("Creating {word} {name}"))?,
@@ -313,31 +311,21 @@ async fn prune(
     stack: &Stack,
     present: &DeployedStack,
 ) -> CommandResult {
-    let mut failed = false;
+    let mut each = BatchOutcome::default();
     for service in apply::surplus_services(stack, present) {
         ui.line(&format!("Removing service {}", service.name()))?;
         client.write(apply::remove_service(service)).await?;
     }
     for (kind, file) in apply::surplus_files(stack, present) {
-        ui.line(&format!("Removing {} {}", kind_name(kind), file.spec.name))?;
+        ui.line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
         // Fails if a service outside the stack uses the secret or config.
-        if let Err(error) = client.write(apply::remove_file(kind, file)).await {
-            ui.error(&error);
-            failed = true;
-        }
+        each.record(ui, client.write(apply::remove_file(kind, file)).await);
     }
     for network in apply::surplus_networks(stack, present) {
         ui.line(&format!("Removing network {}", network.name()))?;
-        if let Err(error) = client.write(apply::remove_network(network)).await {
-            ui.error(&error);
-            failed = true;
-        }
+        each.record(ui, client.write(apply::remove_network(network)).await);
     }
-    if failed {
-        Err(CommandError::already_reported(Exit::Failed))
-    } else {
-        Ok(())
-    }
+    each.finish()
 }
 
 /// Updates other services that use changed secrets or configs, as `secret update` does.

@@ -8,7 +8,7 @@ use skep_proto::names::Words;
 use skep_proto::v1::{FilterTerm, Kind, Network, Service};
 use skep_proto::{Code, Error, Result};
 
-use crate::cli::file::StoredFile;
+use crate::cli::stored_file::StoredFile;
 
 /// Secrets and configs, in the order of their removal.
 pub const FILES: [Kind; 2] = [Kind::Secret, Kind::Config];
@@ -32,21 +32,21 @@ impl DeployedStack {
     pub async fn fetch(client: &Client, stack: &str) -> Result<Self> {
         let (services, secrets, configs, networks) = tokio::try_join!(
             client.services(vec![stack_filter(stack)]),
-            client.list(Kind::Secret, vec![stack_filter(stack)]),
-            client.list(Kind::Config, vec![stack_filter(stack)]),
+            StoredFile::list(client, Kind::Secret, vec![stack_filter(stack)]),
+            StoredFile::list(client, Kind::Config, vec![stack_filter(stack)]),
             client.networks(vec![stack_filter(stack)]),
         )?;
-        let found = |objects: Vec<_>| -> BTreeMap<String, StoredFile> {
-            let found = objects.iter().filter_map(StoredFile::from_object);
-            found.map(|file| (file.spec.name.clone(), file)).collect()
+        let by_name = |files: Vec<StoredFile>| {
+            let files = files.into_iter();
+            files.map(|file| (file.spec.name.clone(), file)).collect()
         };
         Ok(Self {
             services: services
                 .into_iter()
                 .map(|s| (s.name().to_owned(), s))
                 .collect(),
-            secrets: found(secrets),
-            configs: found(configs),
+            secrets: by_name(secrets),
+            configs: by_name(configs),
             networks: networks
                 .into_iter()
                 .map(|n| (n.name().to_owned(), n))
@@ -74,38 +74,24 @@ impl DeployedStack {
 /// Checks that all external objects of the stack exist, before anything is changed.
 pub async fn check_external(client: &Client, stack: &Stack) -> Result<()> {
     for (kind, name) in &stack.external {
-        let word = kind_name(*kind);
-        let content = match kind {
-            Kind::Network => "",
-            _ => " FILE",
+        let word = kind.word();
+        let (found, content) = if *kind == Kind::Network {
+            let network = client.network(name).await;
+            (network.map(|network| network.name().to_owned()), "")
+        } else {
+            let object = client.get(*kind, name).await;
+            let file = object.map(|object| StoredFile::from_object(&object).unwrap_or_default());
+            (file.map(|file| file.spec.name), " FILE")
         };
-        let missing = || {
-            Error::not_found(word, name).hint(format!(
-                "it is declared as external; create it with skep {word} create {name}{content}"
-            ))
-        };
-        if *kind == Kind::Network {
-            match client.network(name).await {
-                Ok(found) if found.name().eq_ignore_ascii_case(name) => continue,
-                Ok(_) => return Err(missing()),
-                Err(error) if error.code() == Code::NotFound => return Err(missing()),
-                Err(error) => return Err(error),
+        match found {
+            Ok(found) if found.eq_ignore_ascii_case(name) => {}
+            Err(error) if error.code() != Code::NotFound => return Err(error),
+            _ => {
+                return Err(Error::not_found(word, name).hint(format!(
+                    "it is declared as external; create it with skep {word} create {name}{content}"
+                )));
             }
-        }
-        match client.get(*kind, name).await {
-            Ok(object) => {
-                let found = StoredFile::from_object(&object)
-                    .filter(|f| f.spec.name.eq_ignore_ascii_case(name));
-                found.ok_or_else(missing)?;
-            }
-            Err(error) if error.code() == Code::NotFound => return Err(missing()),
-            Err(error) => return Err(error),
         }
     }
     Ok(())
-}
-
-/// Returns the word for a kind in messages.
-pub fn kind_name(kind: Kind) -> &'static str {
-    kind.word()
 }

@@ -87,9 +87,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             grant: Some(grant.clone()),
             replaces: Some(old),
         });
-        for warning in client.write(verb).await?.warnings {
-            ui.warning(&warning);
-        }
+        ui.warnings(&client.write(verb).await?.warnings);
     }
     let used = client.quotas_used(&grant.stack).await?;
     ui.data(&render(&grant, &used, args.format.as_deref())?)?;

@@ -1,16 +1,14 @@
 //! `skep stack ls`
 
-use std::collections::BTreeMap;
-
 use skep_client::term;
 use skep_compose::NAMESPACE;
 use skep_proto::Result;
 use skep_proto::v1::Service;
 
+use crate::cli::rows::count_services_by_stack;
 use crate::cli::{CommandResult, Session};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
-use crate::ui::table::natural;
 
 /// List stacks
 #[derive(Debug, clap::Args)]
@@ -34,27 +32,10 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     Ok(())
 }
 
-/// Returns the names of stacks with their number of services.
-pub fn count_services_by_stack(services: &[Service]) -> Vec<(String, usize)> {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for service in services {
-        let labels = service.spec.as_ref().map(|s| &s.labels);
-        if let Some(name) = labels.and_then(|l| l.get(NAMESPACE)) {
-            *counts.entry(name).or_default() += 1;
-        }
-    }
-    let mut stacks: Vec<(String, usize)> = counts
-        .into_iter()
-        .map(|(name, count)| (name.to_owned(), count))
-        .collect();
-    stacks.sort_by(|a, b| natural(&a.0, &b.0));
-    stacks
-}
-
 fn render(services: &[Service], format: Option<&str>) -> Result<String> {
     let mut listing = Listing::new(COLUMNS);
     for (name, count) in count_services_by_stack(services) {
-        listing.push(vec![name, count.to_string()]);
+        listing.push(vec![name.to_owned(), count.to_string()]);
     }
     listing.render(format)
 }

@@ -1,7 +1,7 @@
 //! `skep stack …`: a compose file's services, secrets and configs as one.
 
 mod adopt;
-mod apply;
+pub(super) mod apply;
 mod check;
 mod config;
 mod deploy;
@@ -14,8 +14,6 @@ mod ps;
 mod rm;
 mod services;
 mod source;
-
-pub use ls::count_services_by_stack;
 
 use super::{CommandResult, Session};
 use crate::ui::Ui;

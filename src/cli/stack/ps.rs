@@ -6,7 +6,7 @@ use skep_proto::Error;
 use skep_proto::v1::FilterTerm;
 
 use super::deployed;
-use crate::cli::rows::{NameResolver, TaskListFormat};
+use crate::cli::rows::{NameResolver, TaskListFormat, count_services_by_stack};
 use crate::cli::{CommandResult, Session, completion, parse};
 use crate::ui::Ui;
 
@@ -51,8 +51,9 @@ pub(super) async fn empty_stack_error(client: &Client, stack: &str) -> Error {
 
 /// Returns a hint with the stacks that an unknown name resembles, or whose service it names.
 pub(super) async fn suggest_stack(client: &Client, stack: &str) -> Option<String> {
-    let stacks = super::count_services_by_stack(&client.services_in_brief(Vec::new()).await.ok()?);
-    let names = || stacks.iter().map(|(name, _)| name.as_str());
+    let services = client.services_in_brief(Vec::new()).await.ok()?;
+    let stacks = count_services_by_stack(&services);
+    let names = || stacks.iter().map(|(name, _)| *name);
     let owner = names().rfind(|name| stack.starts_with(&format!("{name}_")));
     let meant = skep_proto::suggest::similar_names(stack, names()).or(owner.map(str::to_owned))?;
     Some(format!("did you mean {meant}?"))

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use clap_complete::ArgValueCandidates;
 use skep_client::Client;
+use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::WriteResponse;
 use skep_proto::{Code, Error};
 use tokio::time::Instant;
 
 use super::apply;
-use super::deployed::{DeployedStack, FILES, kind_name};
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion, parse};
+use super::deployed::{DeployedStack, FILES};
+use crate::cli::values::parse_duration;
+use crate::cli::{CommandError, CommandResult, Exit, Session, completion, fail_if};
 use crate::ui::Ui;
 
 /// Polling interval while tasks stop.
@@ -28,8 +30,8 @@ pub struct Args {
           hide_possible_values = true, action = clap::ArgAction::Set)]
     detach: bool,
     /// Give up waiting after this long; 0 waits for ever
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse::duration)]
-    wait_timeout: i64,
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
+    wait_timeout: Duration,
     /// Name of the stack
     #[arg(value_name = "STACK", required = true,
           add = ArgValueCandidates::new(completion::stacks))]
@@ -51,17 +53,14 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
         for service in present.services.values() {
             ui.line(&format!("Removing service {}", service.name()))?;
-            if check_removal(
-                ui,
-                client.write(apply::remove_service(service)).await,
-                &mut failed,
-            ) {
+            let verb = apply::remove_service(service);
+            if check_removal(ui, client.write(verb).await, &mut failed) {
                 gone.insert(service.id().to_owned());
             }
         }
         for kind in FILES {
             for file in present.files(kind).values() {
-                ui.line(&format!("Removing {} {}", kind_name(kind), file.spec.name))?;
+                ui.line(&format!("Removing {} {}", kind.word(), file.spec.name))?;
                 let verb = apply::remove_file(kind, file);
                 check_removal(ui, client.write(verb).await, &mut failed);
             }
@@ -74,21 +73,15 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     if !(args.detach || gone.is_empty()) {
-        let wait = u64::try_from(args.wait_timeout).unwrap_or(0);
-        let patience = (wait > 0).then(|| Duration::from_nanos(wait));
         tokio::select! {
-            result = wait_until_removed(&client, &gone, patience) => result?,
+            result = wait_until_removed(&client, &gone, args.wait_timeout) => result?,
             _ = tokio::signal::ctrl_c() => {
                 ui.status("Operation continuing in background.");
                 return Err(CommandError::already_reported(Exit::NotConverged));
             }
         }
     }
-    if failed {
-        Err(CommandError::already_reported(Exit::Failed))
-    } else {
-        Ok(())
-    }
+    fail_if(failed)
 }
 
 /// Whether the object existed and was removed. Reports other failures.
@@ -104,11 +97,11 @@ fn check_removal(ui: &mut Ui, removed: Result<WriteResponse, Error>, failed: &mu
     false
 }
 
-/// Waits until no task of these services is left on a node.
+/// Waits until no task of these services is left on a node; zero `patience` means no timeout.
 async fn wait_until_removed(
     client: &Client,
     services: &BTreeSet<String>,
-    patience: Option<Duration>,
+    patience: Duration,
 ) -> CommandResult {
     let started = Instant::now();
     loop {
@@ -117,12 +110,11 @@ async fn wait_until_removed(
         let Some(first) = tasks.first() else {
             return Ok(());
         };
-        if patience.is_some_and(|patience| started.elapsed() >= patience) {
+        if !patience.is_zero() && started.elapsed() >= patience {
             let message = format!(
                 "the stack was removed, but after {patience:?} {} tasks remain, such as {}",
                 tasks.len(),
                 first.short_name(),
-                patience = patience.unwrap_or_default(),
             );
             let hint = "their nodes may be unreachable: check skep node ls";
             let error = Error::new(Code::Timeout, message).hint(hint);

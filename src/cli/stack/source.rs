@@ -69,9 +69,7 @@ impl ComposeSource {
             return Err(Error::invalid("STACK", "must not be blank"));
         }
         let stack = stack::convert(&name, &loaded, &Disk)?;
-        for warning in &stack.warnings {
-            ui.warning(warning);
-        }
+        ui.warnings(&stack.warnings);
         ui.set_terms(compose_terms(&loaded, &stack));
         Ok(stack)
     }

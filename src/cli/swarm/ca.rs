@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::unsupported;
 use crate::cli::file::data;
+use crate::cli::values::parse_duration;
 use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
 use crate::ui::{Progress, Ui};
 
@@ -38,8 +39,8 @@ pub struct Args {
     #[arg(long, short)]
     quiet: bool,
     /// Give up waiting after this long; 0 waits for ever
-    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse::duration)]
-    converge_timeout: i64,
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
+    converge_timeout: Duration,
     /// New validity period of node certificates
     #[arg(long, value_name = "DURATION", requires = "rotate", value_parser = parse::duration)]
     cert_expiry: Option<i64>,
@@ -122,10 +123,9 @@ fn root_certificate(cluster: &Cluster) -> Result<&[u8]> {
 async fn wait_for_rotation(
     progress: &mut Progress<'_>,
     client: &Client,
-    timeout_ns: i64,
+    patience: Duration,
 ) -> CommandResult {
     let started = Instant::now();
-    let patience = Duration::from_nanos(u64::try_from(timeout_ns).unwrap_or(0));
     loop {
         let (cluster, nodes) = tokio::try_join!(client.cluster(), client.nodes(Vec::new()))?;
         let root = cluster.root_ca.unwrap_or_default();

@@ -1,10 +1,10 @@
 //! `skep swarm init`
 
-use skep_proto::names::Words;
 use skep_proto::v1::{Availability, ClusterSpec, InitRequest};
 
 use super::unlock_key;
 use super::update::Settings;
+use crate::cli::values::parse_word;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -12,23 +12,13 @@ use crate::ui::Ui;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Advertised address, interface or name of this node, port optional
-    #[arg(
-        long,
-        value_name = "ADDR[:PORT]",
-        default_value = "",
-        hide_default_value = true
-    )]
-    advertise_addr: String,
+    #[arg(long, value_name = "ADDR[:PORT]")]
+    advertise_addr: Option<String>,
     /// Listen address for the swarm [default: 0.0.0.0:2377]
-    #[arg(
-        long,
-        value_name = "ADDR[:PORT]",
-        default_value = "",
-        hide_default_value = true
-    )]
-    listen_addr: String,
+    #[arg(long, value_name = "ADDR[:PORT]")]
+    listen_addr: Option<String>,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_availability)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_word::<Availability>)]
     availability: Availability,
     /// Create a new swarm from this manager's state alone, when the others are lost
     #[arg(long)]
@@ -54,13 +44,8 @@ struct NetworkFlags {
     #[arg(long, value_name = "PORT")]
     data_path_port: Option<u32>,
     /// Address or interface for overlay traffic [default: the advertised one]
-    #[arg(
-        long,
-        value_name = "ADDR",
-        default_value = "",
-        hide_default_value = true
-    )]
-    data_path_addr: String,
+    #[arg(long, value_name = "ADDR")]
+    data_path_addr: Option<String>,
 }
 
 impl NetworkFlags {
@@ -78,12 +63,6 @@ impl NetworkFlags {
     }
 }
 
-/// Parses `active`, `pause` or `drain`.
-pub fn parse_availability(word: &str) -> Result<Availability, String> {
-    Availability::from_word(word)
-        .ok_or_else(|| format!("expected one of {}", Availability::all_words()))
-}
-
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let client = session.client().await?;
     let mut spec = ClusterSpec::default();
@@ -94,12 +73,12 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut local = client.local("swarm init")?;
     let made = client
         .call_with_timeout(local.init(InitRequest {
-            listen_addr: args.listen_addr,
-            advertise_addr: args.advertise_addr,
+            listen_addr: args.listen_addr.unwrap_or_default(),
+            advertise_addr: args.advertise_addr.unwrap_or_default(),
             force_new_cluster: args.force_new_cluster,
             spec: (!is_plain).then_some(spec),
             availability: args.availability.into(),
-            data_path_addr: args.networks.data_path_addr,
+            data_path_addr: args.networks.data_path_addr.unwrap_or_default(),
         }))
         .await?;
     ui.data(&format!(

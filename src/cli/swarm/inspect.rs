@@ -2,7 +2,7 @@
 
 use skep_docker::json;
 
-use crate::cli::inspect::{FormatFlag, print};
+use crate::cli::inspect::FormatFlag;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -15,6 +15,5 @@ pub struct Args {
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let cluster = session.client().await?.cluster().await?;
-    let shape = json::Cluster::from(&cluster);
-    print(ui, args.format.format.as_deref(), &[shape])
+    args.format.print(ui, [json::Cluster::from(&cluster)])
 }

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use skep_compose::text;
 use skep_proto::Error;
+use skep_proto::names::Words;
 use skep_proto::transport::with_port;
 use skep_proto::v1::{Availability, JoinRequest, Role};
 
-use super::init::parse_availability;
+use crate::cli::values::parse_word;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -21,35 +22,20 @@ pub struct Args {
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Advertised address, interface or name of this node, port optional
-    #[arg(
-        long,
-        value_name = "ADDR[:PORT]",
-        default_value = "",
-        hide_default_value = true
-    )]
-    advertise_addr: String,
+    #[arg(long, value_name = "ADDR[:PORT]")]
+    advertise_addr: Option<String>,
     /// Listen address if the node is, or becomes, a manager [default: 0.0.0.0:2377]
-    #[arg(
-        long,
-        value_name = "ADDR[:PORT]",
-        default_value = "",
-        hide_default_value = true
-    )]
-    listen_addr: String,
+    #[arg(long, value_name = "ADDR[:PORT]")]
+    listen_addr: Option<String>,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_availability)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_word::<Availability>)]
     availability: Availability,
     /// Address of a manager; several are tried in turn
     #[arg(value_name = "HOST[:PORT]", required = true)]
     managers: Vec<String>,
     /// Address or interface for overlay traffic [default: the advertised one]
-    #[arg(
-        long,
-        value_name = "ADDR",
-        default_value = "",
-        hide_default_value = true
-    )]
-    data_path_addr: String,
+    #[arg(long, value_name = "ADDR")]
+    data_path_addr: Option<String>,
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
@@ -72,25 +58,20 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut local = client.local("swarm join")?;
     let joined = client
         .call_with_timeout(local.join(JoinRequest {
-            listen_addr: args.listen_addr,
-            advertise_addr: args.advertise_addr,
+            listen_addr: args.listen_addr.unwrap_or_default(),
+            advertise_addr: args.advertise_addr.unwrap_or_default(),
             remote_addrs: args.managers.iter().map(|m| with_port(m)).collect(),
             token,
             availability: args.availability.into(),
-            data_path_addr: args.data_path_addr,
+            data_path_addr: args.data_path_addr.unwrap_or_default(),
         }))
         .await?;
-    let role = match joined.role() {
-        Role::Manager => "manager",
-        Role::Worker => "worker",
-    };
+    let role = joined.role().word();
     ui.line(&format!("This node joined a swarm as a {role}."))?;
     if joined.role() == Role::Manager
         && let Ok(info) = client.info().await
     {
-        for warning in &info.warnings {
-            ui.warning(warning);
-        }
+        ui.warnings(&info.warnings);
     }
     Ok(())
 }

@@ -15,6 +15,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
+use crate::cli::values::parse_word;
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
@@ -28,7 +29,7 @@ pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
     /// Role that nodes join with: worker or manager
-    #[arg(value_name = "ROLE", value_parser = parse_role, required = true)]
+    #[arg(value_name = "ROLE", value_parser = parse_word::<Role>, required = true)]
     role: Option<Role>,
     /// Label of the nodes that join with this token (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
@@ -45,10 +46,6 @@ pub struct Args {
 enum Command {
     Ls(ls::Args),
     Rm(rm::Args),
-}
-
-fn parse_role(word: &str) -> std::result::Result<Role, String> {
-    Role::from_word(word).ok_or_else(|| format!("expected one of {}", Role::all_words()))
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {

@@ -10,6 +10,7 @@ use serde_json::json;
 use skep_proto::{Error, Result};
 
 use crate::cli::CommandResult;
+use crate::cli::prompt::refuse_terminal;
 use crate::ui::Ui;
 
 /// Port of Docker's API over TLS.
@@ -66,13 +67,7 @@ pub fn run(args: &Args, ui: &mut Ui) -> CommandResult {
     let text = serde_saphyr::to_string(&config)
         .map_err(|e| Error::internal(format!("failed to encode the kubeconfig: {e}")))?;
     if args.file.as_os_str() == "-" {
-        if ui.is_out_terminal() {
-            return Err(
-                Error::invalid("FILE", "refusing to write a private key to a terminal")
-                    .hint("specify a file, or redirect stdout")
-                    .into(),
-            );
-        }
+        refuse_terminal(ui, "a private key")?;
         ui.data(&text)?;
         return Ok(());
     }
@@ -96,10 +91,12 @@ fn server_url(given: Option<&str>, docker_host: &str) -> Result<String> {
         Some((host, port)) => !port.contains(']') && (!host.contains(':') || host.ends_with(']')),
         None => false,
     };
-    Ok(match has_port {
-        true => format!("https://{addr}"),
-        false if addr.contains(':') && !addr.starts_with('[') => format!("https://[{addr}]:{PORT}"),
-        false => format!("https://{addr}:{PORT}"),
+    Ok(if has_port {
+        format!("https://{addr}")
+    } else if addr.contains(':') && !addr.starts_with('[') {
+        format!("https://[{addr}]:{PORT}")
+    } else {
+        format!("https://{addr}:{PORT}")
     })
 }
 

@@ -10,7 +10,7 @@ mod kubeconfig;
 mod leave;
 mod rejoin;
 mod restore;
-pub(super) mod schedule;
+mod schedule;
 mod unlock;
 mod unlock_key;
 mod unsupported;

@@ -1,17 +1,14 @@
-//! Flags for scheduled backups, and what `skep info` says about them.
-
-use std::fmt::Write;
+//! Flags for scheduled backups.
 
 use skep_client::Client;
 use skep_proto::backup::DESTINATION_PROBLEM;
-use skep_proto::human;
-use skep_proto::v1::{BackupSchedule, BackupStatus, ClusterSpec};
+use skep_proto::v1::ClusterSpec;
 
 use crate::backup::Recipient;
 use crate::ui::Ui;
 
 /// Settings of scheduled backups, for `init` and `update`.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, Default, PartialEq, clap::Args)]
 #[group(skip)]
 #[command(next_help_heading = "Scheduled backups")]
 pub struct BackupFlags {
@@ -104,74 +101,10 @@ impl BackupFlags {
     }
 }
 
-/// Returns the lines of `skep info` on scheduled backups; empty without a schedule.
-pub fn format_schedule(schedule: Option<&BackupSchedule>, status: Option<&BackupStatus>) -> String {
-    let Some(schedule) = schedule else {
-        return String::new();
-    };
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = write_schedule(&mut text, schedule, &status.cloned().unwrap_or_default());
-    text
-}
-
-/// Formats a time in whole seconds.
-fn format_time(ns: i64) -> String {
-    human::rfc3339(ns - ns.rem_euclid(1_000_000_000))
-}
-
-fn write_schedule(
-    text: &mut String,
-    schedule: &BackupSchedule,
-    status: &BackupStatus,
-) -> std::fmt::Result {
-    let zone = match schedule.timezone.as_str() {
-        "" => "UTC",
-        zone => zone,
-    };
-    let to = match schedule.directory.as_str() {
-        "" => "by a command".to_owned(),
-        directory => format!("to {directory}"),
-    };
-    writeln!(text, " Backups: {} {zone}, {to}", schedule.cron)?;
-    write_outcomes(text, "  ", status)
-}
-
-/// Writes lines on the newest backup, the last failure and the next one, each after `indent`.
-pub fn write_outcomes(text: &mut String, indent: &str, status: &BackupStatus) -> std::fmt::Result {
-    match &status.last {
-        Some(last) => {
-            let size = human::bytes(i64::try_from(last.bytes).unwrap_or(i64::MAX));
-            let at = format_time(last.at_ns);
-            writeln!(text, "{indent}Last: {at} on {}, {size}", last.host)?;
-            if !last.hint.is_empty() {
-                writeln!(text, "{indent}Warning: {}", last.hint)?;
-            }
-        }
-        None => writeln!(text, "{indent}Last: none yet")?,
-    }
-    if let Some(failed) = &status.failed {
-        let at = format_time(failed.at_ns);
-        let times = match status.failures {
-            0 | 1 => String::new(),
-            times => format!(" ({times} times)"),
-        };
-        writeln!(
-            text,
-            "{indent}Failed: {at} on {}{times}: {}",
-            failed.host, failed.error
-        )?;
-    }
-    match status.due_at_ns.max(status.retry_at_ns) {
-        0 => Ok(()),
-        next => writeln!(text, "{indent}Next: {}", format_time(next)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use skep_proto::v1::BackupOutcome;
+    use skep_proto::v1::BackupSchedule;
 
     use super::*;
 
@@ -225,39 +158,5 @@ mod tests {
         let line = ["update", "--backup-recipient", "age1x"];
         let error = Line::try_parse_from(line).unwrap_err().to_string();
         assert!(error.contains("invalid age public key"), "{error}");
-    }
-
-    #[test]
-    fn info_tells_the_newest_and_why_the_next_one_fails() {
-        const HOUR: i64 = 3_600_000_000_000;
-        let schedule = BackupSchedule {
-            cron: "0 3 * * *".to_owned(),
-            directory: "/srv/backup".to_owned(),
-            ..BackupSchedule::default()
-        };
-        let status = BackupStatus {
-            due_at_ns: 27 * HOUR,
-            retry_at_ns: 28 * HOUR + 5,
-            last: Some(BackupOutcome {
-                at_ns: 3 * HOUR,
-                host: "alpha".to_owned(),
-                bytes: 12_000,
-                ..BackupOutcome::default()
-            }),
-            failures: 4,
-            failed: Some(BackupOutcome {
-                at_ns: 27 * HOUR,
-                host: "beta".to_owned(),
-                error: "the disk is full".to_owned(),
-                ..BackupOutcome::default()
-            }),
-        };
-        assert_eq!(format_schedule(None, Some(&status)), "");
-        let told = " Backups: 0 3 * * * UTC, to /srv/backup
-  Last: 1970-01-01T03:00:00Z on alpha, 11.72KiB
-  Failed: 1970-01-02T03:00:00Z on beta (4 times): the disk is full
-  Next: 1970-01-02T04:00:00Z
-";
-        assert_eq!(format_schedule(Some(&schedule), Some(&status)), told);
     }
 }

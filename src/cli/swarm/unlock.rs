@@ -4,6 +4,7 @@ use skep_proto::unlock::UnlockKey;
 use skep_proto::v1::{SwarmState, UnlockRequest};
 use skep_proto::{Error, Result};
 
+use crate::cli::prompt::read_input;
 use crate::cli::{CommandResult, Session};
 use crate::ui::{Ui, secret};
 
@@ -21,10 +22,7 @@ pub async fn run(_: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut local = client.local("swarm unlock")?;
     // Checks the host's state first, so that nobody enters a secret without need.
     require_locked(client.info().await?.state())?;
-    let line = tokio::task::spawn_blocking(|| secret::read("Enter unlock key: ", LINE_BYTES_MAX))
-        .await
-        .map_err(|e| Error::internal(format!("failed to read the key: {e}")))?
-        .map_err(|e| Error::internal(format!("failed to read the key: {e}")))?;
+    let line = read_input("key", || secret::read("Enter unlock key: ", LINE_BYTES_MAX)).await?;
     let key = UnlockKey::parse(&line)?;
     client
         .call_with_timeout(local.unlock(UnlockRequest {

@@ -2,7 +2,7 @@
 //! explanation instead of as unknown flags.
 
 /// Flags of `swarm init` and `swarm update`. Parsing their values always fails.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, Default, PartialEq, clap::Args)]
 #[group(skip)]
 pub struct ClusterFlags {
     /// The swarm is its own certificate authority

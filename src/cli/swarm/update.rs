@@ -12,7 +12,7 @@ use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
 /// Settings of a swarm, for `init` and `update`.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, Default, PartialEq, clap::Args)]
 #[group(skip)]
 pub struct Settings {
     /// Task records kept per slot, the live one included; negative keeps all
@@ -66,20 +66,7 @@ pub struct Settings {
 impl Settings {
     /// Whether no setting was given.
     pub fn is_empty(&self) -> bool {
-        self.task_history_limit.is_none()
-            && self.dispatcher_heartbeat.is_none()
-            && self.cert_expiry.is_none()
-            && self.log_driver.is_none()
-            && self.log_opt.is_empty()
-            && self.autolock.is_none()
-            && self.preemption.is_none()
-            && self.ignore_volumes.is_none()
-            && self.placement_strategy.is_none()
-            && self.rebalance.is_none()
-            && self.rebalance_cool_down.is_none()
-            && self.rebalance_max_moves.is_none()
-            && self.backups.is_empty()
-            && self.forget_nodes_after.is_none()
+        *self == Self::default()
     }
 
     /// Applies the given settings to the spec.
@@ -140,9 +127,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             ..UpdateCluster::default()
         }))
         .await?;
-    for warning in &response.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&response.warnings);
     ui.line("Swarm updated.")?;
     args.settings.backups.test_destination(ui, &client).await;
     if locks {

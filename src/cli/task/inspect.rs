@@ -3,7 +3,8 @@
 use clap_complete::ArgValueCandidates;
 use skep_docker::json;
 
-use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
+use crate::cli::batch::fetch_each;
+use crate::cli::inspect::FormatFlag;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -18,21 +19,19 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let client = session.client().await?;
-    let found = inspect_each(ui, &args.tasks, |reference| {
-        let client = &client;
-        async move {
-            let task = client.task(&reference).await?;
-            // The task's template is stored in its service, and removed with it.
-            let service = client.service(&task.service_id).await.ok();
-            let networks = if task.addresses.is_empty() {
-                json::NetworkIndex::default()
-            } else {
-                json::NetworkIndex::new(client.networks(Vec::new()).await?)
-            };
-            Ok(json::Task::new(&task, service.as_ref(), &networks))
-        }
+    let client = &session.client().await?;
+    let (tasks, result) = fetch_each(ui, &args.tasks, |reference| async move {
+        let task = client.task(reference).await?;
+        // The task's template is stored in its service, and removed with it.
+        let service = client.service(&task.service_id).await.ok();
+        let networks = if task.addresses.is_empty() {
+            json::NetworkIndex::default()
+        } else {
+            json::NetworkIndex::new(client.networks(Vec::new()).await?)
+        };
+        Ok(json::Task::new(&task, service.as_ref(), &networks))
     })
     .await;
-    print_found(ui, args.format.format.as_deref(), found)
+    args.format.print(ui, tasks)?;
+    result
 }

@@ -8,7 +8,7 @@ use skep_proto::v1::{AbandonVolume, SwarmVolume, VolumeCopy};
 use skep_proto::{Code, Error};
 
 use super::ls::owner_name;
-use super::prune::read_confirmation;
+use crate::cli::prompt::confirm;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -53,17 +53,11 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
             ui.status(&line);
         }
         if !args.force {
-            ui.status("Are you sure you want to continue? [y/N]");
-            if !read_confirmation().await? {
-                let error = Error::precondition(format!("volume {name} was not abandoned"));
-                return Err(error.hint("answer y, or add --force").into());
-            }
+            confirm(ui, format!("volume {name} was not abandoned")).await?;
         }
     }
     let abandon = Action::Abandon(AbandonVolume::default());
-    for warning in &client.change_volume(name, abandon).await?.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&client.change_volume(name, abandon).await?.warnings);
     ui.line(name)?;
     Ok(())
 }

@@ -15,6 +15,7 @@ use skep_proto::{Error, Result};
 
 use super::task_flags::{Flags, to_stderr};
 use crate::backup::{Output, Sealing};
+use crate::cli::prompt::refuse_terminal;
 use crate::cli::swarm::backup::now;
 use crate::cli::swarm::backup::secret::EncryptionFlags;
 use crate::cli::{CommandResult, Session, completion};
@@ -64,12 +65,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         return Ok(args.scheduled.run(ui, &client, name, args.quiet).await?);
     }
     let is_stdout = args.file == Path::new("-");
-    if is_stdout && ui.is_out_terminal() {
-        return Err(
-            Error::invalid("FILE", "refusing to write a backup to a terminal")
-                .hint("specify a file, or redirect stdout")
-                .into(),
-        );
+    if is_stdout {
+        refuse_terminal(ui, "a backup")?;
     }
     let client = session.client().await?;
     let held = client.volume(&args.volume, false).await?;

@@ -3,7 +3,8 @@
 use clap_complete::ArgValueCandidates;
 use skep_docker::json::volume::Volume;
 
-use crate::cli::inspect::{FormatFlag, inspect_each, print_found};
+use crate::cli::batch::fetch_each;
+use crate::cli::inspect::FormatFlag;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::Ui;
 
@@ -22,21 +23,19 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
-    let client = session.client().await?;
-    let found = inspect_each(ui, &args.volumes, |name| {
-        let client = &client;
-        async move {
-            let copies = client.volume_copies(&name, args.size).await?;
-            let held = copies.select_copy(&name)?;
-            let unreachable = copies.unreachable_reason(&held).is_some();
-            Ok(Volume::for_node(
-                &held.volume,
-                &held.node_id,
-                &held.node,
-                unreachable,
-            ))
-        }
+    let client = &session.client().await?;
+    let (volumes, result) = fetch_each(ui, &args.volumes, |name| async move {
+        let copies = client.volume_copies(name, args.size).await?;
+        let held = copies.select_copy(name)?;
+        let unreachable = copies.unreachable_reason(&held).is_some();
+        Ok(Volume::for_node(
+            &held.volume,
+            &held.node_id,
+            &held.node,
+            unreachable,
+        ))
     })
     .await;
-    print_found(ui, args.format.format.as_deref(), found)
+    args.format.print(ui, volumes)?;
+    result
 }

@@ -11,6 +11,7 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{FilterTerm, SwarmVolume, Volume, VolumeOwner, VolumeUse, VolumesRequest};
 
 use super::warn_of_unreachable_nodes;
+use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session, parse};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -80,9 +81,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let inventory = client.inventory(request).await?;
     let volumes = &inventory.volumes;
     if args.quiet {
-        for reference in volumes.references() {
-            ui.line(&reference)?;
-        }
+        ui.lines(volumes.references())?;
     } else {
         let records = volumes.held.iter().any(|held| held.volume.record.is_some());
         let columns: &[Column] = match (args.size, records) {
@@ -177,10 +176,6 @@ fn render(all: &Inventory, columns: &'static [Column], format: Option<&str>) -> 
     for held in &all.volumes.held {
         let volume = &held.volume;
         let record = volume.record.as_ref();
-        let labels = volume.labels.iter();
-        let labels: Vec<String> = labels
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
         listing.push(vec![
             volume.driver.clone(),
             volume.name.clone(),
@@ -189,7 +184,7 @@ fn render(all: &Inventory, columns: &'static [Column], format: Option<&str>) -> 
             format_size(volume.size_bytes),
             volume.scope.clone(),
             volume.mountpoint.clone(),
-            labels.join(","),
+            join_pairs(&volume.labels, ","),
             volume.uses.len().to_string(),
             volume.created_at.clone(),
             record.map_or("", |record| record.kind().word()).to_owned(),

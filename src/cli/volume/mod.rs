@@ -11,8 +11,6 @@ mod restore;
 mod rm;
 mod task_flags;
 
-pub(super) use prune::read_confirmation;
-
 use skep_client::Volumes;
 
 use super::{CommandResult, Session, box_future};

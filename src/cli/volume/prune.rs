@@ -1,22 +1,18 @@
 //! `skep volume prune`
 
-use std::io::{BufRead, Read};
-
 use skep_client::{HeldVolume, Volumes, term};
 use skep_docker::json::volume::owner_state_name;
+use skep_proto::Result;
 use skep_proto::human;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{FilterTerm, VolumeOwner, VolumesRequest};
-use skep_proto::{Error, Result};
 
 use super::ls::{format_size, owner_name};
 use super::warn_of_unreachable_nodes;
 use crate::cli::batch::BatchOutcome;
+use crate::cli::prompt::read_confirmation;
 use crate::cli::{CommandResult, Session, parse};
 use crate::ui::Ui;
-
-/// Maximum length of an answer, bytes.
-const ANSWER_BYTES_MAX: u64 = 64;
 
 /// Remove unused volumes on all nodes
 ///
@@ -123,19 +119,4 @@ async fn confirm_removal(ui: &mut Ui, volumes: &Volumes) -> Result<bool> {
         human::bytes(total)
     ));
     read_confirmation().await
-}
-
-/// Reads the answer to a question from standard input.
-pub(in crate::cli) async fn read_confirmation() -> Result<bool> {
-    let answer = tokio::task::spawn_blocking(|| {
-        let mut answer = String::new();
-        let stdin = std::io::stdin().lock();
-        let read = stdin.take(ANSWER_BYTES_MAX).read_line(&mut answer);
-        read.map(|_| answer)
-    });
-    let answer = answer
-        .await
-        .map_err(|e| Error::internal(format!("failed to read the confirmation: {e}")))?
-        .map_err(|e| Error::internal(format!("failed to read the confirmation: {e}")))?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }

@@ -90,9 +90,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         None => restore(&args, ui, &client, &record).await?,
     };
     let used = client.change_volume(name, Action::UseCopy(UseCopy { node }));
-    for warning in &used.await?.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&used.await?.warnings);
     let record = client.volume_record(name).await?.unwrap_or(record);
     let host = record.current().map_or("", |copy| &copy.hostname);
     args.print_status(ui, &format!("Recovered volume {name} on {host}."));
@@ -147,9 +145,7 @@ async fn restore(
     let node = args.to.clone().unwrap_or_default();
     let begin = Action::BeginRecovery(BeginRecovery { node });
     let begun = client.change_volume(name, begin).await?;
-    for warning in &begun.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&begun.warnings);
     let node_id = begun.related.into_iter().next();
     let node_id = node_id.ok_or_else(|| Error::internal("the managers did not select a node"))?;
     let target = RestoreTarget {

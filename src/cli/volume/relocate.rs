@@ -10,6 +10,7 @@ use skep_proto::v1::volume_moved::Stage;
 use skep_proto::v1::{MoveVolumeRequest, VolumeMoved};
 use skep_proto::{Code, Error, Result};
 
+use crate::cli::values::format_bytes;
 use crate::cli::{CommandResult, Session, completion};
 use crate::ui::{Progress, Ui};
 
@@ -68,7 +69,7 @@ fn watch_hint(name: &str) -> String {
 
 fn describe_move(held: &HeldVolume, moved: &VolumeMoved, to: &str) -> String {
     let (name, from) = (&held.volume.name, &held.node);
-    let bytes = human::bytes(i64::try_from(moved.bytes).unwrap_or(i64::MAX));
+    let bytes = format_bytes(moved.bytes);
     let text = format!("Moved volume {name} from {from} to {to}: {bytes}");
     match moved.task.as_str() {
         "" => format!("{text}."),
@@ -118,7 +119,7 @@ async fn follow_move(
         if moved.stage() == Stage::Done {
             return Ok(moved);
         }
-        let bytes = human::bytes(i64::try_from(moved.bytes).unwrap_or(i64::MAX));
+        let bytes = format_bytes(moved.bytes);
         let task = &moved.task;
         let text = match moved.stage() {
             // A line for every step of the progress would fill a log.

@@ -31,8 +31,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     let mut each = BatchOutcome::default();
     for name in &args.volumes {
         let removed = remove(ui, &client, name).await;
-        let is_gone = |code| code == Code::NotFound;
-        if args.force && removed.as_ref().is_err_and(|error| is_gone(error.code())) {
+        if args.force && removed.as_ref().is_err_and(|e| e.code() == Code::NotFound) {
             continue;
         }
         if each.record(ui, removed).is_some() {
@@ -78,9 +77,7 @@ async fn discard_copies(ui: &mut Ui, client: &Client, name: &str, node_id: &str)
         node: node_id.to_owned(),
         ..DiscardVolume::default()
     });
-    for warning in &client.change_volume(name, discard).await?.warnings {
-        ui.warning(warning);
-    }
+    ui.warnings(&client.change_volume(name, discard).await?.warnings);
     let Some(copy) = copy else {
         return Ok(());
     };

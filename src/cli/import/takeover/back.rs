@@ -15,14 +15,19 @@ use skep_docker::import::volumes::node_on_same_host;
 use skep_proto::names::STANDBY_LABEL;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{RemoveNetwork, RemoveService, Service, SetStopped, VolumeKind};
+use skep_proto::v1::{Service, SetStopped, VolumeKind};
 use skep_proto::{Code, Error, Result};
 
 use super::{POLL_INTERVAL, PROXY_WAIT, Takeover, fetch_new_swarm};
+use crate::cli::stack::apply::{remove_network, remove_service};
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::Ui;
 
 const UNFINISHED: &str = "the switch back is incomplete: run the command again with --back";
+
+fn unfinished(error: Error) -> Error {
+    error.hint(UNFINISHED)
+}
 
 impl Takeover<'_> {
     /// Returns these services to the Docker Swarm. `has_started`: a task of this swarm may have run.
@@ -33,11 +38,7 @@ impl Takeover<'_> {
         has_started: bool,
     ) -> CommandResult {
         // Nothing is stopped here unless the Docker Swarm answers.
-        let old = self
-            .docker
-            .snapshot()
-            .await
-            .map_err(|error| error.hint(UNFINISHED))?;
+        let old = self.docker.snapshot().await.map_err(unfinished)?;
         let current = old
             .services
             .iter()
@@ -127,21 +128,10 @@ impl Takeover<'_> {
             return Ok(());
         }
         // The engines need these subnets for Docker's networks again.
-        let services = own.iter().map(|s| {
-            Verb::RemoveService(RemoveService {
-                service: s.id().to_owned(),
-            })
-        });
-        let networks = new
-            .networks
-            .iter()
-            .filter(|n| kept.iter().any(|name| name == n.name()));
-        let networks = networks.map(|n| {
-            Verb::RemoveNetwork(RemoveNetwork {
-                network: n.id().to_owned(),
-            })
-        });
-        for verb in services.chain(networks) {
+        let services = own.iter().map(remove_service);
+        let networks = new.networks.iter();
+        let networks = networks.filter(|n| kept.iter().any(|name| name == n.name()));
+        for verb in services.chain(networks.map(remove_network)) {
             if let Err(error) = self.client.write(verb).await {
                 ui.warning(&error.to_string());
             }
@@ -258,11 +248,7 @@ impl Takeover<'_> {
         let (id, record) = (&service.id, &service.record);
         let began = Instant::now();
         let until = async |what: &str, is_done: &dyn Fn(&[Value]) -> bool| loop {
-            let tasks = self
-                .docker
-                .tasks(&[id])
-                .await
-                .map_err(|e| e.hint(UNFINISHED))?;
+            let tasks = self.docker.tasks(&[id]).await.map_err(unfinished)?;
             if is_done(&tasks) {
                 return Ok(tasks);
             }
@@ -300,7 +286,7 @@ impl Takeover<'_> {
             self.docker
                 .update_service(id, advance)
                 .await
-                .map_err(|e| e.hint(UNFINISHED))?;
+                .map_err(unfinished)?;
             let is_placed = |t: &&Value| should_run(t) && !text_at(t, "/NodeID").is_empty();
             until("has not been scheduled", &|tasks| {
                 Some(tasks.iter().filter(is_placed).count() as u64) >= replicas(step)
@@ -313,7 +299,7 @@ impl Takeover<'_> {
         self.docker
             .update_service(id, |spec| record.original_spec(spec))
             .await
-            .map_err(|e| e.hint(UNFINISHED))?;
+            .map_err(unfinished)?;
         let tasks = until("is not running", &are_running).await?;
         let has_slot_volumes = service
             .claims

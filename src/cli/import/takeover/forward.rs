@@ -107,7 +107,7 @@ impl Takeover<'_> {
                 self.put_on_standby(&[service], true).await?;
             }
             let response = self.client.write(step.verb.clone()).await?;
-            response.warnings.iter().for_each(|w| ui.warning(w));
+            ui.warnings(&response.warnings);
         }
         let mut services = Vec::new();
         for member in &setup.members {

@@ -17,13 +17,15 @@ use skep_docker::import::takeover::old::{Activity, OldService, OldSwarm, is_runn
 use skep_docker::import::takeover::setup::{Findings, Setup, check_rollback, create_file};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{FileSpec, Kind, Service, ServiceSpec, Task, UpdateService, VolumesRequest};
+use skep_proto::v1::{FileSpec, Kind, Service, ServiceSpec, Task, VolumesRequest};
 use skep_proto::{Code, Error, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::swarm::DockerSwarm;
 use crate::cli::service::registry::add_credentials;
-use crate::cli::{CommandError, CommandResult, Exit, Session, parse};
+use crate::cli::stack::apply::service_verb;
+use crate::cli::values::{join_pairs, parse_duration};
+use crate::cli::{CommandError, CommandResult, Exit, Session};
 use crate::ui::Ui;
 
 /// Interval at which both swarms are polled.
@@ -76,12 +78,6 @@ pub struct Args {
     /// Time for which the new tasks have to run without a failure
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
     monitor: Duration,
-}
-
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let ns = u64::try_from(parse::duration(text)?);
-    ns.map(Duration::from_nanos)
-        .map_err(|_| "must not be negative".to_owned())
 }
 
 /// Both swarms, and the settings of a takeover.
@@ -313,10 +309,7 @@ impl Takeover<'_> {
 
     /// Prints the findings; returns whether the command may go on.
     fn report_findings(&self, ui: &mut Ui, findings: &Findings) -> bool {
-        findings
-            .warnings
-            .iter()
-            .for_each(|warning| ui.warning(warning));
+        ui.warnings(&findings.warnings);
         for risk in &findings.risks {
             if self.args.force {
                 ui.warning(&risk.message)
@@ -350,16 +343,8 @@ impl Takeover<'_> {
     ) -> Result<()> {
         let mut spec = service.spec.clone().unwrap_or_default();
         edit(&mut spec);
-        let update = UpdateService {
-            service: service.id().to_owned(),
-            version: service.meta().version,
-            spec: Some(spec),
-            ..UpdateService::default()
-        };
-        self.client
-            .write(Verb::UpdateService(update))
-            .await
-            .map(drop)
+        let verb = service_verb(spec, Some(service));
+        self.client.write(verb).await.map(drop)
     }
 }
 
@@ -370,8 +355,8 @@ fn timeout_error(what: &str, limit: Duration, flag: &str) -> Error {
 
 fn print_plan(ui: &mut Ui, setup: &Setup<'_>) -> CommandResult {
     for (node, labels) in &setup.labels {
-        let labels: Vec<String> = labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
-        ui.line(&format!("node {node}: add labels {}", labels.join(", ")))?;
+        let labels = join_pairs(labels, ", ");
+        ui.line(&format!("node {node}: add labels {labels}"))?;
     }
     for secret in &setup.secrets {
         ui.line(&format!("secret {}: copy", secret.name))?;

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    HostCheck, Network, Node, PortMode, PortProtocol, Service, Task, TaskState, Way, WayTried,
+    HostCheck, Network, NetworkAddress, Node, PortMode, PortProtocol, Service, Task, TaskState,
+    Way, WayTried,
 };
 
 use super::source::{display_name as source_name, is_standalone};
@@ -185,7 +186,7 @@ impl Topology {
     ) -> Result<Vec<PathStep>, PathFault> {
         let from = source_name(source);
         let name = asked.name.as_str();
-        let has = |addrs: &[skep_proto::v1::NetworkAddress]| {
+        let has = |addrs: &[NetworkAddress]| {
             addrs
                 .iter()
                 .any(|on| on.addrs.iter().any(|addr| addr == name))
@@ -252,7 +253,7 @@ impl Topology {
         };
         let spec = network.spec.as_ref();
         let mtu = spec.and_then(|s| s.options.get(MTU)?.parse().ok());
-        let addr_on = |addresses: &[skep_proto::v1::NetworkAddress]| -> Option<String> {
+        let addr_on = |addresses: &[NetworkAddress]| -> Option<String> {
             let on = addresses.iter().find(|a| a.network_id == network.id())?;
             on.addrs.first().cloned()
         };
@@ -261,7 +262,7 @@ impl Topology {
         let own = service.and_then(|service| addr_on(&service.virtual_addresses));
         let is_addr = name.parse::<IpAddr>().is_ok();
         if !is_addr {
-            let meant = |addresses: &[skep_proto::v1::NetworkAddress]| {
+            let meant = |addresses: &[NetworkAddress]| {
                 let on = addresses.iter();
                 let on = on.filter(|a| shared.iter().any(|n| n.id() == a.network_id));
                 on.flat_map(|a| a.addrs.clone()).collect::<Vec<String>>()

@@ -4,7 +4,7 @@ use std::fmt::{Result, Write};
 
 use skep_proto::v1::{Service, ServiceSpec, VolumeBackup};
 
-use crate::cli::swarm::schedule;
+use crate::cli::backup_status;
 
 /// Writes the schedule of each volume, and what became of the backups of each slot.
 pub(super) fn write(text: &mut String, service: &Service, spec: &ServiceSpec) -> Result {
@@ -29,7 +29,7 @@ pub(super) fn write(text: &mut String, service: &Service, spec: &ServiceSpec) ->
                 number => writeln!(text, "  Slot {number}:")?,
             }
             let status = slot.status.clone().unwrap_or_default();
-            schedule::write_outcomes(text, "   ", &status)?;
+            backup_status::write_outcomes(text, "   ", &status)?;
         }
     }
     Ok(())

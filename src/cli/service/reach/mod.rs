@@ -12,14 +12,10 @@ use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Task, TaskState, TerminalSize};
 use skep_proto::{Code, Error, Result};
-use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::{CommandError, CommandResult, Exit};
 use crate::ui::{Ui, terminal};
-
-/// Buffer size for reads from stdin, in bytes.
-const PIECE_BYTES: usize = 32 << 10;
 
 /// Returns the size of this terminal.
 fn terminal_size() -> Option<TerminalSize> {
@@ -46,7 +42,7 @@ async fn attach_stdio(ui: &mut Ui, line: ContainerStream, stdin: bool) -> Comman
         None
     };
     if stdin {
-        tokio::spawn(forward_stdin(to.clone()));
+        tokio::spawn(to.clone().forward(tokio::io::stdin()));
     }
     if names.tty {
         tokio::spawn(forward_resizes(to.clone()));
@@ -67,19 +63,6 @@ async fn attach_stdio(ui: &mut Ui, line: ContainerStream, stdin: bool) -> Comman
     // Leaves raw mode before anything else is printed.
     drop(raw);
     ended
-}
-
-async fn forward_stdin(to: ContainerSender) {
-    let mut stdin = tokio::io::stdin();
-    let mut piece = vec![0; PIECE_BYTES];
-    while let Ok(read @ 1..) = stdin.read(&mut piece).await {
-        let data = piece.get(..read).unwrap_or_default().to_vec();
-        if to.send_data(data).await.is_err() {
-            return;
-        }
-    }
-    // An error means that the other side is gone.
-    let _ = to.end().await;
 }
 
 async fn forward_resizes(to: ContainerSender) {

@@ -8,7 +8,7 @@ use skep_client::{Client, ContainerMessage, ContainerStream};
 use skep_proto::v1::ReachPort;
 use skep_proto::v1::reach::What;
 use skep_proto::{Error, Result};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -17,8 +17,6 @@ use crate::ui::Ui;
 
 /// Maximum concurrent connections; more wait.
 const CONNECTIONS_MAX: usize = 256;
-/// Buffer size for reads from a connection, in bytes.
-const PIECE_BYTES: usize = 32 << 10;
 /// Maximum errors queued for display.
 const FAILURES_MAX: usize = 16;
 
@@ -127,18 +125,12 @@ pub(in crate::cli) async fn relay_stream(
     line: ContainerStream,
 ) -> Result<()> {
     let ContainerStream { to, mut from, .. } = line;
-    let (mut read, mut write) = tokio::io::split(stream);
+    let (read, mut write) = tokio::io::split(stream);
     let up = async move {
-        let mut piece = vec![0; PIECE_BYTES];
-        while let Ok(length @ 1..) = read.read(&mut piece).await {
-            let data = piece.get(..length).unwrap_or_default().to_vec();
-            if to.send_data(data).await.is_err() {
-                return;
-            }
+        if to.clone().forward(read).await {
+            // Stays pending, because returning would end the other direction as well.
+            std::future::pending::<()>().await;
         }
-        let _ = to.end().await;
-        // Stays pending, because returning would end the other direction as well.
-        std::future::pending::<()>().await;
     };
     let down = async move {
         loop {

@@ -13,7 +13,7 @@ use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 
 use super::running_tasks;
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
+use crate::cli::{CommandResult, Session, completion, fail_if};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
 
@@ -92,11 +92,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     if args.no_stream {
         print_table(ui, &args, &order, &rows)?;
     }
-    if failed {
-        Err(CommandError::already_reported(Exit::Failed))
-    } else {
-        Ok(())
-    }
+    fail_if(failed)
 }
 
 fn print_table(

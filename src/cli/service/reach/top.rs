@@ -10,7 +10,7 @@ use skep_proto::v1::{ListProcesses, Task};
 use skep_proto::{Error, Result};
 
 use super::running_tasks;
-use crate::cli::{CommandError, CommandResult, Exit, Session, completion};
+use crate::cli::{CommandResult, Session, completion, fail_if};
 use crate::ui::{Ui, table};
 
 /// Maximum concurrent requests to containers.
@@ -58,11 +58,7 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         }
     }
     ui.data(&table::columns(&rows))?;
-    if failed {
-        Err(CommandError::already_reported(Exit::Failed))
-    } else {
-        Ok(())
-    }
+    fail_if(failed)
 }
 
 async fn fetch_processes(

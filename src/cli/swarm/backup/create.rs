@@ -13,6 +13,8 @@ use skep_proto::{Error, Result};
 
 use super::secret::EncryptionFlags;
 use crate::backup::{Lock, Output};
+use crate::cli::prompt::refuse_terminal;
+use crate::cli::values::format_count;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -42,12 +44,8 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
         return Ok(args.scheduled.run(ui, &client, "", false).await?);
     }
     let is_stdout = args.file == Path::new("-");
-    if is_stdout && ui.is_out_terminal() {
-        return Err(
-            Error::invalid("FILE", "refusing to write a backup to a terminal")
-                .hint("specify a file, or redirect stdout")
-                .into(),
-        );
+    if is_stdout {
+        refuse_terminal(ui, "a backup")?;
     }
     let client = session.client().await?;
     // Opens the file first, so that nobody enters a passphrase in vain.
@@ -113,8 +111,7 @@ async fn write_backup(
 pub(super) fn format_counts(kinds: &BTreeMap<i32, u64>) -> String {
     let of = |(kind, count): (&i32, &u64)| {
         let kind = Kind::try_from(*kind).unwrap_or_default();
-        let end = if *count == 1 { "" } else { "s" };
-        (kind != Kind::Cluster).then(|| format!("{count} {}{end}", kind.word()))
+        (kind != Kind::Cluster).then(|| format_count(*count, kind.word()))
     };
     let counted: Vec<String> = kinds.iter().filter_map(of).collect();
     counted.join(", ")

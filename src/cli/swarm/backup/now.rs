@@ -4,12 +4,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use skep_client::Client;
-use skep_compose::parse;
 use skep_proto::human;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{BackupOutcome, BackupStatus, Kind, Object, RunBackup, object};
 use skep_proto::{Code, Error, Result};
 
+use crate::cli::values::{format_bytes, parse_duration};
 use crate::ui::Ui;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -21,9 +21,9 @@ pub struct Flags {
     #[arg(long, conflicts_with_all = ["file", "passphrase_file", "recipient"])]
     pub now: bool,
     /// Stop waiting for --now after this long
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse::duration,
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration,
           requires = "now")]
-    wait_timeout: i64,
+    wait_timeout: Duration,
 }
 
 /// Source of the volume, slot and node of a backup's status; all empty for the swarm's.
@@ -37,7 +37,6 @@ impl Flags {
             name => (Kind::Service, format!("volume {name}")),
         };
         let started = Instant::now();
-        let limit = Duration::from_nanos(self.wait_timeout.unsigned_abs());
         let volume = volume.to_owned();
         let response = client.write(Verb::RunBackup(RunBackup { volume })).await;
         let response = response.map_err(|error| match error.field.as_str() {
@@ -67,8 +66,9 @@ impl Flags {
                     Err(error) if error.is_retryable() => {}
                     Err(error) => return Err(error),
                 }
-                if started.elapsed() > limit {
-                    let waited = human::exact(self.wait_timeout);
+                if started.elapsed() > self.wait_timeout {
+                    let waited =
+                        human::exact(self.wait_timeout.as_nanos().try_into().unwrap_or(i64::MAX));
                     let text = format!("the backup of {what} did not complete within {waited}");
                     return Err(Error::new(Code::Timeout, text).hint(
                         "it continues in the background; skep explain reports it if it fails",
@@ -80,7 +80,7 @@ impl Flags {
                 ui.warning(&done.hint);
             }
             if !quiet {
-                let size = human::bytes(i64::try_from(done.bytes).unwrap_or(i64::MAX));
+                let size = format_bytes(done.bytes);
                 let to = match directory.as_str() {
                     "" => format!("as {} via the backup command", done.name),
                     _ => format!("to {}", Path::new(&directory).join(&done.name).display()),

@@ -8,6 +8,7 @@ use skep_proto::{Error, Result};
 
 use crate::backup::{Identity, Input, Lock, Opener, Recipient};
 use crate::cli::file::data;
+use crate::cli::prompt::read_input;
 use crate::ui::secret;
 
 /// Environment variable with the passphrase of backups.
@@ -120,8 +121,5 @@ fn read_secret_file(flag: &str, path: &Path) -> Result<String> {
 }
 
 async fn prompt_passphrase(prompt: &'static str) -> Result<String> {
-    tokio::task::spawn_blocking(move || secret::read(prompt, LINE_BYTES_MAX))
-        .await
-        .map_err(|e| Error::internal(format!("failed to read the passphrase: {e}")))?
-        .map_err(|e| Error::internal(format!("failed to read the passphrase: {e}")))
+    read_input("passphrase", move || secret::read(prompt, LINE_BYTES_MAX)).await
 }

@@ -3,6 +3,7 @@
 use skep_proto::human;
 use skep_proto::names::Words;
 
+use crate::cli::values::join_pairs;
 use crate::cli::{CommandResult, Session};
 use crate::format::{Column, Listing};
 use crate::ui::Ui;
@@ -35,14 +36,10 @@ pub async fn run(args: &Args, ui: &mut Ui, session: &Session) -> CommandResult {
             ui.line(&token.id)?;
             continue;
         }
-        let labels = token.labels.iter();
-        let labels: Vec<String> = labels
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
         listing.push(vec![
             token.id.clone(),
             token.role().word().to_owned(),
-            labels.join(","),
+            join_pairs(&token.labels, ","),
             human::rfc3339(token.created_at_ns),
             token.token.clone(),
         ]);

@@ -15,9 +15,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use self::only::{BackupSource, ObjectSelector};
 use super::backup::secret::DecryptionFlags;
-use super::init::parse_availability;
 use crate::backup::{Content, Input};
 use crate::cli::converge::WaitFlags;
+use crate::cli::values::parse_word;
 use crate::cli::{CommandResult, Session};
 use crate::ui::Ui;
 
@@ -53,31 +53,16 @@ pub struct Args {
     #[command(flatten)]
     waiting: WaitFlags,
     /// Advertised address, interface or name of this node, port optional
-    #[arg(
-        long,
-        value_name = "ADDR[:PORT]",
-        default_value = "",
-        hide_default_value = true
-    )]
-    advertise_addr: String,
+    #[arg(long, value_name = "ADDR[:PORT]")]
+    advertise_addr: Option<String>,
     /// Listen address for the swarm [default: 0.0.0.0:2377]
-    #[arg(
-        long,
-        value_name = "ADDR[:PORT]",
-        default_value = "",
-        hide_default_value = true
-    )]
-    listen_addr: String,
+    #[arg(long, value_name = "ADDR[:PORT]")]
+    listen_addr: Option<String>,
     /// Address or interface for overlay traffic [default: the advertised one]
-    #[arg(
-        long,
-        value_name = "ADDR",
-        default_value = "",
-        hide_default_value = true
-    )]
-    data_path_addr: String,
+    #[arg(long, value_name = "ADDR")]
+    data_path_addr: Option<String>,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_availability)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_word::<Availability>)]
     availability: Availability,
 }
 
@@ -120,9 +105,9 @@ pub async fn run(args: Args, ui: &mut Ui, session: &Session) -> CommandResult {
     }
     let content = args.open_backup(true).await?;
     let options = RestoreOptions {
-        listen_addr: args.listen_addr,
-        advertise_addr: args.advertise_addr,
-        data_path_addr: args.data_path_addr,
+        listen_addr: args.listen_addr.unwrap_or_default(),
+        advertise_addr: args.advertise_addr.unwrap_or_default(),
+        data_path_addr: args.data_path_addr.unwrap_or_default(),
         availability: args.availability.into(),
     };
     let (requests, receiver) = mpsc::channel(2);

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_client::Client;
+use skep_docker::import::takeover::setup::create_file;
 use skep_proto::backup::Item;
 use skep_proto::human;
 use skep_proto::names::Words;
-use skep_proto::objects::{Identified, SecretOrConfig};
+use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    BackupHead, CreateFile, CreateNetwork, CreateService, FileSpec, Kind, Object, Service,
-    ServiceSpec, UpdateFile, UpdateService, object,
+    BackupHead, CreateNetwork, Kind, Object, Service, ServiceSpec, UpdateFile, object,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -18,8 +18,9 @@ use super::volumes::RecordedVolumes;
 use crate::backup::Content;
 use crate::cli::CommandResult;
 use crate::cli::converge::{WaitFlags, converge};
-use crate::cli::file::StoredFile;
 use crate::cli::service::plan::{self, DryRun, Outcome};
+use crate::cli::stack::apply::service_verb;
+use crate::cli::stored_file::StoredFile;
 use crate::cli::swarm::backup::inspect::display_name;
 use crate::ui::Ui;
 
@@ -223,13 +224,10 @@ async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreSt
             ),
         });
     }
-    let spec = spec_of(object).ok_or_else(|| Error::internal("the object has no spec"))?;
+    let file = StoredFile::from_object(object);
+    let StoredFile { spec, .. } = file.ok_or_else(|| Error::internal("the object has no spec"))?;
     let Some(now) = now.as_ref().and_then(StoredFile::from_object) else {
-        let create = CreateFile {
-            kind: kind.into(),
-            spec: Some(spec),
-        };
-        return Ok(said("create", Some(Verb::CreateFile(create))));
+        return Ok(said("create", Some(create_file(kind, spec))));
     };
     if kind == Kind::Config && now.spec == spec {
         return Ok(said("nothing would change", None));
@@ -245,31 +243,11 @@ async fn plan_restore_step(client: &Client, object: &Object) -> Result<RestoreSt
     Ok(said(what, Some(Verb::UpdateFile(update))))
 }
 
-fn spec_of(object: &Object) -> Option<FileSpec> {
-    match object.object.as_ref()? {
-        object::Object::Secret(secret) => Some(secret.file().clone()),
-        object::Object::Config(config) => Some(config.file().clone()),
-        _ => None,
-    }
-}
-
 async fn current_service(client: &Client, service: &Service) -> Result<Option<Service>> {
     match client.service(service.name()).await {
         Ok(now) => Ok(Some(now).filter(|now| now.name().eq_ignore_ascii_case(service.name()))),
         Err(error) if error.code() == Code::NotFound => Ok(None),
         Err(error) => Err(error),
-    }
-}
-
-fn service_verb(spec: ServiceSpec, now: Option<&Service>) -> Verb {
-    match now {
-        None => Verb::CreateService(CreateService { spec: Some(spec) }),
-        Some(now) => Verb::UpdateService(UpdateService {
-            service: now.id().to_owned(),
-            version: now.meta().version,
-            spec: Some(spec),
-            ..UpdateService::default()
-        }),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Order of the hosts in an upgrade of Skep, and obstacles to it. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use skep_proto::human;
 use skep_proto::objects::Identified;
@@ -9,8 +10,8 @@ use skep_proto::v1::{Cluster, Node, NodeState, Reachability, Service, Task, Task
 
 use crate::ui::table::{columns, natural};
 
-/// Age at which a backup is too old to upgrade with, ns.
-const BACKUP_NS_MAX: i64 = 24 * 3_600 * 1_000_000_000;
+/// Age at which a backup is too old to upgrade with.
+const BACKUP_AGE_MAX: Duration = Duration::from_hours(24);
 
 /// The swarm as it is now.
 #[derive(Debug, Default)]
@@ -108,18 +109,19 @@ impl UpgradePlan {
     }
 
     fn check_backup(&mut self, seen: &SwarmSnapshot) {
-        let ago = human::ago(seen.now_ns, seen.backup_ns);
+        let ago = human::ago(seen.now_ns, seen.backup_ns).to_lowercase();
+        let age = seen.now_ns.saturating_sub(seen.backup_ns).max(0);
+        let age = Duration::from_nanos(age.unsigned_abs());
         match seen.backup_ns {
             0 => self
                 .problems
                 .push("backup: none found; create one with skep swarm backup FILE".to_owned()),
-            at if seen.now_ns.saturating_sub(at) > BACKUP_NS_MAX => self.problems.push(format!(
-                "backup: the last one was written {}; create a new one with skep swarm backup FILE",
-                ago.to_lowercase()
+            _ if age > BACKUP_AGE_MAX => self.problems.push(format!(
+                "backup: the last one was written {ago}; create a new one with skep swarm backup FILE"
             )),
             _ => self
                 .notes
-                .push(format!("last backup: {}", ago.to_lowercase())),
+                .push(format!("last backup: {ago}")),
         }
     }
 

@@ -142,12 +142,8 @@ impl Read for ChunkReader {
                 None => return Ok(0),
             }
         }
-        let length = into.len().min(self.current.len());
-        let piece = self.current.split_to(length);
-        if let Some(into) = into.get_mut(..length) {
-            into.copy_from_slice(&piece);
-        }
-        Ok(length)
+        let piece = self.current.split_to(into.len().min(self.current.len()));
+        piece.as_ref().read(into)
     }
 }
 

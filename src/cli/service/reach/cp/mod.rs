@@ -11,15 +11,12 @@ use skep_proto::companions;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ReadFiles, WriteFiles};
 use skep_proto::{Code, Error, Result};
-use tokio::io::AsyncReadExt;
 
 use crate::cli::{CommandError, CommandResult, Session};
 use crate::ui::Ui;
 
 /// Directory bit in the mode that Docker Engine returns for a path.
 const FOLDER: u32 = 1 << 31;
-/// Buffer size for reads from stdin, in bytes.
-const PIECE_BYTES: usize = 32 << 10;
 
 /// Copy files between a container of a service and the local filesystem
 ///
@@ -247,15 +244,7 @@ async fn unpack_stdin(client: &Client, reference: &str, path: &str) -> Result<()
     let line = client.reach(reference, What::WriteFiles(files)).await?;
     let to = line.to.clone();
     let carry = async move {
-        let mut stdin = tokio::io::stdin();
-        let mut piece = vec![0; PIECE_BYTES];
-        while let Ok(read @ 1..) = stdin.read(&mut piece).await {
-            let data = piece.get(..read).unwrap_or_default().to_vec();
-            if to.send_data(data).await.is_err() {
-                return Ok(());
-            }
-        }
-        let _ = to.end().await;
+        to.forward(tokio::io::stdin()).await;
         Ok(())
     };
     run_transfer(line, carry).await

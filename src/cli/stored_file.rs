@@ -1,0 +1,35 @@
+//! Secrets and configs in one type.
+
+use skep_client::Client;
+use skep_proto::Result;
+use skep_proto::v1::{FileSpec, FilterTerm, Kind, Meta, Object, object};
+
+/// A secret or config, as returned by a manager.
+#[derive(Debug, Clone, Default)]
+pub struct StoredFile {
+    /// Id, version and timestamps.
+    pub meta: Meta,
+    /// Spec as given; without data for a secret.
+    pub spec: FileSpec,
+}
+
+impl StoredFile {
+    /// Lists the secrets or configs that match `filters`.
+    pub async fn list(client: &Client, kind: Kind, filters: Vec<FilterTerm>) -> Result<Vec<Self>> {
+        let objects = client.list(kind, filters).await?;
+        Ok(objects.iter().filter_map(Self::from_object).collect())
+    }
+
+    /// Returns the object if it is a secret or config, else `None`.
+    pub fn from_object(object: &Object) -> Option<Self> {
+        let (meta, spec) = match object.object.as_ref()? {
+            object::Object::Secret(s) => (&s.meta, &s.spec),
+            object::Object::Config(c) => (&c.meta, &c.spec),
+            _ => return None,
+        };
+        Some(Self {
+            meta: meta.clone().unwrap_or_default(),
+            spec: spec.clone().unwrap_or_default(),
+        })
+    }
+}

@@ -1,0 +1,48 @@
+//! Parsers of flag values and formatters that several commands share.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use skep_proto::names::Words;
+use skep_proto::{Error, human};
+
+use super::{CommandError, parse};
+
+/// Parses a duration such as `1m30s`.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    // The parser refuses negative values.
+    Ok(Duration::from_nanos(parse::duration(text)?.unsigned_abs()))
+}
+
+/// Parses one of the words of an enum, such as `drain`.
+pub fn parse_word<T: Words>(word: &str) -> Result<T, String> {
+    T::from_word(word).ok_or_else(|| format!("expected one of {}", T::all_words()))
+}
+
+/// Parses the value of a flag such as `--since`, if it was given, into Unix nanoseconds.
+pub fn parse_time(
+    flag: &str,
+    text: Option<&str>,
+    now_ns: i64,
+) -> Result<Option<i64>, CommandError> {
+    let time = text
+        .map(|text| parse::point_in_time(text, now_ns))
+        .transpose();
+    time.map_err(|why| CommandError::usage(Error::invalid(flag, why)))
+}
+
+/// Formats a count with its noun: `1 task`, `2 tasks`.
+pub fn format_count(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Formats an unsigned size: `7.75GiB`.
+pub fn format_bytes(bytes: u64) -> String {
+    human::bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
+}
+
+/// Formats labels and the like: `app=web,zone=eu`.
+pub fn join_pairs(pairs: &BTreeMap<String, String>, separator: &str) -> String {
+    let pairs: Vec<String> = pairs.iter().map(|(k, v)| format!("{k}={v}")).collect();
+    pairs.join(separator)
+}
