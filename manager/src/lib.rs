@@ -33,6 +33,7 @@ pub use skep_core::testing;
 
 /// The planner, under the name that other crates have used.
 pub mod engine {
+    pub use skep_core::explain::explain;
     pub use skep_core::planner::Planner as Engine;
     pub use skep_core::planner::*;
 }

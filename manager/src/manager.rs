@@ -413,7 +413,7 @@ impl Manager {
                 cut_off.join(", ")
             ));
         }
-        let outdated = skep_core::planner::outdated_state_problem(&world);
+        let outdated = skep_core::explain::outdated_state_problem(&world);
         info.warnings
             .extend(outdated.map(|p| format!("{}; {}", p.what, p.notes.join("; "))));
         if leadership.leader.is_none() {

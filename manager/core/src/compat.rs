@@ -35,8 +35,13 @@ pub mod level {
 pub mod planner {
     use crate::state::Nanos;
     use crate::state::World;
-    use skep_proto::v1::Service;
-    use skep_proto::v1::Task;
+    use skep_proto::Result;
+    use skep_proto::v1::{Explanation, Service, Task};
+
+    #[deprecated = "use `skep_core::explain::explain`"]
+    pub fn explain(world: &World, id: &str, now: Nanos) -> Result<Explanation> {
+        crate::explain::explain(world, id, now)
+    }
 
     #[deprecated = "use `with_slot_home`"]
     pub fn at_home(service: &Service, slot: u64, node_id: &str) -> Service {
@@ -119,9 +124,14 @@ pub mod planner_volume_backups {
         crate::planner::volume_backups::reschedule_failed(world)
     }
 
-    #[deprecated = "use `over_limit_warning`"]
+    #[deprecated = "writes return this warning in their response"]
     pub fn surplus(world: &World, spec: &ServiceSpec) -> Option<String> {
-        crate::planner::volume_backups::over_limit_warning(world, spec)
+        crate::explain::volume_backups::over_limit_warning(world, spec)
+    }
+
+    #[deprecated = "writes return this warning in their response"]
+    pub fn warning(world: &World, spec: &ServiceSpec) -> Option<String> {
+        crate::explain::volume_backups::warning(world, spec)
     }
 
     impl<'a> SlotVolume<'a> {
@@ -500,9 +510,9 @@ pub mod state_service {
         crate::state::service::original_spec(written, canonical)
     }
 
-    #[deprecated = "use `may_roll_back`"]
+    #[deprecated = "check `update_status` instead"]
     pub fn may_go_back(service: &Service) -> bool {
-        crate::state::service::may_roll_back(service)
+        crate::state::update_phase::may_roll_back(service)
     }
 
     #[deprecated = "use `check_ports_free`"]

@@ -4,6 +4,7 @@
 //! - [`state`]: the replicated state, and the only way to change it.
 //! - [`verbs`]: turn an operator's or a node's write into changes.
 //! - [`planner`]: computes the changes that follow: which tasks should exist, and where.
+//! - [`explain`]: describes what the swarm is waiting for.
 //! - [`dry_run`]: returns what a write would do.
 //! - [`rights`]: who may do what.
 //! - [`level`]: which fields managers of different versions may use together.
@@ -18,7 +19,9 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod compat;
+mod descriptors;
 pub mod dry_run;
+pub mod explain;
 pub mod level;
 pub mod planner;
 pub mod read;
@@ -28,4 +31,5 @@ pub mod rights;
 pub mod state;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod text;
 pub mod verbs;

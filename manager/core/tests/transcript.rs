@@ -59,7 +59,8 @@ mod words;
 use std::fmt::Write;
 use std::path::Path;
 
-use skep_core::planner::{Planner, explain};
+use skep_core::explain::explain;
+use skep_core::planner::Planner;
 use skep_core::state::Nanos;
 use skep_core::testing::{SECOND, Swarm, cluster, create, host, joiner, spec};
 use skep_proto::names::{NOT_STARTED, OUT_OF_DISK, Words};

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use skep_core::planner::explain;
+use skep_core::explain::explain;
 use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;

@@ -2,18 +2,15 @@
 //! reflection, so a new field needs no code here.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 
 use prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, Value};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, Value};
 use skep_proto::v1::{FieldDiff, ServiceSpec};
+
+use crate::descriptors::POOL;
 
 /// Maximum length of a value that is shown in full, in characters.
 const VALUE_LEN_MAX: usize = 200;
-
-/// Descriptors of all messages; `None` only if the embedded data is broken, which a test rules out.
-pub(crate) static POOL: LazyLock<Option<DescriptorPool>> =
-    LazyLock::new(|| DescriptorPool::decode(skep_proto::DESCRIPTORS).ok());
 
 /// Returns every field that differs, ordered by path.
 pub fn diff_fields(before: Option<ServiceSpec>, after: Option<ServiceSpec>) -> Vec<FieldDiff> {

@@ -1,13 +1,13 @@
 //! Dry run of a change of a node: which volumes would leave it, and where to.
 
 use skep_proto::Result;
-use skep_proto::v1::volume_move::Stage;
-use skep_proto::v1::{Availability, NodeState, PlanResponse, PlannedVolume, WriteRequest};
+use skep_proto::v1::{
+    Availability, NodeState, PlanResponse, PlannedVolume, WriteRequest, volume_move::Stage,
+};
 
 use super::Foresee;
-use crate::planner::volumes::only_copies;
 use crate::resolve::node_name;
-use crate::state::volume::owner;
+use crate::state::volume::{only_copies, owner};
 use crate::state::{Nanos, Seed, World};
 use crate::verbs;
 

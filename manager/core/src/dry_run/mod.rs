@@ -6,17 +6,16 @@
 
 mod diff;
 mod drain;
-
-pub(crate) use diff::POOL;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::planned_task::Action;
-use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Change, Object, PlanResponse, PlannedTask, Service, Task, Verdict, WriteRequest, object,
+    planned_task::Action, write_request::Verb,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -195,6 +194,3 @@ fn add_verdicts(forecast: &Forecast, id: &str, response: &mut PlanResponse) {
     }
     response.verdicts = seen;
 }
-
-#[cfg(test)]
-mod tests;

@@ -15,14 +15,14 @@ use std::sync::{Arc, LazyLock};
 
 use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
-use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Change, Node, Transaction, WriteRequest};
+use skep_proto::v1::{Change, Node, Transaction, WriteRequest, write_request::Verb};
 use skep_proto::{Error, LEVEL, Result};
 
-pub use crate::compat::level::*;
-use crate::dry_run::POOL;
+use crate::descriptors::POOL;
 use crate::resolve::node_name;
 use crate::state::World;
+
+pub use crate::compat::level::*;
 
 /// The table of fields: a level, a message and its fields in each line.
 const FIELDS: &str = include_str!("fields.txt");

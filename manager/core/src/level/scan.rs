@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use prost_reflect::{Kind, MessageDescriptor};
 
 use super::{cron_level, field_level};
-use crate::dry_run::POOL;
+use crate::descriptors::POOL;
 
 struct Field {
     level: u32,

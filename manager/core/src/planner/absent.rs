@@ -10,47 +10,34 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, Role, Watch};
+use skep_proto::v1::{Cluster, Node, NodeState, Watch};
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::explain::format_duration;
-use super::schedule::display_name;
-use super::volumes::{format_volume_names, only_copies};
+use super::settings::{is_absent, removal_timeout};
 use super::{Planner, Reason};
 use crate::state::change::put;
-use crate::state::node::{LEFT, wanted_role};
+use crate::state::node::LEFT;
 use crate::state::node_removal::removal_changes;
 use crate::state::service::has_homes;
-use crate::state::{Nanos, World};
+use crate::state::volume::only_copies;
+use crate::state::{Nanos, SECOND_NS, World};
+use crate::text::{display_name, format_duration};
 
-const MINUTE_NS: Nanos = 60_000_000_000;
+const MINUTE_NS: Nanos = 60 * SECOND_NS;
 /// Interval at which a leader notes that it watches. Nodes are removed at these times only.
 pub(super) const NOTE_EVERY_NS: Nanos = 5 * MINUTE_NS;
 /// Longest time between two notes that counts as watched. It covers a change of leader.
 const GAP_NS_MAX: Nanos = 2 * NOTE_EVERY_NS;
 /// Nodes that went down within this time were lost at once.
 const AT_ONCE_NS: Nanos = 10 * MINUTE_NS;
-/// Maximum names in an explanation.
-const NAMED_MAX: usize = 3;
 
-/// Returns how long a worker may be down before it is removed; `None`: for ever.
-pub(super) fn removal_timeout(spec: Option<&ClusterSpec>) -> Option<Nanos> {
-    spec.map(|spec| spec.forget_nodes_after_ns)
-        .filter(|ns| *ns > 0)
-}
-
-/// Whether the node is a worker that is down, and so may be gone for good.
-pub(super) fn is_absent(node: &Node) -> bool {
-    node.state() == NodeState::Down && wanted_role(node) == Role::Worker
-}
-
-fn down_since(node: &Node) -> Nanos {
+pub(crate) fn down_since(node: &Node) -> Nanos {
     node.status.as_ref().map_or(0, |status| status.since_ns)
 }
 
 /// Returns the last note, unless a gap has followed it.
-fn current_watch(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
+pub(crate) fn current_watch(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
     let watch = cluster.watch.as_ref()?;
     let gap = now.saturating_sub(watch.at_ns);
     (0..=GAP_NS_MAX).contains(&gap).then_some(watch)
@@ -58,7 +45,7 @@ fn current_watch(cluster: &Cluster, now: Nanos) -> Option<&Watch> {
 
 /// Returns how many nodes were lost at once, if they are half of all nodes or more; else 0. Those
 /// that said that they leave do not count.
-fn mass_outage_size(world: &World) -> usize {
+pub(crate) fn mass_outage_size(world: &World) -> usize {
     let is_lost = |node: &&Arc<Node>| {
         let said = node.status.as_ref().map_or("", |status| &status.message);
         node.state() == NodeState::Down && said != LEFT
@@ -152,77 +139,4 @@ impl Planner {
         self.dirty
             .set_timer(now.saturating_add(NOTE_EVERY_NS), TimerTarget::Absent);
     }
-}
-
-/// Explains when a worker that is down is removed, or why it is not.
-pub(super) fn notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
-    let cluster = world.cluster();
-    let limit = removal_timeout(cluster.and_then(|cluster| cluster.spec.as_ref()));
-    let Some(limit) = limit.filter(|_| is_absent(node)) else {
-        return Vec::new();
-    };
-    let name = display_name(node);
-    let copies: Vec<&str> = only_copies(world, node.id())
-        .map(|v| v.name.as_str())
-        .collect();
-    if !copies.is_empty() {
-        return vec![
-            format!(
-                "it is not removed automatically, because it has the only copy of {}",
-                format_volume_names(&copies)
-            ),
-            format!("try: skep node rm {name} if it is gone for good"),
-        ];
-    }
-    let kept = slots_homed_on(world, node.id());
-    if let Some((service, slot)) = kept.first() {
-        let named: Vec<String> = kept
-            .iter()
-            .take(NAMED_MAX)
-            .map(|(service, slot)| format!("{service}.{slot}"))
-            .collect();
-        let more = match kept.len().saturating_sub(NAMED_MAX) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        return vec![
-            format!(
-                "it is not removed automatically, because it has the only volumes of {}{more}",
-                named.join(", ")
-            ),
-            format!(
-                "try: skep node rm {name} if it is gone for good, or skep service update \
-                 --reset-home {slot} {service} to start with an empty volume elsewhere"
-            ),
-        ];
-    }
-    let lost = mass_outage_size(world);
-    if lost > 0 {
-        return vec![
-            format!(
-                "{lost} of {} nodes were lost at once, which looks like an outage, so automatic \
-                 node removal is paused",
-                world.node_count()
-            ),
-            format!("try: skep node rm {name} if it is gone for good"),
-        ];
-    }
-    let from = cluster
-        .and_then(|cluster| current_watch(cluster, now))
-        .map_or(now, |watch| watch.since_ns);
-    let seen = now.saturating_sub(down_since(node).max(from));
-    let left = format_duration(limit.saturating_sub(seen));
-    vec![format!(
-        "it will be removed from the swarm in {left} unless it reconnects"
-    )]
-}
-
-/// Returns the slots whose volumes are on the node, each with its service's name.
-fn slots_homed_on(world: &World, node_id: &str) -> Vec<(String, u64)> {
-    let services = world.services().filter(|service| has_homes(service));
-    let slots = services.flat_map(|service| {
-        let here = service.homes.iter().filter(|h| h.node_id == node_id);
-        here.map(|home| (service.name().to_owned(), home.slot))
-    });
-    slots.collect()
 }

@@ -11,17 +11,17 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    EndpointMode, Filter, Kind, NetworkAddress, PortConfig, PortMode, Refusal, Removal, Service,
-    UpdateStatus, Verdict, update_status::State,
+    EndpointMode, Kind, NetworkAddress, PortConfig, PortMode, Removal, Service, UpdateStatus,
+    Verdict, update_status::State,
 };
 
 use super::Planner;
 use super::draft::Draft;
+use super::fit::filter::Requirements;
+use super::fit::networks::{dynamic_networks, exhausted_verdict, slot_address, task_networks};
 use super::schedule::TaskGroup;
-use super::schedule::filter::Requirements;
-use super::static_addresses::slot_address;
 use crate::state::network::{
-    AddressRange, attached, attached_to, dual_stack_addrs, has_ingress_port, is_encrypted,
+    AddressRange, attached, attached_to, dual_stack_addrs, has_ingress_port,
 };
 use crate::state::node::is_listening_on;
 use crate::state::service::CHOSEN_PORTS;
@@ -77,61 +77,6 @@ fn static_address(world: &World, network_id: &str, chosen: &str) -> Option<Netwo
         network_id: network_id.to_owned(),
         addrs: dual_stack_addrs(world.network(network_id)?, addr.into()),
     })
-}
-
-/// Returns the networks on which tasks of a template have an address.
-fn task_networks<'a>(world: &'a World, wants: &'a Requirements) -> impl Iterator<Item = &'a str> {
-    let ingress = wants.ingress.then(|| world.ingress()).flatten();
-    let ingress = ingress.map(|network| network.id());
-    wants.networks.iter().map(String::as_str).chain(ingress)
-}
-
-/// Returns the placement requirements of a template's tasks, network encryption included.
-pub(super) fn requirements_with_encryption(
-    world: &World,
-    service: &Service,
-    template: u64,
-) -> Requirements {
-    let mut wants = Requirements::new(service, template);
-    wants.encrypted = encrypted_network(world, &wants);
-    wants
-}
-
-/// Returns the name of a network of these tasks that is encrypted between hosts, if any.
-pub(super) fn encrypted_network(world: &World, wants: &Requirements) -> Option<String> {
-    let mut all = task_networks(world, wants).filter_map(|id| world.network(id));
-    let found = all.find(|network| network.spec.as_ref().is_some_and(is_encrypted));
-    found.map(|network| network.name().to_owned())
-}
-
-/// Returns the networks on which the user chose no addresses, so that any free address will do.
-fn dynamic_networks<'a>(
-    world: &'a World,
-    wants: &'a Requirements,
-) -> impl Iterator<Item = &'a str> {
-    task_networks(world, wants).filter(|id| !wants.chosen.contains_key(*id))
-}
-
-/// Returns the networks that have no free address left for a task of a task template.
-pub(super) fn full_networks<'a>(
-    world: &'a World,
-    wants: &'a Requirements,
-) -> impl Iterator<Item = &'a str> {
-    dynamic_networks(world, wants).filter(|id| {
-        let network = world.network(id).filter(|n| !n.removed);
-        let room = network.and_then(|n| AddressRange::for_network(n));
-        room.is_none_or(|room| world.addresses().count_free(&room, 1) == 0)
-    })
-}
-
-/// Returns why no task of a template gets an address: a network is full. `None` if none is.
-pub(super) fn full_network_verdict(
-    world: &World,
-    wants: &Requirements,
-    now: Nanos,
-) -> Option<Verdict> {
-    let full = full_networks(world, wants).next()?;
-    Some(exhausted_verdict(world, wants, full, now))
 }
 
 /// Whether a task of a service has an address on a network.
@@ -407,49 +352,4 @@ fn assign_ports(world: &World, service: &Service) -> Vec<PortConfig> {
 /// Returns what identifies a port when it keeps its chosen number: protocol, target and name.
 fn port_identity(port: &PortConfig) -> (i32, u32, &str) {
     (port.protocol, port.target_port, &port.name)
-}
-
-/// Returns why tasks get no address on a network: it is full or removed.
-fn exhausted_verdict(world: &World, wants: &Requirements, network_id: &str, now: Nanos) -> Verdict {
-    let service = &wants.service_name;
-    let network = world.network(network_id).filter(|n| !n.removed);
-    let (reason, remedy) = match network {
-        None => (
-            format!("network {network_id} was removed"),
-            format!("skep service update --network-rm {network_id} {service}"),
-        ),
-        Some(network) => {
-            let room = AddressRange::for_network(network);
-            let all = room.map_or(0, |room| room.len());
-            let name = network.name();
-            let remedy = if network.is_ingress() {
-                format!(
-                    "skep service scale {service}=FEWER: published ports need an address for each task"
-                )
-            } else {
-                format!(
-                    "create a larger network and move the service: skep network create --subnet \
-                     CIDR NEW, skep service update --network-rm {name} --network-add NEW {service}"
-                )
-            };
-            let reason = format!("network {name} has no free addresses: all {all} are in use");
-            (reason, remedy)
-        }
-    };
-    no_address_verdict(reason, remedy, now)
-}
-
-/// Builds the placement verdict for tasks that wait for an address.
-pub(super) fn no_address_verdict(reason: String, remedy: String, now: Nanos) -> Verdict {
-    Verdict {
-        at_ns: now,
-        summary: reason.clone(),
-        refusals: vec![Refusal {
-            filter: Filter::Address.into(),
-            reason,
-            remedy,
-            ..Refusal::default()
-        }],
-        ..Verdict::default()
-    }
 }

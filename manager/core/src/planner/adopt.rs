@@ -8,11 +8,12 @@ use skep_proto::v1::{Availability, NodeState, Task, TaskState};
 
 use super::disconnect::yields_to_original;
 use super::draft::Draft;
-use super::schedule::display_name;
-use super::schedule::filter::Requirements;
-use super::slot::{is_outdated, occupies_slot};
+use super::fit::filter::Requirements;
+use super::fit::is_outdated;
+use super::task_records::occupies_slot;
 use super::{Because, Planner, Reason, volumes};
 use crate::state::SlotKey;
+use crate::text::display_name;
 
 impl Planner {
     pub(super) fn readopt_task(&mut self, draft: &mut Draft, key: &SlotKey) {

@@ -9,19 +9,19 @@
 use skep_proto::v1::{RestartHistory, RestartPolicy, Task, TaskState};
 
 use super::order;
-use crate::state::Nanos;
 use crate::state::service::{RESTART_DELAY_NS_DEFAULT, RESTART_MAX_DELAY_NS_DEFAULT};
+use crate::state::{Nanos, SECOND_NS};
 
 /// Consecutive failures before the delay grows.
-pub(super) const PATIENT: u64 = 3;
+pub(crate) const PATIENT: u64 = 3;
 /// First backoff step where the configured delay is 0.
-const GROWS_FROM_NS: Nanos = 1_000_000_000;
+const GROWS_FROM_NS: Nanos = SECOND_NS;
 /// Minimum run time that resets the failure count, or `RAN_WELL_DELAYS` restart delays if longer.
-const RAN_WELL_NS_MIN: Nanos = 60_000_000_000;
+const RAN_WELL_NS_MIN: Nanos = 60 * SECOND_NS;
 const RAN_WELL_DELAYS: Nanos = 10;
 
 /// Maximum delay before retrying a task that never ran, unless the configured delay is longer.
-const TRY_NS_MAX: Nanos = 15_000_000_000;
+const TRY_NS_MAX: Nanos = 15 * SECOND_NS;
 
 /// Whether a task ended before it ran, because its image or container could
 /// not be obtained or started, or its dependencies were not met in time. `ran_ns`: how long it ran, if that is known.
@@ -37,7 +37,7 @@ pub(super) fn never_ran(task: &Task, ran_ns: Option<Nanos>) -> bool {
 }
 
 /// Whether `task` must wait out its restart delay before its placement, pull and creation.
-pub(super) fn delays_placement(task: &Task) -> bool {
+pub(crate) fn delays_placement(task: &Task) -> bool {
     task.state() < TaskState::Assigned
         && task.desired() == TaskState::Ready
         && task.start_at_ns > 0
@@ -103,7 +103,7 @@ fn backoff_reset_ns(policy: &RestartPolicy) -> Nanos {
 
 /// Returns whether the task replaces one that failed, and
 /// has not yet run for long enough to count as healthy.
-pub(super) fn is_on_probation(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
+pub(crate) fn is_on_probation(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
     let since = task.status.as_ref().map_or(0, |status| status.at_ns);
     task.restarts.as_ref().is_some_and(|r| r.in_a_row > 0)
         && now.saturating_sub(since) <= backoff_reset_ns(policy)

@@ -13,14 +13,15 @@ use skep_proto::v1::{
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::restart::{may_restart, policy};
-use super::slot::{NewTask, age_key, ended_on_its_own, occupies_slot};
-use super::{Because, Planner, disconnect, home, update, volumes};
+use super::restart_policy::{may_restart, policy};
+use super::task_records::{NewTask, age_key, ended_on_its_own, occupies_slot};
+use super::template_choice::template_for_restart;
+use super::{Because, Planner, disconnect, home, volumes};
 use crate::state::service::addresses::has_static_addrs;
-use crate::state::{Nanos, SlotKey, World};
+use crate::state::{Nanos, SECOND_NS, SlotKey, World};
 
 /// Maximum time a task on a drained node runs on while its successor is prepared.
-pub(super) const PREPARE_WAIT_NS_MAX: Nanos = 60_000_000_000;
+pub(super) const PREPARE_WAIT_NS_MAX: Nanos = 60 * SECOND_NS;
 
 /// Whether the service starts a task's successor before it stops the task.
 pub(super) fn starts_first(service: &Service) -> bool {
@@ -30,7 +31,7 @@ pub(super) fn starts_first(service: &Service) -> bool {
 
 /// Whether a leaving task's successor runs beside it. It does not if the task's data is on its node:
 /// the task stops, and the slot waits for that node.
-pub(super) fn successor_overlaps(world: &World, service: &Service, task: &Task) -> bool {
+pub(crate) fn successor_overlaps(world: &World, service: &Service, task: &Task) -> bool {
     starts_first(service)
         && home::slot_home(service, task.slot).is_none()
         && !volumes::has_data_on_node(world, task)
@@ -54,13 +55,13 @@ fn drains_gracefully(world: &World, service: &Service, task: &Task) -> bool {
 
 /// Whether `task` runs on a drained node only until its
 /// successor is prepared, and stops before that one starts.
-pub(super) fn stops_first(world: &World, service: &Service, task: &Task) -> bool {
+pub(crate) fn stops_first(world: &World, service: &Service, task: &Task) -> bool {
     reason_to_leave(world, service, task) == Some(Because::NodeDrained)
         && !successor_overlaps(world, service, task)
 }
 
 /// Returns how many replicas may be missing while tasks are moved; `None`: any number.
-pub(super) fn unavailable_budget(service: &Service) -> Option<u64> {
+pub(crate) fn unavailable_budget(service: &Service) -> Option<u64> {
     service.spec.as_ref().and_then(|s| s.max_unavailable)
 }
 
@@ -71,7 +72,7 @@ pub(super) fn is_marked_for_move(task: &Task) -> bool {
 }
 
 /// Returns why a running task is to leave its node gracefully; `None` when it stays.
-pub(super) fn reason_to_leave(world: &World, service: &Service, task: &Task) -> Option<Because> {
+pub(crate) fn reason_to_leave(world: &World, service: &Service, task: &Task) -> Option<Because> {
     if !task.is_live() || task.state() != TaskState::Running {
         return None;
     }
@@ -87,7 +88,7 @@ pub(super) fn reason_to_leave(world: &World, service: &Service, task: &Task) -> 
 
 /// Whether `task` is not replaced at once although its node is drained or
 /// down, because it leaves gracefully or with its volumes, or its service waits for the node.
-pub(super) fn defers_replacement(
+pub(crate) fn defers_replacement(
     world: &World,
     service: &Service,
     task: &Task,
@@ -152,7 +153,7 @@ impl Departure {
 impl Planner {
     /// Creates successors for tasks that have to leave their nodes, as many as the budget allows.
     pub(super) fn start_departures(&mut self, draft: &mut Draft, service: &Service) {
-        let Some(fleet) = self.fleets.get(&service.id().into()) else {
+        let Some(fleet) = self.slot_indexes.get(&service.id().into()) else {
             return;
         };
         let budget = unavailable_budget(service);
@@ -180,7 +181,7 @@ impl Planner {
                 }
                 missing = missing.saturating_add(1);
             }
-            let template = update::template_for_restart(&draft.world, service, &task);
+            let template = template_for_restart(&draft.world, service, &task);
             let same = template == task.template_version;
             let restarts = task.restarts.clone().filter(|_| same);
             self.create_task(

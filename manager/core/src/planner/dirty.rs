@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
-use super::absent;
+use super::settings::{history_limit, is_absent, rebalance_settings, removal_timeout};
 use crate::state::service::{is_singleton, sleep};
 use crate::state::volume::{current_node_id, reported_changes, same_except_volumes};
-use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup};
+use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup, update_phase};
 
 /// Object that is re-evaluated when its timer is due.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,7 @@ pub(super) struct DirtySet {
     /// Nodes whose tasks may have to move.
     pub nodes: BTreeSet<String>,
     /// Services whose slots are all re-evaluated.
-    pub fleets: BTreeSet<String>,
+    pub changed_services: BTreeSet<String>,
     pub slots: BTreeSet<SlotKey>,
     /// Services whose scaling or rolling update may continue.
     pub services: BTreeSet<String>,
@@ -56,11 +56,11 @@ pub(super) struct DirtySet {
     /// Tasks that no longer fit the node they are on.
     pub unfit: BTreeSet<String>,
     /// Whether an address may have been released, or a removed network may be unused.
-    pub let_go: bool,
+    pub addresses_released: bool,
     /// Whether workers that are down may be gone for good.
     pub absent: bool,
     /// Tasks that were preempted by one of a higher priority.
-    pub pushed_out: BTreeSet<String>,
+    pub preempted: BTreeSet<String>,
     /// Start time of each task that ended while it was running.
     pub ran_since: BTreeMap<String, Nanos>,
     timers: BTreeSet<(Nanos, TimerTarget)>,
@@ -72,7 +72,7 @@ impl DirtySet {
     /// Marks every object for re-evaluation, for a new leader.
     pub fn all_dirty(world: &World) -> Self {
         let mut dirty = Self {
-            let_go: true,
+            addresses_released: true,
             absent: true,
             ..Self::default()
         };
@@ -82,7 +82,7 @@ impl DirtySet {
             .placing
             .extend(world.nodes().map(|n| n.id().to_owned()));
         dirty
-            .fleets
+            .changed_services
             .extend(world.services().map(|s| s.id().to_owned()));
         for service in world.services() {
             dirty.slots.extend(super::hold::held_slots(service));
@@ -124,21 +124,20 @@ impl DirtySet {
                         self.relocated.insert(name.to_owned());
                     }
                 }
-                Changed::Network(..) => self.let_go = true,
+                Changed::Network(..) => self.addresses_released = true,
             }
         }
     }
 
     fn observe_cluster(&mut self, before: Option<&Cluster>, after: Option<&Cluster>) {
-        let limit = |c: Option<&Cluster>| c.map(super::reap::history_limit);
+        let limit = |c: Option<&Cluster>| c.map(history_limit);
         let placing = |c: Option<&Cluster>| {
             let spec = c.and_then(|c| c.spec.as_ref());
             spec.map(|s| (s.strategy, s.preemption, s.ignore_volumes))
         };
-        let forgets =
-            |c: Option<&Cluster>| absent::removal_timeout(c.and_then(|c| c.spec.as_ref()));
+        let forgets = |c: Option<&Cluster>| removal_timeout(c.and_then(|c| c.spec.as_ref()));
         self.absent |= forgets(before) != forgets(after);
-        let evens = super::rebalance::config;
+        let evens = rebalance_settings;
         let backs_up = |c: Option<&Cluster>| c.and_then(backup::schedule).is_some();
         if limit(before) != limit(after)
             || placing(before) != placing(after)
@@ -152,8 +151,7 @@ impl DirtySet {
 
     fn observe_node(&mut self, before: Option<&Node>, after: Option<&Node>) {
         let Some(node) = after.or(before) else { return };
-        self.absent |=
-            before.is_some_and(absent::is_absent) != after.is_some_and(absent::is_absent);
+        self.absent |= before.is_some_and(is_absent) != after.is_some_and(is_absent);
         let reported = reported_changes(before, after);
         self.touched
             .extend(reported.map(|name| (name.to_owned(), String::new())));
@@ -177,14 +175,14 @@ impl DirtySet {
         let Some(service) = after.or(before) else {
             return;
         };
-        self.let_go |= before.is_some_and(|before| {
+        self.addresses_released |= before.is_some_and(|before| {
             let now = after.map_or(&[][..], |s| s.virtual_addresses.as_slice());
             !before.virtual_addresses.is_empty() && before.virtual_addresses != now
         });
         if let (Some(before), Some(after)) = (before, after) {
             self.slots.extend(super::hold::changed_slots(before, after));
         }
-        let began = super::update::started_at;
+        let began = update_phase::started_at;
         let task = |s: &'_ Service| s.spec.as_ref().map(|spec| spec.task.clone());
         // Settings that control how tasks leave their nodes.
         let moves = |s: &'_ Service| {
@@ -203,14 +201,14 @@ impl DirtySet {
             _ => false,
         };
         if !same {
-            self.fleets.insert(service.id().to_owned());
+            self.changed_services.insert(service.id().to_owned());
             self.targets = true;
         }
         self.services.insert(service.id().to_owned());
     }
 
     fn observe_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
-        self.let_go |= before.is_some_and(|t| !t.held_addresses().is_empty())
+        self.addresses_released |= before.is_some_and(|t| !t.held_addresses().is_empty())
             && after.is_none_or(|t| t.held_addresses().is_empty());
         // A task never changes its slot.
         if let Some(task) = after.or(before) {
@@ -301,7 +299,7 @@ impl DirtySet {
         if self.slots.is_empty() {
             self.returned.clear();
             self.unfit.clear();
-            self.pushed_out.clear();
+            self.preempted.clear();
             self.ran_since.clear();
         }
     }

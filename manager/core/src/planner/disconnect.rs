@@ -11,13 +11,13 @@ fn policy(service: &Service) -> Option<DisconnectPolicy> {
 
 /// Time at which a service's tasks on a node that is down are replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReplacementTime {
+pub(crate) enum ReplacementTime {
     At(Nanos),
     Never,
 }
 
 /// Returns when tasks on `node` are replaced; `None` while it is not down.
-pub(super) fn replacement_time(service: &Service, node: &Node) -> Option<ReplacementTime> {
+pub(crate) fn replacement_time(service: &Service, node: &Node) -> Option<ReplacementTime> {
     let status = node
         .status
         .as_ref()

@@ -12,8 +12,8 @@ use skep_proto::v1::{
 };
 
 use super::read_cache::ReadCache;
-use super::update::UpdateFailures;
-use super::{CHANGES_MAX, Reason, slot};
+use super::task_records;
+use super::{CHANGES_MAX, Reason};
 use crate::state::{Applied, ById, Changed, Id, Nanos, SERVICE_BYTES_MAX, Seed, SlotKey, World};
 
 /// Planned changes, and the replicated state with them applied.
@@ -93,7 +93,7 @@ impl Draft {
     /// Returns the slot's current task records, oldest first.
     pub fn slot_records(&self, key: &SlotKey) -> Vec<Arc<Task>> {
         let records = self.recent.borrow_mut().records(&self.world, key);
-        debug_assert_eq!(records, slot::records(&self.world, key));
+        debug_assert_eq!(records, task_records::records(&self.world, key));
         records
     }
 
@@ -316,4 +316,14 @@ fn merge_patches(earlier: &mut TaskPatch, later: TaskPatch) {
         earlier.volumes = volumes;
     }
     earlier.fence_after_ns = fence_after_ns.or(earlier.fence_after_ns);
+}
+
+/// Failures of one service's update that were counted in a decision.
+#[derive(Debug)]
+pub(super) struct UpdateFailures {
+    pub count: u64,
+    /// How the first task ended.
+    pub first: String,
+    /// Id of the last task.
+    pub last_task: String,
 }

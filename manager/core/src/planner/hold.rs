@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Change, Node, Service, SlotHold, SlotHome, Task, Transaction, change};
+use skep_proto::v1::{Node, Service, SlotHold, Task};
 
-use super::explain_counts::ExplainCache;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the last hold of a slot, which may have ended.
@@ -61,59 +60,4 @@ pub(super) fn changed_slots(before: &Service, after: &Service) -> Vec<SlotKey> {
         holds.filter(|hold| !other.holds.contains(hold))
     });
     only.map(|hold| hold_slot_key(after, hold)).collect()
-}
-
-/// Returns the service with `node_id` as the home of a slot.
-pub fn with_slot_home(service: &Service, slot: u64, node_id: &str) -> Service {
-    let mut service = service.clone();
-    service.homes.retain(|home| home.slot != slot);
-    let at = service.homes.partition_point(|home| home.slot < slot);
-    let node_id = node_id.to_owned();
-    service.homes.insert(at, SlotHome { slot, node_id });
-    service
-}
-
-/// Returns why a task of the slot could not run on a node if its volumes were there; `None` if it
-/// could.
-pub fn unfit_reason(
-    world: &World,
-    service: &Service,
-    slot: u64,
-    node_id: &str,
-    now: Nanos,
-) -> Option<String> {
-    let moved = with_slot_home(service, slot, node_id);
-    let task = Task {
-        service_id: service.id().to_owned(),
-        service_name: service.name().to_owned(),
-        slot,
-        template_version: service.template_version,
-        ..Task::default()
-    };
-    let mut world = world.clone();
-    world.apply(&Transaction {
-        at_ns: now,
-        changes: vec![Change {
-            change: Some(change::Change::Put(Box::new(moved.clone().into()))),
-        }],
-        outcomes: Vec::new(),
-    });
-    let verdict = ExplainCache::new(&world, &moved, now).verdict(&task)?;
-    Some(verdict.summary.clone())
-}
-
-/// Explains why slots have no task.
-pub(super) fn notes(service: &Service, now: Nanos) -> impl Iterator<Item = String> {
-    let held = service.holds.iter().filter(move |h| h.until_ns > now);
-    held.map(move |hold| {
-        let seconds = (hold.until_ns.saturating_sub(now) / 1_000_000_000).saturating_add(1);
-        let task = match hold.slot {
-            0 => service.name().to_owned(),
-            slot => format!("{}.{slot}", service.name()),
-        };
-        format!(
-            "{task} is stopped while its volumes are copied; it restarts when the copy is done, \
-             or in {seconds} s if the copy is abandoned"
-        )
-    })
 }

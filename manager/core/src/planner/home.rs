@@ -78,7 +78,7 @@ impl Planner {
             return;
         }
         let mut homes: BTreeMap<u64, String> = BTreeMap::new();
-        if keeps && let Some(fleet) = self.fleets.get(&service.id().into()) {
+        if keeps && let Some(fleet) = self.slot_indexes.get(&service.id().into()) {
             let stopped = service.spec.as_ref().is_some_and(|s| s.stopped);
             let taken: std::collections::BTreeSet<u64> = fleet.occupied_numbers().collect();
             for home in &service.homes {
@@ -108,4 +108,14 @@ impl Planner {
         });
         self.observe(&applied);
     }
+}
+
+/// Returns the service with `node_id` as the home of a slot.
+pub fn with_slot_home(service: &Service, slot: u64, node_id: &str) -> Service {
+    let mut service = service.clone();
+    service.homes.retain(|home| home.slot != slot);
+    let at = service.homes.partition_point(|home| home.slot < slot);
+    let node_id = node_id.to_owned();
+    service.homes.insert(at, SlotHome { slot, node_id });
+    service
 }

@@ -2,16 +2,13 @@
 //! to its specification. Pure, and evaluated on the leader only.
 //!
 //! - [`Planner::observe`] marks what a transaction changed.
-//! - [`Planner::decide`] turns the marks into changes: which tasks should exist (`orchestrate`),
-//!   what follows when one ends or its node is lost (`restart`, `adopt`, `disconnect`), how tasks
-//!   leave their nodes gracefully (`depart`, `rebalance`, `home`), which slots stay empty while
-//!   their volumes are copied (`hold`), where data is and when it moves (`volumes`), which nodes are gone for good (`absent`), which jobs run
-//!   (`jobs`), which services start before others (`order`), what scaling to zero leaves behind
-//!   (`sleep`), how a new template is rolled out
-//!   (`update`), on which node tasks run (`schedule`), which addresses they get (`addresses`), when
-//!   volumes are backed up (`volume_backups`), which records are kept (`reap`). Each module works on
-//!   the replicated state as the one before left it, so one decision is complete.
-//! - [`explain()`] describes what the swarm is waiting for; [`foresee`] simulates a change.
+//! - [`Planner::decide`] turns the marks into changes. Start reading at `steps`, which lists what it
+//!   does in order; `orchestrate` lists the steps for one service, and `slot` those for one slot.
+//!   Each works on the state as the one before left it, so one decision is complete.
+//! - [`foresee`] simulates a change.
+//!
+//! The steps share modules that only answer questions, such as `fit`, `task_records`, `settings`,
+//! `restart_policy` and `template_choice`. [`crate::explain`] asks them too.
 //!
 //! Invariant: all planner state can be rebuilt from the state, because a new leader starts with
 //! nothing else. Deadlines are stored in the state; the timers here only say when to re-evaluate.
@@ -19,91 +16,83 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod absent;
+pub(crate) mod absent;
 mod addresses;
 mod adopt;
-mod backoff;
-mod depart;
+pub(crate) mod backoff;
+pub(crate) mod depart;
 mod dirty;
-mod disconnect;
+pub(crate) mod disconnect;
 mod draft;
-mod explain;
-mod explain_backups;
-mod explain_counts;
-mod explain_crashes;
-mod explain_grants;
-mod explain_hosts;
-mod explain_moves;
+pub(crate) mod fit;
 pub mod follow_image;
-mod foresee;
-mod health_report;
+pub(crate) mod foresee;
 mod hold;
-mod home;
-mod jobs;
+pub(crate) mod home;
+pub(crate) mod jobs;
 mod orchestrate;
-mod order;
+pub(crate) mod order;
+mod propagate;
 mod read_cache;
 mod reap;
 mod reason;
 pub mod rebalance;
-mod restart;
+mod replicas;
+pub(crate) mod restart;
+pub(crate) mod restart_policy;
 pub mod scaling;
 pub mod schedule;
+pub(crate) mod settings;
 mod sleep;
 mod slot;
 mod slot_index;
 mod static_addresses;
+mod steps;
+pub(crate) mod task_records;
+mod template_choice;
+#[cfg(test)]
+mod testing;
+#[cfg(test)]
+mod tests;
 mod update;
 pub mod volume_backups;
 pub(crate) mod volumes;
 
 use std::collections::BTreeSet;
 
-use skep_proto::objects::Identified;
-use skep_proto::v1::{Change, Task};
+use skep_proto::v1::Change;
 
-use crate::state::{Applied, ById, Id, Nanos, Seed, World};
+use crate::state::{Applied, ById, Nanos, World};
 use addresses::AddressAllocator;
-use backoff::delays_placement;
 use dirty::DirtySet;
-use draft::Draft;
+use fit::affinity::Affinities;
+use fit::usage::Usage;
 use jobs::RunsByJob;
 use order::StartOrder;
-use schedule::{Affinities, CachedRequirements, NodeIndex, NodeReservations, PendingQueue, Usage};
+use schedule::{CachedRequirements, NodeIndex, NodeReservations, PendingQueue};
 use slot_index::SlotIndexes;
 
-#[cfg(test)]
-mod testing;
-#[cfg(test)]
-mod tests;
-
 pub use crate::compat::planner::*;
-pub use explain::explain;
-pub use explain_hosts::outdated_state_problem;
+pub use fit::probe::unfit_reason;
 pub use foresee::{Forecast, foresee};
-pub use hold::{unfit_reason, with_slot_home};
+pub use home::with_slot_home;
 pub use order::{dependency_wait_message, is_awaited};
 pub use reason::{Because, Reason};
-pub(crate) use sleep::why_none_is_ready;
 
 /// Maximum changes per decision, which keeps a log entry below 2 MB. If there
 /// are more, `wake_at` is `now`, so that the next decision follows at once.
 pub const CHANGES_MAX: usize = 4_000;
 
-/// Maximum rule evaluations per decision. Reached only if two rules undo each other;
-/// the rest is then left to the next decision, instead of this one never ending.
-const LOOKS_MAX: usize = 500_000;
-
 /// Decision state of the leader: dirty marks, and indexes that save searching the replicated state.
 #[derive(Debug)]
 pub struct Planner {
     dirty: DirtySet,
-    fleets: SlotIndexes,
+    slot_indexes: SlotIndexes,
     usage: Usage,
     queue: PendingQueue,
     nodes: NodeIndex,
     affinities: Affinities,
-    promises: NodeReservations,
+    reservations: NodeReservations,
     addresses: AddressAllocator,
     /// Cached placement requirements of each service's tasks.
     wants: ById<Vec<CachedRequirements>>,
@@ -135,12 +124,12 @@ impl Planner {
     pub fn new(world: &World) -> Self {
         Self {
             dirty: DirtySet::all_dirty(world),
-            fleets: SlotIndexes::default(),
+            slot_indexes: SlotIndexes::default(),
             usage: Usage::default(),
             queue: PendingQueue::default(),
             nodes: NodeIndex::default(),
             affinities: Affinities::default(),
-            promises: NodeReservations::default(),
+            reservations: NodeReservations::default(),
             addresses: AddressAllocator::default(),
             wants: ById::default(),
             globals: BTreeSet::new(),
@@ -155,86 +144,5 @@ impl Planner {
     /// Marks what a transaction changed. Idempotent; the cost is proportional to the changes.
     pub fn observe(&mut self, applied: &Applied) {
         self.dirty.observe(applied);
-    }
-
-    /// Returns the changes that follow from everything observed and from timers
-    /// that are due. Idempotent: once the changes are applied (observing them
-    /// is optional), the same call at the same `now` returns none, unless
-    /// [`CHANGES_MAX`] cut the result short. In that case `wake_at` is `now`.
-    pub fn decide(&mut self, world: &World, now: Nanos, seed: Seed) -> Decision {
-        let mut draft = Draft::new(world, now, seed);
-        self.dirty.fire_timers(now);
-        let mut cut_short = true;
-        for _ in 0..LOOKS_MAX {
-            if draft.is_full() {
-                break;
-            }
-            if !self.evaluate_next(&mut draft) {
-                cut_short = false;
-                break;
-            }
-        }
-        // If the decision was cut short, failures may be counted but not stored yet. They would be lost
-        // with the draft.
-        self.store_update_failures(&mut draft);
-        self.dirty.clear_transient();
-        let wake_at = if cut_short {
-            Some(now)
-        } else {
-            self.dirty.next_timer()
-        };
-        let (changes, reasons) = draft.finish();
-        Decision {
-            changes,
-            wake_at,
-            reasons,
-        }
-    }
-
-    /// Re-evaluates one marked object; returns `false` when none is left.
-    fn evaluate_next(&mut self, draft: &mut Draft) -> bool {
-        if self.dirty.take_all() {
-            let ids = draft.world.services().map(|s| s.id().to_owned());
-            self.dirty.fleets.extend(ids);
-        } else if std::mem::take(&mut self.dirty.absent) {
-            self.remove_absent_nodes(draft);
-        } else if let Some(id) = self.dirty.nodes.pop_first() {
-            self.handle_node_change(draft, &id);
-        } else if let Some(id) = self.dirty.fleets.pop_first() {
-            self.handle_service_change(draft, &id);
-        } else if let Some(key) = self.dirty.slots.pop_first() {
-            self.reconcile_slot(draft, &key);
-        } else if !draft.failures.is_empty() {
-            self.store_update_failures(draft);
-        } else if let Some(id) = self.dirty.services.pop_first() {
-            self.orchestrate(draft, &id);
-        } else {
-            while let Some(id) = self.dirty.tasks.pop_first() {
-                self.sync_task(draft, &id);
-            }
-            if self.reconcile_next_volume(draft) {
-                return true;
-            }
-            while let Some(id) = self.dirty.gates.pop_first() {
-                self.order.mark_timeout_due(&id);
-            }
-            if std::mem::take(&mut self.dirty.let_go) && self.handle_released_addresses(draft) {
-                return true;
-            }
-            return self.check_next_gate(draft) || self.schedule(draft);
-        }
-        true
-    }
-
-    fn sync_task(&mut self, draft: &Draft, id: &Id) {
-        self.sync_task_record(draft, id, draft.world.task(id).map(|task| &**task));
-    }
-
-    /// Updates resource usage, start order and queue for a task; `None` when its record was
-    /// deleted.
-    fn sync_task_record(&mut self, draft: &Draft, id: &Id, task: Option<&Task>) {
-        self.usage.sync(id, task, draft.now);
-        let held = self.order.sync(&draft.world, id, task) || task.is_some_and(delays_placement);
-        self.queue.sync(&draft.world, id, task.filter(|_| !held));
     }
 }

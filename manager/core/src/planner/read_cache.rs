@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task};
 
-use super::slot::{age_key, records};
+use super::task_records::{age_key, records};
 use crate::state::{Applied, Changed, SlotKey, World};
 
 /// The last service and the last slot that were read.

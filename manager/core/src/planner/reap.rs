@@ -5,36 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Cluster, Service, Task, TaskState};
+use skep_proto::v1::{Service, Task, TaskState};
 
 use super::draft::Draft;
-use super::slot::is_from_earlier_epoch;
+use super::settings::history_limit_of;
+use super::task_records::{is_finished, is_from_earlier_epoch};
 use super::{Planner, Reason, hold};
 use crate::state::service::sleep::is_asleep;
 use crate::state::{SlotKey, World};
-
-/// Default number of task records kept per slot, the live one included.
-const HISTORY_DEFAULT: i64 = 5;
-
-/// Returns how many task records are kept per slot; negative if all are.
-pub(super) fn history_limit(cluster: &Cluster) -> i64 {
-    let spec = cluster.spec.as_ref();
-    spec.and_then(|s| s.task_history_limit)
-        .unwrap_or(HISTORY_DEFAULT)
-}
-
-/// Whether the task has ended, or will never start.
-pub(super) fn is_finished(task: &Task) -> bool {
-    task.is_terminal() || (!task.wants_to_run() && task.state() < TaskState::Assigned)
-}
-
-/// Returns how many task records are kept per slot; `None` if all are.
-pub(super) fn history_limit_of(world: &World) -> Option<usize> {
-    let limit = world
-        .cluster()
-        .map_or(HISTORY_DEFAULT, |c| history_limit(c));
-    usize::try_from(limit).ok()
-}
 
 /// Whether the task record is from before its service was stopped or asleep, and the service runs
 /// again with fewer slots.

@@ -3,32 +3,33 @@
 //! is over and the old one has stopped. If the last task could not even be started, the new one
 //! is not prepared before the delay is over, because preparation is then what a retry costs.
 
-use skep_proto::names::NOT_STARTED;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Availability, Node, NodeState, RestartCondition, RestartHistory, RestartPolicy, Service, Task,
-    TaskPatch, TaskSpec, TaskState, TaskStatus,
+    Availability, Node, NodeState, RestartHistory, Service, Task, TaskPatch, TaskSpec, TaskState,
+    TaskStatus,
 };
 
 use super::depart::{PREPARE_WAIT_NS_MAX, defers_replacement, reason_to_leave, stops_first};
 use super::dirty::TimerTarget;
 use super::disconnect::{ReplacementTime, has_waited, replacement_time};
 use super::draft::Draft;
-use super::orchestrate::is_eligible_node;
-use super::schedule::filter::Requirements;
-use super::slot::{NewTask, ended_on_its_own, is_outdated, occupies_slot};
+use super::fit::filter::Requirements;
+use super::fit::{is_eligible_node, is_outdated};
+use super::restart_policy::{ended_at, may_restart, policy, successor_history};
+use super::task_records::{NewTask, ended_on_its_own, occupies_slot};
+use super::template_choice::{template_for_new_slot, template_for_restart};
 use super::{Because, Planner, Reason, backoff, update};
-use crate::state::{Nanos, SlotKey};
+use crate::state::{Nanos, SECOND_NS, SlotKey};
 
 /// Minimum time that a successor waits for a task that
 /// does not stop; that task's drain period is added.
-const STOP_WAIT_NS_MIN: Nanos = 60_000_000_000;
+const STOP_WAIT_NS_MIN: Nanos = 60 * SECOND_NS;
 /// Maximum time the engine takes to kill a task after its grace period.
-const KILL_WAIT_NS_MAX: Nanos = 30_000_000_000;
+const KILL_WAIT_NS_MAX: Nanos = 30 * SECOND_NS;
 
 /// Returns until when `task` waits for `before` to stop. `before` was told to stop
 /// when `task` was created or, at the latest, when its preparation ended or timed out.
-pub(super) fn predecessor_deadline(service: &Service, task: &Task, before: &Task) -> Nanos {
+pub(crate) fn predecessor_deadline(service: &Service, task: &Task, before: &Task) -> Nanos {
     let template = service.template(before.template_version);
     let spec = template.and_then(|t| t.task.as_ref());
     let container = spec.and_then(|spec| spec.container.as_ref());
@@ -41,12 +42,6 @@ pub(super) fn predecessor_deadline(service: &Service, task: &Task, before: &Task
         _ => created.saturating_add(PREPARE_WAIT_NS_MAX),
     };
     from.saturating_add(stop).saturating_add(drain)
-}
-
-/// Returns the service's current restart policy, which applies to tasks of every template.
-pub(super) fn policy(service: &Service) -> RestartPolicy {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    task.and_then(|t| t.restart).unwrap_or_default()
 }
 
 /// Returns why a task that is meant to run cannot continue; `None` if it can.
@@ -81,92 +76,6 @@ pub(super) fn loss_reason(
     };
     // Replicated tasks were checked when the node changed, and `unfit` has the result.
     (unfit || (task.slot == 0 && !is_fit())).then_some(Because::NodeUnfit)
-}
-
-/// Whether `policy` allows another task to follow `task`.
-pub(super) fn may_restart(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
-    let by_itself = ended_on_its_own(task);
-    let never_started = task.status.iter().any(|s| s.message == NOT_STARTED);
-    match policy.condition() {
-        RestartCondition::None if never_started && !by_itself => true,
-        // With this condition a global service's task is created again if it was
-        // stopped because its node left the service, but not if it ended by itself.
-        RestartCondition::None => task.slot == 0 && !by_itself,
-        RestartCondition::OnFailure if task.state() == TaskState::Complete => false,
-        RestartCondition::Any | RestartCondition::OnFailure => {
-            !by_itself
-                || policy.max_attempts == 0
-                || counted_attempts(policy, task, now) < policy.max_attempts
-        }
-    }
-}
-
-/// Returns the number of restarts that count against the maximum number of attempts.
-fn counted_attempts(policy: &RestartPolicy, task: &Task, now: Nanos) -> u64 {
-    let Some(history) = &task.restarts else {
-        return 0;
-    };
-    if policy.window_ns <= 0 {
-        return history.count;
-    }
-    let ended = ended_at(task).unwrap_or(now);
-    let since = ended.saturating_sub(policy.window_ns);
-    u64::try_from(history.at_ns.iter().filter(|at| **at > since).count()).unwrap_or(u64::MAX)
-}
-
-fn ended_at(task: &Task) -> Option<Nanos> {
-    let status = task.status.as_ref()?;
-    task.is_terminal().then_some(status.applied_at_ns)
-}
-
-/// Returns the restart history of a task's successor. `ran_ns`: how long the task ran, if it did.
-fn successor_history(
-    policy: &RestartPolicy,
-    task: &Task,
-    counts: bool,
-    ran_ns: Option<Nanos>,
-    now: Nanos,
-) -> RestartHistory {
-    let mut history = task.restarts.clone().unwrap_or_default();
-    if !counts {
-        return history;
-    }
-    if backoff::never_ran(task, ran_ns) {
-        history.unstarted = history.unstarted.saturating_add(1);
-    } else {
-        history.unstarted = 0;
-        history.in_a_row =
-            backoff::consecutive_failures(policy, history.in_a_row, task.state(), ran_ns);
-    }
-    history.count = history.count.saturating_add(1);
-    if policy.max_attempts > 0 {
-        history.at_ns.push(now);
-        let max = usize::try_from(policy.max_attempts).unwrap_or(usize::MAX);
-        let excess = history.at_ns.len().saturating_sub(max);
-        history.at_ns.drain(..excess);
-    } else {
-        history.at_ns.clear();
-    }
-    history
-}
-
-/// Returns when the task that follows `last` starts, and its restart history.
-pub(super) fn plan_restart(
-    policy: &RestartPolicy,
-    last: &Task,
-    by_itself: bool,
-    ran_ns: Option<Nanos>,
-    now: Nanos,
-) -> (Nanos, RestartHistory) {
-    let from = ended_at(last).filter(|at| by_itself && *at <= now);
-    let history = successor_history(policy, last, by_itself, ran_ns, now);
-    let delay = if by_itself {
-        backoff::next_start_delay_ns(policy, &history)
-    } else {
-        0
-    };
-    let start_at_ns = from.unwrap_or(now).saturating_add(delay);
-    (start_at_ns.max(last.start_at_ns), history)
 }
 
 impl Planner {
@@ -243,7 +152,7 @@ impl Planner {
                     &service,
                     key,
                     NewTask {
-                        template: update::template_for_new_slot(&draft.world, &service),
+                        template: template_for_new_slot(&draft.world, &service),
                         desired,
                         start_at_ns: 0,
                         restarts: RestartHistory::default(),
@@ -275,13 +184,13 @@ impl Planner {
         let template = if beside {
             service.template_version
         } else {
-            update::template_for_restart(&draft.world, &service, last)
+            template_for_restart(&draft.world, &service, last)
         };
         let same = template == last.template_version;
         if (same || by_itself) && !may_restart(&policy, last, draft.now) {
             return;
         }
-        let ended = if self.dirty.pushed_out.remove(last.id()) {
+        let ended = if self.dirty.preempted.remove(last.id()) {
             Some(Because::Preempted)
         } else {
             ended

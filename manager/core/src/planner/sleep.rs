@@ -4,36 +4,12 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Service, Task, TaskState};
+use skep_proto::v1::{Service, TaskState};
 
 use super::draft::Draft;
-use super::explain::{finished_notes, format_duration, not_running_note};
 use super::{Because, Planner};
+use crate::state::SlotKey;
 use crate::state::service::sleep;
-use crate::state::{Nanos, SlotKey, World};
-
-/// Returns why no task of the service is ready; `None` if one is.
-pub(crate) fn why_none_is_ready(world: &World, service: &Service, now: Nanos) -> Option<String> {
-    let tasks = world.tasks_of_service(service.id());
-    let live: Vec<&Arc<Task>> = tasks.filter(|task| task.is_live()).collect();
-    if live.iter().any(|task| task.state() == TaskState::Running) {
-        return None;
-    }
-    let note = live.iter().find_map(|task| not_running_note(world, task));
-    let note = note.or_else(|| finished_notes(world, service, now).pop());
-    Some(note.map_or_else(|| "no task became ready".to_owned(), |note| note.text))
-}
-
-/// Returns a note on a sleeping service whose last start failed.
-pub(super) fn failure_note(service: &Service, now: Nanos) -> Option<String> {
-    let failure = sleep::wake_failure(service)?;
-    let ago = format_duration(now.saturating_sub(sleep::slept_at(service)));
-    Some(format!(
-        "it had no ready task when it went idle {ago} ago, so connections may be refused: \
-         {failure}; see skep service logs {}",
-        service.name()
-    ))
-}
 
 impl Planner {
     /// Stops the slot's tasks from before the service went to sleep, and keeps their records.

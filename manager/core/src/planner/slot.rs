@@ -5,35 +5,19 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Availability, Meta, Node, NodeState, RestartHistory, Service, Task, TaskPatch, TaskState,
-    TaskStatus,
+    Availability, Meta, Node, NodeState, Service, Task, TaskPatch, TaskState, TaskStatus,
 };
 
 use super::depart::{defers_replacement, reason_to_leave, starts_first};
 use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::schedule::filter::Requirements;
+use super::fit::is_outdated;
+use super::task_records::{NewTask, occupies_slot};
 use super::{Because, Planner, Reason, hold, volumes};
-use crate::state::service::sleep;
-use crate::state::{Applied, Nanos, SlotKey, World};
+use crate::state::{Applied, Nanos, SECOND_NS, SlotKey};
 
 /// Time after which the tasks of a node that stays down count as lost.
-const DOWN_NS_MAX: Nanos = 24 * 3_600 * 1_000_000_000;
-
-/// Returns the task records of a slot, oldest first.
-pub(super) fn records(world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
-    let mut records: Vec<Arc<Task>> = world.tasks_in_slot(key).cloned().collect();
-    if records.len() > 1 {
-        records.sort_by(|a, b| age_key(a).cmp(&age_key(b)));
-    }
-    records
-}
-
-/// Sort key for the task records of a slot, oldest first.
-pub(super) fn age_key(task: &Task) -> (Nanos, u64, &str) {
-    let meta = task.meta();
-    (meta.created_at_ns, meta.version, task.id())
-}
+const DOWN_NS_MAX: Nanos = 24 * 3_600 * SECOND_NS;
 
 /// Returns when the tasks of a node that is down count as lost.
 pub(super) fn orphan_deadline(node: &Node) -> Option<Nanos> {
@@ -42,61 +26,6 @@ pub(super) fn orphan_deadline(node: &Node) -> Option<Nanos> {
         .as_ref()
         .filter(|s| s.state() == NodeState::Down)?;
     Some(status.since_ns.saturating_add(DOWN_NS_MAX))
-}
-
-/// Whether the task ended without being told to: it exited, failed, or never started.
-pub(super) fn ended_on_its_own(task: &Task) -> bool {
-    matches!(
-        task.state(),
-        TaskState::Complete | TaskState::Failed | TaskState::Rejected
-    )
-}
-
-/// Whether a task has to be replaced for its service to be up to date, because it has an older task
-/// template, or its node does not meet the service's placement any more.
-pub(super) fn is_outdated(
-    world: &World,
-    service: &Service,
-    wants: &Requirements,
-    task: &Task,
-) -> bool {
-    task.template_version != service.template_version
-        || world
-            .node(&task.node_id)
-            .is_some_and(|node| wants.check_constraints(node).is_err())
-}
-
-/// Whether this task record occupies its slot. A record that will be removed does not,
-/// nor does one from before its service was stopped or the slot was held, which is kept as
-/// history only.
-pub(super) fn occupies_slot(service: &Service, task: &Task) -> bool {
-    is_in_current_epoch(service, task) && !hold::predates_hold(service, task)
-}
-
-/// Whether the task belongs to its service's present life: since it was created or last started.
-pub(super) fn is_in_current_epoch(service: &Service, task: &Task) -> bool {
-    task.desired() != TaskState::Remove && !is_from_earlier_epoch(service, task)
-}
-
-/// Returns the time from which the service's task records count: when it was last started, or went to
-/// sleep.
-pub(super) fn epoch_start(service: &Service) -> Nanos {
-    service.resumed_at_ns.max(sleep::slept_at(service))
-}
-
-/// Whether the service was stopped or asleep since the task was created.
-/// Always false for jobs, whose runs are told apart by number.
-pub(super) fn is_from_earlier_epoch(service: &Service, task: &Task) -> bool {
-    !service.is_job() && (service.is_stopped() || task.meta().created_at_ns < epoch_start(service))
-}
-
-/// Initial values of a new task.
-pub(super) struct NewTask {
-    pub template: u64,
-    pub desired: TaskState,
-    pub start_at_ns: Nanos,
-    pub restarts: RestartHistory,
-    pub because: Because,
 }
 
 impl Planner {
@@ -132,33 +61,33 @@ impl Planner {
             return;
         }
         self.mark_orphans(draft, key);
-        if let Some(service) = service.as_ref().filter(|s| s.is_job()) {
-            self.reconcile_job_slot(draft, service, key);
-            self.summarise_slot(draft, key);
-            return;
+        match &service {
+            None => self.remove_slot(draft, key, Because::ServiceRemoved),
+            Some(service) if service.is_job() => self.reconcile_job_slot(draft, service, key),
+            Some(service) if service.is_stopped() => self.retire_slot(draft, key, Because::Stopped),
+            Some(service) if hold::hold_deadline(service, key, draft.now).is_some() => {
+                self.retire_slot(draft, key, Because::Held);
+            }
+            Some(service) => self.keep_slot_running(draft, service, key),
         }
-        if service.as_ref().is_some_and(|s| s.is_stopped()) {
-            self.retire_slot(draft, key, Because::Stopped);
-        } else if service
-            .as_ref()
-            .is_some_and(|s| hold::hold_deadline(s, key, draft.now).is_some())
-        {
-            self.retire_slot(draft, key, Because::Held);
-        } else if let Some(service) = &service {
-            self.stop_for_sleep(draft, service, key);
-            let ended = self.stop_lost_tasks(draft, key);
-            self.readopt_task(draft, key);
-            self.cancel_failed_move(draft, key);
-            self.stop_surplus_tasks(draft, key);
-            self.fall_back_to_stop_first(draft, key);
-            let ended = self.stop_drained_task(draft, key).or(ended);
-            self.restart(draft, key, ended);
-            self.start_prepared_task(draft, key);
-        } else {
-            self.remove_slot(draft, key, Because::ServiceRemoved);
+        // A job keeps its records by run.
+        if !service.is_some_and(|service| service.is_job()) {
+            self.reap(draft, key);
         }
-        self.reap(draft, key);
         self.summarise_slot(draft, key);
+    }
+
+    /// Takes the steps for a slot that should have a running task.
+    fn keep_slot_running(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
+        self.stop_for_sleep(draft, service, key);
+        let lost = self.stop_lost_tasks(draft, key);
+        self.readopt_task(draft, key);
+        self.cancel_failed_move(draft, key);
+        self.stop_surplus_tasks(draft, key);
+        self.fall_back_to_stop_first(draft, key);
+        let drained = self.stop_drained_task(draft, key);
+        self.restart(draft, key, drained.or(lost));
+        self.start_prepared_task(draft, key);
     }
 
     /// Whether no rule applies to `task`, the only one of its

@@ -10,14 +10,14 @@ use skep_proto::v1::{NodeState, Service, Task, TaskState};
 use super::depart::Departure;
 use super::dirty::TimerTarget;
 use super::draft::Draft;
+use super::fit::filter::Requirements;
+use super::fit::{is_eligible_node, is_outdated};
 use super::home::home_from_records;
-use super::orchestrate::is_eligible_node;
-use super::rebalance::config;
-use super::schedule::filter::Requirements;
-use super::slot::{ended_on_its_own, is_outdated, occupies_slot};
-use super::{Planner, disconnect, hold, home, update, volumes};
+use super::settings::rebalance_settings;
+use super::task_records::{ended_on_its_own, occupies_slot};
+use super::{Planner, disconnect, hold, home, volumes};
 use crate::state::service::has_homes;
-use crate::state::{ById, Id, Nanos, SlotKey};
+use crate::state::{ById, Id, Nanos, SlotKey, update_phase};
 
 /// Summary of one slot's tasks, for scaling and rolling updates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -217,15 +217,15 @@ impl Planner {
             }
             _ => None,
         };
-        let fleet = self.fleets.get_or_default(&key.service_id);
+        let fleet = self.slot_indexes.get_or_default(&key.service_id);
         if fleet.set_summary(key, summary) {
             self.dirty.services.insert(key.service_id.to_string());
-            if config(draft.world.cluster().map(AsRef::as_ref)).is_some() {
+            if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
                 self.uneven.insert(key.service_id.to_string());
             }
         }
         if service.is_none() && fleet.summaries.is_empty() {
-            self.fleets.remove(&key.service_id);
+            self.slot_indexes.remove(&key.service_id);
             self.jobs.remove(&*key.service_id);
             self.usage.forget_service(&key.service_id);
             self.uneven.remove(&*key.service_id);
@@ -268,7 +268,7 @@ fn slot_update_state(
         return SlotUpdateState::Current;
     }
     let outdated = |task: &Task| is_outdated(&draft.world, service, wants, task);
-    if let Some(began) = update::started_at(service) {
+    if let Some(began) = update_phase::started_at(service) {
         // If the previous task template came back to the slot, only later tasks count for its turn.
         let older = |t: &Arc<Task>| t.template_version != service.template_version;
         let turn = records.iter().rposition(older).map_or(0, |at| at + 1);

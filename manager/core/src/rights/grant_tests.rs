@@ -2,11 +2,14 @@
 
 use skep_proto::grants::Owned;
 use skep_proto::names::{KUBE_OBJECT_LABEL, STACK_LABEL};
+use skep_proto::objects::Identified;
 use skep_proto::v1::*;
 
 use super::tests::{of_stack, rights, secret};
 use super::*;
+use crate::state::Seed;
 use crate::testing::{Swarm, create, node, spec};
+use crate::verbs;
 
 fn service(name: &str, stack: &str, edit: impl FnOnce(&mut ServiceSpec)) -> ServiceSpec {
     let mut spec = of_stack(spec(name), name, stack);
@@ -377,7 +380,7 @@ fn a_quota_refuses_growth_and_stops_nothing() {
         "skep stack grant shop --replicas 6",
     );
     allowed(&mut swarm, scale("shop_web", 4));
-    let notes = crate::planner::explain(&swarm.world, "shop", swarm.now)
+    let notes = crate::explain::explain(&swarm.world, "shop", swarm.now)
         .unwrap()
         .notes;
     assert!(

@@ -28,12 +28,10 @@ mod variables;
 mod write_action;
 
 use skep_proto::names::{KUBE_OBJECT_LABEL, Words};
-use skep_proto::objects::{Identified, SecretOrConfig};
+use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{
-    Asker, Change, Cluster, ContextRole, Object, Service, Task, WriteRequest, object,
-};
+use skep_proto::v1::{Asker, Change, Cluster, ContextRole, Object, Service, Task, object};
 use skep_proto::{Error, Result};
 
 use kube::KubeObject;
@@ -42,8 +40,7 @@ pub use audited_read::AuditedRead;
 pub use write_action::{WriteAction, container_access};
 
 pub use crate::compat::rights::*;
-use crate::state::{Seed, World};
-use crate::verbs;
+use crate::state::World;
 
 /// Refuses the changes of a write if the context that asked for it may not make them. The leader calls
 /// it on the very state that the changes apply to.
@@ -146,8 +143,14 @@ impl Rights {
         )
     }
 
-    /// Refuses a write that the role or its scope does not allow.
-    pub fn check_write(&self, world: &World, verb: &Verb) -> Result<()> {
+    /// Refuses a write that the role or its scope does not allow. If that depends on its outcome,
+    /// `simulate` is called for the changes that it would make; `None` if it would fail.
+    pub(crate) fn check_simulated_write(
+        &self,
+        world: &World,
+        verb: &Verb,
+        simulate: impl FnOnce() -> Option<Vec<Change>>,
+    ) -> Result<()> {
         if self.is_full() {
             return Ok(());
         }
@@ -157,15 +160,10 @@ impl Rights {
         }
         scope::check_target(self, world, verb)?;
         // The leader judges the outcome again, unless it runs an older version.
-        let request = WriteRequest {
-            verb: Some(verb.clone()),
-            ..WriteRequest::default()
-        };
-        let now = world.cluster().map_or(0, |c| c.meta().updated_at_ns);
-        match verbs::execute(world, &request, now, Seed(!world.version())) {
-            Ok(execution) => outcome::check(self, &table::FIELDS, world, &execution.changes),
+        match simulate() {
+            Some(changes) => outcome::check(self, &table::FIELDS, world, &changes),
             // The write itself reports what else is wrong with it.
-            Err(_) => Ok(()),
+            None => Ok(()),
         }
     }
 

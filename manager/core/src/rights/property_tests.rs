@@ -8,15 +8,17 @@ use rand_chacha::rand_core::{Rng as _, SeedableRng};
 use skep_proto::names::{
     KUBE_LABEL, KUBE_NAME_LABEL, KUBE_OBJECT_LABEL, KUBE_SPACE_LABEL, STACK_LABEL,
 };
+use skep_proto::objects::Identified;
 use skep_proto::v1::*;
 
 use super::table::{FIELDS, FieldAccess, FieldTable};
 use super::tests::{each_of, of_stack, rights};
 use super::*;
-use crate::dry_run::POOL;
+use crate::descriptors::POOL;
 use crate::read::{self, View};
-use crate::state::Changed;
+use crate::state::{Changed, Seed};
 use crate::testing::{Swarm, create, node, spec};
+use crate::verbs;
 
 /// Stacks of the two deployers, one of which begins like the other, and of nobody.
 const STACKS: [&str; 3] = ["shop", "shop_eu", "pay"];

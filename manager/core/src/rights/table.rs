@@ -7,7 +7,7 @@ use prost::Message;
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
 use skep_proto::{Error, Result};
 
-use crate::dry_run::POOL;
+use crate::descriptors::POOL;
 
 pub(super) const TEXT: &str = include_str!("fields.txt");
 

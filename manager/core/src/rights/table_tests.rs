@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use prost_reflect::MessageDescriptor;
 
 use super::table::{FIELDS, FieldAccess, TEXT, parse_rows};
-use crate::dry_run::POOL;
+use crate::descriptors::POOL;
 
 /// Collects the fields that a deployer's spec can get to.
 fn reachable(message: &MessageDescriptor, fields: &mut BTreeSet<(String, String)>) {

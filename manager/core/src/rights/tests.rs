@@ -6,6 +6,7 @@ use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Value};
 use skep_proto::Code;
 use skep_proto::names::STACK_LABEL;
+use skep_proto::objects::Identified;
 use skep_proto::v1::*;
 
 use super::*;

@@ -10,27 +10,24 @@ use jiff::Timestamp;
 use skep_proto::v1::{BackupOutcome, BackupSchedule, BackupStatus, Cluster};
 use skep_proto::{Error, Result, bech32};
 
+use super::service::KEEP_MAX;
 use super::service::job::{canonical_time, parse_timetable};
-use super::{Nanos, check};
+use super::{Nanos, SECOND_NS, check};
+
 pub use crate::compat::state_backup::*;
 
 /// Default number of files that are kept in a directory.
 pub const KEEP_DEFAULT: u64 = 7;
-/// Maximum number of files to keep.
-pub(super) const KEEP_MAX: u64 = 10_000;
 /// Maximum number of public keys, because each one lengthens every file's header.
 const RECIPIENTS_MAX: usize = 20;
 /// Size of a public key, bytes.
 const KEY_BYTES: usize = 32;
-
-const SECOND_NS: Nanos = 1_000_000_000;
 /// Pause after the first failure. It doubles with each further one.
 const RETRY_NS_MIN: Nanos = 10 * SECOND_NS;
 /// Maximum pause after a failure.
 const RETRY_NS_MAX: Nanos = 3_600 * SECOND_NS;
 /// How long a backup may be owed before it counts as overdue. Longer than one may take.
 const OVERDUE_NS: Nanos = 30 * 60 * SECOND_NS;
-
 /// End of the names of files.
 const NAME_END: &str = ".backup";
 /// Number of characters of the swarm's id in a file name.

@@ -8,15 +8,14 @@ use skep_proto::error::TEXT_BYTES_MAX;
 use skep_proto::names::Words;
 use skep_proto::{Error, Result};
 
-use super::Nanos;
+use super::{Nanos, SECOND_NS};
 
 /// Maximum length of a DNS label, which limits service and host names.
 pub const NAME_LEN_MAX: usize = 63;
 /// Maximum labels per object.
 pub const LABELS_MAX: usize = 1_000;
 /// Maximum duration in a spec. A year, so that adding it to a timestamp cannot overflow.
-pub const DURATION_NS_MAX: Nanos = 365 * 24 * 3_600 * 1_000_000_000;
-const SECOND_NS: Nanos = 1_000_000_000;
+pub const DURATION_NS_MAX: Nanos = 365 * 24 * 3_600 * SECOND_NS;
 
 /// Creates an error about two fields whose values exclude each other.
 pub(super) fn conflict(field: &str, other: &str, what: impl AsRef<str>) -> Error {

@@ -7,7 +7,7 @@ use skep_proto::v1::{
 };
 use skep_proto::{Error, Result};
 
-use super::{Nanos, backup, check, network, service};
+use super::{Nanos, SECOND_NS, backup, check, network, service};
 pub use crate::compat::state_cluster::*;
 
 /// The name of every cluster object.
@@ -17,21 +17,21 @@ pub const TASK_HISTORY_LIMIT_DEFAULT: i64 = 5;
 /// Default interval of worker heartbeats.
 pub const HEARTBEAT_PERIOD_NS_DEFAULT: Nanos = 500_000_000;
 /// Default lifetime of node certificates: 90 days.
-pub const NODE_CERT_EXPIRY_NS_DEFAULT: Nanos = 90 * 24 * 3_600 * 1_000_000_000;
+pub const NODE_CERT_EXPIRY_NS_DEFAULT: Nanos = 90 * 24 * 3_600 * SECOND_NS;
 /// Minimum lifetime of node certificates: an hour.
-pub const NODE_CERT_EXPIRY_NS_MIN: Nanos = 3_600 * 1_000_000_000;
+pub const NODE_CERT_EXPIRY_NS_MIN: Nanos = 3_600 * SECOND_NS;
 /// Minimum heartbeat interval. With shorter ones, heartbeats would be most of the swarm's work.
 pub const HEARTBEAT_PERIOD_NS_MIN: Nanos = 50_000_000;
 /// Maximum heartbeat interval. With longer ones, a lost node's tasks would be missing for minutes.
-pub const HEARTBEAT_PERIOD_NS_MAX: Nanos = 60 * 1_000_000_000;
+pub const HEARTBEAT_PERIOD_NS_MAX: Nanos = 60 * SECOND_NS;
 /// Minimum time after which workers that are down are removed. With a shorter one, a repair or a slow
 /// boot would cost a host its membership.
-pub const FORGET_NODES_AFTER_NS_MIN: Nanos = 3_600 * 1_000_000_000;
+pub const FORGET_NODES_AFTER_NS_MIN: Nanos = 3_600 * SECOND_NS;
 /// Default interval between two rounds of rebalancing.
-pub const REBALANCE_COOL_DOWN_NS_DEFAULT: Nanos = 5 * 60 * 1_000_000_000;
+pub const REBALANCE_COOL_DOWN_NS_DEFAULT: Nanos = 5 * 60 * SECOND_NS;
 /// Minimum interval between rebalancing rounds. Shorter
 /// ones would move tasks that have only just started.
-pub const REBALANCE_COOL_DOWN_NS_MIN: Nanos = 1_000_000_000;
+pub const REBALANCE_COOL_DOWN_NS_MIN: Nanos = SECOND_NS;
 /// Maximum tasks of one service that one rebalancing round moves.
 pub const REBALANCE_MOVES_MAX: u64 = 100;
 /// Maximum join tokens with labels. Each one is compared with the token of every host that joins.

@@ -28,6 +28,7 @@ pub mod seed;
 pub mod service;
 mod shift;
 mod table;
+pub(crate) mod update_phase;
 pub(crate) mod volume;
 pub(crate) mod volume_move;
 mod world;
@@ -42,6 +43,8 @@ pub use world::{OUTCOMES_MAX, World};
 /// Unix time or a duration in nanoseconds.
 pub type Nanos = i64;
 
+/// One second.
+pub(crate) const SECOND_NS: Nanos = 1_000_000_000;
 /// Maximum size of an encoded transaction, in bytes. A log entry cannot be
 /// split, and a message between managers holds about a MiB of entries plus one.
 pub const TRANSACTION_BYTES_MAX: usize = 5 << 19;

@@ -6,10 +6,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Kind, Node, RemovedNode, Task, TaskPatch, TaskState, TaskStatus};
 
 use super::change::{patch_task, put, remove as without};
-use super::{Nanos, World, cluster};
+use super::{Nanos, SECOND_NS, World, cluster};
 
 /// How long a removed node is refused after its certificate has expired, because clocks differ.
-pub(super) const REFUSED_MARGIN_NS: Nanos = 7 * 24 * 3_600 * 1_000_000_000;
+pub(super) const REFUSED_MARGIN_NS: Nanos = 7 * 24 * 3_600 * SECOND_NS;
 
 /// Returns the changes that remove a node, mark its tasks ORPHANED so that the planner replaces them,
 /// and refuse its certificate until that expires. `why`: what its host is told, if no person did it.

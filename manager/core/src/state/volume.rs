@@ -4,11 +4,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{
     ContainerStatus, Meta, Node, NodeDescription, NodeState, Service, SwarmVolume, Task, TaskState,
-    VolumeCopy, VolumeKind,
+    VolumeCopy, VolumeKind, volume_copy::State, volume_move::Stage,
 };
 
 use super::service::{current_volumes, is_tracked};
@@ -240,4 +238,14 @@ impl World {
     ) -> impl Iterator<Item = &'a Arc<Node>> + use<'a> {
         indexed_objects(&self.index.nodes_by_volume, volume, &self.nodes)
     }
+}
+
+/// Iterates over the volumes whose current copy is on the node.
+pub(crate) fn only_copies<'a>(
+    world: &'a World,
+    node_id: &'a str,
+) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
+    world
+        .volumes_on_node(node_id)
+        .filter(move |volume| current_node_id(volume) == Some(node_id))
 }

@@ -10,9 +10,8 @@ use skep_proto::v1::{Change, Node, SwarmVolume, VolumeMove};
 
 use super::change::put;
 use super::volume::{change_copies, current_node_id, make_current, set_copy};
-use super::{Nanos, World};
+use super::{Nanos, SECOND_NS, World};
 
-const SECOND_NS: Nanos = 1_000_000_000;
 /// Delay before a drain retries a failed move. Doubles with each further failure.
 const RETRY_NS_MIN: Nanos = 10 * SECOND_NS;
 /// Minimum delay if the tasks were stopped for the move, because each attempt is then an outage.

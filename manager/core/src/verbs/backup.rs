@@ -12,19 +12,20 @@ use skep_proto::{Error, Result};
 
 use super::cluster::require_cluster;
 use super::{Context, Execution, put};
+use crate::explain::volume_backups::REMEDY;
 use crate::planner::volume_backups;
 use crate::resolve;
-use crate::state::{Nanos, backup};
+use crate::state::{Nanos, SECOND_NS, backup};
 
 /// Minimum pause after a failed backup for which tasks stop, because each try costs a standstill.
-const RETRY_STOPPED_NS_MIN: Nanos = 600_000_000_000;
+const RETRY_STOPPED_NS_MIN: Nanos = 600 * SECOND_NS;
 
 /// Makes a backup due now. The response has the swarm, or the service whose schedule it is.
 pub(super) fn run(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> {
     let found = require_cluster(context)?;
     if backup::schedule(found).is_none() {
         return Err(Error::precondition("the swarm has no scheduled backups")
-            .hint(format!("set them up: {}", volume_backups::REMEDY)));
+            .hint(format!("set them up: {REMEDY}")));
     }
     if verb.volume.is_empty() {
         let mut next = Arc::unwrap_or_clone(found.clone());

@@ -2,7 +2,7 @@
 
 use skep_proto::Result;
 
-use crate::planner::schedule::constraint::{Constraint, KEYS};
+use crate::planner::fit::constraint::{Constraint, KEYS};
 
 /// Fails on a constraint that the scheduler could not parse.
 pub(super) fn check(field: &str, constraints: &[String]) -> Result<()> {

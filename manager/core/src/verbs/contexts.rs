@@ -9,12 +9,12 @@ use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
 use super::{Context, Execution, put};
-use crate::state::Nanos;
+use crate::state::{Nanos, SECOND_NS};
 
 /// Maximum length of a context's name, in characters.
 pub const NAME_LEN_MAX: usize = 64;
 /// Longest lifetime of a context's certificate.
-pub const VALID_FOR_NS_MAX: Nanos = 10 * 365 * 24 * 3_600 * 1_000_000_000;
+pub const VALID_FOR_NS_MAX: Nanos = 10 * 365 * 24 * 3_600 * SECOND_NS;
 /// Maximum certificates that are recorded at once. All of them are part of the cluster object, which
 /// is written as a whole.
 const CONTEXTS_MAX: usize = 1_000;

@@ -1,19 +1,21 @@
 //! Keeps a slot without a task while its volumes are copied, and gives it a new home afterwards.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::{HoldSlot, Service, SlotHold, SwarmVolume, TaskPatch, TaskState};
+use skep_proto::v1::{
+    HoldSlot, Service, SlotHold, SwarmVolume, TaskPatch, TaskState, volume_copy::State,
+};
 use skep_proto::{Code, Error, Result};
 
 use super::{Context, Execution, home, patch_task, put};
-use crate::planner::{unfit_reason, with_slot_home};
+use crate::planner::fit::probe::unfit_reason;
+use crate::planner::home::with_slot_home;
 use crate::resolve;
 use crate::state::service::has_homes;
 use crate::state::volume::make_current;
-use crate::state::{Nanos, SlotKey};
+use crate::state::{Nanos, SECOND_NS, SlotKey};
 
 /// Maximum duration of a hold without renewal: how long a slot stays empty if its holder dies.
-const FOR_NS_MAX: Nanos = 300_000_000_000;
+const FOR_NS_MAX: Nanos = 300 * SECOND_NS;
 
 /// Begins, renews or ends a hold.
 pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> {
@@ -146,7 +148,7 @@ impl HeldSlot {
     }
 
     fn already_held_error(&self, hold: &SlotHold, now: Nanos) -> Error {
-        let seconds = hold.until_ns.saturating_sub(now) / 1_000_000_000 + 1;
+        let seconds = hold.until_ns.saturating_sub(now) / SECOND_NS + 1;
         Error::new(
             Code::Precondition,
             format!(

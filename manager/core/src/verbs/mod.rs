@@ -88,6 +88,21 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
     })
 }
 
+impl rights::Rights {
+    /// Refuses a write that the role or its scope does not allow, trying it out where necessary.
+    pub fn check_write(&self, world: &World, verb: &Verb) -> Result<()> {
+        self.check_simulated_write(world, verb, || {
+            let request = WriteRequest {
+                verb: Some(verb.clone()),
+                ..WriteRequest::default()
+            };
+            let now = world.cluster().map_or(0, |c| c.meta().updated_at_ns);
+            let execution = execute(world, &request, now, Seed(!world.version()));
+            execution.ok().map(|execution| execution.changes)
+        })
+    }
+}
+
 /// Returns whether a manager runs an old version of Skep that ignores version bumps without a
 /// change of the spec, so that its replica would differ from the others'. Old versions do not
 /// report their version.

@@ -9,7 +9,8 @@ use skep_proto::v1::{Mount, Service, ServiceSpec, SwarmVolume, VolumeKind};
 use skep_proto::volumes::is_shared;
 use skep_proto::{Error, Result};
 
-use crate::planner::volumes::{ignores_plain_volumes, meets_placement};
+use crate::planner::fit::filter::meets_placement;
+use crate::planner::settings::ignores_plain_volumes;
 use crate::resolve::node_name;
 use crate::state::World;
 use crate::state::owner::is_named_after;

@@ -1,15 +1,15 @@
 //! Removes a node from the swarm for good.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::{NodeSpec, NodeState, RemoveNode, Role, SwarmVolume};
+use skep_proto::v1::{NodeSpec, NodeState, RemoveNode, Role, SwarmVolume, volume_copy::State};
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution};
-use crate::planner::volumes::{format_volume_names, only_copies};
 use crate::resolve;
 use crate::state::node::wanted_role;
 use crate::state::node_removal::removal_changes;
+use crate::state::volume::only_copies;
+use crate::text::format_volume_names;
 
 /// Removes a node for good, unless it is a manager or still lives.
 pub(super) fn remove(context: &Context<'_>, verb: &RemoveNode) -> Result<Execution> {

@@ -7,7 +7,7 @@ use skep_proto::v1::{
 };
 
 use super::put;
-use crate::state::{Nanos, World};
+use crate::state::{Nanos, SECOND_NS, World};
 
 /// Assumed maximum of state versions per second, so that a restored swarm repeats none.
 const VERSIONS_PER_SECOND: u64 = 1 << 16;
@@ -19,7 +19,7 @@ const VERSIONS_PER_SECOND: u64 = 1 << 16;
 /// - Versions continue above all that the swarm has used since the backup, because workers ignore
 ///   older assignments.
 pub fn restored_world(mut world: World, node: Node, now: Nanos) -> World {
-    let second = u64::try_from(now / 1_000_000_000).unwrap_or(0);
+    let second = u64::try_from(now / SECOND_NS).unwrap_or(0);
     let version =
         (world.version() + VERSIONS_PER_SECOND).max(second.saturating_mul(VERSIONS_PER_SECOND));
     world.load(Record {

@@ -9,7 +9,7 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::{Context, Execution, put};
-use crate::planner::why_none_is_ready;
+use crate::explain::service::why_none_is_ready;
 use crate::resolve;
 use crate::state::service::{REPLICAS_MAX, addresses, sleep};
 

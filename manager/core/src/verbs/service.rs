@@ -8,7 +8,7 @@ use skep_proto::{Code, Error, Result};
 use super::{
     Context, Execution, constraints, mounts, put, references, remove as removal, template,
 };
-use crate::planner::volume_backups;
+use crate::explain::volume_backups;
 use crate::resolve;
 use crate::state::{network, service};
 

@@ -11,7 +11,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::limits::{CHANGE_BYTES_MAX, slots_with_volumes, stored_service};
 use super::{Context, Execution, put, references};
-use crate::state::service::may_roll_back;
+use crate::state::update_phase::may_roll_back;
 use crate::state::{SERVICE_BYTES_MAX, World};
 
 /// Bytes that requests leave to the planner, for addresses and the status of updates.

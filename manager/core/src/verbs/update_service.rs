@@ -15,7 +15,8 @@ use super::{
     Context, Execution, check_version, home, mounts, put, references, scale_by_load, steer_update,
     template,
 };
-use crate::planner::{follow_image, volume_backups};
+use crate::explain::volume_backups;
+use crate::planner::follow_image;
 use crate::resolve;
 use crate::state::network::static_addresses;
 use crate::state::service::depend::check_order;

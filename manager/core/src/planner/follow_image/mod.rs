@@ -8,7 +8,6 @@
 //! Invariant: pure. The leader keeps the times of the next look-ups in [`LookupSchedule`]; a new leader starts
 //! with none, and spreads them anew.
 
-mod notes;
 #[cfg(test)]
 mod tests;
 
@@ -21,25 +20,23 @@ use skep_proto::image::{digest, followed_tag};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{FollowImage, FollowedImage, ResolvedImage, Service};
 
-use super::scaling::is_updating;
 use crate::state::service::registry;
-use crate::state::{Nanos, World};
+use crate::state::update_phase::is_updating;
+use crate::state::{Nanos, SECOND_NS, World};
 
 pub use crate::compat::planner_follow_image::*;
-pub(super) use notes::notes;
 
 /// Reasons with which an operator takes an update back.
 pub(crate) const ROLLED_BACK: &str = "manually requested rollback";
 pub(crate) const ABORTED: &str = "update aborted";
-
 /// Maximum look-ups that one pass begins, however many are due.
 const BEGUN_MAX: usize = 8;
 /// Maximum wait after a look-up that failed.
-const RETRY_NS: Nanos = 300_000_000_000;
+const RETRY_NS: Nanos = 300 * SECOND_NS;
 /// Wait after a rate limit for which the registry names no time.
-const LIMITED_NS: Nanos = 900_000_000_000;
+const LIMITED_NS: Nanos = 900 * SECOND_NS;
 /// Maximum wait after a rate limit, whatever the registry says.
-const LIMITED_NS_MAX: Nanos = 86_400_000_000_000;
+const LIMITED_NS_MAX: Nanos = 86_400 * SECOND_NS;
 
 /// A tag, with the credentials for its registry.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -219,7 +216,7 @@ fn skipped_digests(service: &Service) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the digest of the service's present image, if it is pinned to one.
-fn current_digest(service: &Service) -> Option<&str> {
+pub(crate) fn current_digest(service: &Service) -> Option<&str> {
     let container = service.spec.as_ref()?.container()?;
     digest(&container.image)
 }
@@ -312,6 +309,6 @@ pub(crate) fn retained_image(before: &Service, after: &Service) -> Option<Follow
 }
 
 /// Whether the image was taken back because its tasks failed, and not by an operator.
-fn has_failed(last: &FollowedImage) -> bool {
+pub(crate) fn has_failed(last: &FollowedImage) -> bool {
     !["", ROLLED_BACK, ABORTED].contains(&last.failure.as_str())
 }

@@ -1,13 +1,12 @@
 //! Tests when tags are looked up, and what a new digest does to the services that follow them.
 
-use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     FailureAction, ScaleService, ServiceSpec, SteerUpdate, TaskState, UpdateConfig, UpdateService,
-    steer_update::Action, update_status::State,
+    steer_update::Action, update_status::State, write_request::Verb,
 };
 
 use super::*;
-use crate::planner::explain;
+use crate::explain::explain;
 use crate::planner::testing::{Lab, SECOND, policy};
 use crate::testing::{create, service, spec};
 

@@ -2,8 +2,7 @@
 //! which its tasks carry. This module decides how many tasks a run has at
 //! a time, and when it has ended; the rules within a slot are in [`slot`].
 
-mod notes;
-mod slot;
+pub(crate) mod slot;
 mod tally;
 
 use std::sync::Arc;
@@ -13,13 +12,11 @@ use skep_proto::v1::{JobRun, RestartHistory, Service, TaskState};
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::orchestrate::slot_key;
-use super::slot::NewTask;
+use super::task_records::{NewTask, slot_key};
 use super::{Because, Planner, Reason};
 use crate::state::service::job;
-
-pub(super) use notes::{headline, notes};
 use tally::RunTally;
+
 pub(super) use tally::RunsByJob;
 
 /// Task counts of one job run.

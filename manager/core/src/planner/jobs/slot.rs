@@ -8,17 +8,17 @@ use skep_proto::v1::{RestartCondition, RestartHistory, RestartPolicy, Service, T
 
 use super::tally::SlotRunState;
 use crate::planner::draft::Draft;
-use crate::planner::orchestrate::is_eligible_node;
-use crate::planner::reap::{history_limit_of, is_finished};
-use crate::planner::restart;
-use crate::planner::slot::{NewTask, ended_on_its_own};
-use crate::planner::{Because, Planner};
+use crate::planner::fit::is_eligible_node;
+use crate::planner::restart_policy::{self, may_restart, plan_restart};
+use crate::planner::settings::history_limit_of;
+use crate::planner::task_records::{NewTask, ended_on_its_own, is_finished};
+use crate::planner::{Because, Planner, restart};
 use crate::state::service::job;
 use crate::state::{Nanos, SlotKey};
 
 /// Returns the restart policy for a job's tasks, which never restarts one that exited with 0.
 fn policy(service: &Service) -> RestartPolicy {
-    let mut policy = restart::policy(service);
+    let mut policy = restart_policy::policy(service);
     if policy.condition() == RestartCondition::Any {
         policy.set_condition(RestartCondition::OnFailure);
     }
@@ -27,8 +27,8 @@ fn policy(service: &Service) -> RestartPolicy {
 
 /// Whether the restart policy allows another task after `last` in its run.
 /// A task that was lost with its node does not count against any limit.
-pub(super) fn may_retry(service: &Service, last: &Task, now: Nanos) -> bool {
-    !ended_on_its_own(last) || restart::may_restart(&policy(service), last, now)
+pub(crate) fn may_retry(service: &Service, last: &Task, now: Nanos) -> bool {
+    !ended_on_its_own(last) || may_restart(&policy(service), last, now)
 }
 
 /// Returns the slot's task records by job run, oldest first, without those that are to be removed.
@@ -136,7 +136,7 @@ impl Planner {
                 let by_itself = ended_on_its_own(last);
                 let ran_ns = self.run_time_ns(last);
                 let (start_at_ns, restarts) =
-                    restart::plan_restart(&policy(service), last, by_itself, ran_ns, draft.now);
+                    plan_restart(&policy(service), last, by_itself, ran_ns, draft.now);
                 new.desired = TaskState::Ready;
                 new.start_at_ns = start_at_ns;
                 new.restarts = restarts;

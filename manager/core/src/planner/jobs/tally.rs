@@ -108,7 +108,7 @@ impl JobRuns {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::planner::orchestrate::slot_key;
+    use crate::planner::task_records::slot_key;
 
     #[test]
     fn the_search_for_a_free_slot_begins_behind_those_in_use() {

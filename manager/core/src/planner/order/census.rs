@@ -8,7 +8,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
-use crate::planner::slot::{epoch_start, is_in_current_epoch};
+use crate::planner::task_records::{epoch_start, is_in_current_epoch};
 use crate::state::{Nanos, World};
 
 /// Contribution of one task to the counts of its service.

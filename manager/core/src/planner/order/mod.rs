@@ -15,7 +15,7 @@ use skep_proto::v1::{Condition, Dependency, Service, Task, TaskPatch, TaskState,
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::{Planner, Reason};
-use crate::state::{Nanos, World};
+use crate::state::{Nanos, SECOND_NS, World};
 use census::TaskCensus;
 
 /// Prefix of the status message of a task that waits for dependencies.
@@ -295,6 +295,9 @@ pub fn is_awaited(world: &World, service: &Service) -> bool {
 impl Planner {
     /// Checks the dependencies of one marked service; returns `false` when none is left.
     pub(super) fn check_next_gate(&mut self, draft: &mut Draft) -> bool {
+        while let Some(id) = self.dirty.gates.pop_first() {
+            self.order.mark_timeout_due(&id);
+        }
         let Some(id) = self.order.dirty.pop_first() else {
             return false;
         };
@@ -397,7 +400,7 @@ impl Planner {
             "dependency {} was not {} within {} s",
             first.service,
             first.condition().word(),
-            first.timeout_ns / 1_000_000_000
+            first.timeout_ns / SECOND_NS
         );
         loop {
             let oldest = self

@@ -5,21 +5,15 @@
 //! went, or the service last got a task.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Cluster, Rebalance, Service};
+use skep_proto::v1::Service;
 
 use super::{is_uneven, mark, moves};
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
-use crate::planner::update;
+use crate::planner::settings::rebalance_settings;
 use crate::state::cluster::REBALANCE_COOL_DOWN_NS_DEFAULT;
-use crate::state::{Nanos, World};
-
-/// Returns the rebalancing settings, if automatic rebalancing is turned on.
-pub(in crate::planner) fn config(cluster: Option<&Cluster>) -> Option<Rebalance> {
-    let spec = cluster?.spec.as_ref()?;
-    spec.rebalance.filter(|r| r.enabled)
-}
+use crate::state::{Nanos, World, update_phase};
 
 /// Returns when a node last came or went, or the service last got a task.
 fn last_change(world: &World, service: &Service) -> Nanos {
@@ -36,7 +30,7 @@ fn last_change(world: &World, service: &Service) -> Nanos {
 impl Planner {
     /// Marks every service's tasks as possibly unevenly spread, after a node came, went or changed.
     pub(in crate::planner) fn mark_all_for_rebalance(&mut self, draft: &Draft) {
-        if config(draft.world.cluster().map(AsRef::as_ref)).is_some() {
+        if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
             let ids = || draft.world.services().map(|s| s.id().to_owned());
             self.uneven.extend(ids());
             self.dirty.services.extend(ids());
@@ -58,15 +52,19 @@ impl Planner {
             return;
         }
         self.crowded.remove(service.id());
-        let Some(config) = config(draft.world.cluster().map(AsRef::as_ref)) else {
+        let Some(config) = rebalance_settings(draft.world.cluster().map(AsRef::as_ref)) else {
             self.uneven.remove(service.id());
             return;
         };
         // While tasks still start or move, each of their changes triggers another evaluation.
-        let settled = self.fleets.get(&service.id().into()).is_some_and(|fleet| {
-            fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
-        });
-        let updating = update::started_at(service).is_some() || update::is_paused(service);
+        let settled = self
+            .slot_indexes
+            .get(&service.id().into())
+            .is_some_and(|fleet| {
+                fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
+            });
+        let updating =
+            update_phase::started_at(service).is_some() || update_phase::is_paused(service);
         if !settled || updating {
             return;
         }

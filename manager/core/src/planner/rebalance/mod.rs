@@ -15,15 +15,13 @@ use skep_proto::v1::{
     Availability, Node, NodeState, PlacementStrategy, Service, Task, TaskPatch, TaskState, Verdict,
 };
 
-use super::addresses::requirements_with_encryption;
 use super::depart::reason_to_leave;
-use super::schedule::filter::Requirements;
-use super::schedule::{Usage, display_name};
-use super::update;
+use super::fit::filter::Requirements;
+use super::fit::networks::requirements_with_encryption;
+use super::fit::usage::Usage;
 use crate::state::service::has_local_data;
-use crate::state::{Nanos, SlotKey, World};
-
-pub(super) use controller::config;
+use crate::state::{Nanos, SlotKey, World, update_phase};
+use crate::text::display_name;
 use imbalance::{NodeLoad, most_uneven_pair};
 
 /// Maximum moves per request, so that they fit into one log entry.
@@ -65,7 +63,7 @@ pub fn obstacle(world: &World, service: &Service) -> Option<String> {
         "it is packed onto few nodes on purpose (placement strategy binpack)"
     } else if spec.containers().any(has_local_data) {
         "its tasks have bind mounts or local volumes, whose data would not move with them"
-    } else if update::started_at(service).is_some() || update::is_paused(service) {
+    } else if update_phase::started_at(service).is_some() || update_phase::is_paused(service) {
         "it has an update in progress or paused"
     } else {
         return None;

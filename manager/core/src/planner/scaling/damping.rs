@@ -1,13 +1,12 @@
 //! Keeps noise from adding and removing replicas by turns.
 
-use crate::state::Nanos;
+use crate::state::{Nanos, SECOND_NS};
 
-const SECOND: Nanos = 1_000_000_000;
 /// Soon after replicas were removed, some are added only if load asks for them for this long. Longer
 /// than most bursts, which the tasks have capacity left for.
-const HIGH_NS_MIN: Nanos = 30 * SECOND;
+const HIGH_NS_MIN: Nanos = 30 * SECOND_NS;
 /// Shorter time if tasks are busy to the full: more than one reading, which come every five seconds.
-const FULL_NS_MIN: Nanos = 4 * SECOND;
+const FULL_NS_MIN: Nanos = 4 * SECOND_NS;
 /// Maximum number of scaling windows for which replicas are kept, while load goes up and down.
 const WINDOWS_MAX: i64 = 4;
 

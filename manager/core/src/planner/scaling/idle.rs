@@ -4,13 +4,13 @@
 use skep_proto::v1::Scaling;
 
 use super::Figures;
-use crate::planner::explain::format_duration;
-use crate::state::Nanos;
 use crate::state::service::scaling::{SCALE_IDLE_NS_DEFAULT, SCALE_WAKE_TIMEOUT_NS_DEFAULT};
+use crate::state::{Nanos, SECOND_NS};
+use crate::text::format_duration;
 
 /// Time after which a service is reopened if hosts have not confirmed that it is unused. A busy host
 /// counts its connections once a minute.
-const CLOSING_NS_MAX: Nanos = 150_000_000_000;
+const CLOSING_NS_MAX: Nanos = 150 * SECOND_NS;
 
 /// Result of all hosts' counts of the connections to a service, in monotonic time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

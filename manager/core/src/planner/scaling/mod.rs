@@ -22,16 +22,18 @@ mod peaks;
 mod tests;
 mod window;
 
-use skep_proto::v1::{Service, update_status::State};
+use skep_proto::v1::Service;
 
 use crate::state::Nanos;
 use crate::state::service::scaling::SCALE_WINDOW_NS_DEFAULT;
+use crate::state::update_phase::is_updating;
 use damping::FlapDamper;
 use idle::IdleTracker;
-pub use idle::{ClosingStep, ConnectionEvidence};
 use measure::Proposal;
-pub use measure::{Figures, TaskFigures};
 use window::StabilisationWindow;
+
+pub use idle::{ClosingStep, ConnectionEvidence};
+pub use measure::{Figures, TaskFigures};
 
 /// Maximum replicas that one decision adds to a small service; a larger one may double.
 const STEP_MIN: u64 = 4;
@@ -138,10 +140,4 @@ impl Scaler {
         self.turns.record_change(at, window_ns, false);
         Some(Change { replicas, cause })
     }
-}
-
-/// Whether an update is replacing tasks, during which the service must not lose replicas.
-pub(super) fn is_updating(service: &Service) -> bool {
-    let status = service.update_status.as_ref();
-    status.is_some_and(|s| !matches!(s.state(), State::Completed | State::RollbackCompleted))
 }

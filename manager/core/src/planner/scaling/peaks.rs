@@ -2,15 +2,13 @@
 
 use skep_proto::v1::{ScalePeak, Scaling};
 
-use crate::state::Nanos;
 use crate::state::service::cron::Timetable;
+use crate::state::{Nanos, SECOND_NS};
 
 /// How far back the search for the last due time goes. Over a week, for schedules by weekday.
-const REACH_NS: Nanos = 8 * 86_400 * 1_000_000_000;
+const REACH_NS: Nanos = 8 * 86_400 * SECOND_NS;
 /// How far back the first search for a due time goes; later ones go back further.
-const STEP_NS: Nanos = 60 * 1_000_000_000;
-/// Minimum time between two due times.
-const SECOND_NS: Nanos = 1_000_000_000;
+const STEP_NS: Nanos = 60 * SECOND_NS;
 
 /// Returns the scheduled minimum in force at `now`, which is the one that was due last.
 pub fn active_minimum(rule: &Scaling, now: Nanos) -> Option<&ScalePeak> {

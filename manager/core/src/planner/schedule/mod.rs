@@ -5,19 +5,12 @@
 //! Invariant: tasks get their node only here, and only a node that passed every filter with
 //! what is taken on it at that moment. Otherwise two tasks could get the same resources.
 
-mod affinity;
-pub mod constraint;
-pub(super) mod filter;
-pub(super) mod generic;
-pub(super) mod label;
 mod nodes;
 mod place;
 mod preempt;
 mod prefer;
 mod queue;
 mod tree;
-mod usage;
-pub(super) mod verdict;
 mod victims;
 
 use std::cmp::Reverse;
@@ -28,19 +21,22 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service, Task, TaskPatch, TaskState, TaskStatus, Verdict};
 
 use super::draft::Draft;
-use super::static_addresses::address_in_use_verdict;
-use super::volumes::{self, AllowedNodes};
+use super::fit::filter::{RefusalReason, Requirements};
+use super::fit::locality::{
+    AllowedNodes, allowed_nodes, best_node_without_stale_copy, may_stay_on_drained_node,
+    unplaceable_verdict,
+};
+use super::fit::networks::address_in_use_verdict;
+use super::fit::verdict::{RefusalTally, is_same_verdict};
 use super::{Planner, Reason};
 use crate::state::{Applied, Changed, Nanos, SlotKey};
+use crate::text::display_name;
+use queue::ReservationOwner;
 
-pub(super) use affinity::Affinities;
-use filter::{RefusalReason, Requirements};
+pub use super::fit::constraint;
 pub(super) use nodes::NodeIndex;
 pub(super) use preempt::NodeReservations;
-use queue::ReservationOwner;
 pub(super) use queue::{PendingQueue, TaskGroup};
-pub(super) use usage::Usage;
-use verdict::RefusalTally;
 
 /// Score of a node for a task; the lowest is best.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,7 +86,7 @@ impl Planner {
         let mut dirty = std::mem::take(&mut self.queue.dirty_groups);
         // The task group that a node is reserved for is retried, because the resources may be free
         // by now, or taken by a task of the same priority.
-        let promised = hopeful.iter().filter_map(|n| self.promises.get(n));
+        let promised = hopeful.iter().filter_map(|n| self.reservations.get(n));
         dirty.extend(promised.filter_map(|promise| match &promise.owner {
             ReservationOwner::Group(group) => Some(group.clone()),
             ReservationOwner::Task(_) => None,
@@ -255,17 +251,17 @@ impl Planner {
             return;
         };
         let mut wants = self.current_requirements(draft, &service, task.template_version);
-        let found = match volumes::allowed_nodes(&draft.world, &task) {
+        let found = match allowed_nodes(&draft.world, &task) {
             AllowedNodes::Anywhere => return self.sync_task(draft, &id.into()),
             AllowedNodes::On(node) => Ok(node),
             AllowedNodes::Avoiding(stale) => {
                 let fit = |node: &Node| self.check_fit(&wants, self.usage.lookup_number(node.id()));
                 let load = |node: &Node| self.usage.for_node(node.id()).live;
-                let found = volumes::best_node_without_stale_copy(&draft.world, &stale, fit, load);
+                let found = best_node_without_stale_copy(&draft.world, &stale, fit, load);
                 found.map_err(|tally| tally.brief_verdict(&wants, draft.now, false))
             }
             AllowedNodes::Nowhere { reason, remedy } => {
-                Err(volumes::unplaceable_verdict(reason, remedy, draft.now))
+                Err(unplaceable_verdict(reason, remedy, draft.now))
             }
         };
         let node = match found.map(|node| draft.world.node(&node).cloned()) {
@@ -277,7 +273,7 @@ impl Planner {
                 return self.release_nodes(promised);
             }
         };
-        if volumes::may_stay_on_drained_node(&draft.world, &task) {
+        if may_stay_on_drained_node(&draft.world, &task) {
             Arc::make_mut(&mut wants).any_availability = true;
         }
         let mut verdict = address_in_use_verdict(&draft.world, &wants, &task, draft.now);
@@ -325,7 +321,7 @@ impl Planner {
             return;
         }
         let is_kept = |number: &usize| self.check_fit(&wants, *number) == Err(RefusalReason::Kept);
-        let kept: BTreeSet<usize> = self.promises.keys().copied().filter(is_kept).collect();
+        let kept: BTreeSet<usize> = self.reservations.keys().copied().filter(is_kept).collect();
         let verdict = self.build_verdict(&wants, draft.now);
         if !kept.is_empty() {
             self.queue.kept.insert(group.clone(), kept);
@@ -428,7 +424,7 @@ impl Planner {
     ) {
         let mut told = 0;
         for task in tasks {
-            if verdict::is_same_verdict(task.verdict.as_ref(), verdict) {
+            if is_same_verdict(task.verdict.as_ref(), verdict) {
                 continue;
             }
             told += 1;
@@ -447,15 +443,4 @@ impl Planner {
             });
         }
     }
-}
-
-/// Returns the display name of a node: its given name, else its hostname, else its id.
-pub(super) fn display_name(node: &Node) -> String {
-    let name = node.spec.as_ref().map_or("", |s| s.name.as_str());
-    let names = [name, node.hostname(), node.id()];
-    names
-        .into_iter()
-        .find(|n| !n.is_empty())
-        .unwrap_or_default()
-        .to_owned()
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use skep_proto::v1::{Availability, Node, NodeState};
 
-use super::filter::Requirements;
-use super::label::TopologyLabel;
-use super::usage::Usage;
+use crate::planner::fit::filter::Requirements;
+use crate::planner::fit::label::TopologyLabel;
+use crate::planner::fit::usage::Usage;
 use crate::state::World;
 
 /// Maximum number of nodes that are ranked individually instead of walked in order.

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{ClusterSpec, PlacementStrategy, Resources, Task};
 
-use super::super::addresses::encrypted_network;
-use super::super::draft::Draft;
-use super::super::{CHANGES_MAX, Planner};
 use super::Score;
-use super::filter::{RefusalReason, Requirements};
 use super::nodes::{ClassKey, NodeClass, RANKED_MAX};
 use super::preempt::is_preemption_enabled;
 use super::prefer::UntriedCopies;
 use super::queue::{ReservationOwner, TaskGroup};
 use super::tree::{CandidateHeap, NextCandidate, PreferenceTree};
+use crate::planner::draft::Draft;
+use crate::planner::fit::filter::{RefusalReason, Requirements};
+use crate::planner::fit::networks::encrypted_network;
+use crate::planner::{CHANGES_MAX, Planner};
 use crate::state::Nanos;
 use crate::state::seed::Rng;
 
@@ -330,7 +330,7 @@ impl Planner {
 
     /// Refuses a node that is reserved for a task of a higher priority.
     fn check_not_reserved(&self, wants: &Requirements, number: usize) -> Result<(), RefusalReason> {
-        match self.promises.get(&number) {
+        match self.reservations.get(&number) {
             Some(promise) if promise.priority > wants.priority => Err(RefusalReason::Kept),
             _ => Ok(()),
         }

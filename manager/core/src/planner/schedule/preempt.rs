@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Service, Task, TaskPatch, TaskState, TaskStatus};
+use skep_proto::v1::{Task, TaskPatch, TaskState, TaskStatus};
 
-use super::super::draft::Draft;
-use super::super::{Because, Planner};
-use super::filter::Requirements;
 use super::queue::{ReservationOwner, TaskGroup};
 use super::victims::{VictimSearch, fits_empty_node, priority_of, victims_on};
+use crate::planner::draft::Draft;
+use crate::planner::fit::filter::Requirements;
+use crate::planner::{Because, Planner};
 
 /// Maximum tasks of one group for which others are preempted in one decision.
 const TASKS_MAX: usize = 100;
@@ -29,16 +29,16 @@ pub(in crate::planner) struct NodeReservation {
 pub(in crate::planner) type NodeReservations = BTreeMap<usize, NodeReservation>;
 
 impl Planner {
-    /// Withdraws the node reservations of `owner`. Returns their nodes for `let_go`, which frees
+    /// Withdraws the node reservations of `owner`. Returns their nodes for `addresses_released`, which frees
     /// those that were not reserved again.
     pub(super) fn withdraw_reservations(&mut self, owner: &ReservationOwner) -> Vec<usize> {
-        if self.promises.is_empty() {
+        if self.reservations.is_empty() {
             return Vec::new();
         }
-        let mine = self.promises.iter().filter(|(_, p)| p.owner == *owner);
+        let mine = self.reservations.iter().filter(|(_, p)| p.owner == *owner);
         let numbers: Vec<usize> = mine.map(|(number, _)| *number).collect();
         for number in &numbers {
-            self.promises.remove(number);
+            self.reservations.remove(number);
         }
         numbers
     }
@@ -46,24 +46,24 @@ impl Planner {
     pub(super) fn release_nodes(&mut self, numbers: Vec<usize>) {
         let gone = numbers
             .into_iter()
-            .filter(|n| !self.promises.contains_key(n));
+            .filter(|n| !self.reservations.contains_key(n));
         self.usage.freed.extend(gone);
     }
 
     /// Drops reservations for tasks that do not wait any more.
     pub(super) fn prune_reservations(&mut self, draft: &Draft) {
-        if self.promises.is_empty() {
+        if self.reservations.is_empty() {
             return;
         }
         let on = is_preemption_enabled(draft);
         let queue = &self.queue;
         let stale = self
-            .promises
+            .reservations
             .iter()
             .filter(|(_, p)| !on || !queue.is_waiting(&p.owner));
         let stale: Vec<usize> = stale.map(|(number, _)| *number).collect();
         for number in &stale {
-            self.promises.remove(number);
+            self.reservations.remove(number);
         }
         self.usage.freed.extend(stale);
     }
@@ -146,7 +146,7 @@ impl Planner {
                 priority: wants.priority,
                 owner: owner.clone(),
             };
-            self.promises.insert(number, promise);
+            self.reservations.insert(number, promise);
         }
         pushed
     }
@@ -173,13 +173,13 @@ impl Planner {
             priority: wants.priority,
             owner: ReservationOwner::Task(task.id().to_owned()),
         };
-        self.promises.insert(number, promise);
+        self.reservations.insert(number, promise);
         !victims.is_empty()
     }
 
     /// Whether a node can be reserved for tasks with these requirements.
     pub(super) fn may_reserve(&self, number: usize, wants: &Requirements) -> bool {
-        self.promises
+        self.reservations
             .get(&number)
             .is_none_or(|p| p.priority <= wants.priority)
     }
@@ -206,7 +206,7 @@ impl Planner {
             ..TaskPatch::default()
         });
         self.observe(&applied);
-        self.dirty.pushed_out.insert(victim.id().to_owned());
+        self.dirty.preempted.insert(victim.id().to_owned());
         self.stop_task(draft, victim, TaskState::Shutdown, Because::Preempted);
     }
 }
@@ -214,11 +214,4 @@ impl Planner {
 /// Whether the operator has turned preemption on.
 pub(super) fn is_preemption_enabled(draft: &Draft) -> bool {
     draft.cluster().is_some_and(|c| c.preemption)
-}
-
-/// Returns the current priority of a service, which applies to tasks of every template.
-pub(super) fn priority(service: &Service) -> i32 {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    let placement = task.and_then(|t| t.placement.as_ref());
-    placement.map_or(0, |p| p.priority)
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service, SwarmVolume, Task};
 
-use super::filter::Requirements;
 use crate::planner::draft::Draft;
-use crate::planner::slot::age_key;
-use crate::planner::volumes::ignores_plain_volumes;
+use crate::planner::fit::filter::Requirements;
+use crate::planner::settings::ignores_plain_volumes;
+use crate::planner::task_records::age_key;
 use crate::planner::{Planner, hold};
 use crate::state::SlotKey;
 use crate::state::volume::has_started;

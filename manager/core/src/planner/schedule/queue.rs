@@ -5,10 +5,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Task, TaskState};
+use skep_proto::v1::{Service, Task, TaskState};
 
-use super::preempt::priority;
-use crate::planner::volumes::{AllowedNodes, allowed_nodes};
+use crate::planner::fit::locality::{AllowedNodes, allowed_nodes};
 use crate::state::{ById, Id, World};
 
 /// Tasks with the same requirements: (service, task template version).
@@ -229,6 +228,13 @@ fn queue_position(world: &World, task: &Task) -> Option<QueuePosition> {
             QueuePosition::Group(group, task.slot)
         }
     })
+}
+
+/// Returns the current priority of a service, which applies to tasks of every template.
+pub(super) fn priority(service: &Service) -> i32 {
+    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
+    let placement = task.and_then(|t| t.placement.as_ref());
+    placement.map_or(0, |p| p.priority)
 }
 
 #[cfg(test)]

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Task};
 
-use super::filter::Requirements;
-use super::preempt::priority;
-use super::usage::NodeUsage;
+use super::queue::priority;
 use crate::planner::Planner;
 use crate::planner::draft::Draft;
+use crate::planner::fit::filter::Requirements;
+use crate::planner::fit::usage::NodeUsage;
 
 /// Maximum nodes searched for tasks to preempt, per waiting task.
 const NODES_MAX: usize = 64;

@@ -1,8 +1,8 @@
 use skep_proto::v1::{Cluster, Kind, NodeState, Role};
 
 use super::home::own_volume;
+use crate::explain::explain;
 use crate::planner::absent::NOTE_EVERY_NS;
-use crate::planner::explain;
 use crate::planner::testing::{Lab, SECOND};
 use crate::state::Nanos;
 use crate::state::node::LEFT;

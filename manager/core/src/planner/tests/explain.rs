@@ -2,7 +2,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{CompanionStatus, NodeState, RestartCondition, TaskState};
 
 use super::home::own_volume;
-use crate::planner::explain;
+use crate::explain::explain;
 use crate::planner::testing::{Lab, SECOND, placement, policy};
 
 #[test]

@@ -4,8 +4,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, RestartCondition, SlotHold, TaskState};
 
 use super::home::own_volume;
+use crate::planner::home::with_slot_home;
 use crate::planner::testing::{Lab, SECOND, placement, policy};
-use crate::planner::with_slot_home;
 
 /// Holds slot 1 of `db` for some seconds from now, or ends its hold with 0.
 fn hold(lab: &mut Lab, seconds: i64) {

@@ -5,7 +5,7 @@ use skep_proto::v1::{
     RestartCondition, Schedule, ServiceSpec, TaskState, service_spec::Mode,
 };
 
-use crate::planner::explain;
+use crate::explain::explain;
 use crate::planner::testing::{Lab, SECOND, policy};
 use crate::state::Nanos;
 use crate::state::service::job;

@@ -3,7 +3,7 @@ use skep_proto::v1::{
     service_spec::Mode,
 };
 
-use crate::planner::explain;
+use crate::explain::explain;
 use crate::planner::testing::{Lab, SECOND, policy};
 
 fn after(service: &str, condition: Condition) -> impl FnOnce(&mut ServiceSpec) {

@@ -3,7 +3,7 @@ use skep_proto::v1::{
     ResourceRequirements, Resources, ServiceSpec, TaskState, Verdict,
 };
 
-use crate::planner::explain;
+use crate::explain::explain;
 use crate::planner::testing::{Lab, SECOND, global, placement, policy};
 
 fn reserve(spec: &mut ServiceSpec, resources: Resources) {

@@ -7,8 +7,9 @@ use skep_proto::v1::{
 };
 
 use super::addresses::network;
+use crate::explain::explain;
+use crate::planner::is_awaited;
 use crate::planner::testing::{Lab, SECOND, placement};
-use crate::planner::{explain, is_awaited};
 use crate::state::service::sleep::{is_asleep, is_closing};
 
 /// Creates a service that scales to zero, and lets its task start.

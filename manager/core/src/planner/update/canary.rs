@@ -5,17 +5,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, UpdateConfig, UpdateStatus, update_status::State};
 
 use super::progress::Progress;
-use super::{Draft, Planner, TimerTarget, config, state};
-
-/// Whether the current update holds back all slots but its canaries.
-pub(super) fn is_in_canary_phase(service: &Service) -> bool {
-    let promoted = service.update_status.as_ref().is_some_and(|s| s.promoted);
-    match state(service) {
-        Some(State::Canary) => true,
-        Some(State::Updating | State::Paused) => !promoted && config(service).canary > 0,
-        _ => false,
-    }
-}
+use crate::planner::Planner;
+use crate::planner::dirty::TimerTarget;
+use crate::planner::draft::Draft;
+use crate::state::update_phase::is_in_canary_phase;
 
 /// Returns how many more slots may become canaries; unlimited if the update holds back no slots.
 pub(super) fn remaining_canaries(

@@ -11,22 +11,15 @@ use skep_proto::v1::{
 };
 
 use super::progress::Progress;
-use super::{Draft, Planner, config, is_canary, monitor_ns, progress_deadline_ns, started_at};
-use crate::planner::explain::format_duration;
+use super::{monitor_ns, progress_deadline_ns};
+use crate::planner::Planner;
+use crate::planner::draft::{Draft, UpdateFailures};
 use crate::planner::follow_image::{has_caused_update, record_rollback};
 use crate::state::service::replaces_tasks;
 use crate::state::service::sleep::was_woken_for_update;
+use crate::state::update_phase::{config, is_canary, started_at};
 use crate::state::{Nanos, file};
-
-/// Failures of one service's update that were counted in a decision.
-#[derive(Debug)]
-pub(in crate::planner) struct UpdateFailures {
-    count: u64,
-    /// How the first task ended.
-    first: String,
-    /// Id of the last task.
-    last_task: String,
-}
+use crate::text::format_duration;
 
 /// Counts a task that ended by itself against the update that created it. A
 /// failed restart of such a task is the same failure, and not counted again.

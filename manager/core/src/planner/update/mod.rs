@@ -4,15 +4,15 @@
 //! A slot is done when its new task has run for the monitor period, counted from
 //! when it first ran or, with a health check, was first healthy. `fail` detects
 //! failures, `canary` holds the other slots back until the first ones are promoted,
-//! `held` chooses the template of slots meanwhile, `status` stores the progress,
-//! and `make_room` stops an old task first if the new one does not fit beside it.
+//! `restore` goes back to the previous template, `status` stores the progress,
+//! and `stop_first_fallback` stops an old task first if the new one does not fit beside it.
 
 mod canary;
 mod fail;
 mod progress;
+mod restore;
 mod status;
 mod stop_first_fallback;
-mod template_choice;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -22,55 +22,14 @@ use skep_proto::v1::{
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
-use super::slot::NewTask;
+use super::task_records::NewTask;
 use super::{Because, Planner};
 use crate::state::service::{UPDATE_MONITOR_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT};
+use crate::state::update_phase::{config, is_paused};
 use crate::state::{Nanos, SlotKey};
-
-pub(super) use fail::{UpdateFailures, count_failure};
 use progress::Progress;
-pub(super) use template_choice::{template_for_new_slot, template_for_restart};
 
-fn state(service: &Service) -> Option<State> {
-    service.update_status.as_ref().map(UpdateStatus::state)
-}
-
-/// Returns when the active update began; `None` when there is none.
-pub(super) fn started_at(service: &Service) -> Option<Nanos> {
-    let status = service.update_status.as_ref()?;
-    matches!(
-        status.state(),
-        State::Updating | State::RollbackStarted | State::Canary
-    )
-    .then_some(status.started_at_ns)
-}
-
-/// Whether the update is paused, and has to be resumed by an operator.
-pub(super) fn is_paused(service: &Service) -> bool {
-    matches!(state(service), Some(State::Paused | State::RollbackPaused))
-}
-
-/// Whether the canaries are updated, and the other slots wait for their promotion.
-pub(super) fn is_canary(service: &Service) -> bool {
-    state(service) == Some(State::Canary)
-}
-
-/// Returns the settings of the current update or rollback.
-fn config(service: &Service) -> UpdateConfig {
-    let back = matches!(
-        state(service),
-        Some(State::RollbackStarted | State::RollbackPaused)
-    );
-    let spec = service.spec.as_ref();
-    let config = spec.and_then(|s| if back { s.rollback } else { s.update });
-    UpdateConfig {
-        monitor_ns: spec.map(|spec| spec.monitor_ns(config.as_ref())),
-        ..config.unwrap_or(UpdateConfig {
-            parallelism: 1,
-            ..UpdateConfig::default()
-        })
-    }
-}
+pub(super) use fail::count_failure;
 
 /// Returns the monitor period, for which a new task is watched after it began to run.
 fn monitor_ns(config: &UpdateConfig) -> Nanos {
@@ -91,7 +50,7 @@ fn progress_deadline_ns(config: &UpdateConfig) -> Option<Nanos> {
 impl Planner {
     /// Advances a service's update as far as its settings allow now.
     pub(super) fn advance_update(&mut self, draft: &mut Draft, service: &Service) {
-        let Some(fleet) = self.fleets.get(&service.id().into()) else {
+        let Some(fleet) = self.slot_indexes.get(&service.id().into()) else {
             return;
         };
         let behind = fleet.outdated.len() + fleet.unreachable.len();
@@ -191,7 +150,7 @@ impl Planner {
 
 /// Returns the next slots to update, at most `room`.
 fn next_outdated_slots(planner: &Planner, service: &Service, room: usize) -> Vec<SlotKey> {
-    let fleet = planner.fleets.get(&service.id().into());
+    let fleet = planner.slot_indexes.get(&service.id().into());
     fleet
         .into_iter()
         .flat_map(|f| f.outdated.iter().take(room).cloned())

@@ -2,8 +2,9 @@
 
 use skep_proto::v1::{UpdateConfig, UpdateStatus};
 
-use super::{Nanos, SlotKey, monitor_ns, progress_deadline_ns};
+use super::{monitor_ns, progress_deadline_ns};
 use crate::planner::slot_index::SlotIndex;
+use crate::state::{Nanos, SlotKey};
 
 /// Maximum number of times that progress is stored per update,
 /// because each is a log entry with the whole service in it.

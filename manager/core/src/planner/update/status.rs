@@ -4,8 +4,9 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, UpdateStatus, update_status::State};
 
 use super::progress::Progress;
-use super::{Draft, Planner, config};
-use crate::planner::Reason;
+use crate::planner::draft::Draft;
+use crate::planner::{Planner, Reason};
+use crate::state::update_phase::config;
 
 impl Planner {
     pub(super) fn begin_update(&mut self, draft: &mut Draft, service: &Service, slots: usize) {

@@ -5,10 +5,12 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{TaskPatch, TaskState};
 
-use super::{Draft, Planner, SlotKey, started_at};
-use crate::planner::Because;
-use crate::planner::addresses::requirements_with_encryption;
-use crate::planner::slot::is_outdated;
+use crate::planner::draft::Draft;
+use crate::planner::fit::is_outdated;
+use crate::planner::fit::networks::requirements_with_encryption;
+use crate::planner::{Because, Planner};
+use crate::state::SlotKey;
+use crate::state::update_phase::started_at;
 
 impl Planner {
     pub(in crate::planner) fn fall_back_to_stop_first(&mut self, draft: &mut Draft, key: &SlotKey) {

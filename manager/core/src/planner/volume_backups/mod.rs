@@ -5,7 +5,6 @@
 //! due while the swarm has no place for backups, nor while the service is stopped or idle, unless an
 //! operator requests a backup.
 
-mod notes;
 #[cfg(test)]
 mod tests;
 
@@ -13,24 +12,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::SlotVolume as Place;
 use skep_proto::v1::{
-    BackupStatus, Node, Service, SlotBackup, SwarmVolume, Task, TaskState, VolumeBackup,
-    VolumeBackupStatus, VolumeKind,
+    BackupStatus, Node, Service, SlotBackup, SlotVolume as Place, SwarmVolume, Task, TaskState,
+    VolumeBackup, VolumeBackupStatus, VolumeKind,
 };
 use skep_proto::{Error, Result};
 
 use super::Planner;
 use super::draft::Draft;
-use super::schedule::display_name;
 use crate::state::backup::{next_due, next_try, schedule};
 use crate::state::service::{SLOT_BACKUPS_MAX, varies_by_slot, volume_name_on};
 use crate::state::{Nanos, SlotKey, World};
+use crate::text::display_name;
 
 pub use crate::compat::planner_volume_backups::*;
-pub(crate) use notes::REMEDY;
-pub(super) use notes::{notes, problems};
-pub use notes::{over_limit_warning, warning};
 
 /// A slot's volume, with the status of its backups.
 #[derive(Debug, Clone)]
@@ -201,7 +196,7 @@ pub(crate) fn resolve_request<'a>(
 }
 
 /// Iterates over the volumes of one service, shared ones included.
-fn service_volumes<'a>(
+pub(crate) fn service_volumes<'a>(
     world: &'a World,
     service: &'a Arc<Service>,
     on: Option<&'a str>,
@@ -367,7 +362,7 @@ impl Planner {
             .cluster()
             .and_then(|found| schedule(found))
             .is_some();
-        let fleet = self.fleets.get(&service_id.into());
+        let fleet = self.slot_indexes.get(&service_id.into());
         let seats = fleet.into_iter().flat_map(|fleet| fleet.occupied_slots());
         let seats: Vec<BackupSlotId<'_>> = seats.map(|(slot, node)| (*slot, &**node)).collect();
         let known: Vec<StatusBySlot<'_>> = wanted

@@ -1,15 +1,14 @@
 //! Tests when volumes are backed up, and what is said about failures.
 
 use prost::Message;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     BackupOutcome, BackupSchedule, ClusterSpec, Kind, Mount, MountType, RecordBackup, RunBackup,
-    ServiceSpec, SlotVolume as Of, VolumeCopy,
+    ServiceSpec, SlotVolume as Of, VolumeCopy, volume_copy::State, write_request::Verb,
 };
 
 use super::*;
-use crate::planner::explain;
+use crate::explain::explain;
+use crate::explain::volume_backups::{over_limit_warning, warning};
 use crate::planner::testing::{Lab, SECOND, global, node};
 
 const HOUR: Nanos = 3_600 * SECOND;

@@ -9,21 +9,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::volume_move::Stage;
-use skep_proto::v1::{Change, HealthCheck, NodeState, Task, TaskSpec, TaskState, VolumeMove};
+use skep_proto::v1::{
+    Change, HealthCheck, NodeState, Task, TaskSpec, TaskState, VolumeMove, volume_copy::State,
+    volume_move::Stage,
+};
 
 use super::evacuate::must_leave;
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
-use crate::planner::explain::{describe_outcome, format_duration};
-use crate::planner::schedule::display_name;
 use crate::state::volume::{container_started, has_started};
 use crate::state::volume_move::Move;
-use crate::state::{Nanos, World};
+use crate::state::{Nanos, SECOND_NS, World};
+use crate::text::{describe_outcome, display_name, format_duration};
 
-const SECOND_NS: Nanos = 1_000_000_000;
 /// How long a node may be down before a move that has not switched yet is undone.
 const COPY_DOWN_NS_MAX: Nanos = 30 * SECOND_NS;
 /// How long the target may be down, or have no room, before the volumes go back.

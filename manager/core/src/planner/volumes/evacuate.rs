@@ -4,21 +4,22 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_move::Stage;
-use skep_proto::v1::{Availability, Change, Node, NodeState, SwarmVolume, VolumeMove};
+use skep_proto::v1::{
+    Availability, Change, Node, NodeState, SwarmVolume, VolumeMove, volume_move::Stage,
+};
 
 use super::target::{GroupDemand, Obstacle, VolumeGroup};
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
-use crate::planner::schedule::filter::{Requirements, meets_placement};
+use crate::planner::fit::filter::{Requirements, meets_placement};
 use crate::state::change::put;
 use crate::state::volume::{current_node_id, owner};
 use crate::state::volume_move::Move;
-use crate::state::{Nanos, World};
+use crate::state::{Nanos, SECOND_NS, World};
 
 /// How long the failure of a move that is not retried stays on record.
-const FAILURE_KEPT_NS: Nanos = 600_000_000_000;
+const FAILURE_KEPT_NS: Nanos = 600 * SECOND_NS;
 
 /// Whether the volume has to leave the node that holds it. That of a removed service stays, and so
 /// does that of a service on standby, because another swarm may be writing to it.

@@ -6,19 +6,17 @@ use skep_proto::v1::{
     NodeState, Service, SwarmVolume, Task, TaskPatch, TaskSpec, TaskState, VolumeKind,
 };
 
-use super::kind::ignores_plain_volumes;
 use crate::planner::Planner;
 use crate::planner::draft::Draft;
-use crate::planner::explain::format_duration;
-use crate::planner::schedule::display_name;
+use crate::planner::settings::ignores_plain_volumes;
 use crate::state::service::{STOP_GRACE_PERIOD_NS_DEFAULT, is_singleton, named_volumes};
-use crate::state::{Nanos, World};
+use crate::state::{Nanos, SECOND_NS, World};
 
 /// Time without an answer from a leader after which a node stops a fenced task. Covers an election, or
 /// the restart of a lone manager.
-const FENCE_AFTER_NS: Nanos = 15_000_000_000;
+const FENCE_AFTER_NS: Nanos = 15 * SECOND_NS;
 /// Allowance for the node's timers, and for a deposed leader that answers a little longer.
-const MARGIN_NS: Nanos = 5_000_000_000;
+const MARGIN_NS: Nanos = 5 * SECOND_NS;
 
 /// Returns how long the task may run without contact to a leader; 0: for ever.
 pub(super) fn fence_after_ns(world: &World, service: &Service, task: &Task) -> Nanos {
@@ -55,7 +53,11 @@ fn grace_ns(spec: &TaskSpec) -> Nanos {
 
 /// Returns the earlier task that holds `task` up longest, with the time by which it must have stopped:
 /// `Nanos::MAX` while its node can still report that it has.
-fn predecessor<'a>(world: &'a World, service: &Service, task: &Task) -> Option<(Nanos, &'a Task)> {
+pub(crate) fn predecessor<'a>(
+    world: &'a World,
+    service: &Service,
+    task: &Task,
+) -> Option<(Nanos, &'a Task)> {
     if task.fence_after_ns == 0 {
         return None;
     }
@@ -128,28 +130,4 @@ impl Planner {
         }
         at
     }
-}
-
-/// Explains why a prepared task waits for its predecessor; `None` if it does not.
-pub(in crate::planner) fn fence_note(
-    world: &World,
-    service: &Service,
-    task: &Task,
-    now: Nanos,
-) -> Option<String> {
-    let (at, old) = predecessor(world, service, task)?;
-    if at <= now || task.desired() != TaskState::Ready {
-        return None;
-    }
-    let node = world.node(&old.node_id);
-    let node = node.map_or_else(|| "a removed node".to_owned(), |node| display_name(node));
-    Some(match at {
-        Nanos::MAX => format!(
-            "starts when its predecessor on {node} has stopped writing to their shared volume"
-        ),
-        _ => format!(
-            "starts in {}: until then its predecessor on {node} may still write to their shared volume",
-            format_duration(at - now)
-        ),
-    })
 }

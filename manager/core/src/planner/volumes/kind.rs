@@ -7,11 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_proto::grants::Owned;
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::{Mount, Service, SwarmVolume, Task, VolumeKind};
+use skep_proto::v1::{Mount, Service, SwarmVolume, Task, VolumeKind, volume_copy::State};
 use skep_proto::volumes::is_shared;
 
+use super::record::set_stack;
+use crate::planner::settings::ignores_plain_volumes;
 use crate::state::service::{current_volumes, is_singleton, named_volumes, varies_by_slot};
 use crate::state::volume::{current_node_id, has_started};
 use crate::state::{SlotKey, World};
@@ -55,12 +57,6 @@ pub(super) fn volume_users<'a>(
         })
     };
     by_service.into_values().filter_map(user).collect()
-}
-
-/// Whether the swarm places tasks without regard to plain volumes, as Docker Swarm does.
-pub(crate) fn ignores_plain_volumes(world: &World) -> bool {
-    let spec = world.cluster().and_then(|cluster| cluster.spec.as_ref());
-    spec.is_some_and(|spec| spec.ignore_volumes)
 }
 
 /// Whether different slots use the volume on different nodes. `history`: a slot without a task counts
@@ -182,7 +178,7 @@ fn default_kind(
                 user.service.name() == volume.service_name
             }
             (Some(user), None) if user.is_singleton() && !is_spread(tasks, false) => {
-                super::record::set_owner(volume, user.service);
+                set_owner(volume, user.service);
                 true
             }
             _ => false,
@@ -192,5 +188,14 @@ fn default_kind(
         VolumeKind::Single
     } else {
         VolumeKind::PerNode
+    }
+}
+
+/// Names the owner. Its id is recorded only once one of its tasks has used the volume.
+pub(super) fn set_owner(volume: &mut SwarmVolume, service: &Service) {
+    set_stack(volume, service.owner_stack());
+    if volume.service_name != service.name() {
+        service.name().clone_into(&mut volume.service_name);
+        volume.service_id.clear();
     }
 }

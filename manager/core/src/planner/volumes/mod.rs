@@ -1,7 +1,7 @@
 //! Volumes: where their data is, and what follows from that for tasks.
 //!
 //! - `record` keeps each volume's kind, owner and copies in line with its tasks and the nodes' reports.
-//! - `spot` is the rule for the scheduler; `tasks` applies it to tasks that have a node already.
+//! - `tasks` applies the rule of `fit::locality` to tasks that have a node already.
 //! - `evacuate` starts moves off nodes on which the tasks may not stay, `target` finds their target,
 //!   and `advance` takes every move through its stages.
 //! - `fence` keeps two tasks from writing to one shared volume.
@@ -10,10 +10,8 @@
 
 mod advance;
 mod evacuate;
-mod fence;
+pub(crate) mod fence;
 mod kind;
-mod locality;
-mod notes;
 mod record;
 pub(crate) mod target;
 mod tasks;
@@ -31,17 +29,7 @@ use crate::state::service::{current_volumes, is_singleton};
 use crate::state::volume::is_single;
 use crate::state::{SlotKey, World};
 
-pub(crate) use super::schedule::filter::meets_placement;
-pub(super) use fence::fence_note;
-pub(crate) use kind::ignores_plain_volumes;
-pub(super) use locality::{
-    AllowedNodes, allowed_nodes, best_node_without_stale_copy, excludes_node, unplaceable_verdict,
-};
-pub(super) use notes::{explain, notes, notes_for_node, notes_for_service, problem};
-pub(crate) use notes::{format_volume_names, only_copies};
-pub(super) use tasks::{
-    awaits_move, has_data_on_node, may_stay_on_drained_node, prepare_task, reason_to_stop,
-};
+pub(super) use tasks::{awaits_move, has_data_on_node, prepare_task, reason_to_stop};
 
 /// Number of task records up to which a volume is evaluated after each change of one.
 const TASKS_FOLLOWED_MAX: usize = 64;
@@ -70,7 +58,7 @@ impl Planner {
                 })
             };
             self.dirty
-                .fleets
+                .changed_services
                 .extend(self.globals.iter().filter(follows).cloned());
             return true;
         }

@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use skep_proto::grants::Owned;
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::{Node, NodeState, Service, SwarmVolume, Task, TaskState, VolumeCopy};
+use skep_proto::v1::{
+    Node, NodeState, SwarmVolume, Task, TaskState, VolumeCopy, volume_copy::State,
+};
 use skep_proto::volumes::UNLABELLED_PREFIX;
 
-use super::kind::{self, VolumeUser};
+use super::kind::{self, VolumeUser, set_owner};
 use crate::planner::home;
-use crate::planner::orchestrate::slot_key;
+use crate::planner::task_records::slot_key;
 use crate::resolve::node_name;
 use crate::state::owner::is_named_after;
 use crate::state::service::varies_by_slot;
@@ -67,20 +68,11 @@ fn has_used_volumes(task: &Task) -> bool {
 
 /// Gives the volume to a stack that mounts it. The first one keeps it, unless another turns out to
 /// have named it; so does one that an operator has chosen.
-fn set_stack(volume: &mut SwarmVolume, stack: &str) {
+pub(super) fn set_stack(volume: &mut SwarmVolume, stack: &str) {
     let is_namesake =
         is_named_after(&volume.name, stack) && !is_named_after(&volume.name, &volume.stack);
     if volume.meta().owner.is_none() && (volume.stack.is_empty() || is_namesake) {
         stack.clone_into(&mut volume.stack);
-    }
-}
-
-/// Names the owner. Its id is recorded only once one of its tasks has used the volume.
-pub(super) fn set_owner(volume: &mut SwarmVolume, service: &Service) {
-    set_stack(volume, service.owner_stack());
-    if volume.service_name != service.name() {
-        service.name().clone_into(&mut volume.service_name);
-        volume.service_id.clear();
     }
 }
 

@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::{Availability, Node, NodeState, Service, SwarmVolume, VolumeMove};
+use skep_proto::v1::{
+    Availability, Node, NodeState, Service, SwarmVolume, VolumeMove, volume_copy::State,
+};
 
-use crate::planner::addresses::requirements_with_encryption;
-use crate::planner::explain_counts::collect_usage;
-use crate::planner::schedule::filter::Requirements;
-use crate::planner::schedule::{Usage, display_name};
+use crate::planner::fit::collect_usage;
+use crate::planner::fit::filter::Requirements;
+use crate::planner::fit::networks::requirements_with_encryption;
+use crate::planner::fit::usage::Usage;
 use crate::state::service::{current_volumes, varies_by_slot};
 use crate::state::volume::{current_node_id, owner, unavailable_reason};
 use crate::state::{Nanos, World};
+use crate::text::display_name;
 
 /// Maximum volumes in one move. Each of them stores the names of all.
 const VOLUMES_MAX: usize = 64;

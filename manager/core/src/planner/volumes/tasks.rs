@@ -6,15 +6,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::volume_move::Stage;
-use skep_proto::v1::{Service, SwarmVolume, Task, TaskPatch, TaskState};
+use skep_proto::v1::{
+    Service, SwarmVolume, Task, TaskPatch, TaskState, volume_copy::State, volume_move::Stage,
+};
 
 use super::fence::{fence_after_ns, fenced_until};
-use super::locality::excludes_node;
 use crate::planner::draft::Draft;
-use crate::planner::slot::{NewTask, occupies_slot};
-use crate::planner::{Because, Planner, hold, update};
+use crate::planner::fit::locality::excludes_node;
+use crate::planner::task_records::{NewTask, occupies_slot};
+use crate::planner::template_choice::template_for_restart;
+use crate::planner::{Because, Planner, hold};
 use crate::state::service::named_volumes;
 use crate::state::volume::current_node_id;
 use crate::state::volume_move::is_frozen;
@@ -64,20 +65,6 @@ pub(in crate::planner) fn awaits_move(world: &World, task: &Task) -> bool {
     let is_stranded =
         |volume: &Arc<SwarmVolume>| volume.r#move.iter().any(|m| m.stage() == Stage::Stranded);
     has_data_on_node(world, task) && !local_volumes(world, task).any(is_stranded)
-}
-
-/// Whether a task may be placed on a drained or paused node, because its data could not be moved off it.
-pub(in crate::planner) fn may_stay_on_drained_node(world: &World, task: &Task) -> bool {
-    let stages = || {
-        world.volumes_of_task(task).filter_map(|volume| {
-            let moving = volume.r#move.as_ref()?;
-            (current_node_id(volume) == Some(&moving.from_node_id)).then_some(moving)
-        })
-    };
-    task.slot != 0
-        && task.job_iteration == 0
-        && stages().all(|moving| moving.stage() != Stage::Stranded)
-        && stages().any(|moving| moving.failures > 0 || moving.stage() == Stage::Blocked)
 }
 
 /// Returns why a task must not run on its node because of its volumes; `None` if it may.
@@ -139,7 +126,7 @@ impl Planner {
             && occupies_slot(service, &task)
             && hold::hold_deadline(service, key, draft.now).is_none();
         if is_wanted && !draft.slot_records(key).iter().any(|task| task.is_live()) {
-            let template = update::template_for_restart(&draft.world, service, &task);
+            let template = template_for_restart(&draft.world, service, &task);
             let same = template == task.template_version;
             let new = NewTask {
                 template,

@@ -8,7 +8,7 @@ use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
 
-use crate::planner::explain;
+use crate::explain::explain;
 use crate::planner::testing::{Lab, SECOND, global, node, placement, policy};
 
 fn mount(source: &str) -> impl Fn(&mut ServiceSpec) {

@@ -10,9 +10,10 @@ use skep_proto::v1::{Network, Service, ServiceSpec};
 use skep_proto::{Error, Result};
 
 use super::ipv6::reserved_ipv4_addrs;
-pub use crate::compat::state_network_chosen::*;
 use crate::state::World;
-use crate::state::service::may_roll_back;
+use crate::state::update_phase::may_roll_back;
+
+pub use crate::compat::state_network_chosen::*;
 
 /// Returns the addresses that a service reserves, in
 /// its spec and in the one that it may roll back to.

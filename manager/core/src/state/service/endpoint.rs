@@ -8,11 +8,11 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     EndpointMode, EndpointSpec, PortConfig, PortMode, PortProtocol, Service, ServiceSpec,
-    UpdateStatus, update_status::State,
 };
 use skep_proto::{Code, Error, Result};
 
 use crate::state::network::{DATA_PATH_PORT_DEFAULT, has_ingress_port};
+use crate::state::update_phase::may_roll_back;
 use crate::state::{World, check};
 
 /// Range of automatically assigned ports in ingress mode, which is the same as Swarm's.
@@ -230,17 +230,9 @@ fn validate_bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
     Ok(())
 }
 
-/// Whether a failing update may roll back to the previous spec.
-pub fn may_roll_back(service: &Service) -> bool {
-    matches!(
-        service.update_status.as_ref().map(UpdateStatus::state),
-        Some(State::Updating | State::Paused | State::Canary)
-    )
-}
-
 /// Returns the ports that a service owns, in either mode: those in its spec, those assigned
 /// to it, and those that it needs again after a rollback.
-pub(in crate::state) fn owned_ports(service: &Service) -> BTreeSet<PublishedPort> {
+pub(crate) fn owned_ports(service: &Service) -> BTreeSet<PublishedPort> {
     let previous = service
         .previous_spec
         .iter()

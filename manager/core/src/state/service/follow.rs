@@ -4,11 +4,11 @@ use skep_proto::image::followed_tag;
 use skep_proto::v1::ServiceSpec;
 use skep_proto::{Error, Result};
 
-use crate::state::{Nanos, check};
+use crate::state::{Nanos, SECOND_NS, check};
 
 /// Minimum interval between two look-ups of a tag. Registries limit pulls, but not requests at this
 /// rate that read a tag's digest only.
-const INTERVAL_NS_MIN: Nanos = 30_000_000_000;
+const INTERVAL_NS_MIN: Nanos = 30 * SECOND_NS;
 
 pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result<()> {
     let field = "follow_image_ns";

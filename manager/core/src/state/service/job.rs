@@ -11,7 +11,7 @@ use skep_proto::{Error, Result};
 use super::REPLICAS_MAX;
 use super::cron::{ScheduleError, Timetable, zone_name};
 pub use crate::compat::state_service_job::*;
-use crate::state::{Nanos, check};
+use crate::state::{Nanos, SECOND_NS, check};
 
 /// Default number of finished runs whose tasks are kept.
 pub const HISTORY_LIMIT_DEFAULT: u64 = 5;
@@ -22,7 +22,7 @@ pub const OPEN_RUNS_MAX: usize = 100;
 /// Maximum runs kept in a job's service object: those in progress, finished ones, and the newest.
 pub const RUNS_MAX: usize = OPEN_RUNS_MAX + HISTORY_LIMIT_MAX as usize + 1;
 /// Maximum delay with which a scheduled run still counts as on time.
-pub const LATE_NS_MAX: Nanos = 60 * 1_000_000_000;
+pub const LATE_NS_MAX: Nanos = 60 * SECOND_NS;
 /// Maximum number of missed due times that are counted after an outage.
 const DUE_COUNTED_MAX: u64 = 10_000;
 

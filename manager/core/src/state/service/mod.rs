@@ -30,12 +30,12 @@ pub(crate) use canonical::keep_original_form;
 pub use canonical::{canonical, original_spec, replaces_tasks};
 pub(in crate::state) use endpoint::owned_ports;
 pub use endpoint::{
-    CHOSEN_PORTS, HOST_PORTS_MAX, PublishedPort, check_ports_free, may_roll_back,
-    task_port_settings,
+    CHOSEN_PORTS, HOST_PORTS_MAX, PublishedPort, check_ports_free, task_port_settings,
 };
 pub use image::registry;
 pub use placement::{GENERIC_COUNT_MAX, PRIORITY_MAX};
 pub use policy::validate_log_driver;
+pub(super) use volume_backup::KEEP_MAX;
 pub use volume_backup::{SLOT_BACKUPS_MAX, slot_backups};
 pub(crate) use volumes::{current_volumes, is_singleton, is_tracked, named_volumes};
 pub use volumes::{

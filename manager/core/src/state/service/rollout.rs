@@ -9,10 +9,10 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::{RESTART_DELAY_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT};
-use crate::state::{Nanos, check};
+use crate::state::{Nanos, SECOND_NS, check};
 
 /// Maximum time between removal from load balancing and the stop signal.
-const DRAIN_PERIOD_NS_MAX: Nanos = 3_600_000_000_000;
+const DRAIN_PERIOD_NS_MAX: Nanos = 3_600 * SECOND_NS;
 
 pub(super) fn validate_update(field: &str, config: &UpdateConfig) -> Result<()> {
     check::parse_enum::<FailureAction>(&format!("{field}.failure_action"), config.failure_action)?;
@@ -138,7 +138,7 @@ fn warn_about_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Ve
             format_duration(monitor),
             format_duration(needs),
             format_duration(interval),
-            needs / 1_000_000_000 + 1,
+            needs / SECOND_NS + 1,
         ));
     }
     let deadline = config
@@ -152,7 +152,7 @@ fn warn_about_health(spec: &ServiceSpec, health: &HealthCheck, warnings: &mut Ve
              {}s is enough",
             format_duration(deadline),
             format_duration(start),
-            start / 1_000_000_000 + 1,
+            start / SECOND_NS + 1,
         ));
     }
 }

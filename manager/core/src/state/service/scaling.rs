@@ -5,20 +5,20 @@ use skep_proto::v1::{EndpointMode, PortMode, Scaling, ServiceSpec, service_spec:
 use skep_proto::{Error, Result};
 
 use super::{REPLICAS_MAX, job};
-use crate::state::{Nanos, check};
+use crate::state::{Nanos, SECOND_NS, check};
 
 /// Default time for which a higher number of replicas is kept.
-pub const SCALE_WINDOW_NS_DEFAULT: Nanos = 300_000_000_000;
+pub const SCALE_WINDOW_NS_DEFAULT: Nanos = 300 * SECOND_NS;
 /// Default time without connections after which a service with a minimum of 0 has no task.
-pub const SCALE_IDLE_NS_DEFAULT: Nanos = 300_000_000_000;
+pub const SCALE_IDLE_NS_DEFAULT: Nanos = 300 * SECOND_NS;
 /// Default time for which a connection is held until a task is ready.
-pub const SCALE_WAKE_TIMEOUT_NS_DEFAULT: Nanos = 60_000_000_000;
+pub const SCALE_WAKE_TIMEOUT_NS_DEFAULT: Nanos = 60 * SECOND_NS;
 /// Minimum idle time, because a count of the connections may be this old.
-const IDLE_NS_MIN: Nanos = 20_000_000_000;
+const IDLE_NS_MIN: Nanos = 20 * SECOND_NS;
 /// Maximum time for which a connection is held, because TCP clients give up sooner.
-const WAKE_TIMEOUT_NS_MAX: Nanos = 600_000_000_000;
+const WAKE_TIMEOUT_NS_MAX: Nanos = 600 * SECOND_NS;
 /// Maximum scaling window, because a longer one would keep a day's peak until the next.
-const WINDOW_NS_MAX: Nanos = 86_400_000_000_000;
+const WINDOW_NS_MAX: Nanos = 86_400 * SECOND_NS;
 /// Maximum target in percent; above 100, because tasks may use more than they reserve.
 const PERCENT_MAX: u32 = 1_000;
 /// Maximum target of open connections per task: far more than one task can serve.

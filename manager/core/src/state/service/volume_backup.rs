@@ -7,7 +7,6 @@ use skep_proto::{Error, Result};
 
 use super::job::{canonical_time, parse_timetable};
 use super::volumes::{has_stable_name, is_ephemeral};
-use crate::state::backup::KEEP_MAX;
 use crate::state::check;
 
 /// Maximum number of schedules per service.
@@ -81,6 +80,9 @@ pub(super) fn canonical(spec: &mut ServiceSpec) {
     }
     spec.volume_backups.sort_by(|a, b| a.volume.cmp(&b.volume));
 }
+
+/// Maximum number of files to keep.
+pub(in crate::state) const KEEP_MAX: u64 = 10_000;
 
 #[cfg(test)]
 mod tests {

@@ -7,22 +7,22 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
 use super::filter::Requirements;
-use super::generic::{self, HeldByKind};
-use crate::state::{ById, Id, Nanos};
+use super::generic::{HeldByKind, adjust_held};
+use crate::state::{ById, Id, Nanos, SECOND_NS};
 
 /// How long a task's failure counts against its node.
-const FAILURES_WINDOW_NS: Nanos = 5 * 60 * 1_000_000_000;
+const FAILURES_WINDOW_NS: Nanos = 5 * 60 * SECOND_NS;
 /// Minimum number of recent failures before they count against a node.
 const FAILURES_MIN: usize = 5;
 /// Maximum failures remembered per task template and node.
 const FAILURES_MAX: usize = 20;
 
 /// Protocol and published port.
-pub(super) type HostPort = (i32, u32);
+pub(crate) type HostPort = (i32, u32);
 
 /// Resources taken by the tasks on one node.
 #[derive(Debug, Clone, Default)]
-pub(in crate::planner) struct NodeUsage {
+pub(crate) struct NodeUsage {
     /// Number of tasks on the node that are meant to run.
     pub live: u32,
     /// Live tasks by service.
@@ -48,7 +48,7 @@ struct ResourceClaim {
 
 /// Distribution of one service's live tasks over the nodes.
 #[derive(Debug, Default)]
-pub(super) struct ServiceSpread {
+pub(crate) struct ServiceSpread {
     /// Number of tasks per node.
     pub here: BTreeMap<usize, u32>,
     /// Nodes by number of tasks; nodes without any are not listed.
@@ -56,11 +56,11 @@ pub(super) struct ServiceSpread {
 }
 
 /// Failure times of one template's tasks, by node and task.
-pub(super) type Failures = BTreeMap<String, BTreeMap<String, Nanos>>;
+pub(crate) type Failures = BTreeMap<String, BTreeMap<String, Nanos>>;
 
 /// Resource usage of all nodes, and recent failures.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct Usage {
+pub(crate) struct Usage {
     numbers: ById<usize>,
     /// Node numbers in the order of the node ids.
     by_id: BTreeMap<Id, usize>,
@@ -73,13 +73,13 @@ pub(in crate::planner) struct Usage {
     /// Nodes where resources were freed since the scheduler last took this set.
     pub freed: BTreeSet<usize>,
     /// Nodes whose number of live tasks changed since the last `Nodes::refresh`.
-    pub(super) touched: Vec<usize>,
+    pub(crate) touched: Vec<usize>,
     /// Services whose tasks came or went since the scheduler last
     /// took this set; recorded only while `watch_services` is set.
-    pub(super) moved: BTreeSet<String>,
+    pub(crate) moved: BTreeSet<String>,
     /// Nodes with tasks that were told to stop and have not yet.
-    pub(super) stopping: BTreeSet<usize>,
-    pub(in crate::planner) watch_services: bool,
+    pub(crate) stopping: BTreeSet<usize>,
+    pub(crate) watch_services: bool,
 }
 
 static NOTHING: NodeUsage = NodeUsage {
@@ -120,7 +120,7 @@ impl NodeUsage {
                 self.ports.remove(port);
             }
         }
-        generic::adjust_held(&mut self.generic, &claim.generic, sign);
+        adjust_held(&mut self.generic, &claim.generic, sign);
     }
 
     /// Adds the usage of an existing task, to try out a placement.
@@ -164,13 +164,13 @@ impl NodeUsage {
 }
 
 impl Usage {
-    pub(in crate::planner) fn for_node(&self, node_id: &str) -> &NodeUsage {
+    pub(crate) fn for_node(&self, node_id: &str) -> &NodeUsage {
         let number = self.numbers.get(&Id::from(node_id));
         number.map_or(&NOTHING, |n| self.for_node_number(*n))
     }
 
     /// Returns the usage of the task's node without the task itself.
-    pub(in crate::planner) fn without_task(&self, task: &Task) -> NodeUsage {
+    pub(crate) fn without_task(&self, task: &Task) -> NodeUsage {
         let mut alone = self.for_node(&task.node_id).clone();
         if let Some(claim) = self.claims.get(&Id::from(task.id())) {
             alone.add(claim, -1);
@@ -178,17 +178,17 @@ impl Usage {
         alone
     }
 
-    pub(super) fn for_node_number(&self, number: usize) -> &NodeUsage {
+    pub(crate) fn for_node_number(&self, number: usize) -> &NodeUsage {
         self.nodes.get(number).unwrap_or(&NOTHING)
     }
 
     /// Returns the permanent number of a node, assigned on first use.
-    pub(super) fn assign_number(&mut self, node_id: &str) -> usize {
+    pub(crate) fn assign_number(&mut self, node_id: &str) -> usize {
         self.number_of(&Id::from(node_id))
     }
 
     /// Returns the number of a node, or one that no node has if it has none yet.
-    pub(super) fn lookup_number(&self, node_id: &str) -> usize {
+    pub(crate) fn lookup_number(&self, node_id: &str) -> usize {
         let number = self.numbers.get(&Id::from(node_id));
         number.copied().unwrap_or(usize::MAX)
     }
@@ -206,21 +206,21 @@ impl Usage {
     }
 
     /// Returns the numbers of all nodes that ever existed, sorted by node id.
-    pub(super) fn numbers_sorted_by_id(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn numbers_sorted_by_id(&self) -> impl Iterator<Item = usize> {
         self.by_id.values().copied()
     }
 
-    pub(super) fn node_id(&self, number: usize) -> &str {
+    pub(crate) fn node_id(&self, number: usize) -> &str {
         self.names.get(number).map_or("", |id| id)
     }
 
     /// Returns the distribution of a service's live tasks.
-    pub(super) fn spread(&self, service_id: &str) -> Option<&ServiceSpread> {
+    pub(crate) fn spread(&self, service_id: &str) -> Option<&ServiceSpread> {
         self.services.get(&Id::from(service_id))
     }
 
     /// Returns the number of live tasks of a service on one node.
-    pub(super) fn task_count_on(&self, service_id: &str, number: usize) -> u32 {
+    pub(crate) fn task_count_on(&self, service_id: &str, number: usize) -> u32 {
         let spread = self.spread(service_id);
         spread
             .and_then(|s| s.here.get(&number))
@@ -229,13 +229,13 @@ impl Usage {
     }
 
     /// Returns the ids of the nodes with live tasks of a service.
-    pub(super) fn nodes_of<'a>(&'a self, service_id: &str) -> impl Iterator<Item = &'a str> {
+    pub(crate) fn nodes_of<'a>(&'a self, service_id: &str) -> impl Iterator<Item = &'a str> {
         let here = self.spread(service_id).map(|s| &s.here);
         here.into_iter().flatten().map(|(n, _)| self.node_id(*n))
     }
 
     /// Returns the recorded failures of a template's tasks.
-    pub(super) fn failures_of(&self, service: &str, template: u64) -> Option<&Failures> {
+    pub(crate) fn failures_of(&self, service: &str, template: u64) -> Option<&Failures> {
         if self.failures.is_empty() {
             return None;
         }
@@ -243,7 +243,7 @@ impl Usage {
     }
 
     /// Returns how many recent failures count against a node; 0 below `FAILURES_MIN`.
-    pub(super) fn failures_on(
+    pub(crate) fn failures_on(
         &self,
         failures: Option<&Failures>,
         number: usize,
@@ -256,7 +256,7 @@ impl Usage {
     }
 
     /// Updates the usage of a task; `None` when its record was deleted.
-    pub(in crate::planner) fn sync(&mut self, id: &Id, task: Option<&Task>, now: Nanos) {
+    pub(crate) fn sync(&mut self, id: &Id, task: Option<&Task>, now: Nanos) {
         if let Some(task) = task {
             self.record_failure(task, now);
         }
@@ -278,7 +278,7 @@ impl Usage {
     }
 
     /// Drops the recorded failures of a service's tasks.
-    pub(in crate::planner) fn forget_service(&mut self, service_id: &str) {
+    pub(crate) fn forget_service(&mut self, service_id: &str) {
         self.failures
             .retain(|(service, _), _| **service != *service_id);
     }
@@ -379,6 +379,6 @@ fn task_claim(task: &Task) -> Option<ResourceClaim> {
 }
 
 /// Returns what a host port occupies on its node: protocol and published port.
-pub(super) fn host_port_key(port: &PortConfig) -> HostPort {
+pub(crate) fn host_port_key(port: &PortConfig) -> HostPort {
     (port.protocol, port.published_port)
 }

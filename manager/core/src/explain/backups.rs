@@ -2,8 +2,8 @@
 
 use skep_proto::v1::{BackupStatus, Problem};
 
-use super::explain::format_duration;
 use crate::state::{Nanos, World, backup};
+use crate::text::format_duration;
 
 /// Returns the problem of the swarm's backups; `None` if there is none.
 pub(super) fn problem(world: &World, now: Nanos) -> Option<Problem> {
@@ -65,7 +65,7 @@ mod tests {
     use skep_proto::v1::{BackupOutcome, Cluster};
 
     use super::*;
-    use crate::planner::explain;
+    use crate::explain::explain;
     use crate::testing::{SECOND, Swarm};
 
     fn problems(status: BackupStatus, now: Nanos) -> Vec<Problem> {

@@ -1,27 +1,30 @@
-//! Counts behind an explanation of one service. Each is made once, however many of its tasks wait.
+//! Computes placement verdicts from the replicated state alone, without a planner's indexes.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Node, Service, Task, Verdict};
+use skep_proto::v1::{Change, Node, Service, Task, Transaction, Verdict, change};
 
-use super::addresses::{full_network_verdict, requirements_with_encryption};
-use super::schedule::filter::Requirements;
-use super::schedule::verdict::RefusalTally;
-use super::schedule::{Affinities, Usage};
-use super::static_addresses::address_in_use_verdict;
-use super::volumes::{self, AllowedNodes};
+use super::affinity::Affinities;
+use super::collect_usage;
+use super::filter::Requirements;
+use super::locality::{
+    AllowedNodes, allowed_nodes, best_node_without_stale_copy, may_stay_on_drained_node,
+    unplaceable_verdict,
+};
+use super::networks::{address_in_use_verdict, full_network_verdict, requirements_with_encryption};
+use super::usage::Usage;
+use super::verdict::RefusalTally;
+use crate::planner::home::with_slot_home;
 use crate::state::{Nanos, World};
 
-/// Counts for the tasks of `service`, each made when it is first needed.
-pub(super) struct ExplainCache<'a> {
+/// Computes verdicts for the tasks of `service`. Searches the swarm once, however many of them wait.
+pub(crate) struct VerdictProbe<'a> {
     pub world: &'a World,
     pub service: &'a Service,
     pub now: Nanos,
-    /// How many replicas are missing, as text.
-    pub missing: OnceCell<String>,
     in_use: OnceCell<(Usage, Affinities)>,
     templates: BTreeMap<u64, TemplateFindings>,
 }
@@ -35,13 +38,12 @@ struct TemplateFindings {
     no_node: Option<Arc<Verdict>>,
 }
 
-impl<'a> ExplainCache<'a> {
+impl<'a> VerdictProbe<'a> {
     pub fn new(world: &'a World, service: &'a Service, now: Nanos) -> Self {
         Self {
             world,
             service,
             now,
-            missing: OnceCell::new(),
             in_use: OnceCell::new(),
             templates: BTreeMap::new(),
         }
@@ -68,21 +70,20 @@ impl<'a> ExplainCache<'a> {
         if template.no_address.is_some() {
             return template.no_address.clone();
         }
-        let home = match volumes::allowed_nodes(world, task) {
+        let home = match allowed_nodes(world, task) {
             AllowedNodes::On(node) => node,
             AllowedNodes::Anywhere => return template.no_node.clone(),
             AllowedNodes::Avoiding(stale) => {
                 let fit = |node: &Node| wants.check_fit(node, usage.for_node(node.id()));
-                let tally =
-                    volumes::best_node_without_stale_copy(world, &stale, fit, |_| 0).err()?;
+                let tally = best_node_without_stale_copy(world, &stale, fit, |_| 0).err()?;
                 return Some(Arc::new(tally.verdict(wants, now, false)));
             }
             AllowedNodes::Nowhere { reason, remedy } => {
-                return Some(Arc::new(volumes::unplaceable_verdict(reason, remedy, now)));
+                return Some(Arc::new(unplaceable_verdict(reason, remedy, now)));
             }
         };
         let wants = &Requirements {
-            any_availability: volumes::may_stay_on_drained_node(world, task),
+            any_availability: may_stay_on_drained_node(world, task),
             ..wants.clone()
         };
         let mut tally = RefusalTally::default();
@@ -95,19 +96,6 @@ impl<'a> ExplainCache<'a> {
         }
         Some(Arc::new(tally.verdict(wants, now, task.slot == 0)))
     }
-}
-
-/// Counts what the swarm's tasks use, and collects the services' affinity rules.
-pub(super) fn collect_usage(world: &World, now: Nanos) -> (Usage, Affinities) {
-    let mut usage = Usage::default();
-    for task in world.tasks() {
-        usage.sync(&task.id().into(), Some(&**task), now);
-    }
-    let mut affinities = Affinities::default();
-    for service in world.services() {
-        drop(affinities.sync(world, service.id()));
-    }
-    (usage, affinities)
 }
 
 /// Returns why tasks that may run on any node fit on none; `None` if they fit on one.
@@ -124,6 +112,35 @@ fn unschedulable_verdict(
     (!tally.fits).then(|| tally.verdict(wants, now, false))
 }
 
+/// Returns why a task of the slot could not run on a node if its volumes were there; `None` if it
+/// could.
+pub fn unfit_reason(
+    world: &World,
+    service: &Service,
+    slot: u64,
+    node_id: &str,
+    now: Nanos,
+) -> Option<String> {
+    let moved = with_slot_home(service, slot, node_id);
+    let task = Task {
+        service_id: service.id().to_owned(),
+        service_name: service.name().to_owned(),
+        slot,
+        template_version: service.template_version,
+        ..Task::default()
+    };
+    let mut world = world.clone();
+    world.apply(&Transaction {
+        at_ns: now,
+        changes: vec![Change {
+            change: Some(change::Change::Put(Box::new(moved.clone().into()))),
+        }],
+        outcomes: Vec::new(),
+    });
+    let verdict = VerdictProbe::new(&world, &moved, now).verdict(&task)?;
+    Some(verdict.summary.clone())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,7 +153,7 @@ mod tests {
         lab.run_workers();
         let waiting = [lab.task("web", 2), lab.task("web", 3)];
         let service = lab.world.service("web").unwrap();
-        let mut counts = ExplainCache::new(&lab.world, service, lab.now);
+        let mut counts = VerdictProbe::new(&lab.world, service, lab.now);
         let [second, third] = waiting.map(|task| counts.verdict(&task).unwrap());
         assert!(Arc::ptr_eq(&second, &third));
         assert!(second.summary.contains("max replicas"), "{second:?}");

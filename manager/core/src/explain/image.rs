@@ -3,15 +3,15 @@
 use skep_proto::image::followed_tag;
 use skep_proto::v1::{Service, update_status::State};
 
-use super::{current_digest, has_failed};
-use crate::planner::explain::format_duration;
+use crate::planner::follow_image::{current_digest, has_failed};
 use crate::state::Nanos;
+use crate::text::format_duration;
 
 /// Length of a shortened digest: `sha256:` and 12 digits, as engines shorten ids.
 const DIGEST_LEN: usize = 19;
 
 /// Returns sentences on the image that a service follows; none if it follows none.
-pub fn notes(service: &Service, now: Nanos) -> Vec<String> {
+pub(super) fn notes(service: &Service, now: Nanos) -> Vec<String> {
     let spec = service.spec.as_ref().filter(|s| s.follow_image_ns > 0);
     let Some((spec, container)) = spec.and_then(|spec| Some((spec, spec.container()?))) else {
         return Vec::new();

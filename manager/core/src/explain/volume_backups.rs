@@ -7,15 +7,15 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Problem, Service, ServiceSpec};
 
-use super::{SlotVolume, all, service_volumes};
-use crate::planner::explain_backups::describe_failure;
-use crate::planner::orchestrate::is_eligible_node;
+use super::backups::describe_failure;
+use super::note::NAMED_MAX;
+use crate::planner::fit::is_eligible_node;
+use crate::planner::volume_backups::{SlotVolume, all, service_volumes};
 use crate::state::backup::schedule;
 use crate::state::service::{SLOT_BACKUPS_MAX, slot_backups};
 use crate::state::{Nanos, SlotKey, World};
+use crate::text::join_names;
 
-/// Maximum names in one sentence; further ones are counted.
-const NAMED_MAX: usize = 3;
 /// How the swarm gets a place for backups.
 pub(crate) const REMEDY: &str = "skep swarm update --backup-schedule \"0 3 * * *\" --backup-to /srv/backup \
                       --backup-recipient age1…";
@@ -26,7 +26,7 @@ fn lacks_destination(world: &World, is_wanted: bool) -> bool {
 }
 
 /// Returns the warning for who asks for backups that nothing will write; `None` if they are written.
-pub fn warning(world: &World, spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn warning(world: &World, spec: &ServiceSpec) -> Option<String> {
     lacks_destination(world, !spec.volume_backups.is_empty()).then(|| {
         format!(
             "the volumes of {} are not backed up yet, because the swarm has no backup \
@@ -38,7 +38,7 @@ pub fn warning(world: &World, spec: &ServiceSpec) -> Option<String> {
 
 /// Returns the warning for who asks for more backups than a service can have, with its nodes as they are
 /// now; `None` if it can have them.
-pub fn over_limit_warning(world: &World, spec: &ServiceSpec) -> Option<String> {
+pub(crate) fn over_limit_warning(world: &World, spec: &ServiceSpec) -> Option<String> {
     let on = |nodes: usize| slot_backups(spec).saturating_mul(nodes);
     let mut asked = slot_backups(spec);
     if spec.is_global() && on(world.node_count()) > SLOT_BACKUPS_MAX {
@@ -55,7 +55,7 @@ pub fn over_limit_warning(world: &World, spec: &ServiceSpec) -> Option<String> {
 }
 
 /// Returns how many volumes of a service are not backed up because it has too many slots.
-pub(super) fn skipped_volume_count(world: &World, service: &Service) -> usize {
+fn skipped_volume_count(world: &World, service: &Service) -> usize {
     let planned: usize = service.volume_backups.iter().map(|of| of.slots.len()).sum();
     // With fewer, the others are still to be planned.
     if planned < SLOT_BACKUPS_MAX {
@@ -89,7 +89,7 @@ fn current_over_limit_message(world: &World, service: &Service) -> Option<String
 }
 
 /// Returns the problems of the swarm's volume backups, one for each reason.
-pub(in crate::planner) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
+pub(super) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
     let asks = |service: &&Arc<Service>| !service.volume_backups.is_empty();
     let services: Vec<&str> = world.services().filter(asks).map(|s| s.name()).collect();
     if lacks_destination(world, !services.is_empty()) {
@@ -97,7 +97,7 @@ pub(in crate::planner) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
             about: "backups of volumes".to_owned(),
             what: format!(
                 "none are written, because the swarm has no backup destination: requested by {}",
-                format_names(&services)
+                join_names(&services, NAMED_MAX)
             ),
             notes: vec![format!("try: {REMEDY}")],
         }];
@@ -111,7 +111,7 @@ pub(in crate::planner) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
     let told = failed.into_values().filter_map(|volumes| {
         let (what, notes) = describe_failure(volumes.first()?.status, now)?;
         let names: Vec<&str> = volumes.iter().map(|v| v.volume.as_str()).collect();
-        let about = format!("backups of volume {}", format_names(&names));
+        let about = format!("backups of volume {}", join_names(&names, NAMED_MAX));
         Some(Problem { about, what, notes })
     });
     let too_many = world.services().filter_map(|service| {
@@ -125,7 +125,7 @@ pub(in crate::planner) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
 }
 
 /// Returns notes on the backups of a service's volumes: failures, and warnings about complete ones.
-pub(in crate::planner) fn notes(world: &World, service: &Arc<Service>, now: Nanos) -> Vec<String> {
+pub(super) fn notes(world: &World, service: &Arc<Service>, now: Nanos) -> Vec<String> {
     if lacks_destination(world, !service.volume_backups.is_empty()) {
         return service
             .spec
@@ -144,13 +144,4 @@ pub(in crate::planner) fn notes(world: &World, service: &Arc<Service>, now: Nano
     });
     said.chain(current_over_limit_message(world, service))
         .collect()
-}
-
-fn format_names(names: &[&str]) -> String {
-    let some = names.iter().take(NAMED_MAX).copied();
-    let some = some.collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(NAMED_MAX) {
-        0 => some,
-        more => format!("{some} and {more} more"),
-    }
 }

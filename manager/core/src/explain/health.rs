@@ -1,28 +1,21 @@
-//! Health report of the whole swarm, of one stack, or of one node. Reads only the replicated state
+//! Health report of the whole swarm or of one stack. Reads only the replicated state
 //! and the placement verdicts in it, so that the cost is one pass over the objects.
 
 use std::sync::Arc;
 
-use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Availability, Explanation, Node, NodeState, Problem, RestartHistory, Service, Task, TaskState,
-    update_status::State,
+    Explanation, Problem, RestartHistory, Service, Task, TaskState, update_status::State,
 };
 
-use super::absent;
-use super::backoff::PATIENT;
-use super::explain::{
-    Note, count, format_duration, merge_notes, node_note, not_running_note, summarise_service,
-    update_notes,
-};
-use super::explain_backups;
-use super::explain_crashes;
-use super::explain_grants;
-use super::explain_hosts;
-use super::schedule::display_name;
-use super::{sleep, volume_backups, volumes};
+use super::node::{node_problem, outdated_state_problem, removal_notes};
+use super::note::{Note, merge_notes};
+use super::service::{finished_notes, summarise_service, update_notes, wake_failure_note};
+use super::task::{crash_loop_note, not_running_note};
+use super::{backups, node, quotas, volume, volume_backups};
+use crate::planner::backoff::PATIENT;
 use crate::state::{Nanos, World};
+use crate::text::{count, pluralise};
 
 /// Maximum problems listed; the others are counted.
 const PROBLEMS_MAX: usize = 100;
@@ -32,18 +25,18 @@ const CAUSES_MAX: usize = 5;
 /// Returns all problems of the swarm's nodes and services. The headline is left to the caller,
 /// because the replicated state does not tell whether the managers reach each other.
 pub(super) fn explain_swarm(world: &World, now: Nanos) -> Explanation {
-    let backups = explain_backups::problem(world, now).into_iter();
+    let backups = backups::problem(world, now).into_iter();
     let backups = backups.chain(volume_backups::problems(world, now));
     let volumes = world.volumes();
-    let volumes = volumes.filter_map(|volume| volumes::problem(world, volume, now));
+    let volumes = volumes.filter_map(|volume| volume::problem(world, volume, now));
     let nodes = world
         .nodes()
         .filter_map(|n| Some((n, node_problem(n, now)?)));
     let nodes = (0..).zip(nodes).map(|(before, (node, mut problem))| {
         // Notes take a look at the whole swarm, so only problems that are listed get some.
         if before < PROBLEMS_MAX {
-            problem.notes = absent::notes(world, node, now);
-            problem.notes.extend(explain_hosts::notes(node));
+            problem.notes = removal_notes(world, node, now);
+            problem.notes.extend(node::fault_notes(node));
         }
         problem
     });
@@ -56,7 +49,7 @@ pub(super) fn explain_swarm(world: &World, now: Nanos) -> Explanation {
     );
     Explanation {
         problems: truncate_problems(
-            explain_hosts::outdated_state_problem(world)
+            outdated_state_problem(world)
                 .into_iter()
                 .chain(backups)
                 .chain(nodes)
@@ -69,16 +62,10 @@ pub(super) fn explain_swarm(world: &World, now: Nanos) -> Explanation {
     }
 }
 
-/// Formats a count: `1 node`, `2 nodes`.
-pub(super) fn pluralise(number: u64, what: &str) -> String {
-    let end = if number == 1 { "" } else { "s" };
-    format!("{number} {what}{end}")
-}
-
 /// Returns the problems of a stack's services; `None` when there is no such stack.
 pub(super) fn explain_stack(world: &World, name: &str, now: Nanos) -> Option<Explanation> {
     let services: Vec<_> = world.services_owned_by(name).collect();
-    let notes = explain_grants::notes(world, name);
+    let notes = quotas::notes(world, name);
     if services.is_empty() && notes.is_empty() {
         return None;
     }
@@ -88,60 +75,13 @@ pub(super) fn explain_stack(world: &World, name: &str, now: Nanos) -> Option<Exp
     let mut problems: Vec<Problem> = wrong.collect();
     let (well, all) = (services.len() - problems.len(), services.len());
     let its = world.volumes().filter(|volume| volume.stack == name);
-    problems.extend(its.filter_map(|volume| volumes::problem(world, volume, now)));
+    problems.extend(its.filter_map(|volume| volume::problem(world, volume, now)));
     Some(Explanation {
         headline: format!("{name}: {well} of {all} services are healthy"),
         problems: truncate_problems(problems),
         notes,
         ..Explanation::default()
     })
-}
-
-/// Returns the state of a node and of the tasks on it.
-pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Explanation {
-    let tasks: Vec<Task> = world
-        .tasks_on_node(node.id())
-        .filter(|task| task.is_live())
-        .map(|task| (**task).clone())
-        .collect();
-    let name = display_name(node);
-    let well = tasks.iter().filter(|task| {
-        task.state() == task.target_state() && !explain_hosts::is_unconfirmed(world, task)
-    });
-    let (running, desired) = (count(well), count(tasks.iter()));
-    let mut notes = Vec::new();
-    if let Some(problem) = node_problem(node, now) {
-        notes.push(problem.what);
-        notes.extend(absent::notes(world, node, now));
-        notes.extend(explain_hosts::notes(node));
-    }
-    notes.extend(volumes::notes_for_node(world, node, now));
-    let availability = node
-        .spec
-        .as_ref()
-        .map_or(Availability::Active, |s| s.availability());
-    notes.extend(match availability {
-        Availability::Active => None,
-        Availability::Pause => Some("is paused: it gets no new tasks".to_owned()),
-        Availability::Drain => Some("is drained: its tasks are moved to other nodes".to_owned()),
-    });
-    if availability != Availability::Active {
-        notes.push(format!(
-            "try: skep node update --availability active {name}"
-        ));
-    }
-    Explanation {
-        headline: format!(
-            "{name} is {}: {running} of {desired} tasks running",
-            node.state().word()
-        ),
-        nodes: vec![(**node).clone()],
-        tasks,
-        desired,
-        running,
-        notes,
-        ..Explanation::default()
-    }
 }
 
 fn truncate_problems(mut problems: Vec<Problem>) -> Vec<Problem> {
@@ -155,24 +95,6 @@ fn truncate_problems(mut problems: Vec<Problem>) -> Vec<Problem> {
         });
     }
     problems
-}
-
-/// Returns a node's problem, without notes; `None` if it has none.
-fn node_problem(node: &Node, now: Nanos) -> Option<Problem> {
-    let since = node.status.as_ref().map_or(now, |s| s.since_ns);
-    let what = match node.state() {
-        NodeState::Down => {
-            let ago = format_duration(now.saturating_sub(since));
-            format!("has been down for {ago}: it is not responding to the managers")
-        }
-        NodeState::Ready => explain_hosts::describe_faults(node)?,
-        NodeState::Suspect | NodeState::Unknown => node_note(node, now)?,
-    };
-    Some(Problem {
-        about: format!("node {}", display_name(node)),
-        what,
-        notes: Vec::new(),
-    })
 }
 
 /// Returns a service's problem: missing tasks, a crash loop, or a failed update, run or start from zero. `None` if it
@@ -208,10 +130,10 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
         });
         (waits, failed)
     } else {
-        let failed = sleep::failure_note(service, now);
+        let failed = wake_failure_note(service, now);
         (sum.running < sum.desired, failed)
     };
-    let in_loop = |task: &Arc<Task>| explain_crashes::crash_loop_note(world, service, task, now);
+    let in_loop = |task: &Arc<Task>| crash_loop_note(world, service, task, now);
     let crashes: Vec<Note> = live.iter().filter_map(in_loop).collect();
     if !has_failed && !lacks && failure.is_none() && crashes.is_empty() {
         return None;
@@ -223,7 +145,7 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
     notes.extend(failure.map(Note::from));
     if lacks {
         notes.extend(live.iter().filter_map(|task| not_running_note(world, task)));
-        notes.extend(super::explain::finished_notes(world, service, now));
+        notes.extend(finished_notes(world, service, now));
     }
     notes.extend(crashes);
     let name = service.name();

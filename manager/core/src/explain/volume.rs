@@ -5,47 +5,21 @@ use std::sync::Arc;
 
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::volume_move::Stage;
 use skep_proto::v1::{
     Explanation, Node, NodeState, Problem, Service, SwarmVolume, Task, VolumeKind,
+    volume_copy::State, volume_move::Stage,
 };
 
-use super::kind::ignores_plain_volumes;
-use crate::planner::explain::format_duration;
-use crate::planner::schedule::display_name;
+use crate::planner::settings::ignores_plain_volumes;
 use crate::state::service::is_singleton;
-use crate::state::volume::{current_node_id, owner, unavailable_reason};
+use crate::state::volume::{current_node_id, only_copies, owner, unavailable_reason};
 use crate::state::{Nanos, World};
+use crate::text::{display_name, format_duration, format_volume_names};
 
-/// Maximum names in one sentence; further ones are counted.
-const NAMED_MAX: usize = 10;
+/// Maximum copies of one volume that get a note.
+const COPIES_MAX: usize = 10;
 /// Maximum volumes with notes in one explanation.
 const EXPLAINED_MAX: usize = 20;
-
-/// Formats names of volumes: `volume a`, `volumes a, b and 3 more`.
-pub(crate) fn format_volume_names(names: &[&str]) -> String {
-    let some: Vec<&str> = names.iter().take(NAMED_MAX).copied().collect();
-    let noun = if names.len() == 1 {
-        "volume"
-    } else {
-        "volumes"
-    };
-    match names.len().saturating_sub(NAMED_MAX) {
-        0 => format!("{noun} {}", some.join(", ")),
-        more => format!("{noun} {} and {more} more", some.join(", ")),
-    }
-}
-
-/// Iterates over the volumes whose current copy is on the node.
-pub(crate) fn only_copies<'a>(
-    world: &'a World,
-    node_id: &'a str,
-) -> impl Iterator<Item = &'a Arc<SwarmVolume>> {
-    world
-        .volumes_on_node(node_id)
-        .filter(move |volume| current_node_id(volume) == Some(node_id))
-}
 
 /// Returns what can be done about a volume whose current copy is lost.
 fn recovery_options(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
@@ -75,7 +49,7 @@ fn recovery_options(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<Stri
     let others = world
         .nodes_reporting(name)
         .filter(is_usable)
-        .take(NAMED_MAX);
+        .take(COPIES_MAX);
     notes.extend(others.map(|node| {
         let node = display_name(node);
         format!(
@@ -133,11 +107,7 @@ fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(Str
 }
 
 /// Returns the problem of a volume that a service needs: it is lost, or cannot leave a drained node.
-pub(in crate::planner) fn problem(
-    world: &World,
-    volume: &SwarmVolume,
-    now: Nanos,
-) -> Option<Problem> {
+pub(super) fn problem(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<Problem> {
     let is_needed = || {
         world.tasks_mounting(&volume.name).any(|t| t.is_live()) || owner(world, volume).is_some()
     };
@@ -157,7 +127,7 @@ pub(in crate::planner) fn problem(
 }
 
 /// Returns everything that is unusual about a volume.
-pub(in crate::planner) fn notes(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
+pub(super) fn notes(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<String> {
     let name = &volume.name;
     let mut notes = Vec::new();
     if let Some((what, advice)) = describe_move(world, volume, now) {
@@ -172,7 +142,7 @@ pub(in crate::planner) fn notes(world: &World, volume: &SwarmVolume, now: Nanos)
         .copies
         .iter()
         .filter(|copy| copy.state() == State::Outdated);
-    notes.extend(outdated.take(NAMED_MAX).map(|copy| {
+    notes.extend(outdated.take(COPIES_MAX).map(|copy| {
         let host = &copy.hostname;
         format!("volume {name}: the copy on {host} is outdated and not used; skep volume rm {host}/{name} deletes it")
     }));
@@ -180,7 +150,7 @@ pub(in crate::planner) fn notes(world: &World, volume: &SwarmVolume, now: Nanos)
 }
 
 /// Returns notes on the volumes that a service owns or its `live` tasks mount.
-pub(in crate::planner) fn notes_for_service(
+pub(super) fn notes_for_service(
     world: &World,
     service: &Service,
     live: &[Arc<Task>],
@@ -217,7 +187,7 @@ pub(in crate::planner) fn notes_for_service(
 }
 
 /// Returns notes on the volumes whose data is on a node.
-pub(in crate::planner) fn notes_for_node(world: &World, node: &Node, now: Nanos) -> Vec<String> {
+pub(super) fn notes_for_node(world: &World, node: &Node, now: Nanos) -> Vec<String> {
     let volumes: Vec<&Arc<SwarmVolume>> = only_copies(world, node.id()).collect();
     let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
     let held = (!names.is_empty())
@@ -231,7 +201,7 @@ pub(in crate::planner) fn notes_for_node(world: &World, node: &Node, now: Nanos)
 }
 
 /// Explains one volume.
-pub(in crate::planner) fn explain(world: &World, volume: &SwarmVolume, now: Nanos) -> Explanation {
+pub(super) fn explain_volume(world: &World, volume: &SwarmVolume, now: Nanos) -> Explanation {
     let name = &volume.name;
     let headline = match (volume.kind(), volume.current()) {
         (_, Some(copy)) => format!("volume {name} has a single copy, on {}", copy.hostname),

@@ -13,14 +13,15 @@ use skep_proto::v1::{
 
 use super::affinity::AffinityRule;
 use super::constraint::{Constraint, normal_arch};
-use super::generic::{self, GenericRequest, Shortfall};
+use super::generic::{GenericRequest, Shortfall, allocate_all};
 use super::usage::{HostPort, NodeUsage, host_port_key};
 use crate::state::Id;
 use crate::state::network::{attached_to, has_ingress_port};
+use crate::text::{format_bytes, format_cpus};
 
 /// Requirements of a template's tasks on a node.
 #[derive(Debug, Clone, Default)]
-pub(in crate::planner) struct Requirements {
+pub(crate) struct Requirements {
     pub service_id: String,
     pub service_name: String,
     pub template: u64,
@@ -54,7 +55,7 @@ pub(in crate::planner) struct Requirements {
 
 /// Reason why one node cannot take the task. Equal reasons are counted together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::planner) enum RefusalReason {
+pub(crate) enum RefusalReason {
     State(NodeState),
     Availability(Availability),
     /// The node's engine is stopped or hangs.
@@ -267,7 +268,7 @@ impl Requirements {
         node: &Node,
         used: &NodeUsage,
     ) -> Result<Vec<GenericResource>, RefusalReason> {
-        generic::allocate_all(&self.generic, node, &used.generic).map_err(RefusalReason::Generic)
+        allocate_all(&self.generic, node, &used.generic).map_err(RefusalReason::Generic)
     }
 
     /// Returns how many preferred affinities `node` would not meet.
@@ -496,41 +497,4 @@ fn platform_name(platform: &Platform) -> String {
         any(&platform.os),
         any(&normal_arch(&platform.architecture))
     )
-}
-
-/// Formats an amount of memory: `512 MiB`, `1.5 GiB`.
-pub(super) fn format_bytes(bytes: i64) -> String {
-    const UNITS: [&str; 4] = ["B", "KiB", "MiB", "GiB"];
-    let mut unit = 0;
-    let mut tenths = bytes.saturating_mul(10);
-    while tenths >= 10_240 && unit + 1 < UNITS.len() {
-        tenths = (tenths + 512) / 1024;
-        unit += 1;
-    }
-    let name = UNITS.get(unit).copied().unwrap_or("B");
-    match tenths % 10 {
-        0 => format!("{} {name}", tenths / 10),
-        tenth => format!("{}.{tenth} {name}", tenths / 10),
-    }
-}
-
-/// Formats a number of CPUs: `0.5`, `2`.
-pub(super) fn format_cpus(nano_cpus: i64) -> String {
-    let thousandths = nano_cpus / 1_000_000;
-    let text = format!("{}.{:03}", thousandths / 1000, thousandths % 1000);
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn amounts_are_written_as_people_write_them() {
-        assert_eq!(format_bytes(512 << 20), "512 MiB");
-        assert_eq!(format_bytes(3 << 29), "1.5 GiB");
-        assert_eq!(format_bytes(100), "100 B");
-        assert_eq!(format_cpus(500_000_000), "0.5");
-        assert_eq!(format_cpus(2_000_000_000), "2");
-    }
 }

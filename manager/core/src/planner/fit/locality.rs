@@ -3,24 +3,26 @@
 use std::collections::BTreeMap;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::volume_copy::State;
-use skep_proto::v1::{Filter, Node, NodeState, Refusal, Service, SwarmVolume, Task, Verdict};
+use skep_proto::v1::{
+    Filter, Node, NodeState, Service, SwarmVolume, Task, Verdict, volume_copy::State,
+    volume_move::Stage,
+};
 
+use super::filter::RefusalReason;
+use super::verdict::{RefusalTally, single_refusal_verdict};
 use crate::planner::home::pinned_node;
-use crate::planner::schedule::display_name;
-use crate::planner::schedule::filter::RefusalReason;
-use crate::planner::schedule::verdict::RefusalTally;
 use crate::state::service::current_volumes;
 use crate::state::volume::{current_node_id, is_single, unavailable_reason};
 use crate::state::volume_move::is_frozen;
 use crate::state::{Nanos, World};
+use crate::text::display_name;
 
 /// Nodes with a copy that must not be used, each with the name of such a volume.
-pub(in crate::planner) type StaleCopies = BTreeMap<String, String>;
+pub(crate) type StaleCopies = BTreeMap<String, String>;
 
 /// Where a task may run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::planner) enum AllowedNodes {
+pub(crate) enum AllowedNodes {
     Anywhere,
     /// Only on the node with this id.
     On(String),
@@ -57,7 +59,7 @@ fn bound_node<'a>(world: &'a World, volume: &'a SwarmVolume) -> Option<&'a str> 
 }
 
 /// Returns where a task that has no node yet may run.
-pub(in crate::planner) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
+pub(crate) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
     let host = |id: &str| {
         world
             .node(id)
@@ -110,7 +112,7 @@ pub(in crate::planner) fn allowed_nodes(world: &World, task: &Task) -> AllowedNo
 }
 
 /// Returns the id of the least loaded node that fits and has no stale copy, or why there is none.
-pub(in crate::planner) fn best_node_without_stale_copy(
+pub(crate) fn best_node_without_stale_copy(
     world: &World,
     stale: &StaleCopies,
     fit: impl Fn(&Node) -> Result<(), RefusalReason>,
@@ -128,30 +130,30 @@ pub(in crate::planner) fn best_node_without_stale_copy(
 }
 
 /// Returns the verdict on a task that may run [`AllowedNodes::Nowhere`].
-pub(in crate::planner) fn unplaceable_verdict(
-    reason: String,
-    remedy: String,
-    now: Nanos,
-) -> Verdict {
-    Verdict {
-        at_ns: now,
-        summary: reason.clone(),
-        refusals: vec![Refusal {
-            filter: Filter::Volume.into(),
-            reason,
-            remedy,
-            ..Refusal::default()
-        }],
-        ..Verdict::default()
-    }
+pub(crate) fn unplaceable_verdict(reason: String, remedy: String, now: Nanos) -> Verdict {
+    single_refusal_verdict(Filter::Volume, reason, remedy, now)
 }
 
 /// Whether a global service leaves this node out, because it mounts a volume that is on another one.
-pub(in crate::planner) fn excludes_node(world: &World, service: &Service, node: &Node) -> bool {
+pub(crate) fn excludes_node(world: &World, service: &Service, node: &Node) -> bool {
     current_volumes(service, 0).any(|(name, _)| {
         let holder = world
             .volume(&name)
             .and_then(|volume| current_node_id(volume));
         holder.is_some_and(|id| id != node.id())
     })
+}
+
+/// Whether a task may be placed on a drained or paused node, because its data could not be moved off it.
+pub(crate) fn may_stay_on_drained_node(world: &World, task: &Task) -> bool {
+    let stages = || {
+        world.volumes_of_task(task).filter_map(|volume| {
+            let moving = volume.r#move.as_ref()?;
+            (current_node_id(volume) == Some(&moving.from_node_id)).then_some(moving)
+        })
+    };
+    task.slot != 0
+        && task.job_iteration == 0
+        && stages().all(|moving| moving.stage() != Stage::Stranded)
+        && stages().any(|moving| moving.failures > 0 || moving.stage() == Stage::Blocked)
 }

@@ -4,13 +4,13 @@
 use skep_proto::objects::Identified;
 use skep_proto::v1::{JobRun, Service, Task, TaskState};
 
-use super::slot::may_retry;
-use crate::planner::explain::{count, format_duration};
+use crate::planner::jobs::slot::may_retry;
 use crate::state::service::job;
 use crate::state::{Nanos, World};
+use crate::text::{count, format_duration};
 
 /// Formats the headline of a job: `backup: run 3: 1 running, 2 of 5 completed`.
-pub(in crate::planner) fn headline(world: &World, service: &Service) -> String {
+pub(super) fn headline(world: &World, service: &Service) -> String {
     let name = service.name();
     let Some(iteration) = service.job_status.as_ref().map(|j| j.iteration) else {
         return format!("{name}: has not run yet");
@@ -30,7 +30,7 @@ pub(in crate::planner) fn headline(world: &World, service: &Service) -> String {
 }
 
 /// Returns notes on the runs of a job.
-pub(in crate::planner) fn notes(world: &World, service: &Service, now: Nanos) -> Vec<String> {
+pub(super) fn notes(world: &World, service: &Service, now: Nanos) -> Vec<String> {
     let mut notes = Vec::new();
     let status = service.schedule_status.clone().unwrap_or_default();
     for run in status.runs.iter().filter(|r| r.ended_at_ns == 0) {

@@ -5,7 +5,7 @@ use skep_proto::v1::Node;
 
 /// Topology label: nodes with the same value form one group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::planner) enum TopologyLabel {
+pub(crate) enum TopologyLabel {
     /// Each node is a group of its own.
     Host,
     Node(String),

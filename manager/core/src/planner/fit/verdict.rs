@@ -9,24 +9,43 @@ use skep_proto::names::GPU_KIND;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Filter, Node, NodeState, Refusal, Task, Verdict};
 
-use super::display_name;
-use super::filter::{RefusalReason, Requirements, format_bytes, format_cpus};
+use super::filter::{RefusalReason, Requirements};
 use super::generic::Shortfall;
-use crate::planner::explain::count;
-use crate::planner::explain_hosts::{free_disk_hint, restart_engine_hint};
-use crate::planner::health_report::pluralise;
 use crate::planner::home::pinned_node;
 use crate::state::volume::current_node_id;
 use crate::state::{Nanos, World};
+use crate::text::{
+    count, display_name, format_bytes, format_cpus, free_disk_hint, pluralise, restart_engine_hint,
+};
 
 /// Maximum reasons in a verdict that is stored with each waiting task: those of the most nodes.
 const REASONS_MAX: usize = 10;
 /// Size of the reasons in such a verdict, in bytes, after which no further one is added.
 const REASONS_BYTES_MAX: usize = 2 << 10;
 
+/// Builds a verdict whose one reason holds for all nodes.
+pub(crate) fn single_refusal_verdict(
+    filter: Filter,
+    reason: String,
+    remedy: String,
+    now: Nanos,
+) -> Verdict {
+    Verdict {
+        at_ns: now,
+        summary: reason.clone(),
+        refusals: vec![Refusal {
+            filter: filter.into(),
+            reason,
+            remedy,
+            ..Refusal::default()
+        }],
+        ..Verdict::default()
+    }
+}
+
 /// Nodes' refusals of a task, grouped by reason as shown to users.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct RefusalTally {
+pub(crate) struct RefusalTally {
     /// Whether a node would take the task.
     pub fits: bool,
     nodes: u32,
@@ -183,7 +202,7 @@ impl RefusalTally {
 }
 
 /// Whether two placement verdicts are equal, except for their times.
-pub(super) fn is_same_verdict(a: Option<&Verdict>, b: &Verdict) -> bool {
+pub(crate) fn is_same_verdict(a: Option<&Verdict>, b: &Verdict) -> bool {
     a.is_some_and(|a| a.nodes == b.nodes && a.refusals == b.refusals && a.summary == b.summary)
 }
 

@@ -1,22 +1,28 @@
 //! Notes of `explain` on tasks that have to leave
 //! their node, or will be replaced if it stays silent.
 
+use std::cell::OnceCell;
+
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Service, Task, TaskState};
 
-use super::Because;
-use super::depart::{
+use crate::planner::Because;
+use crate::planner::depart::{
     defers_replacement, reason_to_leave, stops_first, successor_overlaps, unavailable_budget,
 };
-use super::disconnect::{ReplacementTime, replacement_time};
-use super::explain_counts::ExplainCache;
-use super::schedule::display_name;
-use super::slot::records;
-use crate::state::{Nanos, SlotKey, World};
+use crate::planner::disconnect::{ReplacementTime, replacement_time};
+use crate::planner::fit::probe::VerdictProbe;
+use crate::planner::task_records::records;
+use crate::state::{Nanos, SECOND_NS, SlotKey, World};
+use crate::text::display_name;
 
 /// Returns a note on why `task` has to leave its node, or may be replaced; `None` if neither.
-pub(super) fn move_note(counts: &ExplainCache<'_>, task: &Task) -> Option<String> {
-    let (world, service, now) = (counts.world, counts.service, counts.now);
+pub(super) fn move_note(
+    probe: &VerdictProbe<'_>,
+    missing: &OnceCell<String>,
+    task: &Task,
+) -> Option<String> {
+    let (world, service, now) = (probe.world, probe.service, probe.now);
     let node = world.node(&task.node_id)?;
     if node.state() == NodeState::Down && defers_replacement(world, service, task, node, now) {
         return Some(disconnect_note(service, task, node, now));
@@ -53,9 +59,7 @@ pub(super) fn move_note(counts: &ExplainCache<'_>, task: &Task) -> Option<String
         {
             Some(most) => format!(
                 "it is waiting its turn: {} missing, and the limit is {most} (--max-unavailable)",
-                counts
-                    .missing
-                    .get_or_init(|| format_missing_replicas(world, service))
+                missing.get_or_init(|| format_missing_replicas(world, service))
             ),
             None => "its replacement failed and will not be retried".to_owned(),
         },
@@ -103,7 +107,7 @@ fn format_missing_replicas(world: &World, service: &Service) -> String {
 /// Formats a duration: `12s`, `4m48s`, `2h5m`.
 fn format_compact_duration(ns: Nanos) -> String {
     // Rounds up, so that remaining time never reads as zero.
-    let seconds = ns.max(0).saturating_add(999_999_999) / 1_000_000_000;
+    let seconds = ns.max(0).saturating_add(999_999_999) / SECOND_NS;
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3_600 => format!("{}m{}s", seconds / 60, seconds % 60),

@@ -13,7 +13,7 @@ use crate::state::World;
 
 /// Affinity rules of all services, by owner and by target.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct Affinities {
+pub(crate) struct Affinities {
     of: BTreeMap<String, Vec<Affinity>>,
     /// Ids of the services whose rules name a service, by that service's lower-case name.
     about: BTreeMap<String, BTreeSet<String>>,
@@ -21,7 +21,7 @@ pub(in crate::planner) struct Affinities {
 
 /// Affinity rule with the current locations of the other service's tasks.
 #[derive(Debug, Clone)]
-pub(in crate::planner) struct AffinityRule {
+pub(crate) struct AffinityRule {
     /// Rule as shown to users: `near db`, `away from web`, `away from web, as web asks`.
     pub text: String,
     pub about: String,
@@ -56,7 +56,7 @@ impl Affinities {
     /// Updates the rules of a service. Returns the services that may fit
     /// on more nodes since: those that a removed rule kept away and, if
     /// the service was removed, those whose rules may have named it.
-    pub(in crate::planner) fn sync(&mut self, world: &World, service_id: &str) -> BTreeSet<String> {
+    pub(crate) fn sync(&mut self, world: &World, service_id: &str) -> BTreeSet<String> {
         let service = world.service(service_id);
         let rules = service
             .map(|s| service_affinities(s).to_vec())

@@ -8,13 +8,13 @@ use skep_proto::v1::{GenericResource, Node, TaskSpec};
 
 /// Requested amount of one kind of resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::planner) struct GenericRequest {
+pub(crate) struct GenericRequest {
     pub kind: String,
     pub amount: Amount,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::planner) enum Amount {
+pub(crate) enum Amount {
     Count(i64),
     /// All resources of the kind that the node has, at least one.
     All,
@@ -25,14 +25,14 @@ pub(in crate::planner) enum Amount {
 
 /// Resources of one kind that tasks hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::planner) struct HeldResources {
+pub(crate) struct HeldResources {
     pub count: i64,
     pub names: BTreeMap<String, u32>,
 }
 
 /// Shortfall of a node for a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::planner) struct Shortfall {
+pub(crate) struct Shortfall {
     /// Request as shown to users: `2 gpu`, `gpu 0`, `all gpu`.
     pub wanted: String,
     pub kind: String,
@@ -40,7 +40,7 @@ pub(in crate::planner) struct Shortfall {
 }
 
 /// Resources that tasks hold on a node, by kind.
-pub(in crate::planner) type HeldByKind = BTreeMap<String, HeldResources>;
+pub(crate) type HeldByKind = BTreeMap<String, HeldResources>;
 
 /// Resources of one kind that a node has.
 #[derive(Debug, Default)]
@@ -159,7 +159,7 @@ impl GenericRequest {
 }
 
 /// Returns the resources of `node` that a task with these `wants` gets, or the first shortfall.
-pub(in crate::planner) fn allocate_all(
+pub(crate) fn allocate_all(
     wants: &[GenericRequest],
     node: &Node,
     taken: &HeldByKind,
@@ -171,7 +171,7 @@ pub(in crate::planner) fn allocate_all(
 }
 
 /// Adds the resources that a task holds to `taken`; with a negative `sign`, removes them.
-pub(in crate::planner) fn adjust_held(taken: &mut HeldByKind, held: &[GenericResource], sign: i64) {
+pub(crate) fn adjust_held(taken: &mut HeldByKind, held: &[GenericResource], sign: i64) {
     for resource in held {
         let of_kind = taken.entry(resource.kind.clone()).or_default();
         of_kind.count = of_kind.count.saturating_add(sign * resource.count);
@@ -193,7 +193,7 @@ pub(in crate::planner) fn adjust_held(taken: &mut HeldByKind, held: &[GenericRes
 }
 
 /// Whether a node still has the resources that a task holds, besides those in `taken`.
-pub(in crate::planner) fn is_still_available(
+pub(crate) fn is_still_available(
     held: &[GenericResource],
     node: &Node,
     taken: &HeldByKind,

@@ -1,0 +1,275 @@
+//! Explains a node: why it is unreachable or cannot do its work, and when it will be removed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use skep_proto::names::Words;
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Availability, Explanation, Node, NodeState, Problem, Task, TaskState};
+
+use super::note::{NAMED_MAX, Note, plain_note};
+use super::volume::notes_for_node;
+use crate::planner::absent::{current_watch, down_since, mass_outage_size};
+use crate::planner::settings::{is_absent, removal_timeout};
+use crate::state::node::{LEADER_IN_DOUBT, newer_term};
+use crate::state::service::has_homes;
+use crate::state::volume::only_copies;
+use crate::state::{Nanos, World};
+use crate::text::{
+    count, display_name, format_duration, format_volume_names, free_disk_hint, join_names,
+    pluralise, restart_engine_hint,
+};
+
+/// Whether the task was last reported as running, by an engine that no longer answers.
+pub(super) fn is_unconfirmed(world: &World, task: &Task) -> bool {
+    let node = world.node(&task.node_id);
+    task.state() == TaskState::Running
+        && node.is_some_and(|n| n.state() != NodeState::Down && n.is_engine_unavailable())
+}
+
+/// Returns the leader's warning about a ready node, which is that a second host has its identity.
+fn duplicate_warning(node: &Node) -> Option<&str> {
+    let status = node.status.as_ref()?;
+    let is_warning = status.state() == NodeState::Ready && !status.message.is_empty();
+    is_warning.then_some(status.message.as_str())
+}
+
+/// Returns the problem with the engine of a ready node.
+pub(super) fn engine_fault(node: &Node) -> Option<String> {
+    let error = node.engine_error()?;
+    Some(format!("its engine cannot be used: {error}"))
+}
+
+/// Returns all problems of a ready node, as one sentence; `None` if it has none.
+pub(super) fn describe_faults(node: &Node) -> Option<String> {
+    let duplicate = duplicate_warning(node).map(str::to_owned);
+    let faults: Vec<String> = engine_fault(node).into_iter().chain(duplicate).collect();
+    (!faults.is_empty()).then(|| faults.join("; "))
+}
+
+/// Returns the consequences of a ready node's [`describe_faults`], and their remedies.
+pub(super) fn fault_notes(node: &Node) -> Vec<String> {
+    let mut notes = Vec::new();
+    if node.state() != NodeState::Ready {
+        return notes;
+    }
+    let name = display_name(node);
+    if node.is_engine_unavailable() {
+        notes.extend([
+            "it gets no new tasks; any that may still be running are left alone".to_owned(),
+            format!(
+                "try: {}, or move its tasks: skep node update --availability drain {name}",
+                restart_engine_hint(&name)
+            ),
+        ]);
+    } else if node.engine_error().is_some() {
+        notes.extend([
+            "it gets no new tasks until disk space is freed".to_owned(),
+            format!("try: {}", free_disk_hint(&name)),
+        ]);
+    }
+    if duplicate_warning(node).is_some() {
+        notes.push(
+            "try: run skep swarm leave on the rejected host, then join it as a separate node"
+                .to_owned(),
+        );
+    }
+    notes
+}
+
+/// Returns the problem that nodes refuse the leader, because they have seen a newer term than its own.
+pub fn outdated_state_problem(world: &World) -> Option<Problem> {
+    let ahead = count(world.nodes().filter_map(|node| newer_term(node)));
+    (ahead > 0).then(|| Problem {
+        about: "managers".to_owned(),
+        what: format!(
+            "the swarm's state is older than what {} last saw, e.g. after restoring a disk or VM \
+             snapshot: later changes are lost, and those nodes accept no tasks",
+            pluralise(ahead, "node")
+        ),
+        notes: vec![
+            "try: skep swarm init --force-new-cluster on a manager continues from this state, \
+             unless a newer copy of its data or another manager has the lost changes"
+                .to_owned(),
+        ],
+    })
+}
+
+pub(super) fn node_notes(world: &World, live: &[Arc<Task>], now: Nanos) -> Vec<Note> {
+    let nodes = nodes_of_tasks(world, live);
+    let notes = nodes.iter().filter_map(|node| {
+        let name = display_name(node);
+        Some(plain_note(match node.state() {
+            NodeState::Ready => format!("{name}: {}", engine_fault(node)?),
+            _ => format!("{name} {}", node_note(node, now)?),
+        }))
+    });
+    notes.collect()
+}
+
+/// Returns a note on a node whose state is uncertain.
+pub(super) fn node_note(node: &Node, now: Nanos) -> Option<String> {
+    let since = node.status.as_ref().map_or(now, |s| s.since_ns);
+    let ago = format_duration(now.saturating_sub(since));
+    match node.state() {
+        NodeState::Suspect if node.status.iter().any(|s| s.message == LEADER_IN_DOUBT) => Some(
+            "is not responding, but not marked down yet: most nodes went silent at once or the \
+             leader stalled, so the leader may be at fault"
+                .to_owned(),
+        ),
+        NodeState::Unknown if newer_term(node).is_some() => {
+            Some("rejects the managers' state as outdated: its tasks are left alone".to_owned())
+        }
+        NodeState::Suspect => Some(format!(
+            "lost its connection {ago} ago: its tasks are left alone until it is back or down"
+        )),
+        NodeState::Unknown if node.is_awaited() => Some(format!(
+            "has not connected since the swarm was restored {ago} ago: its tasks are left alone. \
+             Run `skep swarm rejoin ADDRESS` on that host to point it at a manager, or `skep node \
+             rm --force` here if it is gone for good"
+        )),
+        NodeState::Unknown => Some("has not connected to this leader yet".to_owned()),
+        NodeState::Down | NodeState::Ready => None,
+    }
+}
+
+pub(super) fn nodes_of_tasks(world: &World, tasks: &[Arc<Task>]) -> Vec<Node> {
+    let ids: BTreeSet<&str> = tasks.iter().map(|t| t.node_id.as_str()).collect();
+    ids.into_iter()
+        .filter_map(|id| world.node(id))
+        .map(|n| (**n).clone())
+        .collect()
+}
+
+/// Returns the state of a node and of the tasks on it.
+pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Explanation {
+    let tasks: Vec<Task> = world
+        .tasks_on_node(node.id())
+        .filter(|task| task.is_live())
+        .map(|task| (**task).clone())
+        .collect();
+    let name = display_name(node);
+    let well = tasks
+        .iter()
+        .filter(|task| task.state() == task.target_state() && !is_unconfirmed(world, task));
+    let (running, desired) = (count(well), count(tasks.iter()));
+    let mut notes = Vec::new();
+    if let Some(problem) = node_problem(node, now) {
+        notes.push(problem.what);
+        notes.extend(removal_notes(world, node, now));
+        notes.extend(fault_notes(node));
+    }
+    notes.extend(notes_for_node(world, node, now));
+    let availability = node
+        .spec
+        .as_ref()
+        .map_or(Availability::Active, |s| s.availability());
+    notes.extend(match availability {
+        Availability::Active => None,
+        Availability::Pause => Some("is paused: it gets no new tasks".to_owned()),
+        Availability::Drain => Some("is drained: its tasks are moved to other nodes".to_owned()),
+    });
+    if availability != Availability::Active {
+        notes.push(format!(
+            "try: skep node update --availability active {name}"
+        ));
+    }
+    Explanation {
+        headline: format!(
+            "{name} is {}: {running} of {desired} tasks running",
+            node.state().word()
+        ),
+        nodes: vec![(**node).clone()],
+        tasks,
+        desired,
+        running,
+        notes,
+        ..Explanation::default()
+    }
+}
+
+/// Returns a node's problem, without notes; `None` if it has none.
+pub(super) fn node_problem(node: &Node, now: Nanos) -> Option<Problem> {
+    let since = node.status.as_ref().map_or(now, |s| s.since_ns);
+    let what = match node.state() {
+        NodeState::Down => {
+            let ago = format_duration(now.saturating_sub(since));
+            format!("has been down for {ago}: it is not responding to the managers")
+        }
+        NodeState::Ready => describe_faults(node)?,
+        NodeState::Suspect | NodeState::Unknown => node_note(node, now)?,
+    };
+    Some(Problem {
+        about: format!("node {}", display_name(node)),
+        what,
+        notes: Vec::new(),
+    })
+}
+
+/// Explains when a worker that is down is removed, or why it is not.
+pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<String> {
+    let cluster = world.cluster();
+    let limit = removal_timeout(cluster.and_then(|cluster| cluster.spec.as_ref()));
+    let Some(limit) = limit.filter(|_| is_absent(node)) else {
+        return Vec::new();
+    };
+    let name = display_name(node);
+    let copies: Vec<&str> = only_copies(world, node.id())
+        .map(|v| v.name.as_str())
+        .collect();
+    if !copies.is_empty() {
+        return vec![
+            format!(
+                "it is not removed automatically, because it has the only copy of {}",
+                format_volume_names(&copies)
+            ),
+            format!("try: skep node rm {name} if it is gone for good"),
+        ];
+    }
+    let kept = slots_homed_on(world, node.id());
+    if let Some((service, slot)) = kept.first() {
+        let named: Vec<String> = kept
+            .iter()
+            .map(|(service, slot)| format!("{service}.{slot}"))
+            .collect();
+        return vec![
+            format!(
+                "it is not removed automatically, because it has the only volumes of {}",
+                join_names(&named, NAMED_MAX)
+            ),
+            format!(
+                "try: skep node rm {name} if it is gone for good, or skep service update \
+                 --reset-home {slot} {service} to start with an empty volume elsewhere"
+            ),
+        ];
+    }
+    let lost = mass_outage_size(world);
+    if lost > 0 {
+        return vec![
+            format!(
+                "{lost} of {} nodes were lost at once, which looks like an outage, so automatic \
+                 node removal is paused",
+                world.node_count()
+            ),
+            format!("try: skep node rm {name} if it is gone for good"),
+        ];
+    }
+    let from = cluster
+        .and_then(|cluster| current_watch(cluster, now))
+        .map_or(now, |watch| watch.since_ns);
+    let seen = now.saturating_sub(down_since(node).max(from));
+    let left = format_duration(limit.saturating_sub(seen));
+    vec![format!(
+        "it will be removed from the swarm in {left} unless it reconnects"
+    )]
+}
+
+/// Returns the slots whose volumes are on the node, each with its service's name.
+fn slots_homed_on(world: &World, node_id: &str) -> Vec<(String, u64)> {
+    let services = world.services().filter(|service| has_homes(service));
+    let slots = services.flat_map(|service| {
+        let here = service.homes.iter().filter(|h| h.node_id == node_id);
+        here.map(|home| (service.name().to_owned(), home.slot))
+    });
+    slots.collect()
+}

@@ -1,0 +1,327 @@
+//! Explains a service: its headline, and notes on its update, scaling, holds and ended slots.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+
+use skep_proto::names::Words;
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Explanation, NodeState, Service, Task, TaskState, update_status::State};
+
+use super::node::{is_unconfirmed, node_notes, nodes_of_tasks};
+use super::note::{Note, merge_notes, plain_note, task_note};
+use super::quotas::exhausted_quota_notes;
+use super::task::{not_running_note, task_notes};
+use super::volume::notes_for_service;
+use super::{image, job, volume_backups};
+use crate::planner::backoff::delays_placement;
+use crate::planner::fit::is_eligible_node;
+use crate::planner::fit::probe::VerdictProbe;
+use crate::planner::order;
+use crate::planner::restart_policy::{may_restart, policy};
+use crate::planner::task_records::{occupies_slot, records};
+use crate::state::service::sleep::{self, is_asleep};
+use crate::state::update_phase::is_canary;
+use crate::state::{Nanos, SECOND_NS, World, update_phase};
+use crate::text::{count, format_duration};
+
+/// Running and desired tasks of a service, as numbers and as a headline.
+pub(super) struct ServiceSummary {
+    pub desired: u64,
+    pub running: u64,
+    pub headline: String,
+}
+
+pub(super) fn summarise_service(
+    world: &World,
+    service: &Arc<Service>,
+    live: &[Arc<Task>],
+) -> ServiceSummary {
+    let is_down = |id: &str| {
+        let node = world.node(id);
+        node.is_some_and(|n| n.state() == NodeState::Down)
+    };
+    let runs = |t: &&Arc<Task>| t.state() == TaskState::Running && !is_down(&t.node_id);
+    let unconfirmed = count(live.iter().filter(|t| is_unconfirmed(world, t)));
+    let running = count(live.iter().filter(runs)).saturating_sub(unconfirmed);
+    let desired = if service.is_stopped() {
+        0
+    } else if let Some(spec) = service
+        .spec
+        .as_ref()
+        .filter(|s| s.is_job() && !s.is_global())
+    {
+        spec.max_concurrent().min(spec.total_completions())
+    } else if service.is_global() {
+        count(
+            world
+                .nodes()
+                .filter(|n| is_eligible_node(world, service, n)),
+        )
+    } else {
+        service.replicas()
+    };
+    let mut headline = if service.is_job() {
+        job::headline(world, service)
+    } else {
+        format!("{}: {running} of {desired} running", service.name())
+    };
+    if service.is_stopped() {
+        headline.push_str("; stopped");
+    }
+    if unconfirmed > 0 {
+        headline.push_str(&format!("; {unconfirmed} unconfirmed"));
+    }
+    let groups = [
+        (waiting_for_dependencies(live), "for dependencies"),
+        (waiting_for_node(live), "for a node"),
+        (waiting_to_start(live), "to restart"),
+        (starting_tasks(live), "for their node to start them"),
+    ];
+    for (tasks, what) in groups {
+        if !tasks.is_empty() {
+            let verb = if tasks.len() == 1 { "waits" } else { "wait" };
+            headline.push_str(&format!("; {} {verb} {what}", tasks.len()));
+        }
+    }
+    ServiceSummary {
+        desired,
+        running,
+        headline,
+    }
+}
+
+pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation {
+    let live: Vec<Arc<Task>> = world
+        .tasks_of_service(service.id())
+        .filter(|t| t.is_live())
+        .cloned()
+        .collect();
+    let sum = summarise_service(world, service, &live);
+    let mut notes = update_notes(service, &live);
+    notes.extend(stopped_note(service));
+    notes.extend(standby_note(service));
+    notes.extend(hold_notes(service, now).map(plain_note));
+    notes.extend(image::notes(service, now).into_iter().map(plain_note));
+    notes.extend(autoscaling_note(service, now));
+    let backups = volume_backups::notes(world, service, now);
+    notes.extend(backups.into_iter().map(plain_note));
+    notes.extend(wake_failure_note(service, now).map(plain_note));
+    notes.extend(idle_note(service));
+    notes.extend(exhausted_quota_notes(world, service).map(plain_note));
+    if service.is_job() {
+        notes.extend(job::notes(world, service, now).into_iter().map(plain_note));
+    }
+    let mut probe = VerdictProbe::new(world, service, now);
+    let missing = OnceCell::new();
+    for task in &live {
+        notes.extend(task_notes(&mut probe, &missing, task));
+    }
+    let of_volumes = notes_for_service(world, service, &live, now);
+    notes.extend(of_volumes.into_iter().map(plain_note));
+    notes = merge_notes(notes);
+    notes.extend(finished_notes(world, service, now));
+    notes.extend(node_notes(world, &live, now));
+    Explanation {
+        service: Some((**service).clone()),
+        nodes: nodes_of_tasks(world, &live),
+        tasks: live.iter().map(|t| (**t).clone()).collect(),
+        desired: sum.desired,
+        running: sum.running,
+        notes: notes.into_iter().map(|n| n.text).collect(),
+        headline: sum.headline,
+        ..Explanation::default()
+    }
+}
+
+fn standby_note(service: &Service) -> Option<Note> {
+    service.is_on_standby().then(|| {
+        plain_note(
+            "it is on standby, so its tasks do not start: skep import takeover starts them".into(),
+        )
+    })
+}
+
+fn stopped_note(service: &Service) -> Option<Note> {
+    let what = if service.is_job() {
+        "it has no running tasks"
+    } else {
+        "its tasks have stopped, but its spec and replica count are kept"
+    };
+    let name = service.name();
+    service
+        .is_stopped()
+        .then(|| plain_note(format!("{what}: skep service start {name} starts it again")))
+}
+
+/// Returns a note on the last scaling by load: when, and why.
+fn autoscaling_note(service: &Service, now: Nanos) -> Option<Note> {
+    let scaled = service.scaled.as_ref()?;
+    let is_current = service.replicas() == scaled.to && !service.is_stopped();
+    let ago = format_duration(now.saturating_sub(scaled.at_ns));
+    if scaled.from == scaled.to {
+        return is_current
+            .then(|| plain_note(format!("a load metric is unavailable: {}", scaled.cause)));
+    }
+    let mut text = format!(
+        "autoscaling changed it from {} to {} replicas {ago} ago: {}",
+        scaled.from, scaled.to, scaled.cause
+    );
+    if scaled.waited_ns > 0 {
+        let waited = format_duration(scaled.waited_ns);
+        text.push_str(&format!(", and was held for {waited}"));
+    }
+    is_current.then(|| plain_note(text))
+}
+
+/// Returns a note on what starts the first task of a service that has scaled to zero.
+fn idle_note(service: &Service) -> Option<Note> {
+    is_asleep(service).then(|| plain_note("the next connection to it starts a task".to_owned()))
+}
+
+fn waiting_for_dependencies(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
+    live.iter()
+        .filter(|t| order::dependency_wait_message(t).is_some())
+        .collect()
+}
+
+fn waiting_for_node(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
+    live.iter()
+        .filter(|t| t.state() < TaskState::Assigned && order::dependency_wait_message(t).is_none())
+        .filter(|t| !delays_placement(t))
+        .collect()
+}
+
+fn waiting_to_start(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
+    let placed = |t: &&Arc<Task>| t.state() >= TaskState::Assigned || delays_placement(t);
+    live.iter()
+        .filter(placed)
+        .filter(|t| t.desired() == TaskState::Ready)
+        .collect()
+}
+
+fn starting_tasks(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
+    let between = |t: &&Arc<Task>| {
+        (TaskState::Assigned..TaskState::Running).contains(&t.state())
+            && t.desired() == t.target_state()
+    };
+    live.iter().filter(between).collect()
+}
+
+pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
+    let Some(status) = &service.update_status else {
+        return Vec::new();
+    };
+    let name = service.name();
+    if update_phase::is_paused(service) {
+        return vec![
+            plain_note(status.message.clone()),
+            plain_note(format!(
+                "try: skep service resume {name} to continue, or skep service rollback {name} to \
+                 revert"
+            )),
+        ];
+    }
+    if is_canary(service) {
+        return vec![plain_note(status.message.clone())];
+    }
+    if status.state() == State::RollbackCompleted && !status.first_failure.is_empty() {
+        return vec![plain_note(format!(
+            "its last update was rolled back: {}",
+            status.first_failure
+        ))];
+    }
+    if update_phase::started_at(service).is_none() {
+        return Vec::new();
+    }
+    let new = live
+        .iter()
+        .filter(|t| t.template_version == service.template_version)
+        .count();
+    let failed = match status.failures {
+        0 => String::new(),
+        failures => format!(", {failures} failed"),
+    };
+    vec![plain_note(format!(
+        "{}: {new} of {} tasks are new, {} of {} slots are done{failed}",
+        status.message,
+        live.len(),
+        status.done,
+        status.slots
+    ))]
+}
+
+/// Returns notes on slots whose task has ended and is not restarted.
+pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Vec<Note> {
+    let policy = policy(service);
+    let mut notes = Vec::new();
+    // Jobs have notes per run instead.
+    if service.is_job() {
+        return notes;
+    }
+    let counts = |t: &&Arc<Task>| occupies_slot(service, t);
+    for key in world.slots_of_service(service.id()) {
+        let records = records(world, key);
+        let Some(last) = records
+            .last()
+            .filter(counts)
+            .filter(|_| !records.iter().any(|t| t.is_live()))
+        else {
+            continue;
+        };
+        if last.desired() != TaskState::Shutdown || may_restart(&policy, last, now) {
+            continue;
+        }
+        let why = if policy.max_attempts > 0 && last.state() != TaskState::Complete {
+            format!("it reached its limit of {} restarts", policy.max_attempts)
+        } else {
+            format!("restart condition {}", policy.condition().word())
+        };
+        notes.push(task_note(
+            last,
+            format!(
+                "is {} and will not be restarted: {why}",
+                last.state().word()
+            ),
+        ));
+    }
+    merge_notes(notes)
+}
+
+/// Returns why no task of the service is ready; `None` if one is.
+pub(crate) fn why_none_is_ready(world: &World, service: &Service, now: Nanos) -> Option<String> {
+    let tasks = world.tasks_of_service(service.id());
+    let live: Vec<&Arc<Task>> = tasks.filter(|task| task.is_live()).collect();
+    if live.iter().any(|task| task.state() == TaskState::Running) {
+        return None;
+    }
+    let note = live.iter().find_map(|task| not_running_note(world, task));
+    let note = note.or_else(|| finished_notes(world, service, now).pop());
+    Some(note.map_or_else(|| "no task became ready".to_owned(), |note| note.text))
+}
+
+/// Returns a note on a sleeping service whose last start failed.
+pub(super) fn wake_failure_note(service: &Service, now: Nanos) -> Option<String> {
+    let failure = sleep::wake_failure(service)?;
+    let ago = format_duration(now.saturating_sub(sleep::slept_at(service)));
+    Some(format!(
+        "it had no ready task when it went idle {ago} ago, so connections may be refused: \
+         {failure}; see skep service logs {}",
+        service.name()
+    ))
+}
+
+/// Explains why slots have no task.
+pub(super) fn hold_notes(service: &Service, now: Nanos) -> impl Iterator<Item = String> {
+    let held = service.holds.iter().filter(move |h| h.until_ns > now);
+    held.map(move |hold| {
+        let seconds = (hold.until_ns.saturating_sub(now) / SECOND_NS).saturating_add(1);
+        let task = match hold.slot {
+            0 => service.name().to_owned(),
+            slot => format!("{}.{slot}", service.name()),
+        };
+        format!(
+            "{task} is stopped while its volumes are copied; it restarts when the copy is done, \
+             or in {seconds} s if the copy is abandoned"
+        )
+    })
+}

@@ -1,0 +1,258 @@
+//! Explains a task: why it waits, does not run, or keeps failing.
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use skep_proto::names::Words;
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Explanation, RestartHistory, Service, Task, TaskState, Verdict};
+
+use super::moves::move_note;
+use super::node::{is_unconfirmed, node_notes, nodes_of_tasks};
+use super::note::{Note, plain_note, task_note};
+use super::volume;
+use crate::planner::backoff::{PATIENT, delays_placement, is_on_probation};
+use crate::planner::fit::probe::VerdictProbe;
+use crate::planner::restart_policy::policy;
+use crate::planner::task_records::records;
+use crate::planner::volumes::fence::predecessor;
+use crate::planner::{depart, order, restart};
+use crate::state::{Nanos, SlotKey, World};
+use crate::text::{describe_outcome, display_name, format_duration};
+
+pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Explanation {
+    let service = world.service(&task.service_id);
+    let tasks = vec![task.clone()];
+    let error = task.status.as_ref().map_or("", |s| s.error.as_str());
+    let mut headline = format!("{} is {}", task.short_name(), task.state().word());
+    if let Some(node) = world.node(&task.node_id) {
+        headline.push_str(&format!(" on {}", display_name(node)));
+    }
+    if !error.is_empty() {
+        headline.push_str(&format!(": {error}"));
+    }
+    let mut notes = Vec::new();
+    match service {
+        Some(service) if task.is_live() => {
+            notes.extend(task_notes(
+                &mut VerdictProbe::new(world, service, now),
+                &OnceCell::new(),
+                task,
+            ));
+            let mounted = world.volumes_of_task(task);
+            notes.extend(
+                mounted
+                    .flat_map(|v| volume::notes(world, v, now))
+                    .map(plain_note),
+            );
+        }
+        Some(service) => {
+            let key = SlotKey::for_task(task);
+            let next = records(world, &key).into_iter().rfind(|t| t.is_live());
+            notes.push(match next {
+                Some(next) => plain_note(format!(
+                    "replaced by task {}, which is {}",
+                    next.id(),
+                    next.state().word()
+                )),
+                None => plain_note(format!("no task has replaced it in {}", service.name())),
+            });
+        }
+        None => notes.push(plain_note("its service was removed".to_owned())),
+    }
+    notes.extend(node_notes(world, &tasks, now));
+    Explanation {
+        service: service.map(|s| (**s).clone()),
+        nodes: nodes_of_tasks(world, &tasks),
+        tasks: vec![(**task).clone()],
+        desired: 1,
+        running: u64::from(task.state() == TaskState::Running && !is_unconfirmed(world, task)),
+        notes: notes.into_iter().map(|n| n.text).collect(),
+        headline,
+        ..Explanation::default()
+    }
+}
+
+/// Returns the notes on a live task. `missing` caches the number of missing replicas, as text.
+pub(super) fn task_notes(
+    probe: &mut VerdictProbe<'_>,
+    missing: &OnceCell<String>,
+    task: &Task,
+) -> Vec<Note> {
+    let (world, service, now) = (probe.world, probe.service, probe.now);
+    let mut notes = Vec::new();
+    if let Some(message) = order::dependency_wait_message(task) {
+        notes.push(task_note(task, message.to_owned()));
+    } else if task.state() < TaskState::Assigned && !delays_placement(task) {
+        match probe.verdict(task) {
+            Some(verdict) => notes.extend(verdict_notes(task, &verdict)),
+            None => notes.push(task_note(task, "is about to be scheduled".to_owned())),
+        }
+    }
+    let moves = move_note(probe, missing, task);
+    notes.extend(moves.map(|text| task_note(task, text)));
+    if let Some(text) = fence_note(world, service, task, now) {
+        notes.push(task_note(task, text));
+    } else if task.desired() == TaskState::Ready {
+        let mut records = records(world, &SlotKey::for_task(task));
+        if records
+            .iter()
+            .any(|t| depart::stops_first(world, service, t))
+        {
+            // The old task has to stop first, which its own note explains.
+            records.clear();
+        }
+        let before = records
+            .iter()
+            .rfind(|t| t.id() != task.id() && !t.is_live());
+        if let Some(before) = before {
+            notes.push(task_note(
+                task,
+                describe_wait(world, service, task, before, now),
+            ));
+        }
+    }
+    let said = |of: fn(&skep_proto::v1::TaskStatus) -> &str| task.status.as_ref().map_or("", of);
+    match (said(|s| &s.error), said(|s| &s.message)) {
+        ("", message) if task.state() == TaskState::Starting && !message.is_empty() => {
+            notes.push(task_note(task, format!("is {message}")));
+        }
+        ("", _) => {}
+        (error, _) => notes.push(task_note(task, error.to_owned())),
+    }
+    if task.state() == TaskState::Running {
+        notes.extend(crash_loop_note(world, service, task, now));
+        notes.extend(companion_notes(task));
+    }
+    notes
+}
+
+/// Names the sidecars of a running task that have failed and may start again.
+fn companion_notes(task: &Task) -> impl Iterator<Item = Note> {
+    let companions = task.status.iter().flat_map(|s| &s.companions);
+    let failed = companions.filter(|c| c.state() > TaskState::Running && !c.error.is_empty());
+    failed.map(move |companion| {
+        let error = companion.error.as_str();
+        let error = error.strip_prefix("task: ").unwrap_or(error);
+        task_note(task, format!("container {} ended: {error}", companion.name))
+    })
+}
+
+fn describe_wait(
+    world: &World,
+    service: &Service,
+    task: &Task,
+    before: &Task,
+    now: Nanos,
+) -> String {
+    let was = describe_outcome(before);
+    if task.start_at_ns > now {
+        let wait = format_duration(task.start_at_ns - now);
+        return match task
+            .restarts
+            .as_ref()
+            .map_or(0, RestartHistory::consecutive_failures)
+        {
+            _ if !before.is_terminal() => {
+                format!("starts in {wait}: the previous task was lost with its node")
+            }
+            0 => format!("starts in {wait}: the previous task is {was}"),
+            1 => format!("restarts in {wait}: {was}"),
+            times => format!("restarts in {wait}: failed {times} times in a row, last: {was}"),
+        };
+    }
+    let node = world
+        .node(&before.node_id)
+        .map_or_else(|| before.node_id.clone(), |n| display_name(n));
+    let latest = restart::predecessor_deadline(service, task, before);
+    format!(
+        "starts when the previous task has stopped on {node}, in {} at the latest",
+        format_duration(latest.saturating_sub(now))
+    )
+}
+
+fn verdict_notes(task: &Task, verdict: &Verdict) -> Vec<Note> {
+    let mut notes = vec![task_note(task, verdict.summary.clone())];
+    let remedies: BTreeSet<&str> = verdict.refusals.iter().map(|r| r.remedy.as_str()).collect();
+    notes.extend(
+        remedies
+            .into_iter()
+            .filter(|r| !r.is_empty())
+            .map(|r| plain_note(format!("try: {r}"))),
+    );
+    notes
+}
+
+/// Returns why a task does not run, as of the last attempt.
+pub(super) fn not_running_note(world: &World, task: &Task) -> Option<Note> {
+    if task.state() == TaskState::Running {
+        let text = "may still be running, but its engine is not responding";
+        return is_unconfirmed(world, task).then(|| task_note(task, text.to_owned()));
+    }
+    if let Some(message) = order::dependency_wait_message(task) {
+        return Some(task_note(task, message.to_owned()));
+    }
+    let error = |of: &Task| {
+        let error = of.status.as_ref().map(|s| s.error.clone());
+        error.filter(|error| !error.is_empty())
+    };
+    let verdict = task.verdict.as_ref().map(|v| v.summary.clone());
+    let before = || {
+        let records = records(world, &SlotKey::for_task(task));
+        let last = records.into_iter().rfind(|t| !t.is_live())?;
+        Some(format!("{}: {}", last.state().word(), error(&last)?))
+    };
+    let text = verdict.or_else(|| error(task)).or_else(before)?;
+    Some(task_note(task, text))
+}
+
+/// Returns a note on a running task that follows several failures in a row, until it has run for long
+/// enough to reset their count.
+pub(super) fn crash_loop_note(
+    world: &World,
+    service: &Service,
+    task: &Task,
+    now: Nanos,
+) -> Option<Note> {
+    let times = task.restarts.as_ref()?.in_a_row;
+    let is_in_loop = task.state() == TaskState::Running
+        && times >= PATIENT
+        && !service.is_job()
+        && is_on_probation(&policy(service), task, now);
+    if !is_in_loop {
+        return None;
+    }
+    let records = records(world, &SlotKey::for_task(task));
+    // The task history may be too short to have it.
+    let last = records.iter().rfind(|t| !t.is_live());
+    let last = last.map_or_else(String::new, |last| {
+        format!(", last: {}", describe_outcome(last))
+    });
+    let text = format!("is running again, but failed {times} times in a row{last}");
+    Some(task_note(task, text))
+}
+
+/// Explains why a prepared task waits for its predecessor; `None` if it does not.
+pub(super) fn fence_note(
+    world: &World,
+    service: &Service,
+    task: &Task,
+    now: Nanos,
+) -> Option<String> {
+    let (at, old) = predecessor(world, service, task)?;
+    if at <= now || task.desired() != TaskState::Ready {
+        return None;
+    }
+    let node = world.node(&old.node_id);
+    let node = node.map_or_else(|| "a removed node".to_owned(), |node| display_name(node));
+    Some(match at {
+        Nanos::MAX => format!(
+            "starts when its predecessor on {node} has stopped writing to their shared volume"
+        ),
+        _ => format!(
+            "starts in {}: until then its predecessor on {node} may still write to their shared volume",
+            format_duration(at - now)
+        ),
+    })
+}

@@ -1,0 +1,133 @@
+//! Propagates the change of a service or node to the indexes, and to the slots that it affects.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Availability, Node, NodeState, Resources, Task, TaskState};
+
+use super::Planner;
+use super::dirty::TimerTarget;
+use super::draft::Draft;
+use super::fit::generic::{HeldByKind, adjust_held, is_still_available};
+use super::settings::rebalance_settings;
+use super::slot::orphan_deadline;
+use crate::state::SlotKey;
+
+fn global_slot_key(service_id: &str, node_id: &str) -> SlotKey {
+    SlotKey {
+        service_id: service_id.into(),
+        slot: 0,
+        node_id: node_id.into(),
+    }
+}
+
+impl Planner {
+    /// Handles a service that was created, changed or removed:
+    /// marks all its slots dirty, and updates the indexes.
+    pub(super) fn handle_service_change(&mut self, draft: &mut Draft, service_id: &str) {
+        self.dirty
+            .slots
+            .extend(draft.world.slots_of_service(service_id).cloned());
+        for freed in self.affinities.sync(&draft.world, service_id) {
+            self.queue.retry_service(&freed);
+            self.queue.retry_pinned_tasks(&draft.world, &freed);
+        }
+        self.usage.watch_services = !self.affinities.is_empty();
+        self.queue.handle_service_change(&draft.world, service_id);
+        self.update_start_order(draft, service_id);
+        self.mark_volumes_of_service(draft, service_id);
+        // After the change, waiting tasks may be pinned to another node, or to none.
+        let waiting = draft.world.tasks_of_service(service_id);
+        let waiting = waiting.filter(|t| t.state() < TaskState::Assigned);
+        self.dirty.tasks.extend(waiting.map(|t| t.id().into()));
+        if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
+            self.uneven.insert(service_id.to_owned());
+        }
+        self.dirty.services.insert(service_id.to_owned());
+        match draft.service(service_id) {
+            Some(service) if service.is_global() => {
+                self.globals.insert(service_id.to_owned());
+                let keys = draft
+                    .world
+                    .nodes()
+                    .map(|n| global_slot_key(service_id, n.id()));
+                self.dirty.slots.extend(keys);
+            }
+            Some(_) => {}
+            None => {
+                self.globals.remove(service_id);
+                self.jobs.remove(service_id);
+                self.wants.remove(&service_id.into());
+            }
+        }
+    }
+
+    /// Handles a node that was added, changed or removed: marks the slots of its
+    /// tasks dirty, and the slots that global services have or should have on it.
+    pub(super) fn handle_node_change(&mut self, draft: &mut Draft, node_id: &str) {
+        self.dirty
+            .cancel_timer(&TimerTarget::Node(node_id.to_owned()));
+        let tasks: Vec<Arc<Task>> = draft.world.tasks_on_node(node_id).cloned().collect();
+        self.dirty
+            .slots
+            .extend(tasks.iter().map(|t| SlotKey::for_task(t)));
+        self.dirty
+            .slots
+            .extend(self.globals.iter().map(|id| global_slot_key(id, node_id)));
+        if let Some(at) = draft.world.node(node_id).and_then(|n| orphan_deadline(n))
+            && at > draft.now
+        {
+            self.dirty
+                .set_timer(at, TimerTarget::Node(node_id.to_owned()));
+        }
+        self.mark_all_for_rebalance(draft);
+        self.mark_removed_home(draft, node_id);
+        self.mark_volumes_of_node(draft, node_id);
+        if let Some(node) = draft.world.node(node_id)
+            && node.state() == NodeState::Ready
+            && node.availability() == Availability::Active
+        {
+            let unfit = self.tasks_to_evict(draft, node, &tasks);
+            self.dirty.unfit.extend(unfit);
+        }
+    }
+
+    /// Returns the tasks that may not stay on the node, because it does not
+    /// meet their requirements or has less than their reservations add up to.
+    fn tasks_to_evict(&mut self, draft: &Draft, node: &Node, tasks: &[Arc<Task>]) -> Vec<String> {
+        let mut live: Vec<&Arc<Task>> = tasks
+            .iter()
+            .filter(|t| t.slot != 0 && t.is_live())
+            .collect();
+        live.sort_by_key(|t| t.meta().created_at_ns);
+        let capacity = node.capacity();
+        let mut used = Resources::default();
+        let mut taken = HeldByKind::new();
+        let mut unfit = Vec::new();
+        for task in live {
+            let Some(service) = draft.world.service(&task.service_id) else {
+                continue;
+            };
+            let wants = self.cached_requirements(service, task.template_version);
+            let reserved = task.reserved();
+            let cpus = used.nano_cpus.saturating_add(reserved.nano_cpus);
+            let memory = used.memory_bytes.saturating_add(reserved.memory_bytes);
+            let too_much = (reserved.nano_cpus > 0 && cpus > capacity.nano_cpus)
+                || (reserved.memory_bytes > 0 && memory > capacity.memory_bytes);
+            if too_much
+                || wants.check_constraints(node).is_err()
+                || wants.check_permissions(node).is_err()
+                || !is_still_available(&task.generic, node, &taken)
+            {
+                unfit.push(task.id().to_owned());
+            } else {
+                adjust_held(&mut taken, &task.generic, 1);
+                used = Resources {
+                    nano_cpus: cpus,
+                    memory_bytes: memory,
+                };
+            }
+        }
+        unfit
+    }
+}

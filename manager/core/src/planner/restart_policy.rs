@@ -1,0 +1,100 @@
+//! Restart policy: whether another task may follow one that has ended, and when.
+
+use skep_proto::names::NOT_STARTED;
+use skep_proto::v1::{RestartCondition, RestartHistory, RestartPolicy, Service, Task, TaskState};
+
+use super::backoff;
+use super::task_records::ended_on_its_own;
+use crate::state::Nanos;
+
+/// Returns the service's current restart policy, which applies to tasks of every template.
+pub(crate) fn policy(service: &Service) -> RestartPolicy {
+    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
+    task.and_then(|t| t.restart).unwrap_or_default()
+}
+
+/// Whether `policy` allows another task to follow `task`.
+pub(crate) fn may_restart(policy: &RestartPolicy, task: &Task, now: Nanos) -> bool {
+    let by_itself = ended_on_its_own(task);
+    let never_started = task.status.iter().any(|s| s.message == NOT_STARTED);
+    match policy.condition() {
+        RestartCondition::None if never_started && !by_itself => true,
+        // With this condition a global service's task is created again if it was
+        // stopped because its node left the service, but not if it ended by itself.
+        RestartCondition::None => task.slot == 0 && !by_itself,
+        RestartCondition::OnFailure if task.state() == TaskState::Complete => false,
+        RestartCondition::Any | RestartCondition::OnFailure => {
+            !by_itself
+                || policy.max_attempts == 0
+                || counted_attempts(policy, task, now) < policy.max_attempts
+        }
+    }
+}
+
+/// Returns the number of restarts that count against the maximum number of attempts.
+fn counted_attempts(policy: &RestartPolicy, task: &Task, now: Nanos) -> u64 {
+    let Some(history) = &task.restarts else {
+        return 0;
+    };
+    if policy.window_ns <= 0 {
+        return history.count;
+    }
+    let ended = ended_at(task).unwrap_or(now);
+    let since = ended.saturating_sub(policy.window_ns);
+    u64::try_from(history.at_ns.iter().filter(|at| **at > since).count()).unwrap_or(u64::MAX)
+}
+
+pub(super) fn ended_at(task: &Task) -> Option<Nanos> {
+    let status = task.status.as_ref()?;
+    task.is_terminal().then_some(status.applied_at_ns)
+}
+
+/// Returns the restart history of a task's successor. `ran_ns`: how long the task ran, if it did.
+pub(super) fn successor_history(
+    policy: &RestartPolicy,
+    task: &Task,
+    counts: bool,
+    ran_ns: Option<Nanos>,
+    now: Nanos,
+) -> RestartHistory {
+    let mut history = task.restarts.clone().unwrap_or_default();
+    if !counts {
+        return history;
+    }
+    if backoff::never_ran(task, ran_ns) {
+        history.unstarted = history.unstarted.saturating_add(1);
+    } else {
+        history.unstarted = 0;
+        history.in_a_row =
+            backoff::consecutive_failures(policy, history.in_a_row, task.state(), ran_ns);
+    }
+    history.count = history.count.saturating_add(1);
+    if policy.max_attempts > 0 {
+        history.at_ns.push(now);
+        let max = usize::try_from(policy.max_attempts).unwrap_or(usize::MAX);
+        let excess = history.at_ns.len().saturating_sub(max);
+        history.at_ns.drain(..excess);
+    } else {
+        history.at_ns.clear();
+    }
+    history
+}
+
+/// Returns when the task that follows `last` starts, and its restart history.
+pub(super) fn plan_restart(
+    policy: &RestartPolicy,
+    last: &Task,
+    by_itself: bool,
+    ran_ns: Option<Nanos>,
+    now: Nanos,
+) -> (Nanos, RestartHistory) {
+    let from = ended_at(last).filter(|at| by_itself && *at <= now);
+    let history = successor_history(policy, last, by_itself, ran_ns, now);
+    let delay = if by_itself {
+        backoff::next_start_delay_ns(policy, &history)
+    } else {
+        0
+    };
+    let start_at_ns = from.unwrap_or(now).saturating_add(delay);
+    (start_at_ns.max(last.start_at_ns), history)
+}

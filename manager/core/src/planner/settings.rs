@@ -1,0 +1,47 @@
+//! Swarm-wide settings that the planner obeys, with their defaults.
+
+use skep_proto::v1::{Cluster, ClusterSpec, Node, NodeState, Rebalance, Role};
+
+use crate::state::node::wanted_role;
+use crate::state::{Nanos, World};
+
+/// Returns how long a worker may be down before it is removed; `None`: for ever.
+pub(crate) fn removal_timeout(spec: Option<&ClusterSpec>) -> Option<Nanos> {
+    spec.map(|spec| spec.forget_nodes_after_ns)
+        .filter(|ns| *ns > 0)
+}
+
+/// Whether the node is a worker that is down, and so may be gone for good.
+pub(crate) fn is_absent(node: &Node) -> bool {
+    node.state() == NodeState::Down && wanted_role(node) == Role::Worker
+}
+
+/// Default number of task records kept per slot, the live one included.
+const HISTORY_DEFAULT: i64 = 5;
+
+/// Returns how many task records are kept per slot; negative if all are.
+pub(super) fn history_limit(cluster: &Cluster) -> i64 {
+    let spec = cluster.spec.as_ref();
+    spec.and_then(|s| s.task_history_limit)
+        .unwrap_or(HISTORY_DEFAULT)
+}
+
+/// Returns how many task records are kept per slot; `None` if all are.
+pub(super) fn history_limit_of(world: &World) -> Option<usize> {
+    let limit = world
+        .cluster()
+        .map_or(HISTORY_DEFAULT, |c| history_limit(c));
+    usize::try_from(limit).ok()
+}
+
+/// Returns the rebalancing settings, if automatic rebalancing is turned on.
+pub(in crate::planner) fn rebalance_settings(cluster: Option<&Cluster>) -> Option<Rebalance> {
+    let spec = cluster?.spec.as_ref()?;
+    spec.rebalance.filter(|r| r.enabled)
+}
+
+/// Whether the swarm places tasks without regard to plain volumes, as Docker Swarm does.
+pub(crate) fn ignores_plain_volumes(world: &World) -> bool {
+    let spec = world.cluster().and_then(|cluster| cluster.spec.as_ref());
+    spec.is_some_and(|spec| spec.ignore_volumes)
+}

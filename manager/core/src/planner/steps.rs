@@ -1,0 +1,142 @@
+//! A decision, as an ordered list of steps.
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::Task;
+
+use super::backoff::delays_placement;
+use super::draft::Draft;
+use super::{Decision, Planner};
+use crate::state::{Id, Nanos, Seed, World};
+
+/// Maximum steps per decision. Reached only if two rules undo each other;
+/// the rest is then left to the next decision, instead of this one never ending.
+const STEPS_PER_DECISION_MAX: usize = 500_000;
+
+impl Planner {
+    /// Returns the changes that follow from everything observed and from timers
+    /// that are due. Idempotent: once the changes are applied (observing them
+    /// is optional), the same call at the same `now` returns none, unless
+    /// [`CHANGES_MAX`](super::CHANGES_MAX) cut the result short. In that case `wake_at` is `now`.
+    pub fn decide(&mut self, world: &World, now: Nanos, seed: Seed) -> Decision {
+        let mut draft = Draft::new(world, now, seed);
+        self.dirty.fire_timers(now);
+        let is_complete = self.take_all_steps(&mut draft);
+        // If the decision was cut short, failures may be counted but not stored yet. They would be lost
+        // with the draft.
+        self.store_update_failures(&mut draft);
+        self.dirty.clear_transient();
+        let wake_at = if is_complete {
+            self.dirty.next_timer()
+        } else {
+            Some(now)
+        };
+        let (changes, reasons) = draft.finish();
+        Decision {
+            changes,
+            wake_at,
+            reasons,
+        }
+    }
+
+    /// Takes the first step that has work; returns `false` if none has. The list starts over after
+    /// each step, so a step sees only objects that the steps above it have settled.
+    fn take_step(&mut self, draft: &mut Draft) -> bool {
+        self.propagate_swarm_settings(draft)
+            || self.check_absent_nodes(draft)
+            || self.propagate_next_node(draft)
+            || self.propagate_next_service(draft)
+            || self.reconcile_next_slot(draft)
+            || self.flush_update_failures(draft)
+            || self.orchestrate_next_service(draft)
+            || self.index_changed_tasks(draft)
+            || self.reconcile_next_volume(draft)
+            || self.reuse_released_addresses(draft)
+            || self.check_next_gate(draft)
+            || self.schedule(draft)
+    }
+
+    /// Takes steps until none has work; returns `false` if a limit is reached first.
+    fn take_all_steps(&mut self, draft: &mut Draft) -> bool {
+        for _ in 0..STEPS_PER_DECISION_MAX {
+            if draft.is_full() {
+                return false;
+            }
+            if !self.take_step(draft) {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn propagate_swarm_settings(&mut self, draft: &Draft) -> bool {
+        let has_work = self.dirty.take_all();
+        if has_work {
+            let ids = draft.world.services().map(|s| s.id().to_owned());
+            self.dirty.changed_services.extend(ids);
+        }
+        has_work
+    }
+
+    fn check_absent_nodes(&mut self, draft: &mut Draft) -> bool {
+        let has_work = std::mem::take(&mut self.dirty.absent);
+        if has_work {
+            self.remove_absent_nodes(draft);
+        }
+        has_work
+    }
+
+    fn propagate_next_node(&mut self, draft: &mut Draft) -> bool {
+        let next = self.dirty.nodes.pop_first();
+        next.inspect(|id| self.handle_node_change(draft, id))
+            .is_some()
+    }
+
+    fn propagate_next_service(&mut self, draft: &mut Draft) -> bool {
+        let next = self.dirty.changed_services.pop_first();
+        next.inspect(|id| self.handle_service_change(draft, id))
+            .is_some()
+    }
+
+    fn reconcile_next_slot(&mut self, draft: &mut Draft) -> bool {
+        let next = self.dirty.slots.pop_first();
+        next.inspect(|key| self.reconcile_slot(draft, key))
+            .is_some()
+    }
+
+    fn flush_update_failures(&mut self, draft: &mut Draft) -> bool {
+        let has_work = !draft.failures.is_empty();
+        if has_work {
+            self.store_update_failures(draft);
+        }
+        has_work
+    }
+
+    fn orchestrate_next_service(&mut self, draft: &mut Draft) -> bool {
+        let next = self.dirty.services.pop_first();
+        next.inspect(|id| self.orchestrate(draft, id)).is_some()
+    }
+
+    fn index_changed_tasks(&mut self, draft: &Draft) -> bool {
+        let has_work = !self.dirty.tasks.is_empty();
+        while let Some(id) = self.dirty.tasks.pop_first() {
+            self.sync_task(draft, &id);
+        }
+        has_work
+    }
+
+    fn reuse_released_addresses(&mut self, draft: &mut Draft) -> bool {
+        std::mem::take(&mut self.dirty.addresses_released) && self.handle_released_addresses(draft)
+    }
+
+    pub(super) fn sync_task(&mut self, draft: &Draft, id: &Id) {
+        self.sync_task_record(draft, id, draft.world.task(id).map(|task| &**task));
+    }
+
+    /// Updates resource usage, start order and queue for a task; `None` when its record was
+    /// deleted.
+    pub(super) fn sync_task_record(&mut self, draft: &Draft, id: &Id, task: Option<&Task>) {
+        self.usage.sync(id, task, draft.now);
+        let held = self.order.sync(&draft.world, id, task) || task.is_some_and(delays_placement);
+        self.queue.sync(&draft.world, id, task.filter(|_| !held));
+    }
+}

@@ -1,0 +1,79 @@
+//! Task records of a slot: their order, and which of them still count.
+
+use std::sync::Arc;
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{RestartHistory, Service, Task, TaskState};
+
+use super::{Because, hold};
+use crate::state::service::sleep;
+use crate::state::{Nanos, SlotKey, World};
+
+/// Returns the task records of a slot, oldest first.
+pub(crate) fn records(world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
+    let mut records: Vec<Arc<Task>> = world.tasks_in_slot(key).cloned().collect();
+    if records.len() > 1 {
+        records.sort_by(|a, b| age_key(a).cmp(&age_key(b)));
+    }
+    records
+}
+
+/// Sort key for the task records of a slot, oldest first.
+pub(super) fn age_key(task: &Task) -> (Nanos, u64, &str) {
+    let meta = task.meta();
+    (meta.created_at_ns, meta.version, task.id())
+}
+
+/// Whether the task ended without being told to: it exited, failed, or never started.
+pub(super) fn ended_on_its_own(task: &Task) -> bool {
+    matches!(
+        task.state(),
+        TaskState::Complete | TaskState::Failed | TaskState::Rejected
+    )
+}
+
+/// Whether this task record occupies its slot. A record that will be removed does not,
+/// nor does one from before its service was stopped or the slot was held, which is kept as
+/// history only.
+pub(crate) fn occupies_slot(service: &Service, task: &Task) -> bool {
+    is_in_current_epoch(service, task) && !hold::predates_hold(service, task)
+}
+
+/// Whether the task belongs to its service's present life: since it was created or last started.
+pub(super) fn is_in_current_epoch(service: &Service, task: &Task) -> bool {
+    task.desired() != TaskState::Remove && !is_from_earlier_epoch(service, task)
+}
+
+/// Returns the time from which the service's task records count: when it was last started, or went to
+/// sleep.
+pub(super) fn epoch_start(service: &Service) -> Nanos {
+    service.resumed_at_ns.max(sleep::slept_at(service))
+}
+
+/// Whether the service was stopped or asleep since the task was created.
+/// Always false for jobs, whose runs are told apart by number.
+pub(super) fn is_from_earlier_epoch(service: &Service, task: &Task) -> bool {
+    !service.is_job() && (service.is_stopped() || task.meta().created_at_ns < epoch_start(service))
+}
+
+/// Initial values of a new task.
+pub(super) struct NewTask {
+    pub template: u64,
+    pub desired: TaskState,
+    pub start_at_ns: Nanos,
+    pub restarts: RestartHistory,
+    pub because: Because,
+}
+
+pub(super) fn slot_key(service_id: &str, slot: u64) -> SlotKey {
+    SlotKey {
+        service_id: service_id.into(),
+        slot,
+        node_id: "".into(),
+    }
+}
+
+/// Whether the task has ended, or will never start.
+pub(super) fn is_finished(task: &Task) -> bool {
+    task.is_terminal() || (!task.wants_to_run() && task.state() < TaskState::Assigned)
+}

@@ -1,0 +1,56 @@
+//! Gives the previous template back to slots whose new task does not run, once an update is paused
+//! because new tasks fail, so that the service is not short of tasks.
+
+use skep_proto::objects::Identified;
+use skep_proto::v1::{RestartHistory, Service, Task, TaskState};
+
+use crate::planner::draft::Draft;
+use crate::planner::task_records::NewTask;
+use crate::planner::template_choice::startable_previous_template;
+use crate::planner::{Because, Planner};
+use crate::state::SlotKey;
+
+impl Planner {
+    /// Restores the previous task template in the slots whose new task does not run. Returns
+    /// `false` if the decision reaches its maximum size first.
+    pub(super) fn restore_previous_template(
+        &mut self,
+        draft: &mut Draft,
+        service: &Service,
+    ) -> bool {
+        let (Some(template), Some(fleet)) = (
+            startable_previous_template(&draft.world, service),
+            self.slot_indexes.get(&service.id().into()),
+        ) else {
+            return true;
+        };
+        let touched = fleet.in_flight.iter().chain(&fleet.done);
+        let touched: Vec<SlotKey> = touched.map(|(_, key)| key.clone()).collect();
+        for key in &touched {
+            if draft.is_full() {
+                return false;
+            }
+            let mut live = draft.slot_records(key);
+            live.retain(|t| t.is_live());
+            let serves = |t: &std::sync::Arc<Task>| {
+                t.template_version != service.template_version || t.state() == TaskState::Running
+            };
+            // A slot without tasks stays empty, because the restart policy allows no successor.
+            if live.is_empty() || live.iter().any(serves) {
+                continue;
+            }
+            for task in &live {
+                self.stop_task(draft, task, TaskState::Shutdown, Because::UpdatePaused);
+            }
+            let new = NewTask {
+                template,
+                desired: TaskState::Ready,
+                start_at_ns: 0,
+                restarts: RestartHistory::default(),
+                because: Because::UpdatePaused,
+            };
+            self.create_task(draft, service, key, new);
+        }
+        true
+    }
+}
