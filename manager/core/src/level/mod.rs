@@ -20,10 +20,11 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Change, Node, Transaction, WriteRequest, change};
 use skep_proto::{Error, LEVEL, Result};
 
-pub use crate::compat::level::*;
-use crate::dry_run::POOL;
+use crate::descriptors::POOL;
 use crate::resolve::node_name;
 use crate::state::{World, kube};
+
+pub use crate::compat::level::*;
 
 /// The table of fields: a level, a message and its fields in each line.
 const FIELDS: &str = include_str!("fields.txt");
