@@ -269,5 +269,4 @@ where
 }
 
 #[cfg(test)]
-#[path = "unread_tests.rs"]
 mod tests;

@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod net;
+pub(crate) mod socket;
 
 use std::cell::RefCell;
 use std::future::Future;

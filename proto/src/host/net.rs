@@ -11,8 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::current_simulation;
-use crate::transport;
+use super::{current_simulation, socket};
 
 /// Connection in a simulated network.
 pub trait SimulatedStream: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {
@@ -53,11 +52,11 @@ pub async fn connect(addr: &str) -> io::Result<Stream> {
     }
 }
 
-/// Listens at `addr`, as [`transport::listen`] does.
+/// Listens at `addr`, as [`crate::transport::listen`] does.
 pub fn listen(addr: SocketAddr) -> io::Result<Listener> {
     match current_simulation() {
         Some(simulation) => simulation.listen(addr).map(Listener::Simulated),
-        None => transport::listen(addr).map(Listener::Real),
+        None => socket::listen(addr).map(Listener::Real),
     }
 }
 
@@ -80,10 +79,10 @@ impl Listener {
 }
 
 impl Stream {
-    /// Sets the options of [`transport::tune`].
+    /// Sets the options of [`socket::tune`].
     pub(crate) fn tune(&self, user_timeout: Duration) -> io::Result<()> {
         match self {
-            Self::Real(tcp) => transport::tune(tcp, user_timeout),
+            Self::Real(tcp) => socket::tune(tcp, user_timeout),
             Self::Simulated(_) => Ok(()),
         }
     }

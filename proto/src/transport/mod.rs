@@ -16,12 +16,12 @@ mod network;
 mod origin;
 mod peer;
 mod serve;
-mod socket;
 mod status;
 #[cfg(test)]
 mod tests;
 
 pub use crate::compat::transport::*;
+pub use crate::host::socket::{TASK_SOURCE_PORTS, listen, tune};
 pub use addr::{DEFAULT_PORT, FORWARDED_METADATA, with_port};
 pub use connection::TlsConnection;
 pub use credentials::{CredentialError, Credentials};
@@ -35,6 +35,4 @@ pub use peer::{
 };
 pub use serve::{
     AcceptOptions, IncomingByRole, accept, accept_apart, accept_by_role, accept_on, accept_with,
-    listen,
 };
-pub use socket::{TASK_SOURCE_PORTS, tune};

@@ -1,11 +1,10 @@
 //! TLS listener of managers.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,9 +14,6 @@ use super::connection::TlsConnection;
 use super::credentials::Credentials;
 use super::peer::PeerRole;
 use crate::host::Listener;
-
-/// Length of the accept queue that is requested from the kernel, which may shorten it.
-const BACKLOG: u32 = 4_096;
 
 /// Maximum accepted connections that wait for the gRPC server.
 const READY_MAX: usize = 16;
@@ -59,18 +55,6 @@ impl Default for AcceptOptions {
             stranger_timeout: Duration::from_secs(60),
         }
     }
-}
-
-/// Listens at `addr` with an accept queue as long as the kernel allows.
-pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
-    let socket = match addr {
-        SocketAddr::V4(_) => TcpSocket::new_v4()?,
-        SocketAddr::V6(_) => TcpSocket::new_v6()?,
-    };
-    socket.set_reuseaddr(true)?;
-    super::socket::drop_task_packets(&socket)?;
-    socket.bind(addr)?;
-    socket.listen(BACKLOG)
 }
 
 /// Accepts connections until the returned stream is dropped. Each uses the current certificate. A

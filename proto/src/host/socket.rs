@@ -1,17 +1,33 @@
-//! TCP options for connections between nodes.
+//! TCP listeners and options for connections between nodes.
 
 use std::io;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use socket2::{SockFilter, SockRef, TcpKeepalive};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// TCP keepalive: idle time before the first probe, and interval between
 /// probes. Detects a host that has disappeared without closing its connections.
 const PROBE_AFTER: Duration = Duration::from_secs(10);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBES: u32 = 3;
+
+/// Length of the accept queue that is requested from the kernel, which may shorten it.
+const BACKLOG: u32 = 4_096;
+
+/// Listens at `addr` with an accept queue as long as the kernel allows.
+pub fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match addr {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    drop_task_packets(&socket)?;
+    socket.bind(addr)?;
+    socket.listen(BACKLOG)
+}
 
 /// Disables Nagle's algorithm and enables keepalive. `user_timeout` limits how long data may stay
 /// unacknowledged; zero leaves it to the kernel.
@@ -35,7 +51,7 @@ pub const TASK_SOURCE_PORTS: RangeInclusive<u32> = 600..=1023;
 
 /// Has the kernel drop the packets from [`TASK_SOURCE_PORTS`] before a handshake. Unlike a firewall
 /// rule, this also works on a host that carries no network.
-pub(super) fn drop_task_packets(listener: &TcpSocket) -> io::Result<()> {
+fn drop_task_packets(listener: &TcpSocket) -> io::Result<()> {
     // Opcodes of classic BPF. The filter of a TCP socket sees a packet from its TCP header on.
     const LOAD_HALF_WORD: u16 = 0x28;
     const JUMP_IF_AT_LEAST: u16 = 0x35;
@@ -52,8 +68,6 @@ pub(super) fn drop_task_packets(listener: &TcpSocket) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
-
     use super::*;
 
     #[tokio::test]
