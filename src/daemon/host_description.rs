@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use skep_proto::v1::NodeDescription;
-use skep_worker::runtime::{DockerRuntime, Owner, Runtime};
+use skep_worker::docker::DockerRuntime;
+use skep_worker::runtime::{Owner, Runtime};
 
 /// Timeout for the engine's description; short because a client is waiting.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);

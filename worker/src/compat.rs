@@ -1,14 +1,15 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
 mod network {
+    use skep_proto::v1::Assignment;
+    use skep_proto::v1::Encryption;
+    use skep_proto::v1::NetworkTables;
+
     use crate::network::Bridges;
     use crate::network::Joined;
     use crate::network::Keys;
     use crate::network::Networks;
     use crate::runtime::Result;
-    use skep_proto::v1::Assignment;
-    use skep_proto::v1::Encryption;
-    use skep_proto::v1::NetworkTables;
 
     impl Bridges {
         #[deprecated = "use `prepare_for_task`"]
@@ -38,11 +39,12 @@ mod network {
 }
 
 mod network_tables {
+    use skep_proto::v1::NetworkTables;
+
     use crate::network::tables::Group;
     use crate::network::tables::Held;
     use crate::network::tables::Key;
     use crate::network::tables::Tables;
-    use skep_proto::v1::NetworkTables;
 
     impl Held {
         #[deprecated = "use `apply_change`"]
@@ -64,11 +66,17 @@ mod network_tables {
     }
 }
 
+pub mod runtime {
+    #[deprecated = "use `skep_worker::docker`"]
+    pub use crate::docker::{self, DockerRuntime};
+}
+
 mod runtime_reached {
+    use futures_util::stream::Stream;
+
     use crate::runtime::Result;
     use crate::runtime::reached::Contact;
     use crate::runtime::reached::Piece;
-    use futures_util::stream::Stream;
 
     impl Contact {
         #[deprecated = "use `from_output`"]

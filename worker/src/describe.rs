@@ -10,27 +10,19 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::runtime::Runtime;
-use crate::{disk, gpus, hostname, network};
+use crate::{disk, gpus, network, platform};
 
 /// Retry interval while the engine does not answer.
 const RETRY: Duration = Duration::from_secs(1);
 /// Longest interval between two measurements of a full disk.
 const FULL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns the kernel's name for the architecture, such as `x86_64`.
-pub fn architecture() -> String {
-    nix::sys::utsname::uname()
-        .ok()
-        .and_then(|name| name.machine().to_str().map(str::to_owned))
-        .unwrap_or_else(|| std::env::consts::ARCH.to_owned())
-}
-
 /// Describes a node whose engine has not answered yet: no resources.
 pub fn without_engine(hostname: &str, error: &str) -> NodeDescription {
     NodeDescription {
         hostname: hostname.to_owned(),
         platform: Some(Platform {
-            architecture: architecture(),
+            architecture: platform::architecture(),
             os: std::env::consts::OS.to_owned(),
         }),
         resources: None,
@@ -102,7 +94,7 @@ pub async fn run<R: Runtime>(
         };
         description.send_if_modified(|held| {
             let mut new = held.clone();
-            new.hostname = hostname::configured_or_system(&name);
+            new.hostname = platform::hostname(&name);
             new.ipv6 = network::has_ipv6();
             new.addrs = network::own_addresses();
             match answer {

@@ -11,8 +11,8 @@ use skep_proto::v1::{Backends, BackendsKey, Endpoint, HostNetwork, NetworkTables
 
 use crate::images::digest::{Digest, Hasher};
 use crate::images::manifest::{self, Description};
-use crate::names::index::{NameIndex, QuerySource};
-use crate::names::response::{Reply, handle_query};
+use crate::network::names::index::{NameIndex, QuerySource};
+use crate::network::names::response::{Reply, handle_query};
 use crate::network::tables::Tables;
 use crate::volumes::unpack::{self, Folders};
 

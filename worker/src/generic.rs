@@ -12,7 +12,7 @@ const COUNT_MAX: i64 = 1_000_000_000;
 ///
 /// # Errors
 /// `CODE_INVALID` with the invalid declaration.
-pub fn parse_declared(texts: &[String]) -> Result<Vec<GenericResource>> {
+pub fn declared_resources(texts: &[String]) -> Result<Vec<GenericResource>> {
     let field = "generic-resource";
     let wrong = |text: &str, why: &str| {
         Error::invalid(field, format!("{text:?}: {why}"))
@@ -105,7 +105,7 @@ mod tests {
 
     fn read(texts: &[&str]) -> Result<Vec<GenericResource>> {
         let texts: Vec<String> = texts.iter().map(|t| (*t).to_owned()).collect();
-        parse_declared(&texts)
+        declared_resources(&texts)
     }
 
     #[test]

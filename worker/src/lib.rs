@@ -6,9 +6,10 @@
 //! - `session`: finds the leader, keeps one stream to it, and sends heartbeats.
 //! - `task`: a state machine per task, and the set of them.
 //! - [`identity`]: joins a host to the swarm and renews its certificate.
-//! - [`runtime`]: container runtimes: a Docker Engine, or a simulation.
-//! - `network`: endpoints, routes and encryption of the swarm's networks.
-//! - `names`: a DNS server for those networks.
+//! - [`runtime`]: the interface of container runtimes, and a simulated one.
+//! - [`docker`]: the runtime on a Docker Engine.
+//! - `engine`: the client of that engine.
+//! - `network`: endpoints, routes, encryption and DNS of the swarm's networks.
 //! - `files`: secrets and configs, in memory only.
 //! - `store`: state that survives a restart of the agent.
 //! - `images`: image transfers between nodes.
@@ -17,11 +18,12 @@
 //! - `reach`: access to containers from elsewhere in the swarm, such as exec, attach and copy.
 //! - `volumes`: volumes of this host, read and written as streams.
 //! - `remnants`: removes containers that this host left behind as an earlier node.
-//! - `requirements`: detects a rootless engine and an outdated `nft`.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod compat;
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
+pub mod docker;
 pub mod identity;
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub mod network;
@@ -31,22 +33,21 @@ mod clock;
 mod config;
 mod describe;
 mod disk;
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
+mod engine;
 mod files;
 #[doc(hidden)]
 pub mod fuzzing;
 mod generic;
 mod gpus;
 mod host_use;
-mod hostname;
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 mod images;
 mod logs;
 mod measure;
-#[allow(clippy::disallowed_methods, reason = "not simulated")]
-mod names;
+mod platform;
 mod reach;
 mod remnants;
-mod requirements;
 mod session;
 mod store;
 mod task;
@@ -56,8 +57,8 @@ mod worker;
 
 pub use config::{Heartbeats, WorkerConfig, WorkerStatus};
 pub use describe::without_engine;
-pub use generic::parse_declared as declared_resources;
-pub use hostname::configured_or_system as hostname;
+pub use generic::declared_resources;
 pub use measure::{Loads, Named};
-pub use requirements::check_host;
+pub use network::requirements::check_host;
+pub use platform::hostname;
 pub use worker::Worker;

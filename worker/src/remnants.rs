@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bollard::query_parameters::PruneContainersOptionsBuilder;
 
-use crate::runtime::docker::{Client, LABEL_CLUSTER, LABEL_NODE, ephemeral};
+use crate::docker::ephemeral;
+use crate::engine::{Client, LABEL_CLUSTER, LABEL_NODE};
 use crate::runtime::{Owner, Result};
 
 /// Interval between two removals of left-over containers.

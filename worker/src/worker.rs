@@ -14,18 +14,19 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{WorkerConfig, WorkerStatus};
+use crate::docker::DockerRuntime;
 use crate::files::Files;
 use crate::images::{self, ClusterView, Images};
 use crate::logs::Publishers;
 use crate::measure::{self, Loads};
-use crate::network::{self, Bridges, Keys, Networks};
+use crate::network::{self, Bridges, Keys, Networks, names};
 use crate::reach::ContainerAccess;
-use crate::runtime::{DockerRuntime, Owner, Runtime};
+use crate::runtime::{Owner, Runtime};
 use crate::session::{IdentityClaim, Session, SessionState};
 use crate::store::{Journal, Store};
 use crate::task::{Lease, StatusBoard, TaskLoop, TasksHandle};
 use crate::volumes::{VolumePeers, report};
-use crate::{describe, hostname, names, remnants};
+use crate::{describe, platform, remnants};
 
 /// Time allowed for killing a container beyond its grace period.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -222,7 +223,7 @@ impl Worker {
             volumes: given.volumes,
             data_addr: config.data_addr.clone(),
             encryption: networks.encryption.borrow().clone(),
-            ..describe::without_engine(&hostname::configured_or_system(&config.hostname), "")
+            ..describe::without_engine(&platform::hostname(&config.hostname), "")
         });
         let description = describe_sender.subscribe();
         let (managers_sender, managers) = watch::channel(known.managers);
@@ -239,7 +240,8 @@ impl Worker {
         let no_space = tasks.watch_disk_full();
         others.spawn(tasks.run());
         others.spawn(store.clone().run());
-        others.spawn(journal.run(networks.tables()));
+        let tables = networks.tables();
+        others.spawn(journal.run(move || tables.borrow().clone().whole()));
         others.spawn(network::describe(networks.clone(), describe_sender.clone()));
         others.spawn(measure::run(
             loads.clone(),
@@ -425,7 +427,7 @@ fn open_images(
         runtime.client(),
         config.data_dir.join("images"),
         config.credentials.clone(),
-        hostname::configured_or_system(&config.hostname),
+        platform::hostname(&config.hostname),
         config.remove_images_after,
     );
     runtime.set_image_source(images.clone());

@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use serde::{Deserialize, Serialize};
+use skep_proto::engine_socket::direct_path;
 use skep_proto::{Error, Result};
-use skep_worker::runtime::docker::socket::{
-    DEFAULT_PATHS, DISPLACED_NAME, LINKED_NAME, direct_path, is_same_file, socket_metadata,
+use skep_worker::docker::socket::{
+    DEFAULT_PATHS, DISPLACED_NAME, LINKED_NAME, is_same_file, socket_metadata,
 };
 
 use super::task_socket;

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use skep_proto::engine_socket::direct_path;
 use skep_proto::{Error, Result};
-use skep_worker::runtime::docker::socket::socket_metadata;
+use skep_worker::docker::socket::socket_metadata;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

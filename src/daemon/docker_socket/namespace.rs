@@ -11,7 +11,7 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::{NixPath, libc};
-use skep_worker::runtime::docker::socket::is_same_file;
+use skep_worker::docker::socket::is_same_file;
 
 /// Timeout for one container, whose file system may hang.
 const TIMEOUT: Duration = Duration::from_secs(10);

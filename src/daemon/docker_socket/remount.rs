@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use skep_client::engine::Engine;
 use skep_proto::{Error, Result};
-use skep_worker::runtime::docker::socket::{
+use skep_worker::docker::socket::{
     DEFAULT_PATHS, EngineSocket, KEEP_ENGINE, is_same_file, socket_metadata,
 };
 use tokio::sync::watch;

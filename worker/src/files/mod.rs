@@ -15,12 +15,7 @@ use skep_proto::v1::{Assignment, Assignments, File, FileReference, Kind};
 use self::contents::Contents;
 use self::memory::TmpfsDir;
 use crate::runtime::template::Context;
-use crate::runtime::{FileMount, Owner, Result, RuntimeError};
-
-/// Path of the resolver's configuration, on hosts and in containers.
-pub const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// Name of a task's own copy among its files. Secrets and configs have numbers.
-pub const RESOLV_CONF_NAME: &str = "resolv.conf";
+use crate::runtime::{FileMount, Owner, RESOLV_CONF, RESOLV_CONF_NAME, Result, RuntimeError};
 
 /// All secrets and configs of this worker.
 #[derive(Debug)]
@@ -50,7 +45,7 @@ impl Files {
         let placed = memory.sweep(known);
         Self {
             owner,
-            architecture: crate::describe::architecture(),
+            architecture: crate::platform::architecture(),
             memory,
             inner: Mutex::new(Inner {
                 placed,

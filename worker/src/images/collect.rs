@@ -14,7 +14,7 @@ use skep_proto::v1::NeededImages;
 
 use super::engine;
 use crate::clock::now_ns;
-use crate::runtime::docker::Client;
+use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
 
 /// Minimum and maximum interval between two garbage collections of images.

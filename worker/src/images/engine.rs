@@ -20,7 +20,7 @@ use tokio::sync::mpsc::error::SendTimeoutError;
 use super::digest::{Digest, Hasher};
 use super::manifest;
 use super::spool::{CHUNK_BYTES, Spool, SpooledBlob};
-use crate::runtime::docker::Client;
+use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout for a request without image data.

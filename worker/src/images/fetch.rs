@@ -23,8 +23,8 @@ use super::ids::IdAliases;
 use super::in_flight::Progress;
 use super::manifest::Description;
 use super::spool::{Spool, SpooledBlob, WriteClaim, Writer};
-use crate::describe::architecture;
-use crate::runtime::docker::Client;
+use crate::engine::Client;
+use crate::platform::architecture;
 use crate::runtime::{Result, RuntimeError};
 
 /// Maximum concurrent layer transfers of a fetch.

@@ -14,8 +14,8 @@ use super::digest::Digest;
 use super::engine;
 use super::manifest::Description;
 use crate::clock::now_ns;
+use crate::engine::Client;
 use crate::runtime::Result;
-use crate::runtime::docker::Client;
 
 /// Maximum number of ids in the cache; the oldest is evicted first.
 const IDS_MAX: usize = 1024;

@@ -25,13 +25,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use skep_proto::Error;
 use skep_proto::transport::{Credentials, Peer, Trust, dial_lazy, listen};
 use skep_proto::v1::images_client::ImagesClient;
 use skep_proto::v1::{
     ContainerSpec, HeldImage, ImageSource, ImageSources, LocateImageRequest, ManagerPeer,
     NeededImagesRequest,
 };
-use skep_proto::{Code, Error};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -44,7 +44,7 @@ use self::ids::IdAliases;
 use self::in_flight::{InFlight, Progress, wait_for_result};
 use self::permit::Permits;
 use self::spool::Spool;
-use crate::runtime::docker::Client;
+use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
 use crate::session::{SessionState, options};
 use crate::volumes::VolumePeers;
@@ -408,15 +408,6 @@ pub fn bind(addr: SocketAddr) -> std::io::Result<TcpListener> {
         );
         Ok(free)
     })
-}
-
-/// Converts an engine error to the one that other nodes receive.
-pub(crate) fn to_peer_error(error: RuntimeError) -> Error {
-    match error {
-        RuntimeError::NoSuchImage(why) => Error::new(Code::NotFound, why),
-        RuntimeError::Unavailable(why) => Error::unavailable(why),
-        other => Error::precondition(other.to_string()),
-    }
 }
 
 /// Whether the engine has the image with this id.

@@ -13,7 +13,8 @@ use super::digest::Digest;
 use super::fetch::{self, FetchContext};
 use super::in_flight::{Progress, wait_for_result};
 use super::spool::SpooledBlob;
-use super::{Images, engine, to_peer_error};
+use super::{Images, engine};
+use crate::engine::to_peer_error;
 use crate::runtime::RuntimeError;
 
 /// Source of a blob for another node.

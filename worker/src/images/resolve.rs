@@ -9,7 +9,7 @@ use skep_proto::v1::{Platform, ResolvedImage};
 
 use super::engine;
 use super::fetch::FetchContext;
-use crate::runtime::docker::Client;
+use crate::engine::Client;
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout for looking up a tag in a registry; a distant one needs several seconds.

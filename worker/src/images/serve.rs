@@ -18,13 +18,13 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
+use super::Images;
 use super::digest::Digest;
 use super::in_flight::wait_for_result;
 use super::offer::BlobSource;
 use super::resolve::resolve;
-use super::{Images, to_peer_error};
+use crate::engine::{parse_credentials, to_peer_error};
 use crate::runtime::RuntimeError;
-use crate::runtime::docker::registry_credentials;
 use crate::volumes::VolumePeers;
 
 /// Maximum concurrent blob transfers; further readers are told to ask another node.
@@ -153,7 +153,7 @@ impl ImagePeer for Service {
     async fn lookup(&self, request: Request<ResolveImageRequest>) -> RpcResult<ResolvedImage> {
         self.admit_manager(&request)?;
         let asked = request.into_inner();
-        let credentials = registry_credentials(&asked.registry_auth).map_err(to_status)?;
+        let credentials = parse_credentials(&asked.registry_auth).map_err(to_status)?;
         let means = &self.images.means;
         let resolved = resolve(means, &asked.reference, !asked.local, credentials);
         Ok(Response::new(ResolvedImage {

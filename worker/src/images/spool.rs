@@ -473,5 +473,4 @@ impl Writer {
 }
 
 #[cfg(test)]
-#[path = "spool_tests.rs"]
 mod tests;

@@ -29,6 +29,7 @@ pub use self::labels::{Labels, Named};
 use self::traffic::TrafficMeter;
 use crate::network::Networks;
 use crate::network::tables::Tables;
+use crate::runtime::simulated::SimulatedMeter;
 use crate::runtime::{Meter, Runtime};
 use crate::task::StatusBoard;
 
@@ -211,17 +212,6 @@ fn running_containers(reports: Vec<TaskReport>) -> Vec<RunningContainer> {
         }
     }
     running
-}
-
-/// Load of a simulated runtime's containers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SimulatedMeter {
-    /// Seed of the random numbers that determine every task's load.
-    pub seed: u64,
-    /// Number of the host's CPUs.
-    pub cpus: u32,
-    /// Size of the host's memory.
-    pub memory_bytes: u64,
 }
 
 impl SimulatedMeter {

@@ -6,7 +6,7 @@
 //! VXLAN tunnel, or through a second one inside WireGuard if they are to be encrypted
 //! (`wireguard`). On each host a network is an ordinary bridge network of its Docker Engine
 //! (`docker`), and all its traffic passes the host's own connection tracking: containers need no
-//! rules of their own.
+//! rules of their own. `names` is the DNS server of these networks.
 
 mod docker;
 #[cfg(test)]
@@ -15,10 +15,12 @@ mod hold;
 #[cfg(test)]
 mod host_tests;
 mod kernel;
+pub(crate) mod names;
 mod plan;
 mod probes;
 mod proxy_protocol;
 mod reconciler;
+pub(crate) mod requirements;
 pub mod tables;
 mod wireguard;
 
@@ -35,20 +37,20 @@ use tokio::sync::watch;
 
 pub use docker::attached::describe;
 pub use docker::{Bridges, Joined};
-pub use ipv6::is_here as has_ipv6;
-pub use kernel::conntrack::{Asked, attribute, each as each_connection};
-pub use kernel::own_addrs::{addresses as own_addresses, is_of_engine};
+pub use ipv6::has_ipv6;
+pub use kernel::conntrack::{Asked, attribute, each_connection};
+pub use kernel::own_addrs::{is_of_engine, own_addresses};
 pub use reconciler::{follow, leave};
 pub use wireguard::Keys;
 
 pub(crate) use self::kernel::conntrack::dump;
-pub(crate) use self::kernel::{namespace, run};
+pub(crate) use self::kernel::namespace;
 
 use self::kernel::ipv6;
+use self::names::relay::Containers;
+use self::names::{Faults, Nameservers};
 use self::plan::{family, items};
 use self::tables::{Held, Tables};
-use crate::names::relay::Containers;
-use crate::names::{Faults, Nameservers};
 use crate::store::Journal;
 
 /// Timeout of each wait for a network to become ready; the error then says why it is not.
@@ -128,7 +130,7 @@ impl Networks {
 
     /// Applies a leader's change to the network tables; the error says what was invalid.
     pub fn apply_change(&self, mut change: NetworkTables) -> Result<(), String> {
-        if !ipv6::is_here() {
+        if !ipv6::has_ipv6() {
             ipv6::strip_addresses(&mut change);
         }
         let holding = change.backends.iter_mut();
@@ -158,7 +160,7 @@ impl Networks {
 
     fn planner(&self) -> plan::Planner {
         let mut planner = plan::Planner::new(&self.node_id);
-        planner.ipv6 = ipv6::is_here();
+        planner.ipv6 = ipv6::has_ipv6();
         planner
     }
 

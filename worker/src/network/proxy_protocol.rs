@@ -85,7 +85,7 @@ pub async fn run(networks: Arc<Networks>) {
         known = now;
         if is_wanted && listeners.is_empty() {
             listeners.spawn(listen(Ipv4Addr::UNSPECIFIED.into(), shared.clone()));
-            if ipv6::is_here() {
+            if ipv6::has_ipv6() {
                 listeners.spawn(listen(Ipv6Addr::UNSPECIFIED.into(), shared.clone()));
             }
         }

@@ -9,9 +9,7 @@ use nix::net::if_::if_nametoindex;
 use skep_proto::v1::NetworkReport;
 use tokio::time::Instant;
 
-use crate::network::Bridges;
-use crate::network::Networks;
-use crate::network::hold;
+use super::requirements::check_nft_version;
 use crate::network::kernel::conntrack::{self, StaleFilter};
 use crate::network::kernel::firewall;
 use crate::network::kernel::ipv6;
@@ -20,11 +18,8 @@ use crate::network::kernel::{self, ObservedState};
 use crate::network::plan::items::bridge_name;
 use crate::network::plan::routes::TUNNEL;
 use crate::network::plan::{KernelState, Marks, Planner};
-use crate::network::probes;
-use crate::network::proxy_protocol;
 use crate::network::tables::Tables;
-use crate::network::wireguard;
-use crate::requirements::check_nft_version;
+use crate::network::{Bridges, Networks, hold, probes, proxy_protocol, wireguard};
 
 /// Interval between full reconciliations when no notification arrives.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);

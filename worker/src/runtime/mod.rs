@@ -1,9 +1,7 @@
-//! Container runtimes: the trait [`Runtime`], implemented by a Docker Engine and by a simulated
+//! Container runtimes: the trait [`Runtime`], implemented by [`crate::docker`] and by a simulated
 //! engine. A runtime decides nothing: it runs the operations of a task's state machine, and
 //! reports the state of containers.
 
-#[allow(clippy::disallowed_methods, reason = "not simulated")]
-pub mod docker;
 pub mod reached;
 pub mod simulated;
 pub(crate) mod template;
@@ -17,8 +15,13 @@ use skep_proto::companions;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{Assignment, EngineDescription, LogStream, PortConfig, Resources};
 
-pub use docker::DockerRuntime;
+pub use crate::compat::runtime::*;
 pub use simulated::Simulated;
+
+/// Path of the resolver's configuration, on hosts and in containers.
+pub(crate) const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// Name of a task's own copy among its files. Secrets and configs have numbers.
+pub(crate) const RESOLV_CONF_NAME: &str = "resolv.conf";
 
 /// Cluster and node that containers belong to, for their labels and for templates.
 #[derive(Debug, Clone, Default)]
@@ -220,7 +223,7 @@ pub enum Meter {
     /// Counters in the kernel of this host.
     Kernel,
     /// No source, because resource use is simulated like the containers.
-    Simulated(crate::measure::SimulatedMeter),
+    Simulated(simulated::SimulatedMeter),
 }
 
 /// Callback for the progress of a pull, as text.
@@ -347,12 +350,12 @@ pub fn container_name(assignment: &Assignment) -> String {
 }
 
 /// Returns the name of the task, which its main container has.
-fn task_name(assignment: &Assignment) -> String {
+pub(crate) fn task_name(assignment: &Assignment) -> String {
     let (task_id, _) = companions::split(&assignment.task_id);
     format!("{}.{task_id}", short_name(assignment))
 }
 
-fn short_name(assignment: &Assignment) -> String {
+pub(crate) fn short_name(assignment: &Assignment) -> String {
     if assignment.slot == 0 {
         format!("{}.{}", assignment.service_name, assignment.node_id)
     } else {

@@ -19,7 +19,6 @@ use super::{
     Created, EngineFacts, Event, FileMount, Health, Line, Listed, LogOptions, Meter, Phase,
     Progress, Result, Runtime, RuntimeError, View, container_name,
 };
-use crate::measure;
 
 /// Capacity of the event queue; a subscriber that misses events has to inspect every container.
 const EVENTS_MAX: usize = 256;
@@ -189,6 +188,17 @@ fn no_such_container(reference: &str) -> RuntimeError {
     RuntimeError::NotFound(format!("no such container: {reference}"))
 }
 
+/// Load of a simulated runtime's containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SimulatedMeter {
+    /// Seed of the random numbers that determine every task's load.
+    pub seed: u64,
+    /// Number of the host's CPUs.
+    pub cpus: u32,
+    /// Size of the host's memory.
+    pub memory_bytes: u64,
+}
+
 impl Runtime for Simulated {
     async fn describe(&self) -> Result<EngineFacts> {
         let engine = self.lock_if_up()?;
@@ -346,7 +356,7 @@ impl Runtime for Simulated {
         let behaviour = &self.lock().behaviour;
         let whole = |number: i64| u64::try_from(number).unwrap_or(0);
         let cpus = whole(behaviour.resources.nano_cpus) / 1_000_000_000;
-        Meter::Simulated(measure::SimulatedMeter {
+        Meter::Simulated(SimulatedMeter {
             seed: behaviour.load_seed,
             cpus: u32::try_from(cpus).unwrap_or(u32::MAX),
             memory_bytes: whole(behaviour.resources.memory_bytes),

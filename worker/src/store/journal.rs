@@ -13,10 +13,9 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use skep_proto::host;
 use skep_proto::v1::NetworkTables;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use super::files::checksum;
-use crate::network::tables::Tables;
 
 const FILE: &str = "networks";
 /// Maximum bytes of queued messages; beyond that a snapshot of the network tables replaces them.
@@ -99,14 +98,17 @@ impl Journal {
         self.changed.notify_one();
     }
 
-    /// Writes queued messages until it is aborted. `tables` is the state after all of them.
-    pub async fn run(self: Arc<Self>, tables: watch::Receiver<Tables>) {
+    /// Writes queued messages until it is aborted. `snapshot` returns the tables after all of them.
+    pub async fn run(
+        self: Arc<Self>,
+        snapshot: impl Fn() -> NetworkTables + Clone + Send + 'static,
+    ) {
         let mut size = (0, 0);
         let mut is_failing = false;
         loop {
             self.changed.notified().await;
-            let (journal, tables) = (self.clone(), tables.clone());
-            let written = host::spawn_blocking(move || journal.flush(&tables, size)).await;
+            let (journal, snapshot) = (self.clone(), snapshot.clone());
+            let written = host::spawn_blocking(move || journal.flush(snapshot, size)).await;
             match written {
                 Ok(Ok(now)) => {
                     size = now;
@@ -131,14 +133,14 @@ impl Journal {
     /// at its beginning, and those of the changes after it.
     fn flush(
         &self,
-        tables: &watch::Receiver<Tables>,
+        snapshot: impl Fn() -> NetworkTables,
         (beginning, changes): (usize, usize),
     ) -> io::Result<(usize, usize)> {
         let mut waiting = std::mem::take(&mut *self.lock());
         let is_long = changes + waiting.bytes > CHANGES_BYTES_MIN.max(beginning * 4);
         if waiting.is_whole || (is_long && !waiting.is_full) {
             // The snapshot has messages queued in the meantime; replaying them is idempotent.
-            let all = tables.borrow().clone().whole().encode_to_vec();
+            let all = snapshot().encode_to_vec();
             waiting = PendingWrites {
                 bytes: all.len(),
                 words: vec![all],
@@ -190,8 +192,10 @@ fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 #[cfg(test)]
 mod tests {
     use skep_proto::v1::{Backends, BackendsKey, Endpoint, HostNetwork};
+    use tokio::sync::watch;
 
     use super::*;
+    use crate::network::tables::Tables;
 
     fn service(name: &str, task: &str) -> Backends {
         Backends {
@@ -261,7 +265,8 @@ mod tests {
         }
 
         fn flush(&mut self) {
-            self.3 = self.1.flush(&self.2.subscribe(), self.3).unwrap();
+            let snapshot = || self.2.borrow().clone().whole();
+            self.3 = self.1.flush(snapshot, self.3).unwrap();
         }
 
         fn reopened(&self) -> Tables {

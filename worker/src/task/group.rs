@@ -354,5 +354,4 @@ fn companion_status(machine: &TaskMachine, role: &CompanionRole) -> CompanionSta
 }
 
 #[cfg(test)]
-#[path = "group_tests.rs"]
 mod tests;

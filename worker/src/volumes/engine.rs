@@ -10,7 +10,7 @@ use bollard::query_parameters::{
 use skep_proto::v1::{Volume, VolumeUse};
 use skep_proto::volumes::COPY_LABEL;
 
-use crate::runtime::docker::{Client, LABEL_TASK, visible_target};
+use crate::engine::{Client, LABEL_TASK, visible_target};
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout of a query.

@@ -21,7 +21,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::{PIECES_MAX, last_checkpoint, stdout_chunk, unpack_from};
-use crate::runtime::docker::Client;
+use crate::engine::Client;
 use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
 

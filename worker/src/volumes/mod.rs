@@ -47,7 +47,7 @@ use self::layout::{CopyPass, Replacement, VolumeFolder};
 use self::mark::Checkpoint;
 pub use self::serve::VolumePeers;
 use self::unpack::Folders;
-use crate::runtime::docker::Client;
+use crate::engine::Client;
 use crate::runtime::reached::{Contact, Piece};
 use crate::runtime::{Result, RuntimeError};
 

@@ -18,8 +18,8 @@ use skep_proto::volumes::{
 };
 use tokio::sync::watch;
 
+use crate::engine::Client;
 use crate::runtime::Result;
-use crate::runtime::docker::Client;
 
 /// Timeout of a query.
 const ASK_TIMEOUT: Duration = Duration::from_secs(20);

@@ -15,9 +15,8 @@ use tonic::{Request, Response, Status};
 
 use super::PIECES_MAX;
 use super::offers::Offers;
-use crate::images::to_peer_error;
+use crate::engine::{Client, to_peer_error};
 use crate::runtime::Result as RuntimeResult;
-use crate::runtime::docker::Client;
 use crate::runtime::reached::{Contact, Piece};
 
 /// Interval of keep-alives to a reader while files without changes are passed over.

@@ -19,14 +19,13 @@ use skep_proto::v1::{AttachedContainer, AttachedContainers, NodeDescription};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::names::relay::RelayCandidate;
-use crate::network::Networks;
 use crate::network::docker::members::RunningContainer;
 use crate::network::docker::{Bridges, LABEL_CLUSTER, LABEL_NETWORK, TIMEOUT};
-use crate::network::kernel;
+use crate::network::names::relay::RelayCandidate;
 use crate::network::plan::items::unsupported_reason;
+use crate::network::requirements::rootless_fault;
 use crate::network::tables::Tables;
-use crate::requirements::rootless_fault;
+use crate::network::{Networks, kernel};
 use crate::runtime::{Result, RuntimeError};
 
 /// Interval between full scans of the containers, because events may be missed.
@@ -496,5 +495,4 @@ fn has_allowed_addrs(tables: &Tables, place: &AttachedContainer) -> bool {
 }
 
 #[cfg(test)]
-#[path = "attached_tests.rs"]
 mod tests;

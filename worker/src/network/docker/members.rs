@@ -11,8 +11,8 @@ use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuild
 use futures_util::StreamExt;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::names::relay::{Containers, NetworkMember, RelayCandidate};
 use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
+use crate::network::names::relay::{Containers, NetworkMember, RelayCandidate};
 use crate::network::namespace::Process;
 use crate::runtime::Result;
 

@@ -20,12 +20,11 @@ use skep_proto::names::{NETWORK_KIND_LABEL, NETWORK_NAME_LABEL};
 use skep_proto::v1::{Assignment, HostNetwork};
 use tokio::sync::{Mutex, Notify};
 
-use crate::network::Networks;
+use crate::engine::Client;
 use crate::network::docker::recreate::{KNOWS_UNPROTECTED, LABEL_API, parse_api_label};
-use crate::network::kernel;
 use crate::network::plan::family::Family;
 use crate::network::plan::items::{bridge_name, unsupported_reason};
-use crate::runtime::docker::client::Client;
+use crate::network::{Networks, kernel};
 use crate::runtime::{Owner, Result, RuntimeError};
 
 /// Label of an engine's network with the id of the swarm's network.

@@ -14,11 +14,8 @@ use nix::sys::socket::{
 use tokio::net::UnixDatagram;
 
 use crate::network::kernel::conntrack::{attribute, split_message};
+use crate::network::plan::service::{LOG_GROUP, LOG_PACKET_BYTES, log_statement};
 
-/// Number of the netfilter log group that our rules log to.
-const GROUP: u16 = 24_791;
-/// Maximum bytes copied of each packet; more than the first packet of a connection has.
-const PACKET_BYTES: u32 = 2048;
 /// Size of the buffer for one read from the netlink socket; larger than any message.
 const BUFFER_BYTES: usize = 64 << 10;
 /// Maximum packets taken from the netlink socket at once.
@@ -38,11 +35,6 @@ const PREFIX: u16 = 10;
 /// Value of [`COMMAND`] that subscribes to a group, and of [`MODE`] that copies packets.
 const BIND: u8 = 1;
 const COPY_PACKETS: u8 = 2;
-
-/// Returns the nftables statement that logs a packet to this process and drops it.
-pub fn statement(prefix: &str) -> String {
-    format!("log prefix \"{prefix}\" group {GROUP} snaplen {PACKET_BYTES} drop")
-}
 
 /// Whether this kernel can log packets to a process. One that does not would refuse all other rules
 /// in the same script. Checked once, by a dry run.
@@ -74,7 +66,7 @@ fn check_support() -> Result<(), String> {
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|error| format!("nft: {error}"))?;
-    let rule = statement("x");
+    let rule = log_statement("x");
     let script = format!(
         "add table ip skep-check\nadd chain ip skep-check x\nadd rule ip skep-check x {rule}\n"
     );
@@ -114,7 +106,7 @@ impl PacketLog {
         )?;
         let fd = netlink.as_raw_fd();
         bind(fd, &NetlinkAddr::new(0, 0))?;
-        let mode = [&PACKET_BYTES.to_be_bytes()[..], &[COPY_PACKETS, 0]].concat();
+        let mode = [&LOG_PACKET_BYTES.to_be_bytes()[..], &[COPY_PACKETS, 0]].concat();
         for attributes in [
             encode_attribute(COMMAND, &[BIND]),
             // The kernel sends each packet at once, instead of many together.
@@ -175,7 +167,7 @@ fn config_request(attributes: &[u8]) -> Vec<u8> {
     // Rest of the headers: sequence number and port id; then family and version.
     message.extend([0; 8]);
     message.extend([0, 0]);
-    message.extend(GROUP.to_be_bytes());
+    message.extend(LOG_GROUP.to_be_bytes());
     message.extend(attributes);
     message
 }

@@ -132,7 +132,7 @@ pub fn delete_stale(stale: &StaleFilter) -> io::Result<usize> {
 }
 
 /// Calls `look` with the netlink attributes of every tracked connection.
-pub fn each(look: impl FnMut(&[u8])) -> io::Result<()> {
+pub fn each_connection(look: impl FnMut(&[u8])) -> io::Result<()> {
     dump_connections(look).map(drop)
 }
 

@@ -41,7 +41,7 @@ fn input_matches() -> [String; 5] {
 /// containers still cannot reach the ports that are published on the bridge `ingress`.
 pub async fn add_exceptions(ingress: Option<&str>) -> Result<Option<String>, String> {
     let listed = add_exceptions_with("iptables").await?;
-    if ipv6::is_here() {
+    if ipv6::has_ipv6() {
         add_exceptions_with("ip6tables").await?;
     }
     add_to_firewalld_zone().await?;

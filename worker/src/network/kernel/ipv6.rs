@@ -16,7 +16,7 @@ const SETTINGS: &str = "/proc/sys/net/ipv6";
 pub const MTU_MIN: u32 = 1280;
 
 /// Whether this host's kernel supports IPv6.
-pub fn is_here() -> bool {
+pub fn has_ipv6() -> bool {
     Path::new(SETTINGS).exists()
 }
 

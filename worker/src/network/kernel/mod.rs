@@ -24,7 +24,6 @@ use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Ruleset, Table, removal_script};
 use crate::network::plan::routes::{self, CommandBatches, TUNNEL, is_encrypted_route};
 use crate::network::plan::tunnel_addr::{mac_of, source_addr};
-use crate::network::wireguard;
 
 /// Timeout for one run of `ip`, `nft` or another tool.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -56,7 +55,7 @@ impl ObservedState {
             Ruleset::parse(table, &serde_json::from_str(&listed.ok()?).ok()?)
         };
         let of_ipv6 = async {
-            if !ipv6::is_here() {
+            if !ipv6::has_ipv6() {
                 return (Some(Ruleset::default()), Ok::<_, String>(Vec::new()));
             }
             let args = ["-6", "-force", "-j", "-d", "-batch", "-"];
@@ -269,7 +268,7 @@ pub fn apply_sysctls(device: &str, is_bridge: bool) -> Result<(), String> {
             (delay.join("proxy_delay"), "0"),
         ]);
     }
-    if ipv6::is_here() {
+    if ipv6::has_ipv6() {
         wanted.extend(ipv6::sysctls(device));
     }
     for (path, value) in wanted {
@@ -309,7 +308,7 @@ pub async fn clear() -> Result<(), String> {
         &(removal_script(Table::Bridge) + &removal_script(Table::Ip)),
     )
     .await?;
-    if ipv6::is_here() {
+    if ipv6::has_ipv6() {
         run("nft", &["-f", "-"], &removal_script(Table::Ip6)).await?;
     }
     run_batches(routes::remove_commands(
@@ -320,8 +319,18 @@ pub async fn clear() -> Result<(), String> {
     if found.link(TUNNEL).is_some() {
         run("ip", &["link", "del", "dev", TUNNEL], "").await?;
     }
-    wireguard::remove().await?;
+    remove_wireguard().await?;
     firewall::remove_exceptions().await;
+    Ok(())
+}
+
+/// Removes the WireGuard device and its tunnel, if they exist.
+pub async fn remove_wireguard() -> Result<(), String> {
+    for device in [routes::SEALED, routes::WIREGUARD] {
+        if Path::new("/proc/sys/net/ipv4/conf").join(device).exists() {
+            run("ip", &["link", "del", "dev", device], "").await?;
+        }
+    }
     Ok(())
 }
 

@@ -28,7 +28,7 @@ pub fn is_of_engine(device: &str) -> bool {
 }
 
 /// Returns this host's lasting addresses, sorted.
-pub fn addresses() -> Vec<String> {
+pub fn own_addresses() -> Vec<String> {
     let ipv4 = getifaddrs().into_iter().flatten().filter_map(|device| {
         let addr = device.address?.as_sockaddr_in()?.ip();
         let is_own = !addr.is_loopback() && !addr.is_link_local();
@@ -83,7 +83,7 @@ nonsense
             .map(|addr| addr.to_string())
             .collect();
         assert_eq!(found, ["2001:db8::7"]);
-        assert!(addresses().iter().all(|addr| !addr.starts_with("127.")));
+        assert!(own_addresses().iter().all(|addr| !addr.starts_with("127.")));
         let all = all_device_addrs().unwrap();
         assert!(all.contains(&IpAddr::from([127, 0, 0, 1])), "{all:?}");
     }

@@ -53,7 +53,7 @@ fn rules(ports: &[(u32, u32, &str)]) -> KernelState {
     };
     tables.apply_change(told).unwrap();
     let mut planner = Planner::new("here");
-    planner.ipv6 = ipv6::is_here();
+    planner.ipv6 = ipv6::has_ipv6();
     KernelState {
         rules: planner.full_state(&tables).rules,
         ..KernelState::default()

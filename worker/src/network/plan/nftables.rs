@@ -416,5 +416,4 @@ fn value_text(value: &Value) -> Option<String> {
 }
 
 #[cfg(test)]
-#[path = "nftables_tests.rs"]
 mod tests;

@@ -13,6 +13,8 @@ pub const TUNNEL: &str = "skep0";
 /// VXLAN device for networks that are encrypted between hosts. Its traffic leaves the host only
 /// through WireGuard.
 pub const SEALED: &str = "skep1";
+/// Name of the WireGuard device.
+pub const WIREGUARD: &str = "skepwg";
 /// Routing protocol number that identifies our routes and rules (`/etc/iproute2/rt_protos`).
 pub const PROTOCOL: &str = "94";
 /// Firewall marks of replies, which return through the host where their connection came in. The

@@ -11,13 +11,16 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use skep_proto::v1::{Endpoint, PortConfig, PortProtocol};
 
-use crate::network::hold::log;
 use crate::network::plan::balance::{Target, dnat_statement, port_offset_map};
 use crate::network::plan::chains::ANNOUNCER_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Chain, Ruleset, short_digest};
 use crate::network::tables::Group;
 
+/// Number of the netfilter log group that our rules log to.
+pub const LOG_GROUP: u16 = 24_791;
+/// Maximum bytes copied of each packet; more than the first packet of a connection has.
+pub const LOG_PACKET_BYTES: u32 = 2048;
 /// IP protocol number of TCP.
 pub const TCP: u8 = 6;
 /// Maximum length of an id in a rule's log prefix, which has room for two.
@@ -118,6 +121,11 @@ pub fn balance_virtual_addr(
     rules.add_chain(table, name, Chain::new(chain));
 }
 
+/// Returns the nftables statement that logs a packet to this process and drops it.
+pub fn log_statement(prefix: &str) -> String {
+    format!("log prefix \"{prefix}\" group {LOG_GROUP} snaplen {LOG_PACKET_BYTES} drop")
+}
+
 /// Returns the nftables statement that holds new connections while no task of the service is ready;
 /// `None` if they are refused.
 fn hold_statement(group: &Group) -> Option<String> {
@@ -128,7 +136,7 @@ fn hold_statement(group: &Group) -> Option<String> {
         && !group.tasks.values().any(|task| task.ready)
         && is_id(&key.network_id)
         && is_id(&key.service_id);
-    is_held.then(|| log::statement(&format!("{}/{}", key.network_id, key.service_id)))
+    is_held.then(|| log_statement(&format!("{}/{}", key.network_id, key.service_id)))
 }
 
 /// Tasks that publish the same ports: these ports, and the tasks with their addresses.

@@ -19,11 +19,9 @@ use crate::network::kernel::{
 };
 use crate::network::plan::chains::{LocalHost, TUNNEL_ID};
 use crate::network::plan::family::Family;
-use crate::network::plan::routes::SEALED;
+use crate::network::plan::routes::{SEALED, WIREGUARD};
 use crate::network::plan::tunnel_addr::{mac_of, neighbour_addrs};
 
-/// Name of the WireGuard device.
-const DEVICE: &str = "skepwg";
 /// Name of a device that is created for a moment to test for WireGuard support.
 const PROBE: &str = "skepwg-try";
 /// VXLAN network identifier (VNI) of the encrypted tunnel.
@@ -55,13 +53,13 @@ struct WgDump {
 impl DeviceState {
     async fn read(here: IpAddr) -> Result<Self, String> {
         let questions = format!(
-            "addr show dev {DEVICE}\naddr show dev {SEALED}\naddr show to {here}\n\
+            "addr show dev {WIREGUARD}\naddr show dev {SEALED}\naddr show to {here}\n\
              neigh show dev {SEALED} nud permanent\n"
         );
         let (rows, frames, dump) = tokio::join!(
             run_for_output("ip", &["-force", "-j", "-d", "-batch", "-"], &questions),
             run("bridge", &["-j", "fdb", "show", "dev", SEALED], ""),
-            run("wg", &["show", DEVICE, "dump"], ""),
+            run("wg", &["show", WIREGUARD, "dump"], ""),
         );
         let mut found = Self {
             wireguard: dump.ok().as_deref().and_then(WgDump::parse),
@@ -72,7 +70,7 @@ impl DeviceState {
         for row in rows {
             let word = |key| str_field(&row, key).unwrap_or_default().to_owned();
             match str_field(&row, "ifname") {
-                Some(DEVICE) => found.device = Some(row),
+                Some(WIREGUARD) => found.device = Some(row),
                 Some(SEALED) => found.tunnel = Some(row),
                 Some(_) => {
                     let mtu = row.get("mtu").and_then(Value::as_u64);
@@ -102,7 +100,7 @@ impl DeviceState {
 
     /// Returns the `ip` commands that bring the encrypted tunnel to its desired state.
     fn tunnel_commands(&self, here: IpAddr, port: u16, own: Ipv6Addr, mtu: u32) -> String {
-        let ends = format!("local {own} dev {DEVICE}");
+        let ends = format!("local {own} dev {WIREGUARD}");
         let mac = mac_of(here);
         let set = format!("link set dev {SEALED} address {mac} mtu {mtu} up\n");
         let data = |link: &Value| link.pointer("/linkinfo/info_data").cloned();
@@ -114,7 +112,7 @@ impl DeviceState {
         let number = |of: &Value, key| of.get(key).and_then(Value::as_u64);
         if number(&data, "id") != Some(SEALED_ID.into())
             || number(&data, "port") != Some(port.into())
-            || str_field(&data, "link") != Some(DEVICE)
+            || str_field(&data, "link") != Some(WIREGUARD)
         {
             let without = Self::default().tunnel_commands(here, port, own, mtu);
             return format!("link del dev {SEALED}\n{without}");
@@ -168,7 +166,7 @@ pub async fn configure(
         found = DeviceState::read(addr).await?;
     }
     let Some(wireguard) = found.wireguard.as_ref().filter(|_| found.is_usable()) else {
-        return Err(format!("wg cannot query {DEVICE}"));
+        return Err(format!("wg cannot query {WIREGUARD}"));
     };
     let room = found.room.unwrap_or(MTU_DEFAULT);
     let around = DEVICE_BYTES
@@ -180,11 +178,11 @@ pub async fn configure(
     let device = found.device.as_ref();
     let has_mtu = device.and_then(|d| d.get("mtu")?.as_u64()) == Some(mtu.into());
     if !has_mtu || !device.is_some_and(is_up) {
-        lines = format!("link set dev {DEVICE} mtu {mtu} up\n");
+        lines = format!("link set dev {WIREGUARD} mtu {mtu} up\n");
     }
     let addresses = found.addresses();
     for addr in want.own.iter().filter(|addr| !addresses.contains(addr)) {
-        lines.push_str(&format!("addr add {addr}/64 dev {DEVICE} nodad\n"));
+        lines.push_str(&format!("addr add {addr}/64 dev {WIREGUARD} nodad\n"));
     }
     run_ip_batch(&lines).await?;
 
@@ -201,7 +199,7 @@ pub async fn configure(
         known != Some(end) || allowed != Some(&format!("{}/128", end.addr))
     }));
     if !lines.is_empty() {
-        run("wg", &["addconf", DEVICE, "/dev/stdin"], &lines).await?;
+        run("wg", &["addconf", WIREGUARD, "/dev/stdin"], &lines).await?;
     }
 
     let tunnel_mtu = mtu.saturating_sub(TUNNEL_BYTES).max(MTU_MIN);
@@ -224,13 +222,13 @@ pub async fn configure(
     let gone: Vec<&String> = wireguard.peers.keys().filter(is_gone).collect();
     // The chunks are small, so that the keys fit into one command line.
     for some in gone.chunks(256) {
-        let mut args = vec!["set", DEVICE];
+        let mut args = vec!["set", WIREGUARD];
         args.extend(some.iter().flat_map(|key| ["peer", key, "remove"]));
         run("wg", &args, "").await?;
     }
     let old = addresses.iter().filter(|addr| !want.own.contains(addr));
     let lines: Vec<String> = old
-        .map(|addr| format!("addr del {addr}/64 dev {DEVICE}\n"))
+        .map(|addr| format!("addr del {addr}/64 dev {WIREGUARD}\n"))
         .collect();
     run_ip_batch(&lines.concat()).await?;
     Ok(is_new)
@@ -244,7 +242,7 @@ async fn sync_neighbours(want: &Config, found: &DeviceState) -> Result<(), Strin
         let (mac, addr) = (mac_of(*host), addr.to_string());
         if found.frames.get(&mac) != Some(&addr) {
             frames.push_str(&format!(
-                "fdb replace {mac} dev {SEALED} dst {addr} via {DEVICE} self permanent\n"
+                "fdb replace {mac} dev {SEALED} dst {addr} via {WIREGUARD} self permanent\n"
             ));
         }
         for end in neighbour_addrs(*host).map(|end| end.to_string()) {
@@ -272,15 +270,17 @@ async fn sync_neighbours(want: &Config, found: &DeviceState) -> Result<(), Strin
 /// Recreates the WireGuard device: in the kernel, or else by a userspace process.
 async fn recreate_device(is_there: bool) -> Result<(), String> {
     if is_there {
-        run("ip", &["link", "del", "dev", DEVICE], "").await?;
+        run("ip", &["link", "del", "dev", WIREGUARD], "").await?;
     }
-    let add = ["link", "add", DEVICE, "type", "wireguard"];
+    let add = ["link", "add", WIREGUARD, "type", "wireguard"];
     if run("ip", &add, "").await.is_err() {
         // The process detaches once the device exists, and outlives the agent.
-        run_wireguard_go(DEVICE).await?;
+        run_wireguard_go(WIREGUARD).await?;
     }
     for (name, value) in [("disable_ipv6", "0"), ("addr_gen_mode", "1")] {
-        let path = Path::new("/proc/sys/net/ipv6/conf").join(DEVICE).join(name);
+        let path = Path::new("/proc/sys/net/ipv6/conf")
+            .join(WIREGUARD)
+            .join(name);
         std::fs::write(&path, value)
             .map_err(|error| format!("cannot set {} to {value}: {error}", path.display()))?;
     }
@@ -316,16 +316,6 @@ pub async fn check_support() -> Result<(), String> {
     } else {
         Err("/dev/net/tun not found on this host: load the tun module".to_owned())
     }
-}
-
-/// Removes the WireGuard device and its tunnel, if they exist.
-pub async fn remove() -> Result<(), String> {
-    for device in [SEALED, DEVICE] {
-        if Path::new("/proc/sys/net/ipv4/conf").join(device).exists() {
-            run("ip", &["link", "del", "dev", device], "").await?;
-        }
-    }
-    Ok(())
 }
 
 async fn run_ip_batch(lines: &str) -> Result<(), String> {
@@ -367,14 +357,14 @@ mod tests {
             })),
             ..DeviceState::default()
         };
-        assert_eq!(found(DEVICE).tunnel_commands(here, 4789, one, 1370), "");
+        assert_eq!(found(WIREGUARD).tunnel_commands(here, 4789, one, 1370), "");
         assert_eq!(
-            found(DEVICE).tunnel_commands(here, 4789, two, 1370),
+            found(WIREGUARD).tunnel_commands(here, 4789, two, 1370),
             "link set dev skep1 type vxlan local fe80::2 dev skepwg\n"
         );
         for lines in [
             found("eth0").tunnel_commands(here, 4789, one, 1370),
-            found(DEVICE).tunnel_commands(here, 4800, one, 1370),
+            found(WIREGUARD).tunnel_commands(here, 4800, one, 1370),
         ] {
             assert!(
                 lines.starts_with("link del dev skep1\nlink add skep1"),

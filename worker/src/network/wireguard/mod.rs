@@ -18,10 +18,10 @@ use skep_proto::v1::{Encryption, HostNetwork, Peer};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 
-pub use device::remove;
 pub use keys::{Keys, delete_keys};
 
 use self::config::Config;
+use crate::network::kernel::remove_wireguard;
 use crate::network::plan::chains::LocalHost;
 use crate::network::tables::Tables;
 
@@ -167,7 +167,7 @@ impl Wireguard {
     async fn tear_down(&mut self) -> Result<bool, String> {
         self.applied = None;
         self.life = None;
-        device::remove().await?;
+        remove_wireguard().await?;
         if !self.is_able {
             device::check_support().await?;
             self.is_able = true;

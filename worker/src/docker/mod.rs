@@ -1,0 +1,581 @@
+//! Docker Engine as a runtime, through the engine's API on a Unix socket.
+
+mod access;
+mod confine;
+mod connectivity;
+mod engine;
+mod engine_restart;
+pub(crate) mod ephemeral;
+mod events;
+mod history;
+mod host;
+mod lines;
+mod listen;
+mod mounts;
+mod named_volumes;
+mod pin;
+mod port;
+mod probe;
+mod pull;
+mod reach;
+mod resolver;
+pub mod socket;
+mod spec;
+mod subpath;
+mod view;
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bollard::query_parameters::{
+    CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions,
+    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
+    StopContainerOptionsBuilder,
+};
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use skep_proto::v1::reach::What;
+use skep_proto::v1::{Assignment, ContainerSpec, EngineDescription, Plugin, Resources};
+use tokio::sync::Semaphore;
+use tokio_stream::wrappers::BroadcastStream;
+
+use self::engine::Engine;
+use self::events::convert_event;
+use self::host::Host;
+use self::pin::Pins;
+use self::probe::Probes;
+use self::pull::Pulls;
+use crate::engine::{ACT_TIMEOUT, ASK_TIMEOUT, Client, LABEL_CLUSTER, LABEL_NODE};
+use crate::images::{self, Images};
+use crate::network::{Bridges, Joined, Networks};
+use crate::runtime::reached::Contact;
+use crate::runtime::{
+    Created, EngineFacts, Event, FileMount, Line, Listed, LogOptions, Owner, Phase, Progress,
+    Result, Runtime, RuntimeError, View, container_name,
+};
+use crate::task::StatusBoard;
+use crate::volumes::VolumePeers;
+
+/// Engine's error text for an address that another container still holds.
+const IN_USE: &str = "Address already in use";
+/// How long to wait for the engine to release the address of a container that has exited.
+const LET_GO_TIMEOUT: Duration = Duration::from_secs(5);
+const LET_GO_POLL: Duration = Duration::from_millis(100);
+/// Timeout of a stop beyond its grace period.
+const STOP_TIMEOUT_EXTRA: Duration = Duration::from_secs(30);
+/// Maximum concurrent stops. High, because a stop mostly waits for its grace period, and the
+/// replacements on other nodes do not wait for this queue.
+const STOPS_MAX: usize = 1024;
+
+/// Runs containers on a Docker Engine.
+#[derive(Debug)]
+pub struct DockerRuntime {
+    client: Arc<Client>,
+    owner: Owner,
+    architecture: String,
+    /// Swarm networks on this host; `None`: containers join the engine's own networks.
+    bridges: Option<Arc<Bridges>>,
+    pulls: Pulls,
+    /// Other nodes, which are asked for images before registries.
+    images: Option<Arc<Images>>,
+    /// Other nodes, to which volumes move.
+    peers: Option<Arc<VolumePeers>>,
+    /// Limits concurrent creates, starts and removes of containers.
+    acts: Semaphore,
+    stops: Semaphore,
+    /// Health checks that are made from outside the containers.
+    probes: Probes,
+    /// Statuses of this node's tasks; `None`: unknown.
+    board: Option<Arc<StatusBoard>>,
+    pins: Pins,
+    /// Socket that tasks get in place of the engine's; `None`: they get the engine's.
+    pub(crate) task_socket: Option<PathBuf>,
+    host: Host,
+}
+
+impl DockerRuntime {
+    /// Creates the runtime for the engine on `socket` (`unix:///run/docker.sock`, or a path),
+    /// which need not exist yet. `operations_max`: maximum concurrent creates, starts and
+    /// removes.
+    pub fn new(socket: &str, owner: Owner, operations_max: usize) -> Self {
+        Self {
+            client: Arc::new(Client::new(socket)),
+            owner,
+            architecture: crate::platform::architecture(),
+            bridges: None,
+            pulls: Pulls::default(),
+            images: None,
+            peers: None,
+            acts: Semaphore::new(operations_max.max(1)),
+            stops: Semaphore::new(STOPS_MAX),
+            probes: Probes::default(),
+            board: None,
+            pins: Pins::default(),
+            task_socket: None,
+            host: Host::default(),
+        }
+    }
+
+    /// Connects containers to the swarm's networks, as bridges of this engine.
+    #[must_use]
+    pub(crate) fn with_networks(mut self, networks: Arc<Networks>) -> (Self, Arc<Bridges>) {
+        let bridges = Bridges::new(self.client.clone(), networks, self.owner.clone());
+        let bridges = Arc::new(bridges);
+        self.bridges = Some(bridges.clone());
+        (self, bridges)
+    }
+
+    /// Returns the networks that a task's container joins; none: the engine's default one.
+    async fn networks_for(&self, assignment: &Assignment) -> Result<Vec<Joined>> {
+        let mut joined = match &self.bridges {
+            Some(bridges) => bridges.prepare_for_task(assignment).await?,
+            None => Vec::new(),
+        };
+        joined.extend(spec::engine_networks(assignment));
+        Ok(joined)
+    }
+
+    /// Sets the Docker configuration whose registry credentials are the fallback for pulls.
+    pub(crate) fn set_fallback_auth(&mut self, config: Option<PathBuf>) {
+        self.pulls = Pulls::new(config);
+    }
+
+    /// Returns the client of the engine.
+    pub(crate) fn client(&self) -> Arc<Client> {
+        self.client.clone()
+    }
+
+    /// Sets the source of images from other nodes, which is asked before registries.
+    pub(crate) fn set_image_source(&mut self, images: Arc<Images>) {
+        self.images = Some(images);
+    }
+
+    /// Lets volumes move to and from other nodes.
+    pub(crate) fn set_volume_peers(&mut self, peers: Arc<VolumePeers>) {
+        self.peers = Some(peers);
+    }
+
+    /// Lets the containers of ended tasks be removed with a volume that they mount.
+    pub(crate) fn set_status_board(&mut self, board: Arc<StatusBoard>) {
+        self.board = Some(board);
+    }
+
+    fn filters(&self) -> HashMap<&'static str, Vec<String>> {
+        HashMap::from([(
+            "label",
+            vec![
+                format!("{LABEL_CLUSTER}={}", self.owner.cluster_id),
+                format!("{LABEL_NODE}={}", self.owner.node_id),
+            ],
+        )])
+    }
+}
+
+/// Engine's error text for a bind mount whose source does not exist.
+const SOURCE_MISSING: &str = "bind source path does not exist: ";
+
+impl DockerRuntime {
+    /// Refuses an image from a registry if the service is pinned to another one.
+    async fn check_pinned_image(&self, container: &ContainerSpec) -> Result<()> {
+        let (name, id) = (&container.image, &container.image_id);
+        let is_meant = match &self.images {
+            Some(images) => images.has_image(container).await?,
+            None => id.is_empty() || images::engine_has_image(&self.client, id).await?,
+        };
+        if is_meant {
+            return Ok(());
+        }
+        Err(RuntimeError::Refused(format!(
+            "no node has the image that the service is pinned to ({id}), and {name} is a \
+             different image in the registry; update the service with --image {name} to use that \
+             one"
+        )))
+    }
+
+    /// Adds the node and a remedy to the error of a missing bind source.
+    fn explain_missing_source(&self, error: RuntimeError) -> RuntimeError {
+        let RuntimeError::Refused(message) = &error else {
+            return error;
+        };
+        let Some((_, path)) = message.split_once(SOURCE_MISSING) else {
+            return error;
+        };
+        RuntimeError::Refused(format!(
+            "{SOURCE_MISSING}{} on node {}: create it there, or set bind-create-src",
+            path.trim(),
+            self.owner.hostname()
+        ))
+    }
+}
+
+/// Waits until the limit on concurrent engine operations allows another one.
+async fn acquire_permit(semaphore: &Semaphore) -> Result<tokio::sync::SemaphorePermit<'_>> {
+    semaphore
+        .acquire()
+        .await
+        .map_err(|_| RuntimeError::Unavailable("the worker is stopping".into()))
+}
+
+impl Runtime for DockerRuntime {
+    fn shares_host(&self) -> bool {
+        true
+    }
+
+    async fn describe(&self) -> Result<EngineFacts> {
+        let info = self
+            .client
+            .call(ASK_TIMEOUT, |docker| async move { docker.info().await })
+            .await?;
+        let version = self.client.docker().await?.client_version();
+        let api = (version.major_version, version.minor_version);
+        self.host.set_root(info.docker_root_dir);
+        let plugins = info.plugins.unwrap_or_default();
+        let mut all = vec![("Network", "overlay".to_owned())];
+        for (kind, names) in [
+            ("Volume", plugins.volume),
+            ("Network", plugins.network),
+            ("Authorization", plugins.authorization),
+            ("Log", plugins.log),
+        ] {
+            all.extend(names.into_iter().flatten().map(|name| (kind, name)));
+        }
+        all.sort();
+        all.dedup();
+        let plugin = |(kind, name): (&str, String)| Plugin {
+            r#type: kind.to_owned(),
+            name,
+        };
+        let label = |label: String| {
+            let (key, value) = label.split_once('=').unwrap_or((&label, ""));
+            (key.to_owned(), value.to_owned())
+        };
+        let discovered = info.discovered_devices.into_iter().flatten();
+        let cdi = discovered.filter(|d| d.source.as_deref() == Some("cdi"));
+        Ok(EngineFacts {
+            cdi: engine::supports_cdi(api, info.cdi_spec_dirs.as_deref()),
+            nvidia: info.runtimes.is_some_and(|r| r.contains_key("nvidia")),
+            engine: EngineDescription {
+                cdi_devices: cdi.filter_map(|device| device.id).collect(),
+                version: info.server_version.unwrap_or_default(),
+                labels: info.labels.into_iter().flatten().map(label).collect(),
+                plugins: all.into_iter().map(plugin).collect(),
+                ..EngineDescription::default()
+            },
+            resources: Resources {
+                nano_cpus: info.ncpu.unwrap_or_default().saturating_mul(1_000_000_000),
+                memory_bytes: info.mem_total.unwrap_or_default(),
+            },
+        })
+    }
+
+    async fn ping(&self) -> Result<()> {
+        self.client
+            .call(ASK_TIMEOUT, |docker| async move { docker.ping().await })
+            .await
+            .map(|_| ())
+    }
+
+    async fn list(&self) -> Result<Vec<Listed>> {
+        let options = ListContainersOptionsBuilder::default()
+            .all(true)
+            .filters(&self.filters())
+            .build();
+        let found = self
+            .client
+            .call(ASK_TIMEOUT, |docker| async move {
+                docker.list_containers(Some(options)).await
+            })
+            .await?;
+        Ok(found.into_iter().filter_map(view::from_summary).collect())
+    }
+
+    async fn inspect(&self, container: &str) -> Result<Option<View>> {
+        let answer = self
+            .client
+            .call(ASK_TIMEOUT, |docker| async move {
+                docker
+                    .inspect_container(container, None::<InspectContainerOptions>)
+                    .await
+            })
+            .await;
+        match answer {
+            Ok(inspected) => {
+                let state = inspected.state.as_ref();
+                let finished_at = state.and_then(|s| s.finished_at.clone());
+                let labels = inspected.config.as_ref().and_then(|c| c.labels.as_ref());
+                let check = labels.and_then(|labels| labels.get(probe::LABEL_CHECK).cloned());
+                let is_paused = state.and_then(|s| s.paused) == Some(true);
+                let mut seen = view::from_inspected(inspected);
+                if let Some(view) = &mut seen {
+                    self.host.observe(view);
+                    self.probes.apply_to_view(view, check.as_deref(), is_paused);
+                }
+                if let Some(view) = seen.as_mut().filter(|v| v.phase == Phase::Exited) {
+                    let finished_at = finished_at.as_deref();
+                    view.with_engine =
+                        engine_restart::has_restarted_since(&self.client, finished_at, ASK_TIMEOUT)
+                            .await;
+                }
+                Ok(seen)
+            }
+            Err(RuntimeError::NotFound(_)) => {
+                self.pins.sweep(&self.client).await;
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn pull(&self, assignment: &Assignment, progress: Progress) -> Result<()> {
+        let container = assignment
+            .spec
+            .as_ref()
+            .and_then(|s| s.container.as_ref())
+            .ok_or_else(|| RuntimeError::Refused("the task does not specify an image".into()))?;
+        if let Some(images) = &self.images {
+            match images
+                .fetch_from_peers(&assignment.task_id, container, &progress)
+                .await
+            {
+                Ok(true) => {
+                    images.track_image(&container.image).await;
+                    return Ok(());
+                }
+                Ok(false) => {}
+                Err(error @ RuntimeError::Unavailable(_)) => return Err(error),
+                Err(error) => {
+                    tracing::warn!(
+                        image = container.image,
+                        %error,
+                        "cannot fetch the image from other nodes: pulling it"
+                    );
+                }
+            }
+        }
+        self.pulls
+            .pull(
+                &self.client,
+                &container.image,
+                &container.registry_auth,
+                progress,
+            )
+            .await?;
+        self.check_pinned_image(container).await?;
+        if let Some(images) = &self.images {
+            images.track_image(&container.image).await;
+        }
+        Ok(())
+    }
+
+    fn resolv_conf(&self, assignment: &Assignment) -> Option<String> {
+        let config = resolver::Config::with_ndots(assignment)?;
+        (!resolver::is_mounted(assignment)).then(|| config.to_resolv_conf())
+    }
+
+    async fn create(&self, assignment: &Assignment, files: &[FileMount]) -> Result<Created> {
+        let version = self.client.docker().await?.client_version();
+        let engine = Engine {
+            architecture: &self.architecture,
+            api: (version.major_version, version.minor_version),
+            hostname: &self.owner.hostname(),
+        };
+        let spec::Request {
+            mut body,
+            mut notes,
+        } = spec::create_body(assignment, &self.owner, engine)?;
+        if let Some(swarm) = &self.task_socket {
+            socket::EngineSocket::new(self.client.path()).replace(&mut body, swarm);
+        }
+        let expected = named_volumes::prepare(&self.client, assignment, &mut body).await?;
+        let settings = self.client.settings().await?;
+        settings.mount_files(&mut body, files)?;
+        if let Some(config) = resolver::Config::with_ndots(assignment) {
+            config.hide_ndots(&mut body);
+        }
+        spec::set_first_network(&mut body, &self.networks_for(assignment).await?);
+        if let (Some(images), Some(container)) = (
+            &self.images,
+            assignment.spec.as_ref().and_then(|s| s.container.as_ref()),
+        ) {
+            body.image = Some(images.reference(container).await?);
+        }
+        let rotated = settings.rotate_logs(&self.client, &self.owner.node_id, &mut body);
+        notes.extend(rotated.await?);
+        let options = CreateContainerOptionsBuilder::default()
+            .name(&container_name(assignment))
+            .build();
+        let accesses = access::requested_access(&body);
+        let turn = acquire_permit(&self.acts).await?;
+        let _placeholders = subpath::prepare(&self.client, engine, assignment, &mut body).await?;
+        let create = |docker: bollard::Docker| async move {
+            docker.create_container(Some(options), body).await
+        };
+        let created = self.client.call(ACT_TIMEOUT, create).await;
+        let created = created.map_err(|error| self.explain_missing_source(error))?;
+        drop(turn);
+        self.verify_volumes(&created.id, assignment, expected)
+            .await?;
+        notes.extend(created.warnings);
+        notes.extend(access::grant(&self.client, accesses).await);
+        Ok(Created {
+            id: created.id,
+            notes,
+        })
+    }
+
+    async fn start(&self, id: &str, assignment: &Assignment) -> Result<()> {
+        let bridges = self.bridges.as_ref();
+        let bridges = bridges.filter(|_| !assignment.addresses.is_empty());
+        if let Some(bridges) = bridges {
+            // Old engines accept only one network at creation, so the others follow here.
+            let further = self.networks_for(assignment).await?.into_iter().skip(1);
+            bridges.join(id, further.collect()).await?;
+        }
+        self.pin_subpaths(id, assignment).await?;
+        let give_up_at = Instant::now() + LET_GO_TIMEOUT;
+        loop {
+            let _turn = acquire_permit(&self.acts).await?;
+            let start = |docker: bollard::Docker| async move {
+                let options = None::<StartContainerOptions>;
+                docker.start_container(id, options).await
+            };
+            match self.client.call(ACT_TIMEOUT, start).await {
+                // The previous task has ended, and the engine is about to release its IP address.
+                Err(RuntimeError::Refused(why))
+                    if why.contains(IN_USE) && Instant::now() < give_up_at => {}
+                started => break started?,
+            }
+            drop(_turn);
+            tokio::time::sleep(LET_GO_POLL).await;
+        }
+        match bridges {
+            Some(bridges) => bridges.started().await,
+            None => Ok(()),
+        }
+    }
+
+    async fn listens(&self, container: &str, assignment: &Assignment) {
+        let bridges = self.bridges.as_ref();
+        let Some(limit) = bridges.and_then(|bridges| bridges.held_for(assignment)) else {
+            return;
+        };
+        if let Ok(Some(view)) = self.inspect(container).await {
+            let ports = listen::published_ports(assignment);
+            let listening = listen::wait_until_listening(view.pid, &ports);
+            let _ = tokio::time::timeout(limit, listening).await;
+        }
+    }
+
+    async fn stop(&self, id: &str, grace_ns: i64) -> Result<()> {
+        let grace_s = spec::grace_s(grace_ns);
+        let options = StopContainerOptionsBuilder::default()
+            .t(i32::try_from(grace_s).unwrap_or(i32::MAX))
+            .build();
+        let deadline = Duration::from_secs(grace_s.unsigned_abs()) + STOP_TIMEOUT_EXTRA;
+        let _turn = acquire_permit(&self.stops).await?;
+        self.client
+            .call(deadline, |docker| async move {
+                docker.stop_container(id, Some(options)).await
+            })
+            .await
+    }
+
+    async fn remove(&self, id: &str) -> Result<()> {
+        let options = RemoveContainerOptionsBuilder::default()
+            .force(true)
+            .v(true)
+            .build();
+        let _turn = acquire_permit(&self.acts).await?;
+        let answer = self
+            .client
+            .call(ACT_TIMEOUT, |docker| async move {
+                docker.remove_container(id, Some(options)).await
+            })
+            .await;
+        self.pins.sweep(&self.client).await;
+        match answer {
+            Ok(()) | Err(RuntimeError::NotFound(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn remove_ephemeral(&self) -> Result<()> {
+        ephemeral::remove(&self.client).await
+    }
+
+    async fn events(&self) -> Result<BoxStream<'static, Event>> {
+        // The cached client may have the API version of an earlier run of the engine.
+        self.client.reset().await;
+        let docker = self.client.docker().await?;
+        let mut filters = self.filters();
+        filters.insert("type", vec!["container".to_owned()]);
+        filters.insert(
+            "event",
+            ["die", "oom", "destroy", "health_status"]
+                .map(str::to_owned)
+                .to_vec(),
+        );
+        let filters: HashMap<String, Vec<String>> = filters
+            .into_iter()
+            .map(|(key, values)| (key.to_owned(), values))
+            .collect();
+        // The request is sent when the stream is first read. `since` lies a second back, so
+        // that events until then are included.
+        let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;
+        let options = EventsOptionsBuilder::default()
+            .since(&since_s.to_string())
+            .filters(&filters)
+            .build();
+        let events = docker
+            .events(Some(options))
+            .take_while(|event| std::future::ready(event.is_ok()))
+            .filter_map(|event| std::future::ready(event.ok().and_then(convert_event)));
+        let changes = BroadcastStream::new(self.probes.changes());
+        let probed = changes.filter_map(|id| std::future::ready(id.ok().map(Event::Touched)));
+        // Ends with the engine's events.
+        let events = events.map(Some).chain(stream::iter([None]));
+        let stream = stream::select(events, probed.map(Some))
+            .take_while(|event| std::future::ready(event.is_some()))
+            .filter_map(std::future::ready);
+        Ok(stream.boxed())
+    }
+
+    async fn logs(
+        &self,
+        container: &str,
+        options: LogOptions,
+    ) -> Result<BoxStream<'static, Result<Line>>> {
+        lines::read_logs(&self.client, container, options).await
+    }
+
+    async fn reach(&self, container: &str, what: What) -> Result<Contact> {
+        reach::open_connection(&self.client, container, what).await
+    }
+
+    async fn volumes(&self, what: What) -> Result<Contact> {
+        match &what {
+            What::Engine(_) => return reach::connect_engine(&self.client).await,
+            What::RemoveVolume(asked) => self.clear_history(&asked.name).await?,
+            _ => {}
+        }
+        crate::volumes::handle_request(&self.client, self.peers.as_deref(), what).await
+    }
+
+    fn is_alive(&self, id: &str, pid: i64) -> Option<bool> {
+        self.host.is_alive(id, pid)
+    }
+
+    fn kill(&self, id: &str, pid: i64) {
+        host::kill(id, pid);
+    }
+
+    async fn free_bytes(&self) -> Option<u64> {
+        self.host.free_bytes().await
+    }
+
+    fn name(&self) -> String {
+        self.client.name()
+    }
+}

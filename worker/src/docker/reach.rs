@@ -1,0 +1,314 @@
+//! Access to running containers: exec, attach, files, processes, usage and ports.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use hyper::Method;
+use hyper_util::rt::TokioIo;
+use prost::Message;
+use serde_json::{Value, json};
+use skep_proto::v1::reach::What;
+use skep_proto::v1::{ExecCommand, TerminalSize};
+use tokio::io::{AsyncRead, AsyncWrite, duplex, split};
+
+use super::{connectivity, port};
+use crate::engine::{Client, raw_api};
+use crate::runtime::reached::{Contact, Piece};
+use crate::runtime::{Result, RuntimeError};
+
+/// Longest wait for the exit of a command whose output has ended.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+const EXIT_POLL: Duration = Duration::from_millis(20);
+/// Buffer size for files that are sent to the engine, in bytes.
+const FILE_BUFFER_BYTES: usize = 64 << 10;
+/// Response header with the metadata of a path, as base64 JSON.
+const PATH_STAT: &str = "x-docker-container-path-stat";
+
+/// Opens the connection that `what` describes into a container.
+pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) -> Result<Contact> {
+    match what {
+        What::Exec(exec) => exec_command(client, container, exec).await,
+        What::Attach(attach) => attach_streams(client, container, attach.stdin).await,
+        What::ReadFiles(files) if files.stat => {
+            let target = archive_url(container, &files.path);
+            let answer = client.request(Method::HEAD, &target);
+            let answer = match answer.await {
+                Ok(answer) => answer,
+                // The path does not exist, so the answer is empty.
+                Err(RuntimeError::Refused(_)) => return Ok(Contact::from_output(stream::empty())),
+                Err(error) => return Err(error),
+            };
+            let stat = answer.headers().get(PATH_STAT);
+            let stat = stat.and_then(|value| STANDARD.decode(value).ok());
+            let data = stat.unwrap_or_default().into();
+            let piece = Piece {
+                stderr: false,
+                data,
+            };
+            Ok(Contact::from_output(stream::iter([Ok(piece)])))
+        }
+        What::ReadFiles(files) => get(client, &archive_url(container, &files.path)).await,
+        What::WriteFiles(files) => Ok(unpack(client, container, &files.path)),
+        What::Processes(processes) => {
+            let arguments = match processes.arguments.as_str() {
+                "" => String::new(),
+                arguments => format!("?ps_args={}", raw_api::escape_query(arguments)),
+            };
+            get(client, &format!("/containers/{container}/top{arguments}")).await
+        }
+        What::Usage(usage) => {
+            let target = format!("/containers/{container}/stats?stream={}", !usage.once);
+            get(client, &target).await
+        }
+        What::Ports(_) => {
+            let state = inspect(client, container).await?;
+            let ports = state.pointer("/Config/ExposedPorts");
+            let ports = ports.and_then(Value::as_object).into_iter().flatten();
+            let lines: String = ports.map(|(port, _)| format!("{port}\n")).collect();
+            let piece = Piece {
+                stderr: false,
+                data: lines.into(),
+            };
+            Ok(Contact::from_output(stream::iter([Ok(piece)]).boxed()))
+        }
+        What::Port(port) => {
+            let number = u16::try_from(port.number).ok().filter(|port| *port > 0);
+            let number = number
+                .ok_or_else(|| RuntimeError::Refused(format!("invalid port {}", port.number)))?;
+            let pid = pid(client, container).await?;
+            let stream = port::connect(pid, number).await?;
+            let (from, to) = stream.into_split();
+            Ok(Contact {
+                input: Box::new(to),
+                ..Contact::from_output(raw_api::raw_output(from))
+            })
+        }
+        What::Ways(ways) => {
+            let tried = connectivity::check_paths(pid(client, container).await?, ways.ways).await?;
+            let piece = Piece {
+                stderr: false,
+                data: tried.encode_to_vec().into(),
+            };
+            Ok(Contact::from_output(stream::iter([Ok(piece)])))
+        }
+        What::Engine(_)
+        | What::ListVolumes(_)
+        | What::RemoveVolume(_)
+        | What::ReadVolume(_)
+        | What::WriteVolume(_)
+        | What::OfferVolume(_)
+        | What::ReadBackup(_)
+        | What::TryBackupDestination(_)
+        | What::FetchVolume(_) => Err(RuntimeError::Refused(
+            "this request must target a node, not a task".to_owned(),
+        )),
+    }
+}
+
+/// Connects to the engine's socket.
+pub async fn connect_engine(client: &Client) -> Result<Contact> {
+    let (from, to) = client.connect().await?.into_split();
+    Ok(Contact {
+        input: Box::new(to),
+        ..Contact::from_output(raw_api::raw_output(from))
+    })
+}
+
+fn archive_url(container: &str, path: &str) -> String {
+    format!(
+        "/containers/{container}/archive?path={}",
+        raw_api::escape_query(path)
+    )
+}
+
+async fn get(client: &Client, target: &str) -> Result<Contact> {
+    let answer = client.request(Method::GET, target).await?;
+    Ok(Contact::from_output(raw_api::stream_body(
+        answer.into_body(),
+    )))
+}
+
+/// Unpacks the tar archive that the client sends into the folder `path`.
+fn unpack(client: &Arc<Client>, container: &str, path: &str) -> Contact {
+    let (near, far) = duplex(FILE_BUFFER_BYTES);
+    let target = format!("{}&noOverwriteDirNonDir=true", archive_url(container, path));
+    let client = client.clone();
+    // The engine returns no data, only success or an error.
+    let done =
+        stream::once(async move { client.upload(&target, raw_api::body_from_reader(far)).await });
+    let output = done.filter_map(|answer| async { answer.err().map(Err) });
+    Contact {
+        input: Box::new(near),
+        ..Contact::from_output(output)
+    }
+}
+
+async fn exec_command(client: &Arc<Client>, container: &str, exec: ExecCommand) -> Result<Contact> {
+    let tty = exec.tty;
+    let wanted = json!({
+        "AttachStdin": exec.stdin,
+        "AttachStdout": true,
+        "AttachStderr": true,
+        "Tty": tty,
+        "Cmd": exec.command,
+        "Env": exec.env,
+        "User": exec.user,
+        "WorkingDir": exec.dir,
+        "Privileged": exec.privileged,
+    });
+    let target = format!("/containers/{container}/exec");
+    let made = client
+        .request_json(Method::POST, &target, Some(wanted))
+        .await?;
+    let id = made.get("Id").and_then(Value::as_str).unwrap_or_default();
+    let start = json!({ "Detach": false, "Tty": tty });
+    let line = client.upgrade(&format!("/exec/{id}/start"), start).await?;
+    let (from, to) = split(TokioIo::new(line));
+    let resize = terminal_resizer(client, format!("/exec/{id}/resize"));
+    if let Some(size) = exec.size {
+        resize(size).await;
+    }
+    let (client, id) = (client.clone(), id.to_owned());
+    Ok(Contact {
+        tty,
+        input: input_writer(exec.stdin, to),
+        output: output_stream(tty, from),
+        resize,
+        exit: Box::pin(async move { exec_exit_code(&client, &id).await }),
+    })
+}
+
+/// Returns the exit code of a command whose output has ended.
+async fn exec_exit_code(client: &Client, id: &str) -> Result<i32> {
+    let target = format!("/exec/{id}/json");
+    let ended = async {
+        loop {
+            let state = client.request_json(Method::GET, &target, None).await?;
+            let code = state.get("ExitCode").and_then(Value::as_i64);
+            let running = state.get("Running").and_then(Value::as_bool);
+            if let (Some(code), Some(false)) = (code, running) {
+                return Ok(i32::try_from(code).unwrap_or(-1));
+            }
+            tokio::time::sleep(EXIT_POLL).await;
+        }
+    };
+    // A command that closes its output but keeps running has not failed.
+    tokio::time::timeout(EXIT_TIMEOUT, ended)
+        .await
+        .unwrap_or(Ok(0))
+}
+
+async fn attach_streams(client: &Arc<Client>, container: &str, stdin: bool) -> Result<Contact> {
+    let state = inspect(client, container).await?;
+    let is = |field: &str| state.pointer(field).and_then(Value::as_bool) == Some(true);
+    let tty = is("/Config/Tty");
+    if stdin && !is("/Config/OpenStdin") {
+        return Err(RuntimeError::Refused(
+            "the task's process has no standard input: attach without it, or create the service \
+             with --interactive"
+                .into(),
+        ));
+    }
+    let target = format!(
+        "/containers/{container}/attach?stream=1&stdout=1&stderr=1&stdin={}",
+        u8::from(stdin)
+    );
+    let (from, to) = split(TokioIo::new(client.upgrade(&target, json!({})).await?));
+    let resize = terminal_resizer(client, format!("/containers/{container}/resize"));
+    let (client, container) = (client.clone(), container.to_owned());
+    Ok(Contact {
+        tty,
+        input: input_writer(stdin, to),
+        output: output_stream(tty, from),
+        resize,
+        exit: Box::pin(async move {
+            let state = inspect(&client, &container).await?;
+            let code = state.pointer("/State/ExitCode").and_then(Value::as_i64);
+            Ok(i32::try_from(code.unwrap_or_default()).unwrap_or(-1))
+        }),
+    })
+}
+
+async fn inspect(client: &Client, container: &str) -> Result<Value> {
+    let target = format!("/containers/{container}/json");
+    client.request_json(Method::GET, &target, None).await
+}
+
+/// Returns the pid of the container's main process, for access to its network namespace.
+async fn pid(client: &Client, container: &str) -> Result<i64> {
+    let state = inspect(client, container).await?;
+    let pid = state.pointer("/State/Pid").and_then(Value::as_i64);
+    Ok(pid.unwrap_or_default())
+}
+
+/// Returns the writer for the client's input. If none is wanted, the write half is still kept
+/// open, since the engine would take the connection for closed.
+fn input_writer(
+    wanted: bool,
+    to: impl AsyncWrite + Send + Unpin + 'static,
+) -> Box<dyn AsyncWrite + Send + Unpin> {
+    if wanted {
+        Box::new(to)
+    } else {
+        Box::new(DiscardInput(to))
+    }
+}
+
+/// Connection that discards all input, and stays open.
+struct DiscardInput<T>(#[allow(dead_code, reason = "held to keep the connection open")] T);
+
+impl<T: Unpin> AsyncWrite for DiscardInput<T> {
+    fn poll_write(
+        self: std::pin::Pin<&mut Self>,
+        _: &mut std::task::Context<'_>,
+        bytes: &[u8],
+    ) -> std::task::Poll<std::io::Result<usize>> {
+        std::task::Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_flush(
+        self: std::pin::Pin<&mut Self>,
+        _: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<std::io::Result<()>> {
+        std::task::Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(
+        self: std::pin::Pin<&mut Self>,
+        _: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<std::io::Result<()>> {
+        std::task::Poll::Ready(Ok(()))
+    }
+}
+
+fn output_stream(
+    tty: bool,
+    from: impl AsyncRead + Send + Unpin + 'static,
+) -> BoxStream<'static, Result<Piece>> {
+    if tty {
+        raw_api::raw_output(from)
+    } else {
+        raw_api::multiplexed_output(from)
+    }
+}
+
+type ResizeFn =
+    Box<dyn Fn(TerminalSize) -> futures_util::future::BoxFuture<'static, ()> + Send + Sync>;
+
+/// Returns a function that resizes a terminal. If the resize fails, the terminal keeps its
+/// size.
+fn terminal_resizer(client: &Arc<Client>, target: String) -> ResizeFn {
+    let client = client.clone();
+    Box::new(move |size| {
+        let client = client.clone();
+        let target = format!("{target}?h={}&w={}", size.rows, size.columns);
+        Box::pin(async move {
+            if let Err(error) = client.request_json(Method::POST, &target, None).await {
+                tracing::debug!(%error, "cannot resize a terminal");
+            }
+        })
+    })
+}

@@ -1,0 +1,357 @@
+//! Converts an assignment to the engine's create request: Swarm's names and labels, every field
+//! of a container spec, and no restart policy, since restarting is the swarm's decision.
+
+use std::collections::HashMap;
+
+use bollard::models::{
+    ContainerCreateBody, DeviceRequest, EndpointSettings, HealthConfig, HostConfig,
+    HostConfigLogConfig, NetworkingConfig, PortBinding, PortMap, ResourcesUlimits,
+};
+use skep_proto::companions;
+use skep_proto::names::{GPU_KIND, INPUT_ONCE_LABEL, Words};
+use skep_proto::v1::{
+    Assignment, ContainerSpec, EndpointSpec, HealthCheck, PortConfig, PortMode, ResourceLimits,
+};
+
+use super::confine::{devices, memory_and_swap, security_options};
+use super::engine::{API_1_44, Engine};
+use super::mounts::convert_mounts;
+use super::probe::{Check, LABEL_CHECK};
+use crate::engine::{LABEL_CLUSTER, LABEL_COMPANION, LABEL_GENERATION, LABEL_NODE, LABEL_TASK};
+use crate::generic;
+use crate::network::Joined;
+use crate::runtime::template::{self, Context, expand};
+use crate::runtime::{Owner, Result, RuntimeError, short_name, task_name};
+
+/// Beginning of a network mode that names a container, whose network namespace is joined.
+pub const OF_CONTAINER: &str = "container:";
+
+/// Request to create a container.
+#[derive(Debug)]
+pub struct Request {
+    /// Body of the HTTP request.
+    pub body: ContainerCreateBody,
+    /// Warnings, for example about options of the spec that this engine does not support.
+    pub notes: Vec<String>,
+}
+
+/// Returns the create request for an assignment, or an error if its spec cannot run here.
+pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -> Result<Request> {
+    let spec = assignment.spec.as_ref();
+    let container = spec.and_then(|s| s.container.as_ref()).ok_or_else(|| {
+        RuntimeError::Refused("the task has no container: task.container is empty".into())
+    })?;
+    let context = Context {
+        assignment,
+        owner,
+        architecture: engine.architecture,
+    };
+    let limits = spec
+        .and_then(|s| s.resources.as_ref())
+        .and_then(|r| r.limits.as_ref());
+    let log = spec.and_then(|s| s.log_driver.as_ref());
+    let (exposed, bindings) = convert_ports(assignment.endpoint.as_ref());
+
+    let mut notes = Vec::new();
+    let mounted = convert_mounts(context, engine, container)?;
+    let devices = devices(engine, container)?;
+    let host = HostConfig {
+        mounts: Some(mounted.mounts),
+        binds: (!mounted.binds.is_empty()).then_some(mounted.binds),
+        tmpfs: (!mounted.tmpfs.is_empty()).then_some(mounted.tmpfs),
+        devices: devices.mapped,
+        device_requests: merge_device_requests(
+            devices.requested,
+            gpu_requests(engine, assignment)?,
+        ),
+        log_config: log.map(|driver| HostConfigLogConfig {
+            typ: non_empty(&driver.name),
+            config: Some(driver.options.clone().into_iter().collect()),
+        }),
+        port_bindings: bindings,
+        ..host_config(container, limits)?
+    };
+    let body = ContainerCreateBody {
+        hostname: non_empty(&template::hostname(
+            context,
+            &container.hostname,
+            &mut notes,
+        )?),
+        user: non_empty(&container.user),
+        exposed_ports: exposed,
+        tty: Some(container.tty),
+        open_stdin: Some(container.open_stdin),
+        stdin_once: Some(container.labels.contains_key(INPUT_ONCE_LABEL)),
+        env: Some(
+            [
+                environment(context, &container.env)?,
+                generic::env_vars(&assignment.generic),
+            ]
+            .concat(),
+        ),
+        cmd: non_empty_list(&container.args),
+        entrypoint: non_empty_list(&container.command),
+        healthcheck: container
+            .health
+            .as_ref()
+            .map(|check| health_config(check, engine, &mut notes)),
+        image: Some(container.image.clone()),
+        working_dir: non_empty(&container.dir),
+        labels: Some(labels(assignment, owner, container)),
+        stop_signal: non_empty(&container.stop_signal),
+        stop_timeout: container.stop_grace_period_ns.map(grace_s),
+        host_config: Some(host),
+        ..ContainerCreateBody::default()
+    };
+    Ok(Request { body, notes })
+}
+
+/// Returns the engine's own networks that a task requests, and the container whose network
+/// namespace a sidecar joins.
+pub fn engine_networks(assignment: &Assignment) -> impl Iterator<Item = Joined> {
+    let spec = assignment.spec.iter();
+    let asked = spec.flat_map(|spec| &spec.networks);
+    let own = asked.filter(|a| {
+        ["host", "bridge", "none"].contains(&a.network.as_str())
+            || a.network.starts_with(OF_CONTAINER)
+    });
+    own.map(|attachment| Joined {
+        network: attachment.network.clone(),
+        settings: EndpointSettings::default(),
+        gateway: String::new(),
+    })
+}
+
+/// Connects the container to the first of its networks; it joins the others before it starts.
+pub fn set_first_network(body: &mut ContainerCreateBody, joined: &[Joined]) {
+    let Some(Joined {
+        network,
+        settings,
+        gateway,
+    }) = joined.first()
+    else {
+        return;
+    };
+    let host = body.host_config.get_or_insert_default();
+    if !gateway.is_empty() {
+        // The worker's DNS server listens on the network's gateway address.
+        host.dns = Some(vec![gateway.clone()]);
+    }
+    host.network_mode = Some(network.clone());
+    if joined.len() > 1 {
+        // Loose reverse path filter: with several networks, replies may leave by another
+        // interface than the one on which requests arrive.
+        let sysctls = host.sysctls.get_or_insert_default();
+        sysctls
+            .entry("net.ipv4.conf.all.rp_filter".to_owned())
+            .or_insert_with(|| "2".to_owned());
+    }
+    if *settings != EndpointSettings::default() {
+        let settings = HashMap::from([(network.clone(), settings.clone())]);
+        body.networking_config = Some(NetworkingConfig {
+            endpoints_config: Some(settings),
+        });
+    }
+}
+
+/// Converts a grace period to the engine's whole seconds, rounded up.
+pub fn grace_s(grace_ns: i64) -> i64 {
+    grace_ns.max(0).saturating_add(999_999_999) / 1_000_000_000
+}
+
+fn non_empty(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+fn non_empty_list(items: &[String]) -> Option<Vec<String>> {
+    (!items.is_empty()).then(|| items.to_vec())
+}
+
+fn labels(
+    assignment: &Assignment,
+    owner: &Owner,
+    container: &ContainerSpec,
+) -> HashMap<String, String> {
+    let mut labels: HashMap<String, String> = container.labels.clone().into_iter().collect();
+    let (task_id, companion) = companions::split(&assignment.task_id);
+    let ours = [
+        ("com.docker.swarm.task", String::new()),
+        (LABEL_TASK, task_id.to_owned()),
+        ("com.docker.swarm.task.name", task_name(assignment)),
+        (LABEL_NODE, owner.node_id.clone()),
+        ("com.docker.swarm.service.id", assignment.service_id.clone()),
+        (
+            "com.docker.swarm.service.name",
+            assignment.service_name.clone(),
+        ),
+        (LABEL_CLUSTER, owner.cluster_id.clone()),
+        (LABEL_GENERATION, assignment.generation.to_string()),
+        ("io.skep.task", short_name(assignment)),
+    ];
+    labels.extend(ours.map(|(key, value)| (key.to_owned(), value)));
+    if let Some(check) = container.health.as_ref().and_then(Check::from_spec) {
+        labels.insert(LABEL_CHECK.to_owned(), check.label());
+    }
+    if !companion.is_empty() {
+        labels.insert(LABEL_COMPANION.to_owned(), companion.to_owned());
+    }
+    labels
+}
+
+/// Expands the placeholders in the values of variables, but not in their names.
+fn environment(context: Context<'_>, env: &[String]) -> Result<Vec<String>> {
+    env.iter()
+        .map(|entry| match entry.split_once('=') {
+            Some((name, value)) => Ok(format!(
+                "{name}={}",
+                expand(context, &format!("env {name}"), value)?
+            )),
+            None => Ok(entry.clone()),
+        })
+        .collect()
+}
+
+fn merge_device_requests(
+    one: Option<Vec<DeviceRequest>>,
+    other: Option<Vec<DeviceRequest>>,
+) -> Option<Vec<DeviceRequest>> {
+    let all: Vec<DeviceRequest> = one.into_iter().chain(other).flatten().collect();
+    (!all.is_empty()).then_some(all)
+}
+
+/// Returns the engine's device requests for the GPUs assigned to the task.
+fn gpu_requests(engine: Engine<'_>, assignment: &Assignment) -> Result<Option<Vec<DeviceRequest>>> {
+    if assignment.spec.as_ref().is_none_or(|s| s.gpus.is_none()) {
+        return Ok(None);
+    }
+    let given = assignment.generic.iter().filter(|g| g.kind == GPU_KIND);
+    let names = given.flat_map(|g| g.names.clone());
+    let (cdi, numbers): (Vec<String>, Vec<String>) = names.partition(|name| name.contains('='));
+    let request = |driver: &str, ids: Vec<String>| DeviceRequest {
+        driver: Some(driver.to_owned()),
+        device_ids: Some(ids),
+        capabilities: (driver != "cdi").then(|| vec![vec!["gpu".to_owned()]]),
+        ..DeviceRequest::default()
+    };
+    let mut requests = Vec::new();
+    if let Some(name) = cdi.first() {
+        engine.require(API_1_44, &format!("GPU {name}"))?;
+        requests.push(request("cdi", cdi));
+    }
+    if !numbers.is_empty() {
+        requests.push(request("nvidia", numbers));
+    }
+    Ok((!requests.is_empty()).then_some(requests))
+}
+
+fn health_config(check: &HealthCheck, engine: Engine<'_>, notes: &mut Vec<String>) -> HealthConfig {
+    if Check::from_spec(check).is_some() {
+        // Made from outside, so the image's own check is switched off.
+        return HealthConfig {
+            test: Some(vec!["NONE".to_owned()]),
+            ..HealthConfig::default()
+        };
+    }
+    let some = |ns: i64| (ns != 0).then_some(ns);
+    let mut start_interval = some(check.start_interval_ns);
+    // Without a start interval the health checks still run, only less often at first.
+    if start_interval.is_some() && !engine.supports(API_1_44) {
+        start_interval = None;
+        notes.push(engine.unsupported_message(API_1_44, "health-start-interval"));
+    }
+    HealthConfig {
+        test: non_empty_list(&check.test),
+        interval: some(check.interval_ns),
+        timeout: some(check.timeout_ns),
+        retries: some(check.retries),
+        start_period: some(check.start_period_ns),
+        start_interval,
+    }
+}
+
+fn host_config(container: &ContainerSpec, limits: Option<&ResourceLimits>) -> Result<HostConfig> {
+    let some = |n: i64| (n != 0).then_some(n);
+    let dns = container.dns.as_ref();
+    Ok(HostConfig {
+        memory: limits.and_then(|l| some(l.memory_bytes)),
+        nano_cpus: limits.and_then(|l| some(l.nano_cpus)),
+        memory_swap: limits.and_then(memory_and_swap),
+        memory_swappiness: limits.and_then(|l| l.swappiness),
+        oom_score_adj: some(container.oom_score_adj),
+        shm_size: container.shm_size_bytes.and_then(some),
+        privileged: container.privileged.then_some(true),
+        security_opt: security_options(container.privileges.as_ref())?,
+        pids_limit: limits.and_then(|l| some(l.pids)),
+        init: container.init,
+        readonly_rootfs: Some(container.read_only),
+        group_add: non_empty_list(&container.groups),
+        cap_add: non_empty_list(&container.cap_add),
+        cap_drop: non_empty_list(&container.cap_drop),
+        dns: dns.and_then(|d| non_empty_list(&d.nameservers)),
+        dns_search: dns.and_then(|d| non_empty_list(&d.search)),
+        dns_options: dns.and_then(|d| non_empty_list(&d.options)),
+        extra_hosts: Some(convert_hosts(&container.hosts)?),
+        sysctls: (!container.sysctls.is_empty())
+            .then(|| container.sysctls.clone().into_iter().collect()),
+        ulimits: (!container.ulimits.is_empty()).then(|| {
+            let limit = |u: &skep_proto::v1::Ulimit| ResourcesUlimits {
+                name: Some(u.name.clone()),
+                soft: Some(u.soft),
+                hard: Some(u.hard),
+            };
+            container.ulimits.iter().map(limit).collect()
+        }),
+        ..HostConfig::default()
+    })
+}
+
+/// Converts `IP name…` lines to the engine's `name:IP`; only the first name is used.
+fn convert_hosts(lines: &[String]) -> Result<Vec<String>> {
+    lines
+        .iter()
+        .map(|line| {
+            let mut words = line.split_whitespace();
+            match (words.next(), words.next()) {
+                (Some(address), Some(name)) => Ok(format!("{name}:{address}")),
+                _ => Err(RuntimeError::Refused(format!(
+                    "hosts: expected \"IP NAME\", got \"{line}\""
+                ))),
+            }
+        })
+        .collect()
+}
+
+/// Returns the exposed ports and their bindings. The engine publishes only ports in host mode.
+fn convert_ports(endpoint: Option<&EndpointSpec>) -> (Option<Vec<String>>, Option<PortMap>) {
+    let mut exposed = Vec::new();
+    let mut bindings = PortMap::new();
+    for port in host_ports(endpoint) {
+        let key = format!("{}/{}", port.target_port, port.protocol().word());
+        let host_port = match port.published_port {
+            0 => String::new(),
+            published => published.to_string(),
+        };
+        exposed.push(key.clone());
+        bindings
+            .entry(key)
+            .or_default()
+            .get_or_insert_default()
+            .push(PortBinding {
+                host_ip: (!port.bind.is_empty()).then(|| port.bind.clone()),
+                host_port: Some(host_port),
+            });
+    }
+    exposed.dedup();
+    let any = !exposed.is_empty();
+    (any.then_some(exposed), any.then_some(bindings))
+}
+
+fn host_ports(endpoint: Option<&EndpointSpec>) -> impl Iterator<Item = &PortConfig> {
+    endpoint
+        .into_iter()
+        .flat_map(|e| e.ports.iter())
+        .filter(|p| p.mode() == PortMode::Host)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,253 @@
+//! Mounts of a folder inside a volume (`volume-subpath`). The folder is created if it is missing.
+//!
+//! Engines before 26 cannot mount one. There it is pinned (`pin`) and bind-mounted. The container also
+//! gets the whole volume, masked, so that the engine counts the volume as in use.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bollard::models::{
+    ContainerCreateBody, HostConfig, Mount, MountType, MountVolumeOptions, Volume,
+    VolumeCreateRequest,
+};
+use bollard::query_parameters::InspectContainerOptions;
+use skep_proto::v1::Assignment;
+
+use super::engine::{API_1_45, Engine};
+use super::pin::{self, Placeholder};
+use super::{DockerRuntime, access, mounts, named_volumes};
+use crate::engine::{ACT_TIMEOUT, ASK_TIMEOUT, Client, HIDDEN};
+use crate::runtime::template::Context;
+use crate::runtime::{Result, RuntimeError, container_name};
+use crate::volumes::engine;
+
+/// Paths that engines before 26 mask by default. A container's own list replaces this one.
+const MASKED: [&str; 12] = [
+    "/proc/acpi",
+    "/proc/asound",
+    "/proc/interrupts",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/latency_stats",
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/proc/timer_list",
+    "/proc/timer_stats",
+    "/sys/devices/virtual/powercap",
+    "/sys/firmware",
+];
+
+/// A path inside a volume whose files are on this host.
+struct Subpath {
+    volume: String,
+    root: PathBuf,
+    path: String,
+    /// Where it is pinned for this mount of this container.
+    pin: PathBuf,
+}
+
+impl Subpath {
+    /// `None` if the volume is mounted only while a container uses it.
+    fn for_volume(
+        volume: &Volume,
+        path: &str,
+        assignment: &Assignment,
+        index: usize,
+    ) -> Option<Self> {
+        let is_plain = volume.driver == "local" && volume.options.is_empty();
+        let root = PathBuf::from(&volume.mountpoint);
+        let name = format!("{}.{index}", container_name(assignment));
+        Some(Self {
+            volume: volume.name.clone(),
+            pin: pin::path(root.parent().filter(|_| is_plain)?, &name),
+            root,
+            path: path.to_owned(),
+        })
+    }
+
+    /// Opens the path, creating it if needed, and passes it to `then` with the place of its pin.
+    async fn open<T: Send + 'static>(
+        self,
+        then: impl FnOnce(std::os::fd::OwnedFd, &Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let what = format!("cannot mount {} of volume {}", self.path, self.volume);
+        let work = move || then(pin::open(&self.root, &self.path)?, &self.pin);
+        let done = tokio::task::spawn_blocking(work).await;
+        let done = done.map_err(io::Error::other).flatten();
+        done.map_err(|error| RuntimeError::Refused(format!("{what}: {error}")))
+    }
+}
+
+/// Returns the volume's name and the path inside it, if the mount has one.
+fn requested_subpath(mount: &Mount) -> Option<(&str, &str)> {
+    let path = mount.volume_options.as_ref()?.subpath.as_deref()?;
+    Some((named_volumes::volume_name(mount)?, path))
+}
+
+/// Creates the volumes and folders that a new container mounts, and rewrites these mounts for an old
+/// engine. The placeholders have to exist until the container is created.
+pub async fn prepare(
+    client: &Client,
+    engine: Engine<'_>,
+    assignment: &Assignment,
+    body: &mut ContainerCreateBody,
+) -> Result<Vec<Placeholder>> {
+    let mut placeholders = Vec::new();
+    let accesses = access::requested_access(body);
+    let host = body.host_config.get_or_insert_default();
+    let mounts = host.mounts.clone().unwrap_or_default();
+    for (index, mount) in mounts.iter().enumerate() {
+        let Some((name, path)) = requested_subpath(mount) else {
+            continue;
+        };
+        let volume = create_volume(client, mount).await?;
+        let Some(subpath) = Subpath::for_volume(&volume, path, assignment, index) else {
+            let what = format!("volume-subpath of {name}, which has a driver or options,");
+            engine.require(API_1_45, &what)?;
+            continue;
+        };
+        // First, because the folder inherits from the volume's root.
+        let mut own = accesses.clone();
+        own.retain(|(volume, _)| volume == name);
+        if let Some(why) = access::grant(client, own).await.pop() {
+            return Err(RuntimeError::Refused(why));
+        }
+        if engine.supports(API_1_45) {
+            subpath.open(|_, _| Ok(())).await?;
+        } else {
+            bind_to_pin(host, index, &subpath.pin);
+            placeholders.push(subpath.open(|_, pin| Placeholder::new(pin)).await?);
+        }
+    }
+    Ok(placeholders)
+}
+
+/// Creates a mount's volume as the engine would with the container; succeeds if it exists.
+async fn create_volume(client: &Client, mount: &Mount) -> Result<Volume> {
+    let name = mount.source.as_deref().unwrap_or_default();
+    if let Some(volume) = engine::inspect(client, name).await? {
+        return Ok(volume);
+    }
+    let options = mount.volume_options.clone().unwrap_or_default();
+    let driver = options.driver_config.unwrap_or_default();
+    let request = VolumeCreateRequest {
+        name: Some(name.to_owned()),
+        driver: driver.name,
+        driver_opts: driver.options,
+        labels: options.labels,
+        ..VolumeCreateRequest::default()
+    };
+    let create = |docker: bollard::Docker| async move { docker.create_volume(request).await };
+    client.call(ACT_TIMEOUT, create).await
+}
+
+/// Replaces a mount by a bind mount of its pin, and adds the whole volume at a masked path.
+fn bind_to_pin(host: &mut HostConfig, index: usize, pin: &Path) {
+    let mounts = host.mounts.get_or_insert_default();
+    let Some(mount) = mounts.get_mut(index) else {
+        return;
+    };
+    let target = mount.target.clone().unwrap_or_default();
+    let whole = Mount {
+        target: Some(format!("{HIDDEN}/{index}{target}")),
+        read_only: Some(true),
+        volume_options: Some(MountVolumeOptions {
+            no_copy: Some(true),
+            subpath: None,
+            ..mount.volume_options.take().unwrap_or_default()
+        }),
+        ..mount.clone()
+    };
+    mount.typ = Some(MountType::BIND);
+    mount.source = Some(pin.to_string_lossy().into_owned());
+    mounts.push(whole);
+    // Nothing is masked in a privileged container.
+    if host.privileged != Some(true) {
+        let masked = MASKED.into_iter().chain([HIDDEN]);
+        host.masked_paths = Some(masked.map(str::to_owned).collect());
+    }
+}
+
+impl DockerRuntime {
+    /// Creates and pins the folders of a container that is about to start. The volume's content may
+    /// have been replaced since the container was created.
+    pub(super) async fn pin_subpaths(&self, id: &str, assignment: &Assignment) -> Result<()> {
+        let spec = assignment.spec.as_ref().and_then(|s| s.container.as_ref());
+        let Some(spec) = spec.filter(|c| c.mounts.iter().any(|m| !m.volume_subpath.is_empty()))
+        else {
+            return Ok(());
+        };
+        let inspect = |docker: bollard::Docker| async move {
+            let options = None::<InspectContainerOptions>;
+            docker.inspect_container(id, options).await
+        };
+        let container = self.client.call(ASK_TIMEOUT, inspect).await?;
+        let created = container.host_config.and_then(|host| host.mounts);
+        let created = created.unwrap_or_default();
+        let context = Context {
+            assignment,
+            owner: &self.owner,
+            architecture: &self.architecture,
+        };
+        for (name, path, target) in mounts::subpaths(context, spec)? {
+            let is_it = |mount: &Mount| mount.target.as_ref() == Some(&target);
+            let index = created.iter().position(is_it);
+            let volume = engine::inspect(&self.client, &name).await?;
+            let found = volume.zip(index);
+            let found =
+                found.and_then(|(v, index)| Subpath::for_volume(&v, &path, assignment, index));
+            let Some(subpath) = found else {
+                continue;
+            };
+            let is_bound = |mount: &Mount| mount.source.as_deref() == subpath.pin.to_str();
+            if created.iter().any(is_bound) {
+                let pinned = subpath.open(pin::mount).await;
+                self.pins.mark_added();
+                pinned?;
+            } else {
+                subpath.open(|_, _| Ok(())).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::visible_target;
+
+    #[test]
+    fn an_old_engine_gets_a_bind_and_the_masked_volume() {
+        let mount = Mount {
+            typ: Some(MountType::VOLUME),
+            source: Some("data".into()),
+            target: Some("/var/lib/db".into()),
+            volume_options: Some(MountVolumeOptions {
+                subpath: Some("db".into()),
+                ..MountVolumeOptions::default()
+            }),
+            ..Mount::default()
+        };
+        let mut host = HostConfig {
+            mounts: Some(vec![mount]),
+            ..HostConfig::default()
+        };
+        bind_to_pin(&mut host, 0, Path::new("/pin"));
+        let [bound, whole] = &host.mounts.unwrap()[..] else {
+            panic!("two mounts");
+        };
+        assert_eq!(bound.source.as_deref(), Some("/pin"));
+        assert_eq!(bound.volume_options, None);
+        assert_eq!(
+            (named_volumes::volume_name(whole), requested_subpath(whole)),
+            (Some("data"), None)
+        );
+        let hidden = whole.target.as_deref().unwrap();
+        assert_eq!(hidden, "/.skep/0/var/lib/db");
+        assert_eq!(visible_target(hidden), "/var/lib/db");
+        assert_eq!(visible_target("/.skeptic/a/b"), "/.skeptic/a/b");
+        let masked = host.masked_paths.unwrap();
+        assert!(masked.contains(&HIDDEN.into()) && masked.contains(&"/proc/kcore".into()));
+    }
+}

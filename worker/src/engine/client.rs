@@ -1,0 +1,276 @@
+//! Connection to a Docker Engine: opened on demand, reopened after the engine went away, and
+//! with a timeout on every call.
+
+use std::future::Future;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bollard::{API_DEFAULT_VERSION, Docker};
+use skep_proto::engine_socket::direct_path;
+use tokio::sync::Mutex;
+
+use super::ASK_TIMEOUT;
+use super::settings::Settings;
+use crate::runtime::{Result, RuntimeError};
+
+/// Bollard's own timeout for response headers, in seconds. Ours are shorter, except for stops
+/// with a long grace period.
+const HEAD_TIMEOUT_S: u64 = 24 * 3600;
+/// Timeout for connecting and negotiating the API version.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for responses to requests that do not go through bollard: for all of a short one, and for the
+/// head of others.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Address of an engine, with the cached client while it is reachable.
+#[derive(Debug)]
+pub struct Client {
+    socket: String,
+    settings: Mutex<Option<Arc<Settings>>>,
+    /// The client, and the path that it connects to.
+    docker: Mutex<Option<(PathBuf, Docker)>>,
+    connect_timeout: Duration,
+    pub(super) answer_timeout: Duration,
+}
+
+impl Client {
+    /// Creates a client for `socket`: `unix:///run/docker.sock`, or a path.
+    pub fn new(socket: &str) -> Self {
+        let socket = if socket.contains("://") {
+            socket.to_owned()
+        } else {
+            format!("unix://{socket}")
+        };
+        Self {
+            socket,
+            docker: Mutex::new(None),
+            settings: Mutex::new(None),
+            connect_timeout: CONNECT_TIMEOUT,
+            answer_timeout: ANSWER_TIMEOUT,
+        }
+    }
+
+    /// Creates a client that gives up after a moment.
+    #[cfg(test)]
+    pub(super) fn impatient(socket: &Path) -> Self {
+        Self {
+            connect_timeout: Duration::from_millis(300),
+            answer_timeout: Duration::from_millis(300),
+            ..Self::new(&socket.to_string_lossy())
+        }
+    }
+
+    /// Returns the engine's name for messages: `Docker Engine on unix:///run/docker.sock`.
+    pub fn name(&self) -> String {
+        format!("Docker Engine on {}", self.socket)
+    }
+
+    /// Returns the configured path of the engine's socket.
+    pub fn path(&self) -> &Path {
+        Path::new(self.socket.trim_start_matches("unix://"))
+    }
+
+    /// Returns the client, which uses the engine's API version.
+    pub async fn docker(&self) -> Result<Docker> {
+        // The timeout includes the lock: while the engine is silent, callers would otherwise wait for
+        // the timeouts of all those before them.
+        self.with_timeout(self.connect_timeout, async {
+            let mut kept = self.docker.lock().await;
+            let path = direct_path(self.path());
+            if let Some((_, docker)) = kept.as_ref().filter(|(known, _)| *known == path) {
+                return Ok(docker.clone());
+            }
+            let docker = Docker::connect_with_unix(
+                &path.to_string_lossy(),
+                HEAD_TIMEOUT_S,
+                API_DEFAULT_VERSION,
+            )
+            .map_err(|e| self.convert_error(e))?;
+            let docker = docker.negotiate_version().await;
+            let docker = docker.map_err(|e| self.convert_error(e))?;
+            *kept = Some((path, docker.clone()));
+            Ok(docker)
+        })
+        .await
+    }
+
+    /// Returns the engine's settings, which are read once per connection.
+    pub(crate) async fn settings(&self) -> Result<Arc<Settings>> {
+        self.with_timeout(ASK_TIMEOUT, async {
+            let mut kept = self.settings.lock().await;
+            if let Some(settings) = kept.as_ref() {
+                return Ok(settings.clone());
+            }
+            let info = self.docker().await?.info().await;
+            let settings = Settings::from(info.map_err(|e| self.convert_error(e))?);
+            Ok(kept.insert(Arc::new(settings)).clone())
+        })
+        .await
+    }
+
+    /// Waits for an answer of the engine, for `deadline` at most.
+    pub(super) async fn with_timeout<T>(
+        &self,
+        deadline: Duration,
+        answer: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        match tokio::time::timeout(deadline, answer).await {
+            Ok(answer) => answer,
+            Err(_) => Err(self.timeout_error(deadline)),
+        }
+    }
+
+    /// Drops the cached client, because the engine may come back with another version or other
+    /// settings.
+    pub async fn reset(&self) {
+        *self.docker.lock().await = None;
+        *self.settings.lock().await = None;
+    }
+
+    /// Makes one call to the engine, with `deadline` as its timeout.
+    pub async fn call<T, F, Fut>(&self, deadline: Duration, call: F) -> Result<T>
+    where
+        F: FnOnce(Docker) -> Fut,
+        Fut: Future<Output = Result<T, bollard::errors::Error>>,
+    {
+        let docker = self.docker().await?;
+        self.with_timeout(deadline, async {
+            call(docker).await.map_err(|e| self.convert_error(e))
+        })
+        .await
+    }
+
+    fn timeout_error(&self, deadline: Duration) -> RuntimeError {
+        RuntimeError::Unavailable(format!(
+            "the {} is not responding (waited {} s)",
+            self.name(),
+            deadline.as_secs()
+        ))
+    }
+
+    /// Converts an engine's error to its meaning for a task.
+    pub fn convert_error(&self, error: bollard::errors::Error) -> RuntimeError {
+        use bollard::errors::Error;
+        match error {
+            Error::DockerResponseServerError {
+                status_code,
+                message,
+            } => self.status_error(status_code, message.trim().to_owned()),
+            Error::SocketNotFoundError(_) => RuntimeError::Unavailable(format!(
+                "cannot find the {}: start it, or specify its socket",
+                self.name()
+            )),
+            Error::DockerStreamError { error } => RuntimeError::Refused(error),
+            // The response cannot be parsed, and a retry would return the same one.
+            Error::JsonDataError { message, .. } => RuntimeError::Refused(format!(
+                "the {} sent an unexpected response: {message}",
+                self.name()
+            )),
+            other => RuntimeError::Unavailable(format!(
+                "request to the {} failed: {}",
+                self.name(),
+                root_cause(&other)
+            )),
+        }
+    }
+
+    pub(super) fn status_error(&self, status: u16, message: String) -> RuntimeError {
+        match status {
+            404 if message.contains("No such image") || message.contains("no such image") => {
+                RuntimeError::NoSuchImage(message)
+            }
+            404 if message.contains("container") => RuntimeError::NotFound(message),
+            409 => RuntimeError::Conflict(message),
+            503 => {
+                RuntimeError::Unavailable(format!("the {} is not ready: {message}", self.name()))
+            }
+            // The engine is shutting down or starting.
+            500 if ["shutting down", "context canceled", "transport is closing"]
+                .iter()
+                .any(|sign| message.contains(sign)) =>
+            {
+                RuntimeError::Unavailable(format!(
+                    "the {} is shutting down: {message}",
+                    self.name()
+                ))
+            }
+            _ => RuntimeError::Refused(message),
+        }
+    }
+}
+
+fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        text = error.to_string();
+        cause = error.source();
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_tells_whether_to_look_wait_or_give_up() {
+        let client = Client::new("/run/d.sock");
+        let kinds = [
+            (404, "No such image: nginx:1", "image"),
+            (404, "No such container: web.1.t", "missing"),
+            (
+                409,
+                "Conflict. The container name \"/x\" is already in use",
+                "conflict",
+            ),
+            (503, "starting", "unavailable"),
+            (
+                500,
+                "driver failed programming external connectivity",
+                "refused",
+            ),
+            (400, "invalid mount config", "refused"),
+        ];
+        for (status, message, kind) in kinds {
+            let got = match client.status_error(status, message.to_owned()) {
+                RuntimeError::NoSuchImage(_) => "image",
+                RuntimeError::NotFound(_) => "missing",
+                RuntimeError::Conflict(_) => "conflict",
+                RuntimeError::Unavailable(_) => "unavailable",
+                RuntimeError::Refused(_) => "refused",
+            };
+            assert_eq!(got, kind, "{status} {message}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_engine_that_is_not_there_is_said_to_be_unavailable() {
+        let folder = tempfile::tempdir().unwrap();
+        let client = Client::new(folder.path().join("none.sock").to_str().unwrap());
+        let error = client.docker().await.unwrap_err();
+        assert!(
+            matches!(&error, RuntimeError::Unavailable(m) if m.contains("none.sock")),
+            "{error:?}"
+        );
+    }
+
+    #[tokio::test]
+    async fn callers_of_a_silent_engine_do_not_wait_for_each_other() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("silent.sock");
+        // The kernel accepts connections, and nobody answers them.
+        let _silent = tokio::net::UnixListener::bind(&path).unwrap();
+        let client = Client::impatient(&path);
+        let callers = futures_util::future::join_all((0..100).map(|_| client.docker()));
+        let answers = tokio::time::timeout(Duration::from_secs(15), callers).await;
+        for answer in answers.expect("they give up together") {
+            let error = answer.unwrap_err();
+            assert!(
+                matches!(&error, RuntimeError::Unavailable(m) if m.contains("is not responding")),
+                "{error:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,413 @@
+//! Index of names and addresses on this host's networks, updated with the network tables.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use imbl::ordmap::DiffItem;
+use ipnet::IpNet;
+use skep_proto::v1::{Backends, Endpoint, HostNetwork};
+
+use crate::network::tables::{Group, Key, Tables};
+
+/// Prefix that selects the addresses of the tasks, even if the service has a virtual address.
+const TASKS: &str = "tasks.";
+/// Endings of names in Kubernetes, with and without its default cluster domain. Before them are the
+/// service and its namespace, which is a stack.
+const OF_CLUSTERS: [&str; 2] = [".svc.cluster.local", ".svc"];
+/// End of the name of a stack's own network, after the stack's name.
+const OF_STACKS: &str = "_default";
+
+/// Names on all networks of this host.
+#[derive(Debug, Default)]
+pub struct NameIndex {
+    tables: Tables,
+    networks: HashMap<String, NetworkNames>,
+    /// Ids of the networks that each task is on, by task id.
+    tasks: HashMap<String, BTreeSet<String>>,
+}
+
+/// Names on one network.
+#[derive(Debug, Default)]
+struct NetworkNames {
+    /// Ids of the services by name and by task alias, in lower case, each with the number of its
+    /// records that have the name.
+    services: HashMap<String, BTreeMap<String, usize>>,
+    owners: HashMap<IpAddr, AddressOwner>,
+}
+
+/// Service or task that an address belongs to.
+#[derive(Debug, Clone)]
+struct AddressOwner {
+    service_id: String,
+    /// Id of the task; empty if the address belongs to the service as a whole.
+    task_id: String,
+}
+
+/// Names and addresses of a service, or of one of its tasks.
+struct NameRecord<'a> {
+    /// Id of the task; empty for the service as a whole.
+    task_id: &'a str,
+    names: &'a [String],
+    addrs: &'a [String],
+}
+
+impl<'a> NameRecord<'a> {
+    fn for_service(service: &'a Backends) -> Self {
+        Self {
+            task_id: "",
+            names: match service.service_name.as_str() {
+                "" => &[],
+                _ => std::slice::from_ref(&service.service_name),
+            },
+            addrs: &service.virtual_addrs,
+        }
+    }
+
+    fn for_task(task: &'a Endpoint) -> Self {
+        Self {
+            task_id: &task.task_id,
+            names: &task.aliases,
+            addrs: &task.addrs,
+        }
+    }
+}
+
+/// Client of a DNS query. It sees only the names on its own networks.
+#[derive(Debug, Clone, Copy)]
+pub struct QuerySource<'a> {
+    /// Network whose gateway received the query.
+    pub network: &'a str,
+    /// Source address of the query.
+    pub addr: IpAddr,
+}
+
+impl NameIndex {
+    /// Updates the index to newer network tables, at a cost proportional to the difference.
+    pub fn update(&mut self, tables: Tables) {
+        let before = std::mem::replace(&mut self.tables, tables);
+        let now = self.tables.clone();
+        let none = Group::default();
+        for change in before.backends.diff(&now.backends) {
+            let (key, old, new) = match change {
+                DiffItem::Add(key, new) => (key, &none, new),
+                DiffItem::Remove(key, old) => (key, old, &none),
+                DiffItem::Update {
+                    old: (_, old),
+                    new: (key, new),
+                } => (key, old, new),
+            };
+            if old.service != new.service {
+                self.remove_record(key, NameRecord::for_service(&old.service));
+                self.add_record(key, NameRecord::for_service(&new.service));
+            }
+            for change in old.tasks.diff(&new.tasks) {
+                if let DiffItem::Remove(_, old) | DiffItem::Update { old: (_, old), .. } = &change {
+                    self.remove_record(key, NameRecord::for_task(old));
+                }
+                if let DiffItem::Add(_, new) | DiffItem::Update { new: (_, new), .. } = &change {
+                    self.add_record(key, NameRecord::for_task(new));
+                }
+            }
+        }
+    }
+
+    fn add_record(&mut self, (network_id, service_id): &Key, named: NameRecord<'_>) {
+        let names = self.networks.entry(network_id.clone()).or_default();
+        for name in named.names {
+            let services = names.services.entry(name.to_lowercase()).or_default();
+            *services.entry(service_id.clone()).or_default() += 1;
+        }
+        for addr in parse_addrs(named.addrs) {
+            let owner = AddressOwner {
+                service_id: service_id.clone(),
+                task_id: named.task_id.to_owned(),
+            };
+            names.owners.insert(addr, owner);
+        }
+        if !named.task_id.is_empty() {
+            let networks = self.tasks.entry(named.task_id.to_owned()).or_default();
+            networks.insert(network_id.clone());
+        }
+    }
+
+    fn remove_record(&mut self, (network_id, service_id): &Key, named: NameRecord<'_>) {
+        if let Some(names) = self.networks.get_mut(network_id) {
+            for name in named.names {
+                let name = name.to_lowercase();
+                let Some(services) = names.services.get_mut(&name) else {
+                    continue;
+                };
+                if let Some(bearers) = services.get_mut(service_id) {
+                    *bearers -= 1;
+                    if *bearers == 0 {
+                        services.remove(service_id);
+                    }
+                }
+                if services.is_empty() {
+                    names.services.remove(&name);
+                }
+            }
+            for addr in parse_addrs(named.addrs) {
+                // The address may have been reassigned in the meantime.
+                let is_its = |owner: &AddressOwner| {
+                    owner.service_id == *service_id && owner.task_id == named.task_id
+                };
+                if names.owners.get(&addr).is_some_and(is_its) {
+                    names.owners.remove(&addr);
+                }
+            }
+            if names.services.is_empty() && names.owners.is_empty() {
+                self.networks.remove(network_id);
+            }
+        }
+        if let Some(networks) = self.tasks.get_mut(named.task_id) {
+            networks.remove(network_id);
+            if networks.is_empty() {
+                self.tasks.remove(named.task_id);
+            }
+        }
+    }
+
+    /// Whether the client is in a subnet of the network whose gateway received the query.
+    pub fn is_known_client(&self, asker: QuerySource<'_>) -> bool {
+        self.tables
+            .networks
+            .get(asker.network)
+            .is_some_and(|network| contains_addr(network, asker.addr))
+    }
+
+    /// Whether the client is a container that has just started, which the network tables do not
+    /// list yet.
+    pub fn is_pending_client(&self, asker: QuerySource<'_>) -> bool {
+        let network = self.tables.networks.get(asker.network);
+        let mut parts = network.into_iter().flat_map(|n| &n.containers);
+        let within = |part: &String| {
+            let part = part.parse::<IpNet>();
+            part.is_ok_and(|part| part.contains(&asker.addr))
+        };
+        parts.any(within) && self.client_task(asker).is_none()
+    }
+
+    /// Returns the state version that the network tables reflect.
+    pub fn revision(&self) -> u64 {
+        self.tables.revision
+    }
+
+    /// Whether one of the client's networks is not internal, so that queries may be forwarded.
+    pub fn may_forward(&self, asker: QuerySource<'_>) -> bool {
+        self.client_networks(asker).any(|network| !network.internal)
+    }
+
+    /// Returns the id of the task that sent the DNS query.
+    pub fn client_task(&self, asker: QuerySource<'_>) -> Option<&str> {
+        let owner = self.networks.get(asker.network)?.owners.get(&asker.addr)?;
+        (!owner.task_id.is_empty()).then_some(owner.task_id.as_str())
+    }
+
+    /// Returns the stack of the task that sent the DNS query, if it has one.
+    fn client_stack(&self, asker: QuerySource<'_>) -> Option<&str> {
+        let sender = self.networks.get(asker.network)?.owners.get(&asker.addr)?;
+        let key = (asker.network.to_owned(), sender.service_id.clone());
+        let stack = self.tables.backends.get(&key)?.service.owner.as_str();
+        (!stack.is_empty()).then_some(stack)
+    }
+
+    /// Returns the client's networks, first the one whose gateway received the query.
+    fn client_networks<'a>(
+        &'a self,
+        asker: QuerySource<'a>,
+    ) -> impl Iterator<Item = &'a Arc<HostNetwork>> {
+        let others = self
+            .client_task(asker)
+            .and_then(|task_id| self.tasks.get(task_id))
+            .into_iter()
+            .flatten()
+            .map(String::as_str)
+            .filter(move |id| *id != asker.network);
+        std::iter::once(asker.network)
+            .chain(others)
+            .filter_map(|id| self.tables.networks.get(id))
+    }
+
+    /// Returns the addresses of `name` for the client; `None` if the name is unknown here. `name`
+    /// is in lower case and has no trailing dot.
+    pub fn find(&self, asker: QuerySource<'_>, name: &str) -> Option<Vec<IpAddr>> {
+        let named: Vec<_> = self
+            .client_networks(asker)
+            .filter(|network| !network.ingress)
+            .collect();
+        // No other stack on a shared network can take over the names of the client's own.
+        let mut stacks = self.client_stack(asker).map(Some).into_iter().chain([None]);
+        let on_any = |stack| {
+            named
+                .iter()
+                .find_map(|network| self.find_on_network(&network.id, name, stack))
+        };
+        if let Some(found) = stacks.find_map(on_any) {
+            return Some(found);
+        }
+        let mut endings = OF_CLUSTERS.iter();
+        let in_cluster = endings.find_map(|ending| name.strip_suffix(ending));
+        // Reverse lookups return names with their network: "web.backend". That of a stack is also
+        // called by the stack's name alone.
+        let (name, last) = in_cluster.unwrap_or(name).rsplit_once('.')?;
+        let is_called = |network: &&&Arc<HostNetwork>| {
+            let known = network.name.as_str();
+            let stack = known.len().checked_sub(OF_STACKS.len());
+            let stack = stack.and_then(|length| known.split_at_checked(length));
+            known.eq_ignore_ascii_case(last)
+                || stack.is_some_and(|(stack, rest)| {
+                    rest == OF_STACKS && stack.eq_ignore_ascii_case(last)
+                })
+        };
+        let mut called = named.iter().filter(is_called);
+        called.find_map(|network| {
+            let found = self.find_on_network(&network.id, name, None);
+            found.or_else(|| self.find_pod(&network.id, name, last))
+        })
+    }
+
+    /// Returns the addresses of one task by its name in Kubernetes, where the tasks of the workload
+    /// `db` are called "db-0.SERVICE", "db-1.SERVICE" and so on.
+    fn find_pod(&self, network_id: &str, name: &str, stack: &str) -> Option<Vec<IpAddr>> {
+        let (pod, service) = name.split_once('.')?;
+        let (workload, index) = pod.rsplit_once('-')?;
+        let slot = index.parse::<u64>().ok()?.checked_add(1)?;
+        let services = self.networks.get(network_id)?.services.get(service)?;
+        services.keys().find_map(|service_id| {
+            let key = (network_id.to_owned(), service_id.clone());
+            let group = self.tables.backends.get(&key)?;
+            // Services of the namespace `default` are in no stack.
+            let names = [
+                format!("{stack}_{workload}.{slot}"),
+                format!("{workload}.{slot}"),
+            ];
+            names.iter().find_map(|name| task_addrs(group, name))
+        })
+    }
+
+    /// Looks a name up on one network; with a `stack`, among the services of that stack only.
+    fn find_on_network(
+        &self,
+        network_id: &str,
+        name: &str,
+        stack: Option<&str>,
+    ) -> Option<Vec<IpAddr>> {
+        let names = self.networks.get(network_id)?;
+        let called = |name: &str| {
+            let groups = names.services.get(name)?.keys().filter_map(|service_id| {
+                let key = (network_id.to_owned(), service_id.clone());
+                self.tables.backends.get(&key)
+            });
+            let groups =
+                groups.filter(|group| stack.is_none_or(|stack| group.service.owner == stack));
+            Some(groups.collect::<Vec<&Group>>()).filter(|groups| !groups.is_empty())
+        };
+        let bare = name.strip_prefix(TASKS);
+        if bare.is_none()
+            && let Some(groups) = called(name)
+        {
+            return Some(groups.iter().flat_map(|g| service_addrs(g, name)).collect());
+        }
+        // An alias that begins with the prefix leads to the tasks also without it.
+        let alias = format!("{TASKS}{}", bare.unwrap_or(name));
+        for name in [Some(alias.as_str()), bare].into_iter().flatten() {
+            if let Some(groups) = called(name) {
+                return Some(
+                    groups
+                        .iter()
+                        .flat_map(|g| ready_task_addrs(g, name))
+                        .collect(),
+                );
+            }
+        }
+        let (service, _) = name.split_once('.')?;
+        let groups = called(service)?;
+        let found: Vec<Vec<IpAddr>> = groups.iter().filter_map(|g| task_addrs(g, name)).collect();
+        (!found.is_empty()).then(|| found.concat())
+    }
+
+    /// Reverse lookup for the client. `None`: the address is on none of its networks; `Some(None)`:
+    /// it is, but no task or service has it.
+    pub fn reverse_lookup(&self, asker: QuerySource<'_>, addr: IpAddr) -> Option<Option<String>> {
+        let network = self
+            .client_networks(asker)
+            .find(|network| contains_addr(network, addr))?;
+        let name = || {
+            let owner = self.networks.get(&network.id)?.owners.get(&addr)?;
+            let key = (network.id.clone(), owner.service_id.clone());
+            let group = self.tables.backends.get(&key)?;
+            if owner.task_id.is_empty() {
+                return Some(format!("{}.{}", group.service.service_name, network.name));
+            }
+            let task = group.tasks.get(&owner.task_id)?;
+            if group.service.service_name.is_empty() {
+                return Some(format!("{}.{}", task.name, network.name));
+            }
+            Some(format!("{}.{}.{}", task.name, task.task_id, network.name))
+        };
+        Some(name())
+    }
+}
+
+fn contains_addr(network: &HostNetwork, addr: IpAddr) -> bool {
+    let subnets = network.subnets.iter();
+    let mut subnets = subnets.filter_map(|subnet| subnet.subnet.parse::<IpNet>().ok());
+    subnets.any(|subnet| subnet.contains(&addr))
+}
+
+fn parse_addrs(addrs: &[String]) -> impl Iterator<Item = IpAddr> {
+    addrs.iter().filter_map(|addr| addr.parse().ok())
+}
+
+/// Returns the service's virtual addresses, or else those of its tasks.
+fn service_addrs(group: &Group, name: &str) -> Vec<IpAddr> {
+    let own = &group.service.virtual_addrs;
+    if own.is_empty() {
+        ready_task_addrs(group, name)
+    } else {
+        parse_addrs(own).collect()
+    }
+}
+
+/// Returns the addresses of the ready tasks.
+fn ready_task_addrs(group: &Group, name: &str) -> Vec<IpAddr> {
+    let is_service = group.service.service_name.eq_ignore_ascii_case(name);
+    let is_called = |task: &&Arc<Endpoint>| {
+        let mut aliases = task.aliases.iter();
+        is_service || aliases.any(|alias| alias.eq_ignore_ascii_case(name))
+    };
+    let tasks = group.tasks.values().filter(|task| task.ready);
+    tasks
+        .filter(is_called)
+        .flat_map(|task| parse_addrs(&task.addrs))
+        .collect()
+}
+
+/// Returns the addresses of one task, by its slot ("web.3") or by its full name with its id.
+/// Includes a task that is not ready if no other has the name, because the members of a cluster
+/// have to find each other before any of them is healthy.
+fn task_addrs(group: &Group, name: &str) -> Option<Vec<IpAddr>> {
+    let is_called = |task: &&Arc<Endpoint>| {
+        let rest = name.get(task.name.len()..).filter(|_| {
+            name.get(..task.name.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(&task.name))
+        });
+        rest.is_some_and(|rest| {
+            rest.is_empty() || rest.strip_prefix('.') == Some(task.task_id.as_str())
+        })
+    };
+    let tasks: Vec<&Arc<Endpoint>> = group.tasks.values().filter(is_called).collect();
+    let addrs = |ready: bool| -> Vec<IpAddr> {
+        let tasks = tasks.iter().filter(|task| task.ready == ready);
+        tasks.flat_map(|task| parse_addrs(&task.addrs)).collect()
+    };
+    (!tasks.is_empty()).then(|| match addrs(true) {
+        none if none.is_empty() => addrs(false),
+        ready => ready,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+//! DNS server for the swarm's networks. It listens on the gateway address of every network on this
+//! host, to which the engine's resolver in containers forwards the queries that it cannot answer.
+//!
+//! - `book`: index of names and addresses, from the leader's network tables.
+//! - `answer`: answers a query, or leaves it to `upstream`.
+//! - `upstream`: forwards queries to the resolvers of this host, or to those that a task names
+//!   (`nameservers`).
+//! - `listener`: sockets of one gateway address.
+//! - `relay`: sockets inside containers whose queries the engine would not forward.
+//!
+//! Nothing is cached: every answer reflects the current tables.
+
+pub(crate) mod index;
+mod listener;
+mod nameservers;
+pub(crate) mod relay;
+pub(crate) mod response;
+mod upstream;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, RwLock};
+use skep_proto::v1::NetworkReport;
+use tokio::sync::watch;
+
+use self::index::NameIndex;
+use self::listener::Listener;
+pub use self::nameservers::Nameservers;
+use self::relay::Containers;
+use self::upstream::Upstream;
+use crate::network::tables::Tables;
+use crate::runtime::RESOLV_CONF;
+
+/// Port of the DNS servers.
+const PORT: u16 = 53;
+
+/// State shared by all DNS listeners.
+#[derive(Debug)]
+struct Shared {
+    book: RwLock<NameIndex>,
+    /// Notifies of changes of the index of names.
+    news: watch::Sender<()>,
+    /// Clients that waited for their entry in the index until the timeout. They do not wait again
+    /// until the network tables change.
+    in_vain: Mutex<BTreeSet<IpAddr>>,
+    /// Which revision of the network tables the kernel's state has reached.
+    report: watch::Receiver<NetworkReport>,
+    upstream: Upstream,
+    nameservers: Arc<Nameservers>,
+}
+
+/// Serves DNS on the gateway address of each network, as networks come and go, until it is aborted.
+/// Reports the addresses that cannot be served in `faults`.
+pub async fn run(
+    tables: watch::Receiver<Tables>,
+    report: watch::Receiver<NetworkReport>,
+    nameservers: Arc<Nameservers>,
+    faults: watch::Sender<Faults>,
+    containers: Arc<Containers>,
+) {
+    let beyond = (Upstream::new(RESOLV_CONF.into()), nameservers);
+    serve((tables, report), beyond, faults, containers, PORT).await;
+}
+
+/// Error messages by the address and protocol that they concern.
+pub type Faults = BTreeMap<(SocketAddr, &'static str), String>;
+
+async fn serve(
+    (tables, report): (watch::Receiver<Tables>, watch::Receiver<NetworkReport>),
+    (upstream, nameservers): (Upstream, Arc<Nameservers>),
+    faults: watch::Sender<Faults>,
+    containers: Arc<Containers>,
+    port: u16,
+) {
+    let shared = Arc::new(Shared {
+        book: RwLock::default(),
+        news: watch::Sender::default(),
+        in_vain: Mutex::default(),
+        report,
+        upstream,
+        nameservers,
+    });
+    tokio::select! {
+        () = relay::serve(shared.clone(), containers) => {}
+        () = serve_gateways(shared, tables, faults, port) => {}
+    }
+}
+
+async fn serve_gateways(
+    shared: Arc<Shared>,
+    mut tables: watch::Receiver<Tables>,
+    faults: watch::Sender<Faults>,
+    port: u16,
+) {
+    let mut listeners: BTreeMap<(String, SocketAddr), Listener> = BTreeMap::new();
+    loop {
+        let now = tables.borrow_and_update().clone();
+        let wanted = gateways(&now, port);
+        shared.book.write().update(now);
+        shared.in_vain.lock().clear();
+        shared.news.send_replace(());
+        // Old listeners stop first, because another network may have the same address.
+        listeners.retain(|at, _| wanted.contains(at));
+        faults.send_if_modified(|faults| {
+            let before = faults.len();
+            faults.retain(|(addr, _), _| wanted.iter().any(|(_, wanted)| wanted == addr));
+            faults.len() != before
+        });
+        for at in wanted {
+            listeners.entry(at).or_insert_with_key(|(network, addr)| {
+                Listener::start(network.clone(), *addr, shared.clone(), faults.clone())
+            });
+        }
+        if tables.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Returns the IPv4 gateway addresses of all networks; they are the same on every host. The
+/// engine's resolvers query them for both address families.
+fn gateways(tables: &Tables, port: u16) -> Vec<(String, SocketAddr)> {
+    let of = |network: &skep_proto::v1::HostNetwork| {
+        let id = network.id.clone();
+        network
+            .subnets
+            .iter()
+            .filter_map(|subnet| subnet.gateway.parse::<IpAddr>().ok())
+            .filter(IpAddr::is_ipv4)
+            .map(move |gateway| (id.clone(), SocketAddr::new(gateway, port)))
+            .collect::<Vec<_>>()
+    };
+    tables.networks.values().flat_map(|n| of(n)).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,157 @@
+//! Reports a task that is being stopped as ended once its process has exited, so that the next
+//! task of its slot can start while the engine still cleans up.
+
+use skep_proto::v1::{MountType, PortMode, TaskState};
+
+use super::{ContainerKnowledge, Operation, TaskMachine};
+
+impl TaskMachine {
+    /// Handles the engine's event that the process of a container has exited.
+    pub fn on_process_exit(&mut self, container_id: &str, exit_code: i32, now_ns: i64) {
+        if let ContainerKnowledge::Present(view) = self.container.clone()
+            && view.id == container_id
+            && self.busy == Some(Operation::Stop)
+            && self.is_unwanted()
+            && self.failure.is_none()
+            && !self.has_volumes()
+            && !self.is_terminal()
+        {
+            self.record_container(&view);
+            if let Some(container) = self.status.container.as_mut() {
+                container.exit_code = Some(exit_code);
+                container.pid = 0;
+            }
+            self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
+        }
+        self.mark_touched();
+    }
+
+    /// Returns whether the task is reported as ended but its engine may still hold its ports.
+    pub fn still_has_ports(&self) -> bool {
+        self.busy == Some(Operation::Stop) && self.is_terminal() && self.has_host_ports()
+    }
+
+    /// Returns whether the task publishes ports in host mode. Its engine holds them, for one task
+    /// at a time. Ports in ingress mode are nftables rules.
+    pub fn has_host_ports(&self) -> bool {
+        let endpoint = self.assignment.as_ref().and_then(|a| a.endpoint.as_ref());
+        endpoint.is_some_and(|e| e.ports.iter().any(|p| p.mode() == PortMode::Host))
+    }
+
+    /// Returns whether the task has volumes. Some volume drivers attach a volume to one host at
+    /// a time, so it is free only once the engine has unmounted it.
+    pub(super) fn has_volumes(&self) -> bool {
+        let spec = self.assignment.as_ref().and_then(|a| a.spec.as_ref());
+        let container = spec.and_then(|s| s.container.as_ref());
+        container.is_none_or(|c| c.mounts.iter().any(|m| m.r#type() == MountType::Volume))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::v1::{
+        Assignment, EndpointSpec, Mount, MountType, PortConfig, PortMode, TaskState,
+    };
+
+    use super::super::tests::{assignment, drive, running, view};
+    use crate::runtime::{Phase, View};
+    use crate::task::machine::{NextStep, Operation, Outcome, TaskMachine};
+
+    /// A task that is being stopped.
+    fn stopping(with: impl FnOnce(&mut Assignment)) -> TaskMachine {
+        let mut machine = running();
+        let mut assignment = assignment(TaskState::Shutdown);
+        with(&mut assignment);
+        machine.assign(assignment);
+        assert_eq!(machine.next_step(1), NextStep::Run(Operation::Stop));
+        machine
+    }
+
+    #[test]
+    fn a_stopped_task_has_ended_when_its_process_is_gone() {
+        let mut machine = stopping(|_| {});
+        machine.on_process_exit("c", 143, 5);
+        assert_eq!(machine.status().state(), TaskState::Shutdown);
+        let container = machine.status().container.clone().unwrap();
+        assert_eq!((container.exit_code, container.pid), (Some(143), 0));
+        assert!(!machine.has_ended(), "its files are still mounted");
+        assert_eq!(machine.next_step(6), NextStep::Idle);
+        machine.apply_outcome(Outcome::Done, 7);
+        let exited = View {
+            exit_code: 143,
+            ..view(Phase::Exited)
+        };
+        drive(
+            &mut machine,
+            vec![(Operation::Inspect, Outcome::Seen(Some(exited)))],
+        );
+        assert_eq!(machine.next_step(8), NextStep::Idle);
+        assert!(machine.has_ended());
+        assert_eq!(machine.status().at_ns, 5, "it is told once");
+    }
+
+    #[test]
+    fn what_is_to_be_removed_is_removed_once_it_was_cleared_up() {
+        let mut machine = stopping(|a| a.set_desired(TaskState::Remove));
+        machine.on_process_exit("c", 0, 5);
+        assert_eq!(machine.status().state(), TaskState::Shutdown);
+        assert_eq!(machine.next_step(6), NextStep::Idle);
+        machine.apply_outcome(Outcome::Done, 7);
+        drive(
+            &mut machine,
+            vec![
+                (Operation::Inspect, Outcome::Seen(Some(view(Phase::Exited)))),
+                (Operation::Remove, Outcome::Done),
+            ],
+        );
+    }
+
+    #[test]
+    fn other_ends_are_looked_at() {
+        let mut by_itself = running();
+        by_itself.on_process_exit("c", 0, 5);
+        assert_eq!(by_itself.status().state(), TaskState::Running);
+        assert_eq!(by_itself.next_step(5), NextStep::Run(Operation::Inspect));
+
+        let mut other = stopping(|_| {});
+        other.on_process_exit("another", 0, 5);
+        assert_eq!(other.status().state(), TaskState::Running);
+
+        let mut data = stopping(|a| {
+            let spec = a.spec.get_or_insert_default();
+            let container = spec.container.get_or_insert_default();
+            container.mounts = vec![Mount {
+                r#type: MountType::Volume.into(),
+                ..Mount::default()
+            }];
+        });
+        data.on_process_exit("c", 0, 5);
+        assert_eq!(data.status().state(), TaskState::Running);
+    }
+
+    #[test]
+    fn ports_are_its_own_until_the_engine_is_done() {
+        let mut machine = stopping(|a| {
+            a.endpoint = Some(EndpointSpec {
+                ports: vec![PortConfig {
+                    mode: PortMode::Host.into(),
+                    ..PortConfig::default()
+                }],
+                ..EndpointSpec::default()
+            });
+        });
+        assert!(!machine.still_has_ports(), "it runs");
+        machine.on_process_exit("c", 0, 5);
+        assert!(machine.still_has_ports());
+        machine.apply_outcome(Outcome::Done, 7);
+        assert!(!machine.still_has_ports());
+        let mut without = stopping(|a| {
+            a.endpoint = Some(EndpointSpec {
+                ports: vec![PortConfig::default()],
+                ..EndpointSpec::default()
+            });
+        });
+        without.on_process_exit("c", 0, 5);
+        assert!(!without.still_has_ports());
+    }
+}

@@ -1,0 +1,189 @@
+//! Connection draining: a task that is to stop keeps running until no host sends it new
+//! connections and its open ones have had time to finish.
+
+use skep_proto::v1::{TaskState, TaskStatus};
+
+use super::TaskMachine;
+
+/// Status message during the drain period.
+const DRAINING: &str = "draining connections";
+/// Longest wait of a task on networks for confirmation that no host sends it new connections.
+/// Swarm delays the stop of every task by this time.
+const UNLISTED_NS_MAX: i64 = 2_000_000_000;
+
+/// Drain state of a task that is to stop and still runs.
+#[derive(Debug, Clone, Default)]
+pub(super) struct DrainState {
+    /// Start of the drain period, which comes before the stop signal.
+    since_ns: Option<i64>,
+    /// Whether no host sends the task new connections any more.
+    is_unlisted: bool,
+}
+
+impl DrainState {
+    /// Restores the drain state after an agent's restart, which does not extend the drain
+    /// period.
+    pub(super) fn from_status(status: &TaskStatus) -> Self {
+        Self {
+            since_ns: (status.message == DRAINING).then_some(status.at_ns),
+            is_unlisted: false,
+        }
+    }
+}
+
+impl TaskMachine {
+    /// Returns until when a task that is to stop keeps running to drain. `None` if it need not,
+    /// because it never ran, is unhealthy or fenced, or was removed by the leader.
+    pub(super) fn drain_deadline(&mut self, now_ns: i64) -> Option<i64> {
+        let assignment = self.assignment.as_ref()?;
+        let container = assignment.spec.as_ref()?.container.as_ref()?;
+        let is_listed = !self.leaving.is_unlisted && !assignment.addresses.is_empty();
+        let drain_ns = container.drain_period_ns;
+        let period_ns = drain_ns.max(if is_listed { UNLISTED_NS_MAX } else { 0 });
+        let serves = self.status.state() == TaskState::Running && self.failure.is_none();
+        if period_ns <= 0 || !self.is_unwanted() || self.forget || !serves || self.fenced.is_some()
+        {
+            return None;
+        }
+        // A clock that was set back does not extend the drain period.
+        let since_ns = self.leaving.since_ns.map_or(now_ns, |at| at.min(now_ns));
+        self.leaving.since_ns = Some(since_ns);
+        if since_ns.saturating_add(drain_ns) > now_ns {
+            self.set_message(DRAINING, now_ns);
+        }
+        let until_ns = since_ns.saturating_add(period_ns);
+        (until_ns > now_ns).then_some(until_ns)
+    }
+
+    /// Records that no host sends the task new connections.
+    pub fn mark_unlisted(&mut self) {
+        self.leaving.is_unlisted = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skep_proto::v1::{Assignment, NetworkAddress};
+
+    use super::super::tests::{assignment, drive, running, view};
+    use super::*;
+    use crate::runtime::{Health, Phase, View};
+    use crate::task::machine::{NextStep, Operation, Outcome};
+
+    fn draining(desired: TaskState, period_ns: i64) -> Assignment {
+        let mut assignment = assignment(desired);
+        let spec = assignment.spec.get_or_insert_default();
+        spec.container.get_or_insert_default().drain_period_ns = period_ns;
+        assignment
+    }
+
+    /// Returns a running task that has been asked to stop.
+    fn leaving(period_ns: i64) -> TaskMachine {
+        let mut machine = running();
+        machine.assign(draining(TaskState::Shutdown, period_ns));
+        machine
+    }
+
+    #[test]
+    fn a_task_that_is_to_stop_drains_first() {
+        let mut machine = leaving(1_000);
+        assert_eq!(machine.next_step(10), NextStep::At(1_010));
+        assert_eq!(machine.status().state(), TaskState::Running);
+        assert_eq!(machine.status().message, "draining connections");
+        machine.mark_touched();
+        assert_eq!(machine.next_step(500), NextStep::Run(Operation::Inspect));
+        let seen = Outcome::Seen(Some(view(Phase::Running)));
+        machine.apply_outcome(seen, 500);
+        assert_eq!(
+            machine.next_step(500),
+            NextStep::At(1_010),
+            "looking starts nothing anew"
+        );
+        assert_eq!(machine.next_step(1_010), NextStep::Run(Operation::Stop));
+    }
+
+    #[test]
+    fn a_clock_that_is_put_back_holds_up_no_stop() {
+        let mut machine = leaving(1_000);
+        assert_eq!(machine.next_step(5_000_000), NextStep::At(5_001_000));
+        assert_eq!(machine.next_step(10), NextStep::At(1_010));
+        assert_eq!(machine.next_step(1_010), NextStep::Run(Operation::Stop));
+    }
+
+    #[test]
+    fn a_task_on_networks_stops_once_all_hosts_know() {
+        let leaving = || {
+            let mut machine = running();
+            let mut assignment = draining(TaskState::Shutdown, 0);
+            assignment.addresses.push(NetworkAddress::default());
+            machine.assign(assignment);
+            machine
+        };
+        let mut told = leaving();
+        assert_eq!(told.next_step(10), NextStep::At(2_000_000_010));
+        assert_eq!(told.status().message, "started", "nothing worth a word");
+        told.mark_unlisted();
+        assert_eq!(told.next_step(20), NextStep::Run(Operation::Stop));
+        let mut untold = leaving();
+        untold.next_step(10);
+        assert_eq!(
+            untold.next_step(2_000_000_010),
+            NextStep::Run(Operation::Stop)
+        );
+        let mut told_before = running();
+        told_before.mark_unlisted();
+        told_before.assign(draining(TaskState::Shutdown, 0));
+        assert_eq!(told_before.next_step(10), NextStep::Run(Operation::Stop));
+    }
+
+    #[test]
+    fn a_restarted_agent_gives_a_draining_task_no_more_time() {
+        let mut before = leaving(1_000);
+        before.next_step(10);
+        let assignment = draining(TaskState::Shutdown, 1_000);
+        let mut machine = TaskMachine::from_stored(assignment, before.status().clone(), false);
+        assert_eq!(machine.next_step(600), NextStep::Run(Operation::Inspect));
+        machine.apply_outcome(Outcome::Seen(Some(view(Phase::Running))), 600);
+        assert_eq!(machine.next_step(600), NextStep::At(1_010));
+    }
+
+    #[test]
+    fn what_never_served_or_is_not_well_does_not_drain() {
+        let mut prepared = TaskMachine::for_new_task(draining(TaskState::Running, 1_000), false);
+        drive(
+            &mut prepared,
+            vec![
+                (Operation::Create, Outcome::Created("c".into())),
+                (Operation::Start, Outcome::Done),
+                (
+                    Operation::Inspect,
+                    Outcome::Seen(Some(View {
+                        health: Health::Starting,
+                        ..view(Phase::Running)
+                    })),
+                ),
+            ],
+        );
+        prepared.next_step(1);
+        prepared.assign(draining(TaskState::Shutdown, 1_000));
+        assert_eq!(prepared.next_step(10), NextStep::Run(Operation::Stop));
+
+        let mut sick = running();
+        sick.assign(draining(TaskState::Running, 1_000));
+        sick.mark_touched();
+        let seen = View {
+            health: Health::Unhealthy,
+            ..view(Phase::Running)
+        };
+        drive(
+            &mut sick,
+            vec![(Operation::Inspect, Outcome::Seen(Some(seen)))],
+        );
+        assert_eq!(sick.next_step(1), NextStep::Run(Operation::Stop));
+        assert_eq!(leaving(0).next_step(10), NextStep::Run(Operation::Stop));
+        let mut forgotten = running();
+        forgotten.assign(draining(TaskState::Running, 1_000));
+        forgotten.remove();
+        assert_eq!(forgotten.next_step(10), NextStep::Run(Operation::Stop));
+    }
+}

@@ -1,0 +1,580 @@
+//! State machine of one task. From the desired state, the known state of the container and the
+//! last reported status it decides the next operation. It is level-triggered: after any doubt
+//! it inspects the container again and decides anew, so that a duplicate message, a lost
+//! response or a restart in the middle never creates a second container.
+//!
+//! Pure: no clock, no I/O.
+
+mod died;
+mod drain;
+mod fence;
+mod member;
+mod outage;
+mod report;
+#[cfg(test)]
+mod tests;
+
+use skep_proto::v1::{Assignment, TaskState, TaskStatus};
+
+use crate::runtime::{Created, Health, Phase, RuntimeError, View, container_name};
+use drain::DrainState;
+use fence::FenceState;
+use outage::Certainty;
+
+/// Stop grace period of a container whose spec sets none.
+const GRACE_NS_DEFAULT: i64 = 10_000_000_000;
+/// Status message of a task that ended because its engine stopped.
+const WITH_ENGINE: &str = "stopped with its engine";
+/// First and longest backoff before an operation is retried.
+const RETRY_NS: (i64, i64) = (100_000_000, 5_000_000_000);
+
+/// Operation on a task's container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    /// Inspects the container.
+    Inspect,
+    /// Pulls the container's image.
+    Pull,
+    /// Creates the container.
+    Create,
+    /// Starts the container.
+    Start,
+    /// Stops the container, with a grace period.
+    Stop,
+    /// Removes the container.
+    Remove,
+}
+
+/// Result of an operation on a task's container.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Outcome {
+    /// The container was inspected; `None` if it does not exist.
+    Seen(Option<View>),
+    /// The container was created.
+    Created(Created),
+    /// Any other operation succeeded.
+    Done,
+    /// The operation failed.
+    Failed(RuntimeError),
+    /// The container cannot be prepared or started, because the engine's disk is full.
+    NoSpace(String),
+    /// The operation was aborted, for example because another state is desired.
+    Interrupted,
+}
+
+/// Next step that a task's state machine asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NextStep {
+    /// Run this operation, then call [`TaskMachine::apply_outcome`].
+    Run(Operation),
+    /// Wait until something changes.
+    Idle,
+    /// Call [`TaskMachine::next_step`] again at this time, Unix nanoseconds.
+    At(i64),
+    /// Drop the state machine: the container is gone and no leader needs the task's status.
+    Forget,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+enum ContainerKnowledge {
+    /// The container must be inspected before anything else.
+    Unknown,
+    Absent,
+    Present(View),
+}
+
+/// State machine of one task on this host.
+#[derive(Debug, Clone)]
+pub struct TaskMachine {
+    task_id: String,
+    /// Newest assignment; `None` for an orphaned container, whose task was not assigned.
+    assignment: Option<Assignment>,
+    /// The container's name, or its id if it is orphaned.
+    reference: String,
+    desired: TaskState,
+    forget: bool,
+    status: TaskStatus,
+    container: ContainerKnowledge,
+    image: ImageState,
+    /// Whether a pull has to wait for the leader's registry credentials, which are not on disk.
+    auth_withheld: bool,
+    /// Whether the start has to wait for a leader's assignment; see [`fence::needs_leader`].
+    needs_leader: bool,
+    /// Reason why a container that still runs counts as failed.
+    failure: Option<String>,
+    /// Progress of connection draining before the stop signal.
+    leaving: DrainState,
+    fenced: Option<FenceState>,
+    busy: Option<Operation>,
+    /// Warnings from the container's creation, such as options that the engine does not support;
+    /// reported once, when the task starts.
+    notes: String,
+    /// Whether the container changed during an operation, and has to be inspected again after it.
+    stale: bool,
+    retries: u32,
+    not_before_ns: i64,
+    /// Whether other containers of the task come first: this one is created, but not started.
+    is_held: bool,
+    /// Whether the container has ended and is to start again.
+    starts_again: bool,
+    /// Whether the container was running and healthy before it ended.
+    has_run: bool,
+    certainty: Certainty,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ImageState {
+    Assumed,
+    Missing,
+    Pulled,
+}
+
+impl TaskMachine {
+    /// Creates the state machine of a new task. `maybe_running`: the host may already have its
+    /// container, so it is inspected first.
+    pub fn for_new_task(assignment: Assignment, maybe_running: bool) -> Self {
+        let container = if maybe_running {
+            ContainerKnowledge::Unknown
+        } else {
+            ContainerKnowledge::Absent
+        };
+        Self {
+            task_id: assignment.task_id.clone(),
+            reference: container_name(&assignment),
+            desired: assignment.desired(),
+            assignment: Some(assignment),
+            forget: false,
+            status: TaskStatus::default(),
+            container,
+            image: ImageState::Assumed,
+            auth_withheld: false,
+            needs_leader: false,
+            failure: None,
+            leaving: DrainState::default(),
+            fenced: None,
+            busy: None,
+            notes: String::new(),
+            stale: false,
+            retries: 0,
+            not_before_ns: 0,
+            is_held: false,
+            starts_again: false,
+            has_run: false,
+            certainty: Certainty::new(maybe_running),
+        }
+    }
+
+    /// Restores the state machine of a task read from disk, with its last status.
+    pub fn from_stored(assignment: Assignment, status: TaskStatus, auth_withheld: bool) -> Self {
+        Self {
+            leaving: DrainState::from_status(&status),
+            fenced: FenceState::from_status(&status),
+            needs_leader: fence::needs_leader(&assignment, &status),
+            status,
+            auth_withheld,
+            ..Self::for_new_task(assignment, true)
+        }
+    }
+
+    /// Creates the state machine of an orphaned container, which it stops and removes.
+    pub fn for_orphan(task_id: String, container_id: String) -> Self {
+        Self {
+            assignment: None,
+            reference: container_id,
+            desired: TaskState::Remove,
+            forget: true,
+            ..Self::for_new_task(
+                Assignment {
+                    task_id,
+                    ..Assignment::default()
+                },
+                true,
+            )
+        }
+    }
+
+    /// Returns the newest assignment; `None` for an orphaned container.
+    pub fn assignment(&self) -> Option<&Assignment> {
+        self.assignment.as_ref()
+    }
+
+    /// Returns the status to report.
+    pub fn status(&self) -> &TaskStatus {
+        &self.status
+    }
+
+    /// Returns the container's id if it is known, otherwise its name.
+    pub fn reference(&self) -> &str {
+        match &self.container {
+            ContainerKnowledge::Present(view) if !view.id.is_empty() => &view.id,
+            _ => &self.reference,
+        }
+    }
+
+    /// Returns whether nothing of the task runs or will run, so that its resources can be
+    /// released.
+    pub fn has_ended(&self) -> bool {
+        self.busy.is_none() && self.is_terminal()
+    }
+
+    /// Returns whether to abort the current operation: a pull for a task that is to stop, or any
+    /// for one that was given up without its engine.
+    pub fn wants_interrupt(&self) -> bool {
+        (self.busy == Some(Operation::Pull) && self.is_unwanted())
+            || self.certainty == Certainty::Abandoned
+    }
+
+    /// Applies an assignment from the leader. An older generation is ignored, and the desired
+    /// state never goes back.
+    pub fn assign(&mut self, assignment: Assignment) {
+        if let Some(held) = &self.assignment
+            && assignment.generation < held.generation
+        {
+            return;
+        }
+        if self.assignment.is_none() {
+            // The orphaned container has a task after all; its status is unknown.
+            self.desired = TaskState::New;
+            self.reference = container_name(&assignment);
+            self.container = ContainerKnowledge::Unknown;
+        }
+        self.forget = false;
+        (self.auth_withheld, self.needs_leader) = (false, false);
+        self.desired = self.desired.max(assignment.desired());
+        self.assignment = Some(assignment);
+        self.not_before_ns = 0;
+    }
+
+    /// Accepts the next assignment whatever its generation, because the leader's state may have gone back.
+    pub fn reset_generation(&mut self) {
+        if let Some(held) = &mut self.assignment {
+            held.generation = 0;
+        }
+    }
+
+    /// Stops and removes the container, then forgets the task, because the leader has removed it.
+    pub fn remove(&mut self) {
+        self.forget = true;
+        self.not_before_ns = 0;
+    }
+
+    /// Marks the container as changed, so that it is inspected again.
+    pub fn mark_touched(&mut self) {
+        if self.busy.is_some() {
+            self.stale = true;
+        } else {
+            self.container = ContainerKnowledge::Unknown;
+        }
+        self.not_before_ns = 0;
+    }
+
+    /// Compares the container with the list of all containers (`None`: not listed), and has it
+    /// inspected again if they differ.
+    pub fn on_listing(&mut self, phase: Option<Phase>) {
+        if self.busy.is_some() {
+            return;
+        }
+        let known = match &self.container {
+            ContainerKnowledge::Unknown => return,
+            ContainerKnowledge::Absent => None,
+            ContainerKnowledge::Present(view) => Some(view.phase),
+        };
+        if known != phase {
+            self.container = ContainerKnowledge::Unknown;
+        }
+    }
+
+    /// Reports a pull's progress as the status message.
+    pub fn report_progress(&mut self, text: String, now_ns: i64) {
+        if self.busy == Some(Operation::Pull) && self.status.message != text {
+            self.status.message = text;
+            self.status.at_ns = now_ns;
+        }
+    }
+
+    /// Returns the next step. A returned operation counts as running until
+    /// [`TaskMachine::apply_outcome`].
+    pub fn next_step(&mut self, now_ns: i64) -> NextStep {
+        if self.busy.is_some() || self.certainty == Certainty::Abandoned {
+            return NextStep::Idle;
+        }
+        // A longer wait than the longest backoff means that the clock was set back.
+        let wait_ns = self.not_before_ns.saturating_sub(now_ns);
+        if (1..=RETRY_NS.1).contains(&wait_ns) {
+            return NextStep::At(self.not_before_ns);
+        }
+        self.advance(TaskState::Accepted, "accepted", now_ns);
+        let next = match self.container.clone() {
+            ContainerKnowledge::Unknown => NextStep::Run(Operation::Inspect),
+            ContainerKnowledge::Absent => self.step_without_container(now_ns),
+            ContainerKnowledge::Present(view) => self.step_with_container(&view, now_ns),
+        };
+        if let NextStep::Run(operation) = next {
+            self.busy = Some(operation);
+        }
+        next
+    }
+
+    /// Applies the result of the operation that [`TaskMachine::next_step`] returned.
+    pub fn apply_outcome(&mut self, outcome: Outcome, now_ns: i64) {
+        let Some(operation) = self.busy.take() else {
+            return;
+        };
+        match outcome {
+            Outcome::Failed(error) => self.on_error(operation, error, now_ns),
+            Outcome::NoSpace(why) => self.release_unstarted(why, now_ns),
+            Outcome::Interrupted => self.container = ContainerKnowledge::Unknown,
+            Outcome::Seen(seen) => self.on_inspected(seen, now_ns),
+            Outcome::Created(Created { id, notes }) => {
+                self.retries = 0;
+                self.notes = notes.join("; ");
+                self.container = ContainerKnowledge::Present(View {
+                    id,
+                    task_id: self.task_id.clone(),
+                    ..View::default()
+                });
+            }
+            Outcome::Done => {
+                self.retries = 0;
+                self.starts_again &= operation != Operation::Start;
+                match operation {
+                    Operation::Pull => self.image = ImageState::Pulled,
+                    Operation::Remove => self.container = ContainerKnowledge::Absent,
+                    _ => self.container = ContainerKnowledge::Unknown,
+                }
+            }
+        }
+        if std::mem::take(&mut self.stale) && self.container != ContainerKnowledge::Absent {
+            self.container = ContainerKnowledge::Unknown;
+        }
+    }
+
+    fn on_inspected(&mut self, seen: Option<View>, now_ns: i64) {
+        self.certainty.mark_inspected();
+        match seen {
+            Some(view) if view.task_id == self.task_id => {
+                self.retries = 0;
+                self.container = ContainerKnowledge::Present(view);
+            }
+            Some(_) => {
+                // Another container has the name, and must not be changed.
+                self.container = ContainerKnowledge::Absent;
+                let error = format!(
+                    "container name {} is in use by a container that does not belong to this \
+                     task: remove or rename it",
+                    self.reference
+                );
+                self.end(TaskState::Rejected, "container name in use", error, now_ns);
+            }
+            None => self.container = ContainerKnowledge::Absent,
+        }
+    }
+
+    fn is_terminal(&self) -> bool {
+        self.status.state() > TaskState::Running
+    }
+
+    /// Returns whether the task is to stop.
+    pub fn is_unwanted(&self) -> bool {
+        self.forget || self.desired >= TaskState::Shutdown || self.fenced.is_some()
+    }
+
+    fn is_removed(&self) -> bool {
+        self.forget || self.desired >= TaskState::Remove
+    }
+
+    fn step_without_container(&mut self, now_ns: i64) -> NextStep {
+        if self.is_unwanted() {
+            if !self.is_terminal() {
+                self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
+            }
+            return if self.forget {
+                NextStep::Forget
+            } else {
+                NextStep::Idle
+            };
+        }
+        let state = self.status.state();
+        if self.is_terminal() {
+            return NextStep::Idle;
+        }
+        if state >= TaskState::Starting {
+            let error = format!(
+                "container {} was removed from outside the swarm",
+                self.reference
+            );
+            self.end(TaskState::Failed, "container gone", error, now_ns);
+            return NextStep::Idle;
+        }
+        self.advance(TaskState::Preparing, "preparing", now_ns);
+        match self.image {
+            ImageState::Missing if self.auth_withheld => {
+                self.set_message(
+                    "waiting for a manager to send the registry credentials",
+                    now_ns,
+                );
+                NextStep::Idle
+            }
+            ImageState::Missing => NextStep::Run(Operation::Pull),
+            ImageState::Assumed | ImageState::Pulled => NextStep::Run(Operation::Create),
+        }
+    }
+
+    fn step_with_container(&mut self, view: &View, now_ns: i64) -> NextStep {
+        match view.phase {
+            Phase::Exited if self.starts_again && !self.is_unwanted() => return self.start(now_ns),
+            Phase::Exited => {
+                if !self.is_terminal() {
+                    self.finish_from_exit(view, now_ns);
+                }
+            }
+            Phase::Running => return self.step_running(view, now_ns),
+            Phase::Created if self.is_terminal() => {}
+            Phase::Created if self.is_unwanted() => {
+                self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
+            }
+            Phase::Created => {
+                self.record_container(view);
+                self.advance(TaskState::Ready, "prepared", now_ns);
+                return self.start(now_ns);
+            }
+        }
+        if self.is_removed() {
+            return NextStep::Run(Operation::Remove);
+        }
+        NextStep::Idle
+    }
+
+    fn start(&mut self, now_ns: i64) -> NextStep {
+        if self.is_held || self.needs_leader || self.desired < TaskState::Running {
+            return NextStep::Idle;
+        }
+        self.advance(TaskState::Starting, "starting", now_ns);
+        NextStep::Run(Operation::Start)
+    }
+
+    fn step_running(&mut self, view: &View, now_ns: i64) -> NextStep {
+        self.record_container(view);
+        if let Some(until_ns) = self.drain_deadline(now_ns) {
+            return NextStep::At(until_ns);
+        }
+        if self.is_unwanted() || self.is_terminal() || self.failure.is_some() {
+            return NextStep::Run(Operation::Stop);
+        }
+        match view.health {
+            Health::None | Health::Healthy => {
+                let message = match std::mem::take(&mut self.notes) {
+                    notes if notes.is_empty() => "started".to_owned(),
+                    notes => format!("started; {notes}"),
+                };
+                self.advance(TaskState::Running, &message, now_ns);
+                NextStep::Idle
+            }
+            Health::Starting => {
+                self.advance(TaskState::Starting, "starting", now_ns);
+                if self.status.state() == TaskState::Starting {
+                    self.set_message("waiting for its health check to pass", now_ns);
+                }
+                NextStep::Idle
+            }
+            Health::Unhealthy => {
+                let mut failure = "unhealthy container".to_owned();
+                if !view.health_output.is_empty() {
+                    failure = format!("{failure}: {}", view.health_output);
+                }
+                self.advance(TaskState::Starting, "starting", now_ns);
+                self.set_message("stopping an unhealthy container", now_ns);
+                self.failure = Some(failure);
+                NextStep::Run(Operation::Stop)
+            }
+        }
+    }
+
+    /// Derives the final state and its error from an exited container.
+    fn finish_from_exit(&mut self, view: &View, now_ns: i64) {
+        self.record_container(view);
+        if let Some(container) = self.status.container.as_mut() {
+            container.exit_code = Some(view.exit_code);
+            container.oom_killed = view.oom_killed;
+            container.pid = 0;
+        }
+        let exit = format!("task: non-zero exit ({})", view.exit_code);
+        let cause = match &self.failure {
+            Some(failure) => Some(failure.clone()),
+            None if view.oom_killed => Some("killed by the OOM killer".to_owned()),
+            None if !view.error.is_empty() => Some(view.error.clone()),
+            None => self.last_log_line(view),
+        };
+        if self.failure.is_none() && self.is_unwanted() {
+            self.end(TaskState::Shutdown, "shutdown", String::new(), now_ns);
+        } else if self.failure.is_none() && view.with_engine && !view.oom_killed {
+            // The engine stopped, so the task is treated as if it had lost its node: whatever the
+            // exit code, it has neither finished nor failed.
+            self.end(TaskState::Shutdown, WITH_ENGINE, String::new(), now_ns);
+        } else if self.failure.is_none() && view.exit_code == 0 {
+            self.end(TaskState::Complete, "finished", String::new(), now_ns);
+        } else {
+            let error = match cause {
+                Some(cause) => format!("{exit}: {cause}"),
+                None => exit,
+            };
+            self.end(TaskState::Failed, "failed", error, now_ns);
+        }
+    }
+
+    fn on_error(&mut self, operation: Operation, error: RuntimeError, now_ns: i64) {
+        match (operation, error) {
+            (_, RuntimeError::Unavailable(why)) => {
+                self.container = ContainerKnowledge::Unknown;
+                self.schedule_retry(&why, now_ns);
+            }
+            (Operation::Create, RuntimeError::NoSuchImage(why))
+                if self.image == ImageState::Pulled =>
+            {
+                self.end(TaskState::Rejected, "image missing", why, now_ns);
+            }
+            (Operation::Create, RuntimeError::NoSuchImage(_)) => self.image = ImageState::Missing,
+            // The container is most likely our own, so it is inspected and adopted. Only the first
+            // retry is without backoff.
+            (Operation::Create, RuntimeError::Conflict(why)) => {
+                self.container = ContainerKnowledge::Unknown;
+                if self.retries > 0 {
+                    self.schedule_retry(&why, now_ns);
+                }
+                self.retries = self.retries.saturating_add(1);
+            }
+            (Operation::Create | Operation::Pull, error) => {
+                // The operation may have succeeded despite the error, so inspect the container.
+                self.container = ContainerKnowledge::Unknown;
+                let what = if operation == Operation::Pull {
+                    "failed to pull image"
+                } else {
+                    "failed to create container"
+                };
+                self.end(TaskState::Rejected, what, error.to_string(), now_ns);
+            }
+            (Operation::Start, RuntimeError::Refused(why)) => {
+                self.container = ContainerKnowledge::Unknown;
+                self.end(TaskState::Failed, "failed to start container", why, now_ns);
+            }
+            (_, RuntimeError::NotFound(_)) => self.container = ContainerKnowledge::Unknown,
+            (_, error) => {
+                self.container = ContainerKnowledge::Unknown;
+                self.schedule_retry(&error.to_string(), now_ns);
+            }
+        }
+    }
+
+    fn schedule_retry(&mut self, why: &str, now_ns: i64) {
+        let wait = RETRY_NS
+            .0
+            .checked_shl(self.retries.min(16))
+            .unwrap_or(RETRY_NS.1)
+            .min(RETRY_NS.1);
+        self.retries = self.retries.saturating_add(1);
+        self.not_before_ns = now_ns.saturating_add(wait);
+        if !self.is_terminal() {
+            self.set_message(&format!("retrying: {why}"), now_ns);
+        }
+    }
+}

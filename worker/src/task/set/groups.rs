@@ -1,0 +1,144 @@
+//! Tasks with several containers in the event loop: an entry for each container, under `TASK/NAME`,
+//! and the steps of a task's containers together.
+
+use skep_proto::companions;
+use skep_proto::v1::{Assignment, TaskState, TaskStatus};
+
+use super::{Entry, TaskLoop, earliest};
+use crate::clock::now_ns;
+use crate::runtime::Runtime;
+use crate::task::group::{self, CompanionRole};
+use crate::task::machine::TaskMachine;
+
+impl<R: Runtime> TaskLoop<R> {
+    /// Returns the ids of all tasks, without those of their companions.
+    pub(super) fn task_ids(&self) -> impl Iterator<Item = &String> {
+        let is_task = |id: &&String| {
+            let (task_id, companion) = companions::split(id);
+            // An orphaned container of a companion is removed like a task.
+            companion.is_empty() || !self.entries.contains_key(task_id)
+        };
+        self.entries.keys().filter(is_task)
+    }
+
+    /// Returns the ids of a task's companions; none for a companion itself.
+    pub(super) fn companions_of(&self, task_id: &str) -> impl Iterator<Item = &String> {
+        let start = format!("{task_id}/");
+        let from = self.entries.range(start.clone()..).map(|(id, _)| id);
+        from.take_while(move |id| id.starts_with(&start))
+    }
+
+    /// Adds the companions of a new task, or applies their changed assignments.
+    pub(super) fn assign_companions(&mut self, task: &Assignment, maybe_running: bool) {
+        for (role, assignment) in group::companion_assignments(task) {
+            let id = assignment.task_id.clone();
+            match self.entries.get_mut(&id) {
+                Some(entry) => {
+                    entry.machine.assign(assignment);
+                    entry.role.get_or_insert(role);
+                }
+                None => self.add_companion(
+                    role,
+                    id,
+                    TaskMachine::for_new_task(assignment, maybe_running),
+                ),
+            }
+        }
+    }
+
+    /// Restores the companions of a task read from disk.
+    pub(super) fn restore_companions(
+        &mut self,
+        task: &Assignment,
+        status: &TaskStatus,
+        auth_withheld: bool,
+    ) {
+        for (role, assignment) in group::companion_assignments(task) {
+            let id = assignment.task_id.clone();
+            let machine =
+                TaskMachine::from_stored(assignment, role.final_status(status), auth_withheld);
+            self.add_companion(role.with_status(status), id, machine);
+        }
+    }
+
+    fn add_companion(&mut self, role: CompanionRole, id: String, machine: TaskMachine) {
+        self.insert(id.clone(), machine);
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.role = Some(role);
+        }
+    }
+
+    /// Steps the state machine of a container, and those of all others of its task.
+    pub(super) fn step(&mut self, id: &str) -> Option<i64> {
+        let (task_id, _) = companions::split(id);
+        let others: Vec<String> = self.companions_of(task_id).cloned().collect();
+        if others.is_empty() || !self.entries.contains_key(task_id) {
+            return self.step_one(id);
+        }
+        let mut wake = None;
+        let mut ids = vec![task_id.to_owned()];
+        ids.extend(others);
+        // What one container does lets others go on, which takes at most a round for each.
+        for _ in 0..=ids.len() {
+            let before = self.container_states(&ids);
+            wake = earliest(wake, self.coordinate_containers(task_id));
+            for id in &ids {
+                wake = earliest(wake, self.step_one(id));
+            }
+            if self.container_states(&ids) == before {
+                break;
+            }
+        }
+        self.publish(task_id);
+        wake
+    }
+
+    /// Returns what the other containers of a task depend on.
+    fn container_states(&self, ids: &[String]) -> Vec<Option<(TaskState, bool, bool)>> {
+        let state = |id: &String| {
+            let machine = &self.entries.get(id)?.machine;
+            Some((
+                machine.status().state(),
+                machine.is_up(),
+                machine.has_ended(),
+            ))
+        };
+        ids.iter().map(state).collect()
+    }
+
+    fn coordinate_containers(&mut self, task_id: &str) -> Option<i64> {
+        let start = format!("{task_id}/");
+        let mut entries = self.entries.range_mut(task_id.to_owned()..);
+        let (_, main) = entries.next().filter(|(id, _)| *id == task_id)?;
+        let members = entries.take_while(|(id, _)| id.starts_with(&start));
+        let mut members: Vec<(&mut TaskMachine, &mut CompanionRole)> = members
+            .filter_map(|(_, entry)| Some((&mut entry.machine, entry.role.as_mut()?)))
+            .collect();
+        members.sort_by_key(|(_, role)| role.position());
+        group::coordinate(&mut main.machine, &mut members, now_ns())
+    }
+
+    /// Returns the status of a task with all its containers.
+    pub(super) fn combined_status(&self, task_id: &str, main: &TaskMachine) -> TaskStatus {
+        let entries = self.companions_of(task_id);
+        let entries = entries.filter_map(|id| self.entries.get(id));
+        let mut members: Vec<(&TaskMachine, &CompanionRole)> = entries
+            .filter_map(|Entry { machine, role, .. }| Some((machine, role.as_ref()?)))
+            .collect();
+        if members.is_empty() {
+            return main.status().clone();
+        }
+        members.sort_by_key(|(_, role)| role.position());
+        group::combined_status(main, &members)
+    }
+
+    /// Whether an ended container is a companion that may start again with its task.
+    pub(super) fn may_restart(&self, id: &str) -> bool {
+        let (task_id, companion) = companions::split(id);
+        let main = self.entries.get(task_id).filter(|_| !companion.is_empty());
+        main.is_some_and(|main| !main.machine.has_ended())
+    }
+}
+
+#[cfg(test)]
+mod tests;

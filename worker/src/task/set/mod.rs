@@ -1,0 +1,568 @@
+//! Event loop of a host's tasks: passes assignments and engine events to the state machines,
+//! runs their operations, one at a time per task, and publishes statuses to the board and to
+//! disk.
+
+mod fence;
+mod groups;
+mod outage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use skep_proto::companions;
+use skep_proto::v1::Assignments;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use self::fence::Fence;
+use super::board::StatusBoard;
+use super::group::CompanionRole;
+use super::last_line;
+use super::lease::Lease;
+use super::machine::{NextStep, Operation, Outcome, TaskMachine};
+use super::perform::perform;
+use crate::clock::now_ns;
+use crate::disk;
+use crate::files::Files;
+use crate::runtime::{Event, Listed, Result as RuntimeResult, Runtime};
+use crate::store::{Store, StoredTask};
+
+/// Capacity of the input queue; senders wait when it is full.
+const INPUTS_MAX: usize = 1024;
+/// Longest wait of a start for ports that ending tasks still hold; then it is tried anyway.
+const PORTS_WAIT: Duration = Duration::from_secs(10);
+
+/// Input of the event loop that manages a host's tasks.
+#[derive(Debug)]
+pub enum Input {
+    /// Assignments from a leader, and the ids of tasks that stay although a full set of assignments
+    /// lacks them.
+    Assigned(Assignments, Vec<String>),
+    /// Engine event of a task's container.
+    Event(Event),
+    /// The engine is reachable (`None`), or why it is not.
+    Engine(Option<String>),
+    /// No host sends these tasks new connections.
+    Unlisted(Vec<String>),
+    /// Progress of a pull: task id and text.
+    Progress(String, String),
+    /// Asks for the longest stop grace period of all tasks, in nanoseconds.
+    Grace(oneshot::Sender<i64>),
+    /// Stops and removes all containers; answered once none is left.
+    Leave(oneshot::Sender<()>),
+}
+
+/// Sends inputs to the event loop.
+#[derive(Debug, Clone)]
+pub struct TasksHandle(mpsc::Sender<Input>);
+
+impl TasksHandle {
+    /// Applies a leader's assignments, in order. Tasks that a full set of assignments lacks are
+    /// removed, except for those in `kept`. `false` if the event loop has ended.
+    pub async fn assign(&self, change: Assignments, kept: Vec<String>) -> bool {
+        self.0.send(Input::Assigned(change, kept)).await.is_ok()
+    }
+
+    /// Records that no host sends these tasks new connections. `false` if the event loop has
+    /// ended.
+    pub async fn mark_unlisted(&self, task_ids: Vec<String>) -> bool {
+        self.0.send(Input::Unlisted(task_ids)).await.is_ok()
+    }
+
+    /// Returns the longest stop grace period of this node's tasks.
+    pub async fn longest_grace(&self) -> Duration {
+        let (sender, receiver) = oneshot::channel();
+        let asked = self.0.send(Input::Grace(sender)).await.is_ok();
+        let grace_ns = if asked { receiver.await.ok() } else { None };
+        Duration::from_nanos(grace_ns.map_or(0, |ns| ns.max(0).unsigned_abs()))
+    }
+
+    /// Stops and removes every container of this node, and waits until that is done. `false` if
+    /// the event loop has ended.
+    pub async fn leave(&self) -> bool {
+        let (sender, receiver) = oneshot::channel();
+        self.0.send(Input::Leave(sender)).await.is_ok() && receiver.await.is_ok()
+    }
+}
+
+struct Entry {
+    machine: TaskMachine,
+    /// Of companions only, whose entries have the id `TASK/NAME`.
+    role: Option<CompanionRole>,
+    running: Option<AbortHandle>,
+    /// Cancelled once the task is to stop.
+    unwanted: CancellationToken,
+}
+
+type OperationResult = (String, Outcome);
+
+/// Event loop of a host's tasks, driven by [`TaskLoop::run`].
+pub struct TaskLoop<R> {
+    runtime: Arc<R>,
+    board: Arc<StatusBoard>,
+    store: Arc<Store>,
+    files: Arc<Files>,
+    inputs: mpsc::Receiver<Input>,
+    handle: mpsc::Sender<Input>,
+    entries: BTreeMap<String, Entry>,
+    operations: JoinSet<OperationResult>,
+    lists: JoinSet<RuntimeResult<Vec<Listed>>>,
+    engine_error: Arc<watch::Sender<String>>,
+    /// End of the grace period of an engine that fails; `None` while it works.
+    give_up_at: Option<Instant>,
+    no_space: watch::Sender<Option<Instant>>,
+    reconcile_interval: Duration,
+    /// Whether a leader has sent all assignments, so that containers without one are orphaned.
+    complete: bool,
+    leaving: Option<oneshot::Sender<()>>,
+    /// Whether all containers were listed at least once since this host began to leave the swarm.
+    swept: bool,
+    /// Ended tasks whose ports the engine still holds.
+    ports_held: watch::Sender<BTreeSet<String>>,
+    fence: Fence,
+}
+
+impl<R: Runtime> TaskLoop<R> {
+    /// Creates the event loop with the tasks restored from disk.
+    pub fn new(
+        runtime: Arc<R>,
+        board: Arc<StatusBoard>,
+        store: Arc<Store>,
+        files: Arc<Files>,
+        lease: Arc<Lease>,
+        restored: Vec<StoredTask>,
+        reconcile_interval: Duration,
+    ) -> (Self, TasksHandle, watch::Receiver<String>) {
+        let (handle, inputs) = mpsc::channel(INPUTS_MAX);
+        let (engine_error, engine_errors) = watch::channel(String::new());
+        let mut tasks = Self {
+            runtime,
+            board,
+            store,
+            files,
+            inputs,
+            handle: handle.clone(),
+            entries: BTreeMap::new(),
+            operations: JoinSet::new(),
+            lists: JoinSet::new(),
+            engine_error: Arc::new(engine_error),
+            give_up_at: None,
+            no_space: watch::Sender::default(),
+            reconcile_interval,
+            complete: false,
+            leaving: None,
+            swept: false,
+            ports_held: watch::Sender::default(),
+            fence: Fence::new(lease),
+        };
+        for stored in restored {
+            let assignment = stored.assignment.unwrap_or_default();
+            let status = stored.status.unwrap_or_default();
+            let task_id = assignment.task_id.clone();
+            tasks.restore_companions(&assignment, &status, stored.auth_withheld);
+            let machine = TaskMachine::from_stored(assignment, status, stored.auth_withheld);
+            tasks.insert(task_id.clone(), machine);
+            tasks.publish(&task_id);
+        }
+        (tasks, TasksHandle(handle), engine_errors)
+    }
+
+    /// Runs until it is aborted, which also aborts running operations; the next run inspects
+    /// the containers again.
+    pub async fn run(mut self) {
+        let mut watchers = JoinSet::new();
+        watchers.spawn(super::watch::watch(
+            self.runtime.clone(),
+            self.handle.clone(),
+        ));
+        let mut reconcile = tokio::time::interval(self.reconcile_interval);
+        reconcile.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut lease = tokio::time::interval(fence::CHECK_INTERVAL);
+        lease.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut outage = tokio::time::interval(outage::CHECK_INTERVAL);
+        outage.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let ids: Vec<String> = self.entries.keys().cloned().collect();
+        let mut wake = self.step_all(&ids);
+        loop {
+            let alarm = async {
+                match wake {
+                    Some(at) => {
+                        let wait = at.saturating_sub(now_ns()).max(0).unsigned_abs();
+                        tokio::time::sleep(Duration::from_nanos(wait)).await;
+                    }
+                    None => std::future::pending().await,
+                }
+            };
+            let touched: Vec<String> = tokio::select! {
+                input = self.inputs.recv() => match input {
+                    Some(input) => self.handle_input(input),
+                    None => return,
+                },
+                Some(finished) = self.operations.join_next() => self.on_operation_done(finished),
+                Some(listed) = self.lists.join_next() => match listed {
+                    Ok(listed) => self.apply_listing(listed),
+                    Err(_) => Vec::new(),
+                },
+                _ = reconcile.tick() => {
+                    self.start_listing();
+                    Vec::new()
+                }
+                _ = lease.tick(), if self.fence.is_needed() => self.check_lease(),
+                _ = outage.tick(), if self.give_up_at.is_some() => self.check_outage(),
+                () = alarm => {
+                    // Steps all state machines, as it is unknown which are due; the others ask for
+                    // the same time again.
+                    wake = None;
+                    self.entries.keys().cloned().collect()
+                }
+            };
+            wake = earliest(wake, self.step_all(&touched));
+            self.check_leave_done();
+        }
+    }
+
+    fn insert(&mut self, task_id: String, machine: TaskMachine) {
+        let entry = Entry {
+            machine,
+            role: None,
+            running: None,
+            unwanted: CancellationToken::new(),
+        };
+        self.entries.insert(task_id, entry);
+    }
+
+    fn handle_input(&mut self, input: Input) -> Vec<String> {
+        match input {
+            Input::Assigned(change, kept) => self.apply_assignments(change, &kept),
+            Input::Event(Event::Touched(task_id)) => {
+                if let Some(entry) = self.entries.get_mut(&task_id) {
+                    entry.machine.mark_touched();
+                }
+                vec![task_id]
+            }
+            Input::Event(Event::Died {
+                task_id,
+                container_id,
+                exit_code,
+            }) => {
+                if let Some(entry) = self.entries.get_mut(&task_id) {
+                    entry
+                        .machine
+                        .on_process_exit(&container_id, exit_code, now_ns());
+                }
+                vec![task_id]
+            }
+            Input::Engine(Some(error)) => {
+                if *self.engine_error.borrow() != error {
+                    tracing::warn!(%error, "Docker Engine is not available");
+                }
+                for entry in self.entries.values_mut() {
+                    entry.machine.on_engine_down(&error, now_ns());
+                }
+                self.on_engine_down(error, outage::GRACE);
+                self.entries.keys().cloned().collect()
+            }
+            Input::Engine(None) => {
+                self.on_engine_up();
+                self.start_listing();
+                self.entries.keys().cloned().collect()
+            }
+            Input::Unlisted(task_ids) => {
+                for task_id in &task_ids {
+                    if let Some(entry) = self.entries.get_mut(task_id) {
+                        entry.machine.mark_unlisted();
+                    }
+                }
+                task_ids
+            }
+            Input::Progress(task_id, text) => {
+                if let Some(entry) = self.entries.get_mut(&task_id) {
+                    entry.machine.report_progress(text, now_ns());
+                }
+                vec![task_id]
+            }
+            Input::Grace(sender) => {
+                let running = self.entries.values().filter(|e| !e.machine.has_ended());
+                let longest = running.map(|e| e.machine.grace_ns()).max();
+                let _ = sender.send(longest.unwrap_or(0));
+                Vec::new()
+            }
+            Input::Leave(sender) => {
+                self.leaving = Some(sender);
+                self.complete = true;
+                self.start_listing();
+                for entry in self.entries.values_mut() {
+                    entry.machine.remove();
+                }
+                self.entries.keys().cloned().collect()
+            }
+        }
+    }
+
+    fn apply_assignments(&mut self, change: Assignments, kept: &[String]) -> Vec<String> {
+        if self.leaving.is_some() {
+            return Vec::new();
+        }
+        let mut touched: Vec<String> = change.remove.clone();
+        if change.full {
+            let named: BTreeSet<&str> = change.put.iter().map(|a| a.task_id.as_str()).collect();
+            let unnamed = |id: &&String| !named.contains(id.as_str()) && !kept.contains(id);
+            touched.extend(self.task_ids().filter(unnamed).cloned());
+            for entry in self.entries.values_mut() {
+                entry.machine.reset_generation();
+            }
+        }
+        for task_id in &touched {
+            if let Some(entry) = self.entries.get_mut(task_id) {
+                entry.machine.remove();
+            }
+        }
+        for mut assignment in change.put {
+            let task_id = assignment.task_id.clone();
+            if let Some(entry) = self.entries.get_mut(&task_id)
+                && assignment.spec.is_none()
+            {
+                // The service was removed, but its spec still says how its containers are stopped.
+                assignment.spec = entry.machine.assignment().and_then(|a| a.spec.clone());
+                entry.machine.mark_unlisted();
+            }
+            // After the loss of its disk, this host may have containers of newly assigned tasks.
+            let maybe_running = change.full && !self.complete;
+            self.assign_companions(&assignment, maybe_running);
+            match self.entries.get_mut(&task_id) {
+                Some(entry) => entry.machine.assign(assignment),
+                None => {
+                    let machine = TaskMachine::for_new_task(assignment, maybe_running);
+                    self.insert(task_id.clone(), machine);
+                }
+            }
+            touched.push(task_id);
+        }
+        if change.full && !self.complete {
+            self.complete = true;
+            self.start_listing();
+        }
+        touched
+    }
+
+    /// Lists the host's containers, unless a listing is already running.
+    fn start_listing(&mut self) {
+        if self.lists.is_empty() {
+            let runtime = self.runtime.clone();
+            self.lists.spawn(async move { runtime.list().await });
+        }
+    }
+
+    fn apply_listing(&mut self, listed: RuntimeResult<Vec<Listed>>) -> Vec<String> {
+        let listed = match listed {
+            Ok(listed) => listed,
+            Err(error) => {
+                self.on_engine_down(error.to_string(), outage::BUSY_GRACE);
+                return Vec::new();
+            }
+        };
+        if self.give_up_at.is_some() {
+            self.on_engine_up();
+        }
+        let mut phases = BTreeMap::new();
+        for container in listed {
+            if !self.entries.contains_key(&container.task_id) {
+                if !self.complete {
+                    continue;
+                }
+                tracing::info!(task = %container.task_id, "removing a container without a task");
+                let machine =
+                    TaskMachine::for_orphan(container.task_id.clone(), container.id.clone());
+                self.insert(container.task_id.clone(), machine);
+            }
+            phases.insert(container.task_id, container.phase);
+        }
+        for (task_id, entry) in &mut self.entries {
+            entry.machine.on_listing(phases.get(task_id).copied());
+        }
+        self.swept = self.leaving.is_some();
+        self.entries.keys().cloned().collect()
+    }
+
+    fn on_operation_done(
+        &mut self,
+        finished: Result<OperationResult, tokio::task::JoinError>,
+    ) -> Vec<String> {
+        // The operation panicked or was aborted, so its state machine inspects the container again.
+        let (task_id, outcome) = match finished {
+            Ok(finished) => finished,
+            Err(error) => {
+                let by_id = |entry: &&mut Entry| {
+                    entry.running.as_ref().is_some_and(|r| r.id() == error.id())
+                };
+                let Some(entry) = self.entries.values_mut().find(by_id) else {
+                    return Vec::new();
+                };
+                entry.running = None;
+                entry.machine.apply_outcome(Outcome::Interrupted, now_ns());
+                return self.entries.keys().cloned().collect();
+            }
+        };
+        if matches!(outcome, Outcome::NoSpace(_)) {
+            self.no_space.send_replace(Some(Instant::now()));
+        }
+        if let Some(entry) = self.entries.get_mut(&task_id) {
+            entry.running = None;
+            entry.machine.apply_outcome(outcome, now_ns());
+        }
+        vec![task_id]
+    }
+
+    /// Steps these tasks' state machines; returns the earliest time at which one is due again.
+    fn step_all(&mut self, task_ids: &[String]) -> Option<i64> {
+        let mut wake = None;
+        for task_id in task_ids {
+            wake = earliest(wake, self.step(task_id));
+        }
+        wake
+    }
+
+    fn step_one(&mut self, task_id: &str) -> Option<i64> {
+        self.fence_if_lapsed(task_id);
+        let entry = self.entries.get_mut(task_id)?;
+        if entry.machine.wants_interrupt()
+            && let Some(running) = &entry.running
+        {
+            running.abort();
+        }
+        if entry.machine.is_unwanted() {
+            entry.unwanted.cancel();
+        }
+        let unwanted = entry.unwanted.clone();
+        let next = entry.machine.next_step(now_ns());
+        let machine = entry.machine.clone();
+        let holds = machine.still_has_ports();
+        self.ports_held.send_if_modified(|held| {
+            if holds {
+                held.insert(task_id.to_owned())
+            } else {
+                held.remove(task_id)
+            }
+        });
+        self.publish(task_id);
+        if machine.has_ended() && !self.may_restart(task_id) {
+            self.files.release(task_id);
+        }
+        match next {
+            NextStep::Idle => None,
+            NextStep::At(at_ns) => Some(at_ns),
+            // Its companions go first.
+            NextStep::Forget if self.companions_of(task_id).next().is_some() => None,
+            NextStep::Forget => {
+                // The state of a companion is stored with its task's.
+                let is_main = companions::split(task_id).1.is_empty();
+                self.entries.remove(task_id);
+                self.board.remove(task_id);
+                self.files.release(task_id);
+                if is_main {
+                    self.store.remove_task(task_id);
+                }
+                None
+            }
+            NextStep::Run(operation) => {
+                let running = self.spawn(task_id.to_owned(), &machine, operation, unwanted);
+                if let Some(entry) = self.entries.get_mut(task_id) {
+                    entry.running = Some(running);
+                }
+                None
+            }
+        }
+    }
+
+    fn publish(&self, id: &str) {
+        let Some(Entry { machine, role, .. }) = self.entries.get(id) else {
+            return;
+        };
+        if role.is_some() {
+            let state = machine.status().state();
+            self.board.set_companion(id, state, machine.reference());
+        } else if let Some(assignment) = machine.assignment() {
+            let status = self.combined_status(id, machine);
+            // While this host leaves, its tasks' ends are not reported, because the leader would
+            // assign it replacements.
+            if self.leaving.is_none() {
+                self.board.publish(id, &status, machine.reference());
+            }
+            self.store.put_task(assignment, &status);
+        }
+    }
+
+    fn spawn(
+        &mut self,
+        task_id: String,
+        machine: &TaskMachine,
+        operation: Operation,
+        unwanted: CancellationToken,
+    ) -> AbortHandle {
+        let runtime = self.runtime.clone();
+        let reference = machine.reference().to_owned();
+        let assignment = machine.assignment().cloned().unwrap_or_default();
+        let grace_ns = machine.grace_ns();
+        let inputs = self.handle.clone();
+        let files = self.files.clone();
+        let may_fail = machine.may_fail();
+        let is_main = companions::split(&task_id).1.is_empty();
+        let wants_ports = operation == Operation::Start && machine.has_host_ports();
+        let mut ports_held = self.ports_held.subscribe();
+        self.operations.spawn(async move {
+            if wants_ports {
+                let free = ports_held.wait_for(BTreeSet::is_empty);
+                let free = tokio::time::timeout(PORTS_WAIT, free);
+                if unwanted.run_until_cancelled(free).await.is_none() {
+                    return (task_id, Outcome::Interrupted);
+                }
+            }
+            let mut outcome = perform(
+                runtime.as_ref(),
+                files,
+                operation,
+                &assignment,
+                &reference,
+                grace_ns,
+                inputs,
+            )
+            .await;
+            if matches!(
+                operation,
+                Operation::Pull | Operation::Create | Operation::Start
+            ) && let Outcome::Failed(error) = &outcome
+                && disk::is_out_of_space(error)
+                && disk::is_low_on_space(runtime.free_bytes().await)
+            {
+                outcome = Outcome::NoSpace(error.to_string());
+            }
+            if operation == Operation::Start && outcome == Outcome::Done && is_main {
+                let listens = runtime.listens(&reference, &assignment);
+                let _ = unwanted.run_until_cancelled(listens).await;
+            }
+            if may_fail && let Outcome::Seen(Some(view)) = &mut outcome {
+                last_line::add_to_view(runtime.as_ref(), view).await;
+            }
+            (task_id, outcome)
+        })
+    }
+
+    fn check_leave_done(&mut self) {
+        if self.entries.is_empty()
+            && self.swept
+            && let Some(sender) = self.leaving.take()
+        {
+            let _ = sender.send(());
+        }
+    }
+}
+
+fn earliest(a: Option<i64>, b: Option<i64>) -> Option<i64> {
+    match (a, b) {
+        (Some(a), Some(b)) => Some(a.min(b)),
+        (a, b) => a.or(b),
+    }
+}
