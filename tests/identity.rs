@@ -13,16 +13,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair};
-use skep_manager::control::execute;
+use skep_core::state::World;
 use skep_manager::identity::{
     FoundOptions, IdentityOptions, IdentityService, begin_rotation, finish_rotations, found,
     needs_renewal,
 };
-use skep_manager::seam::{Follow, Leadership, Write};
-use skep_manager::state::{Applied, Seed, World};
+use skep_manager::memory::MemorySwarm;
+use skep_manager::seam::Follow;
 use skep_proto::objects::Identified;
 use skep_proto::token::{JoinToken, root_digest};
 use skep_proto::transport::{Credentials, DialOptions, Trust, accept, dial};
@@ -30,103 +28,19 @@ use skep_proto::v1::identity_client::IdentityClient;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     Availability, Cluster, IssueRequest, JoinTokens, ManagerPeer, ManagerStatus, Node,
-    NodeDescription, NodeSpec, Outcome, RemoveNode, RenewRequest, Role, RootCa, RotateRootCa,
-    Transaction, UpdateNode, WriteRequest, WriteResponse,
+    NodeDescription, NodeSpec, RemoveNode, RenewRequest, Role, RootCa, RotateRootCa, UpdateNode,
+    WriteRequest, WriteResponse,
 };
 use skep_proto::{Code, Error, Result};
 use skep_worker::identity::{CertificateFiles, Joined, Keeper, Renewer, join};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// State of a single manager, written without a Raft log.
-struct Single {
-    world: Mutex<Arc<World>>,
-    applied: broadcast::Sender<Arc<Applied>>,
-    leadership: watch::Sender<Leadership>,
-}
-
-impl Single {
-    fn new() -> Arc<Self> {
-        let leads = Leadership {
-            term: 1,
-            leader: None,
-            is_self: true,
-        };
-        Arc::new(Self {
-            world: Mutex::default(),
-            applied: broadcast::channel(64).0,
-            leadership: watch::channel(leads).0,
-        })
-    }
-
-    fn commit(&self, request: &WriteRequest) -> Result<WriteResponse> {
-        use prost::Message;
-        let mut held = self.world.lock();
-        if let Some(outcome) = held.outcome(&request.request_id) {
-            return Ok(WriteResponse::decode(outcome.response.as_slice()).unwrap());
-        }
-        let at_ns = now_ns();
-        let done = execute(&held, request, at_ns, Seed(held.version()))?;
-        let mut world = World::clone(&held);
-        let applied = world.apply(&Transaction {
-            at_ns,
-            changes: done.changes,
-            outcomes: vec![Outcome {
-                request_id: request.request_id.clone(),
-                response: done.response.encode_to_vec(),
-            }],
-        });
-        *held = Arc::new(world);
-        let _ = self.applied.send(Arc::new(applied));
-        Ok(done.response)
-    }
-
-    fn verb(&self, verb: Verb) -> Result<WriteResponse> {
-        self.commit(&WriteRequest {
-            request_id: format!("{:x}", rand::random::<u128>()),
-            verb: Some(verb),
-            ..WriteRequest::default()
-        })
-    }
-
-    fn cluster(&self) -> Cluster {
-        (**self.world().cluster().unwrap()).clone()
-    }
-
-    fn node(&self, id: &str) -> Node {
-        (**self.world().node(id).unwrap()).clone()
-    }
-}
-
-impl Follow for Single {
-    fn world(&self) -> Arc<World> {
-        self.world.lock().clone()
-    }
-
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
-        self.applied.subscribe()
-    }
-
-    fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.subscribe()
-    }
-
-    fn fresh_world(&self, _: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        Box::pin(async { Ok(self.world()) })
-    }
-}
-
-impl Write for Single {
-    fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
-        Box::pin(async move { self.commit(&request) })
-    }
-}
-
 /// A swarm with one manager, which serves the identity service.
 struct Swarm {
-    single: Arc<Single>,
+    memory: Arc<MemorySwarm>,
     addr: SocketAddr,
     credentials: Credentials,
     /// The manager's data folder, kept while it runs.
@@ -137,6 +51,22 @@ struct Swarm {
 }
 
 impl Swarm {
+    fn verb(&self, verb: Verb) -> Result<WriteResponse> {
+        self.memory.commit(&WriteRequest {
+            request_id: format!("{:x}", rand::random::<u128>()),
+            verb: Some(verb),
+            ..WriteRequest::default()
+        })
+    }
+
+    fn cluster(&self) -> Cluster {
+        (**self.memory.world().cluster().unwrap()).clone()
+    }
+
+    fn node(&self, id: &str) -> Node {
+        (**self.memory.world().node(id).unwrap()).clone()
+    }
+
     async fn found(cert_expiry: Option<Duration>) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
@@ -151,8 +81,8 @@ impl Swarm {
             ..FoundOptions::default()
         })
         .unwrap();
-        let single = Single::new();
-        single.commit(&founding.request).unwrap();
+        let memory = MemorySwarm::new(World::default(), 64);
+        memory.commit(&founding.request).unwrap();
         let files = CertificateFiles {
             cert_pem: founding.cert_pem,
             key_pem: founding.key_pem,
@@ -162,8 +92,8 @@ impl Swarm {
         files.save(data_dir.path()).unwrap();
         let credentials = files.credentials().unwrap();
         let service = IdentityService::new(
-            single.clone(),
-            single.clone(),
+            memory.clone(),
+            memory.clone(),
             IdentityOptions { cert_expiry_ns },
         );
         let shutdown = CancellationToken::new();
@@ -180,7 +110,7 @@ impl Swarm {
             addr: addr.to_string(),
         }]);
         Self {
-            single,
+            memory,
             addr,
             credentials,
             data_dir,
@@ -191,7 +121,7 @@ impl Swarm {
     }
 
     fn tokens(&self) -> JoinTokens {
-        self.single.cluster().join_tokens.unwrap()
+        self.cluster().join_tokens.unwrap()
     }
 
     async fn join(&self, token: &str) -> Result<Joined> {
@@ -231,18 +161,17 @@ impl Swarm {
     }
 
     fn want_role(&self, node_id: &str, role: Role) {
-        let node = self.single.node(node_id);
+        let node = self.node(node_id);
         let spec = NodeSpec {
             role: role.into(),
             ..node.spec.clone().unwrap()
         };
-        self.single
-            .verb(Verb::UpdateNode(UpdateNode {
-                node: node_id.to_owned(),
-                version: node.meta().version,
-                spec: Some(spec),
-            }))
-            .unwrap();
+        self.verb(Verb::UpdateNode(UpdateNode {
+            node: node_id.to_owned(),
+            version: node.meta().version,
+            spec: Some(spec),
+        }))
+        .unwrap();
     }
 }
 
@@ -276,26 +205,26 @@ async fn a_host_joins_in_the_role_of_its_token() {
         let joined = swarm.join(token).await.unwrap();
         assert_eq!(joined.role, role);
         assert_eq!(joined.managers[0].addr, swarm.addr.to_string());
-        let node = swarm.single.node(&joined.node_id);
+        let node = swarm.node(&joined.node_id);
         assert_eq!(node.spec.as_ref().unwrap().role(), role);
         assert_eq!(node.availability(), Availability::Pause);
         assert_eq!(node.hostname(), "host");
-        assert_eq!(needs_renewal(&swarm.single.cluster(), &node), None);
+        assert_eq!(needs_renewal(&swarm.cluster(), &node), None);
         let credentials = joined.files.credentials().unwrap();
         assert_eq!(credentials.peer().node_id, joined.node_id);
         assert_eq!(swarm.renew_with(&credentials).await.unwrap(), role);
         // The swarm records when the certificate expires, so that it can revoke it until
         // then.
-        let known_ns = swarm.single.node(&joined.node_id).cert_not_after_ns;
+        let known_ns = swarm.node(&joined.node_id).cert_not_after_ns;
         assert!(known_ns >= credentials.peer().not_after_ns);
     }
-    assert_eq!(swarm.single.world().node_count(), 3);
+    assert_eq!(swarm.memory.world().node_count(), 3);
 }
 
 #[tokio::test]
 async fn a_wrong_token_and_a_foreign_root_are_told_apart() {
     let swarm = Swarm::found(None).await;
-    let root = swarm.single.cluster().root_ca.unwrap();
+    let root = swarm.cluster().root_ca.unwrap();
     let guessed = JoinToken::new(&root.digest, [9; 16]).to_string();
     let refused = swarm.join(&guessed).await.unwrap_err();
     assert_eq!(
@@ -316,13 +245,13 @@ async fn a_wrong_token_and_a_foreign_root_are_told_apart() {
         refused.message.contains(&swarm.addr.to_string()),
         "{refused}"
     );
-    assert_eq!(swarm.single.world().node_count(), 1);
+    assert_eq!(swarm.memory.world().node_count(), 1);
 }
 
 #[tokio::test]
 async fn a_repeated_request_makes_one_node_and_a_stolen_one_gets_no_certificate_of_it() {
     let swarm = Swarm::found(None).await;
-    let root = swarm.single.cluster().root_ca.unwrap();
+    let root = swarm.cluster().root_ca.unwrap();
     let channel = dial(
         &swarm.addr.to_string(),
         &Trust::Root(root.cert_pem),
@@ -408,14 +337,14 @@ async fn promotion_and_demotion_come_with_the_renewed_certificate() {
     let role = renewer.role();
     for wanted in [Role::Manager, Role::Worker] {
         swarm.want_role(&joined.node_id, wanted);
-        let node = swarm.single.node(&joined.node_id);
-        let due = needs_renewal(&swarm.single.cluster(), &node);
+        let node = swarm.node(&joined.node_id);
+        let due = needs_renewal(&swarm.cluster(), &node);
         assert_eq!(due, Some(wanted));
         renewer.renew_now(due);
         until("the role changes", || *role.borrow() == wanted).await;
-        let node = || swarm.single.node(&joined.node_id);
+        let node = || swarm.node(&joined.node_id);
         assert_eq!(node().role(), wanted);
-        let is_settled = || needs_renewal(&swarm.single.cluster(), &node()).is_none();
+        let is_settled = || needs_renewal(&swarm.cluster(), &node()).is_none();
         until("the node confirms its certificate", is_settled).await;
     }
 }
@@ -427,7 +356,6 @@ async fn a_removed_node_is_refused_at_once() {
     let credentials = joined.files.credentials().unwrap();
     swarm.renew_with(&credentials).await.unwrap();
     swarm
-        .single
         .verb(Verb::RemoveNode(RemoveNode {
             node: joined.node_id.clone(),
             force: true,
@@ -451,10 +379,10 @@ async fn a_node_trusts_a_new_root_only_once_it_has_saved_it() {
     let obstacle = data_dir.path().join("certificates");
     std::fs::write(&obstacle, "").unwrap();
     let renewer = swarm.renewer(&joined.files.credentials().unwrap(), &data_dir);
-    let begin = begin_rotation(&swarm.single.cluster(), &RotateRootCa::default()).unwrap();
-    swarm.single.verb(Verb::RotateRootCa(begin)).unwrap();
-    let both = swarm.single.cluster().root_ca.unwrap();
-    let is_recorded = || swarm.single.node(&joined.node_id).cert_trust == both.trust_digest();
+    let begin = begin_rotation(&swarm.cluster(), &RotateRootCa::default()).unwrap();
+    swarm.verb(Verb::RotateRootCa(begin)).unwrap();
+    let both = swarm.cluster().root_ca.unwrap();
+    let is_recorded = || swarm.node(&joined.node_id).cert_trust == both.trust_digest();
 
     renewer.renew_now(None);
     until("saving fails", || renewer.trouble().borrow().is_some()).await;
@@ -515,37 +443,29 @@ async fn exchange(asked: RotateRootCa) -> RootCa {
         swarm.renewer(&worker, &data_dir),
     ];
     let ending = finish_rotations(
-        swarm.single.clone(),
-        swarm.single.clone(),
+        swarm.memory.clone(),
+        swarm.memory.clone(),
         swarm.shutdown.clone(),
     );
     let ending = tokio::spawn(ending);
-    let (old_root, old_tokens) = (swarm.single.cluster().root_ca.unwrap(), swarm.tokens());
+    let (old_root, old_tokens) = (swarm.cluster().root_ca.unwrap(), swarm.tokens());
 
-    let begin = begin_rotation(&swarm.single.cluster(), &asked).unwrap();
-    swarm.single.verb(Verb::RotateRootCa(begin)).unwrap();
-    let twice = begin_rotation(&swarm.single.cluster(), &RotateRootCa::default()).unwrap_err();
+    let begin = begin_rotation(&swarm.cluster(), &asked).unwrap();
+    swarm.verb(Verb::RotateRootCa(begin)).unwrap();
+    let twice = begin_rotation(&swarm.cluster(), &RotateRootCa::default()).unwrap_err();
     assert_eq!(twice.code(), Code::Precondition);
     assert!(swarm.join(&old_tokens.worker).await.is_err());
 
     // The worker renews first, while the manager still trusts and presents the old root only.
     renewers[1].renew_now(None);
-    let both = swarm.single.cluster().root_ca.unwrap().trusted_pem();
+    let both = swarm.cluster().root_ca.unwrap().trusted_pem();
     until("the worker trusts both roots", || worker.root_pem() == both).await;
     swarm.renew_with(&worker).await.unwrap();
-    assert!(
-        !swarm
-            .single
-            .cluster()
-            .root_ca
-            .unwrap()
-            .previous_pem
-            .is_empty()
-    );
+    assert!(!swarm.cluster().root_ca.unwrap().previous_pem.is_empty());
 
     renewers[0].renew_now(None);
     until("the old root is dropped", || {
-        let root = swarm.single.cluster().root_ca.unwrap();
+        let root = swarm.cluster().root_ca.unwrap();
         root.previous_pem.is_empty() && root.digest != old_root.digest
     })
     .await;
@@ -553,7 +473,7 @@ async fn exchange(asked: RotateRootCa) -> RootCa {
     for renewer in &renewers {
         renewer.renew_now(None);
     }
-    let alone = swarm.single.cluster().root_ca.unwrap().cert_pem;
+    let alone = swarm.cluster().root_ca.unwrap().cert_pem;
     until("everybody trusts the new root alone", || {
         worker.root_pem() == alone && swarm.credentials.root_pem() == alone
     })
@@ -567,5 +487,5 @@ async fn exchange(asked: RotateRootCa) -> RootCa {
     for renewer in renewers {
         tokio::time::timeout(LIMIT, renewer.ended()).await.unwrap();
     }
-    swarm.single.cluster().root_ca.unwrap()
+    swarm.cluster().root_ca.unwrap()
 }

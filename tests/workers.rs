@@ -8,105 +8,25 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
-use skep_manager::control::execute;
+use skep_core::state::World;
 use skep_manager::dispatch::Dispatcher;
 use skep_manager::identity::{FoundOptions, IdentityOptions, IdentityService, found};
-use skep_manager::seam::{Follow, Leadership, Write};
-use skep_manager::state::{Applied, Seed, World};
+use skep_manager::memory::MemorySwarm;
+use skep_manager::seam::Follow;
 use skep_proto::transport::{Credentials, accept};
 use skep_proto::v1::*;
-use skep_proto::{Error, Result};
 use skep_worker::identity::{CertificateFiles, join};
 use skep_worker::runtime::simulated::{Behaviour, Simulated};
 use skep_worker::{Heartbeats, Worker, WorkerConfig};
-use tokio::sync::{broadcast, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Replicated state that is written without a Raft log, and its leadership.
-struct Single {
-    world: Mutex<Arc<World>>,
-    applied: broadcast::Sender<Arc<Applied>>,
-    leadership: watch::Sender<Leadership>,
-}
-
-impl Single {
-    fn apply(&self, changes: Vec<Change>) -> Arc<World> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        let transaction = Transaction {
-            at_ns: i64::try_from(now.as_nanos()).unwrap(),
-            changes,
-            outcomes: Vec::new(),
-        };
-        let mut held = self.world.lock();
-        let mut world = World::clone(&held);
-        let applied = world.apply(&transaction);
-        *held = Arc::new(world);
-        let _ = self.applied.send(Arc::new(applied));
-        held.clone()
-    }
-
-    fn commit(&self, request: &WriteRequest) -> Result<WriteResponse> {
-        let term = self.leadership.borrow().term;
-        if request.term != 0 && request.term != term {
-            return Err(Error::unavailable("meant for another leader"));
-        }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        let now_ns = i64::try_from(now.as_nanos()).unwrap();
-        let world = self.world();
-        let done = execute(&world, request, now_ns, Seed(world.version()))?;
-        let mut response = done.response;
-        response.version = self.apply(done.changes).version();
-        Ok(response)
-    }
-
-    fn node_state(&self, id: &str) -> NodeState {
-        self.world().node(id).unwrap().state()
-    }
-
-    fn has_ended(&self, task_id: &str) -> bool {
-        self.world().task(task_id).unwrap().is_terminal()
-    }
-
-    fn running(&self) -> usize {
-        let world = self.world();
-        let running = |task: &&Arc<Task>| task.state() == TaskState::Running;
-        world.tasks().filter(running).count()
-    }
-}
-
-impl Follow for Single {
-    fn world(&self) -> Arc<World> {
-        self.world.lock().clone()
-    }
-
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
-        self.applied.subscribe()
-    }
-
-    fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.subscribe()
-    }
-
-    fn fresh_world(&self, _: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        Box::pin(async { Ok(self.world()) })
-    }
-}
-
-impl Write for Single {
-    fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
-        Box::pin(async move { self.commit(&request) })
-    }
-}
-
 struct Swarm {
-    single: Arc<Single>,
+    memory: Arc<MemorySwarm>,
     addr: String,
     dispatcher: Dispatcher,
     _ends: DropGuard,
@@ -120,6 +40,20 @@ struct Host {
 }
 
 impl Swarm {
+    fn node_state(&self, id: &str) -> NodeState {
+        self.memory.world().node(id).unwrap().state()
+    }
+
+    fn has_ended(&self, task_id: &str) -> bool {
+        self.memory.world().task(task_id).unwrap().is_terminal()
+    }
+
+    fn running(&self) -> usize {
+        let world = self.memory.world();
+        let running = |task: &&Arc<Task>| task.state() == TaskState::Running;
+        world.tasks().filter(running).count()
+    }
+
     async fn found() -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
@@ -132,17 +66,8 @@ impl Swarm {
             ..FoundOptions::default()
         })
         .unwrap();
-        let leads = Leadership {
-            term: 1,
-            leader: None,
-            is_self: true,
-        };
-        let single = Arc::new(Single {
-            world: Mutex::default(),
-            applied: broadcast::channel(64).0,
-            leadership: watch::channel(leads).0,
-        });
-        single.commit(&founding.request).unwrap();
+        let memory = MemorySwarm::new(World::default(), 64);
+        memory.commit(&founding.request).unwrap();
         let files = CertificateFiles {
             cert_pem: founding.cert_pem,
             key_pem: founding.key_pem,
@@ -151,13 +76,13 @@ impl Swarm {
         let credentials = files.credentials().unwrap();
         let shutdown = CancellationToken::new();
         let dispatcher = Dispatcher::new(
-            single.clone(),
-            single.clone(),
+            memory.clone(),
+            memory.clone(),
             credentials.clone(),
             shutdown.clone(),
         );
         let identity =
-            IdentityService::new(single.clone(), single.clone(), IdentityOptions::default());
+            IdentityService::new(memory.clone(), memory.clone(), IdentityOptions::default());
         let server = tonic::transport::Server::builder()
             .add_service(dispatcher.service())
             .add_service(identity.into_server());
@@ -166,7 +91,7 @@ impl Swarm {
             shutdown.clone().cancelled_owned(),
         ));
         Self {
-            single,
+            memory,
             addr,
             dispatcher,
             _ends: shutdown.drop_guard(),
@@ -174,7 +99,7 @@ impl Swarm {
     }
 
     async fn join(&self) -> Host {
-        let tokens = self.single.world().cluster().unwrap().join_tokens.clone();
+        let tokens = self.memory.world().cluster().unwrap().join_tokens.clone();
         let joined = join(
             std::slice::from_ref(&self.addr),
             &tokens.unwrap().worker,
@@ -205,7 +130,7 @@ impl Swarm {
     }
 
     fn stop(&self, task_id: &str) {
-        self.single.apply(vec![Change {
+        self.memory.apply_changes(vec![Change {
             change: Some(change::Change::Task(Box::new(TaskPatch {
                 id: task_id.to_owned(),
                 desired: Some(TaskState::Shutdown.into()),
@@ -265,7 +190,7 @@ impl Swarm {
         let changes = objects.into_iter().map(|object| Change {
             change: Some(change::Change::Put(Box::new(object))),
         });
-        self.single.apply(changes.collect());
+        self.memory.apply_changes(changes.collect());
         "s1".to_owned()
     }
 }
@@ -285,12 +210,12 @@ async fn workers_run_what_they_are_told_and_say_so() {
     let workers = [swarm.start(&hosts[0]).await, swarm.start(&hosts[1]).await];
     for host in &hosts {
         until("ready", || {
-            swarm.single.node_state(&host.node_id) == NodeState::Ready
+            swarm.node_state(&host.node_id) == NodeState::Ready
         })
         .await;
     }
     let service = swarm.place(&hosts, 10);
-    until("all run", || swarm.single.running() == 20).await;
+    until("all run", || swarm.running() == 20).await;
 
     let mut lines = swarm
         .dispatcher
@@ -317,7 +242,7 @@ async fn workers_run_what_they_are_told_and_say_so() {
     assert_eq!(told.len(), 20);
 
     swarm.stop("t0x0");
-    until("it is stopped", || swarm.single.has_ended("t0x0")).await;
+    until("it is stopped", || swarm.has_ended("t0x0")).await;
     drop(workers);
 }
 
@@ -327,20 +252,20 @@ async fn a_worker_that_restarts_is_suspect_for_a_moment_and_keeps_its_tasks() {
     let hosts = [swarm.join().await];
     let worker = swarm.start(&hosts[0]).await;
     swarm.place(&hosts, 5);
-    until("all run", || swarm.single.running() == 5).await;
+    until("all run", || swarm.running() == 5).await;
     worker.stop(LIMIT).await.unwrap();
-    let state = || swarm.single.node_state(&hosts[0].node_id);
+    let state = || swarm.node_state(&hosts[0].node_id);
     until("suspect", || state() == NodeState::Suspect).await;
     let worker = swarm.start(&hosts[0]).await;
     until("ready", || state() == NodeState::Ready).await;
-    assert_eq!(swarm.single.running(), 5);
+    assert_eq!(swarm.running(), 5);
     assert_eq!(hosts[0].engine.created(), 5, "no container was made again");
     // A new term starts a new session, without touching the tasks.
-    swarm.single.leadership.send_modify(|now| now.term = 2);
+    swarm.memory.leadership.send_modify(|now| now.term = 2);
     swarm.stop("t0x0");
-    until("it is stopped", || swarm.single.has_ended("t0x0")).await;
+    until("it is stopped", || swarm.has_ended("t0x0")).await;
     assert_eq!(state(), NodeState::Ready);
-    assert_eq!(swarm.single.running(), 4);
+    assert_eq!(swarm.running(), 4);
     assert_eq!(hosts[0].engine.created(), 5);
     drop(worker);
 }
@@ -352,7 +277,7 @@ async fn a_removed_worker_is_told() {
     let worker = swarm.start(&host).await;
     let mut notices = worker.notices().unwrap();
     until("ready", || {
-        swarm.single.node_state(&host.node_id) == NodeState::Ready
+        swarm.node_state(&host.node_id) == NodeState::Ready
     })
     .await;
     let remove = WriteRequest {
@@ -362,7 +287,7 @@ async fn a_removed_worker_is_told() {
         })),
         ..WriteRequest::default()
     };
-    swarm.single.commit(&remove).unwrap();
+    swarm.memory.commit(&remove).unwrap();
     let notice = tokio::time::timeout(LIMIT, notices.recv()).await.unwrap();
     assert_eq!(notice.unwrap().kind(), notice::Kind::Removed);
 }

@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use skep_core::planner::volume_backups as planner;
+use skep_core::state::{Applied, Changed, Nanos, World, backup};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -24,7 +25,6 @@ use crate::clock::now_ns;
 use crate::control;
 use crate::identity::random_id;
 use crate::seam::{Follow, Write};
-use crate::state::{Applied, Changed, Nanos, World, backup};
 use crate::volume_backups::{self, VolumeDestination, Written};
 
 /// Time in which a backup has to be complete.
@@ -220,7 +220,7 @@ impl BackupScheduler {
         let backup = Backup {
             schedule: schedule.unwrap_or_default(),
             name: name.clone(),
-            content: control::backup_parts(world.clone(), term, now)?.boxed(),
+            content: control::stream_backup(world.clone(), term, now)?.boxed(),
         };
         let written = tokio::time::timeout(TIMEOUT, destination.write(backup));
         Ok(Some(RunningBackup {
@@ -274,5 +274,4 @@ fn timeout_error() -> Error {
 }
 
 #[cfg(test)]
-#[path = "backups_tests.rs"]
 mod tests;

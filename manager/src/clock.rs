@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::state::Nanos;
+use skep_core::state::Nanos;
 
 /// Returns the current Unix time; 0 for a clock before 1970.
 pub fn now_ns() -> Nanos {

@@ -1,11 +1,25 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
+pub mod root {
+    #[deprecated = "use `skep_core::state`"]
+    pub use skep_core::state;
+    #[cfg(feature = "testing")]
+    #[deprecated = "use `skep_core::testing`"]
+    pub use skep_core::testing;
+
+    #[deprecated = "use `skep_core::planner`"]
+    pub mod engine {
+        pub use skep_core::planner::{Planner as Engine, *};
+    }
+}
+
 mod audit {
-    use crate::audit::AuditLog;
-    use crate::audit::Records;
     use skep_core::state::World;
     use skep_proto::Result;
     use skep_proto::v1::AuditRequest;
+
+    use crate::audit::AuditLog;
+    use crate::audit::Records;
 
     impl AuditLog {
         #[deprecated = "use `merged_records`"]
@@ -21,8 +35,9 @@ mod audit {
 }
 
 mod consensus {
-    use crate::consensus::Consensus;
     use skep_proto::Result;
+
+    use crate::consensus::Consensus;
 
     impl Consensus {
         #[deprecated = "use `reencrypt`"]
@@ -48,14 +63,16 @@ pub mod consensus_store {
 }
 
 pub mod control {
-
-    #[deprecated = "use `replayed_object`"]
-    pub use crate::control::replayed_object as shown_again;
+    #[deprecated = "use `skep_core::verbs`"]
+    pub use skep_core::verbs::{Execution, execute, replayed_object as shown_again};
+    #[deprecated = "use the modules of `skep_core`"]
+    pub use skep_core::{dry_run as plan, read, redact, resolve, verbs};
 }
 
 pub mod dispatch_liveness {
-    use crate::dispatch::liveness::Timing;
     use skep_proto::v1::Cluster;
+
+    use crate::dispatch::liveness::Timing;
 
     #[deprecated = "use `MassReconnect`"]
     pub type Rush = crate::dispatch::liveness::MassReconnect;
@@ -84,9 +101,10 @@ mod images {
 }
 
 pub mod keys {
-    use crate::keys::ManagerKeys;
     use skep_proto::Result;
     use skep_proto::seal::Key;
+
+    use crate::keys::ManagerKeys;
 
     #[deprecated = "use `LoadedKeys`"]
     pub use crate::keys::LoadedKeys as Found;
@@ -105,8 +123,9 @@ pub mod keys {
 }
 
 mod manager {
-    use crate::manager::Manager;
     use skep_proto::Result;
+
+    use crate::manager::Manager;
 
     impl Manager {
         #[deprecated = "use `was_removed_from_raft`"]

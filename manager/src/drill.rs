@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{EndManagerRequest, MountType, Node, NodeState, Task, end_manager_request};
 use skep_proto::{Code, Error, Result};
@@ -13,7 +14,6 @@ use tokio::sync::{mpsc, oneshot};
 use crate::control;
 use crate::manager::{Cut, EndMode};
 use crate::seam::Follow;
-use crate::state::World;
 
 /// Packet filter of a manager's host.
 pub trait Isolate: Send + Sync + 'static {

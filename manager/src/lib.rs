@@ -1,11 +1,12 @@
 //! Library of a Skep manager. See `ARCHITECTURE.md` for an overview.
 //!
 //! A manager acts on what the pure functions of `skep_core` decide: it commits, answers and
-//! dispatches. They are re-exported here under the paths that other crates have used.
+//! dispatches.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod audit;
+mod autolock;
 pub mod backups;
 mod bootstrap;
 mod clock;
@@ -19,6 +20,8 @@ pub mod identity;
 pub mod images;
 pub mod keys;
 pub mod manager;
+#[cfg(any(test, feature = "testing"))]
+pub mod memory;
 mod metrics;
 mod prometheus;
 mod proposer;
@@ -27,12 +30,4 @@ pub mod seam;
 mod serve;
 pub mod volume_backups;
 
-pub use skep_core::state;
-#[cfg(feature = "testing")]
-pub use skep_core::testing;
-
-/// The planner, under the name that other crates have used.
-pub mod engine {
-    pub use skep_core::planner::Planner as Engine;
-    pub use skep_core::planner::*;
-}
+pub use compat::root::*;

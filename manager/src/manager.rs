@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use skep_core::level;
+use skep_core::state::{Seed, World};
+use skep_core::verbs::execute;
+use skep_core::{level, planner};
 use skep_proto::objects::Identified;
 use skep_proto::transport::{AcceptOptions, Credentials, accept_on};
 use skep_proto::v1::{
@@ -24,7 +26,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::audit::AuditLog;
+use crate::autolock::follow_autolock;
 use crate::backups::{BackupScheduler, BackupTarget, Destination};
+use crate::bootstrap;
 use crate::clock::now_ns;
 use crate::consensus::{self, Consensus};
 use crate::control::{self, ControlService};
@@ -32,14 +36,12 @@ use crate::dispatch::Dispatcher;
 use crate::drill::{Drills, Isolate};
 use crate::identity::{IdentityOptions, IdentityService, finish_rotations, issue_to_itself};
 use crate::images::ImagesService;
-use crate::keys::{self, ManagerKeys};
+use crate::keys::ManagerKeys;
 use crate::proposer::Proposer;
 use crate::roles;
 use crate::seam::{Follow, Write};
 use crate::serve::serve;
-use crate::state::{Seed, World};
 use crate::volume_backups::VolumeDestination;
-use crate::{bootstrap, engine};
 
 /// Timeout for calls in progress when a listener closes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -170,8 +172,8 @@ impl Manager {
             loads: Arc::new(dispatcher.clone()),
             reach: Arc::new(dispatcher.clone()),
             ender: drills.clone(),
-            explain: engine::explain,
-            foresee: engine::foresee,
+            explain: planner::explain,
+            foresee: planner::foresee,
             audit: audit.clone(),
             shutdown: shutdown.clone(),
         });
@@ -188,7 +190,7 @@ impl Manager {
             write.clone(),
             shutdown.clone(),
         ));
-        tokio::spawn(keys::follow_autolock(
+        tokio::spawn(follow_autolock(
             consensus.clone(),
             config.keys.clone(),
             shutdown.clone(),
@@ -226,7 +228,7 @@ impl Manager {
     /// Founds a new swarm with this manager as the only one.
     pub async fn found(&self, request: WriteRequest, deadline: Instant) -> Result<()> {
         let now = now_ns();
-        let execution = control::execute(&World::default(), &request, now, Seed(rand::random()))?;
+        let execution = execute(&World::default(), &request, now, Seed(rand::random()))?;
         let first = Transaction {
             at_ns: now,
             changes: execution.changes,
@@ -413,7 +415,7 @@ impl Manager {
                 cut_off.join(", ")
             ));
         }
-        let outdated = skep_core::planner::outdated_state_problem(&world);
+        let outdated = planner::outdated_state_problem(&world);
         info.warnings
             .extend(outdated.map(|p| format!("{}; {}", p.what, p.notes.join("; "))));
         if leadership.leader.is_none() {

@@ -10,13 +10,13 @@ use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
+use skep_core::state::World;
 use skep_proto::host::connect;
 use skep_proto::objects::SecretOrConfig;
 use skep_proto::v1::PrometheusMeasure;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::https;
-use crate::state::World;
 
 /// Timeout of one query, connecting included.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -203,10 +203,11 @@ fn parse_response(status: StatusCode, body: &[u8]) -> Result<f64, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
+
+    use super::*;
 
     const NUMBER: &str = r#"{"status":"success","data":{"resultType":"vector",
         "result":[{"metric":{},"value":[1767225600.1,"42.5"]}]}}"#;

@@ -7,15 +7,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use skep_core::resolve::node_name;
+use skep_core::state::World;
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{ManagerStatus, Node, Role, SetManager, WriteRequest, write_request::Verb};
 use tokio_util::sync::CancellationToken;
 
 use crate::consensus::{Consensus, Member, MemberStatus, RaftId};
-use crate::control::resolve::node_name;
 use crate::seam::{Follow, Write};
-use crate::state::World;
 
 /// Interval between two checks of the Raft group without events.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,8 +76,8 @@ pub(crate) async fn reconcile_membership(
                 changed = leadership.changed() => if changed.is_err() { return } else { break },
                 applied = applied.recv() => match applied {
                     Ok(applied) => {
-                        let nodes = |c: &crate::state::Changed| {
-                            matches!(c, crate::state::Changed::Node(..))
+                        let nodes = |c: &skep_core::state::Changed| {
+                            matches!(c, skep_core::state::Changed::Node(..))
                         };
                         if applied.changed.iter().any(nodes) { break }
                     }
@@ -204,8 +204,9 @@ async fn apply_repair(consensus: &Consensus, write: &dyn Write, repair: &Repair)
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::v1::{Change, Cluster, Meta, NodeSpec, Object, Transaction, change};
+
+    use super::*;
 
     fn node(id: &str, role: Role, raft_id: Option<u64>) -> Node {
         Node {

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
+use skep_core::state::{Applied, Changed, World};
 use skep_proto::Result;
 use skep_proto::v1::{WriteRequest, WriteResponse};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
-
-use crate::state::{Applied, Changed, World};
 
 /// Current leader, as this manager knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -3,12 +3,11 @@
 
 use futures_util::future::BoxFuture;
 use skep_core::planner::volume_backups;
+use skep_core::state::backup::volume_file_name;
+use skep_core::state::{Nanos, World};
 use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{BackupSchedule, RecordBackup, VolumeBackup};
-
-use crate::state::backup::volume_file_name;
-use crate::state::{Nanos, World};
 
 /// A volume to back up.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -5,7 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use nix::ifaddrs::getifaddrs;
-use skep_manager::state::World;
+use skep_core::state::World;
 use skep_proto::transport::{DEFAULT_PORT, with_port};
 use skep_proto::v1::ManagerPeer;
 use skep_proto::{Error, Result};

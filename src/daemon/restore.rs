@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use skep_core::state::World;
 use skep_manager::consensus::{Config, Consensus};
 use skep_manager::identity::{self, restore};
-use skep_manager::state::World;
 use skep_proto::backup::{Decoder, Item};
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial};
 use skep_proto::v1::identity_client::IdentityClient;

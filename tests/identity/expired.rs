@@ -9,28 +9,20 @@ use super::*;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
-impl Single {
-    fn patch(&self, patch: NodePatch) {
-        let mut held = self.world.lock();
-        let mut world = World::clone(&held);
-        world.apply(&Transaction {
-            at_ns: now_ns(),
-            changes: vec![Change {
-                change: Some(change::Change::Node(patch.into())),
-            }],
-            ..Transaction::default()
-        });
-        *held = Arc::new(world);
-    }
-}
-
 impl Swarm {
+    fn patch(&self, patch: NodePatch) {
+        let change = Change {
+            change: Some(change::Change::Node(patch.into())),
+        };
+        Arc::make_mut(&mut self.memory.state.lock()).apply_change(&change, now_ns());
+    }
+
     /// Returns credentials of a worker whose certificate has expired.
     fn expired(&self, node_id: &str, issued_ns: i64, until_ns: i64) -> Credentials {
         let key = KeyPair::generate().unwrap();
         let csr = CertificateParams::default().serialize_request(&key);
         let csr = Csr::parse(csr.unwrap().pem().unwrap().as_bytes()).unwrap();
-        let cluster = self.single.cluster();
+        let cluster = self.cluster();
         let subject = Subject {
             name: node_id.to_owned(),
             role: PeerRole::Worker,
@@ -92,7 +84,7 @@ async fn only_a_nodes_newest_certificate_is_renewed_once_it_has_expired() {
         node: joined.node_id.clone(),
         force: true,
     };
-    swarm.single.verb(Verb::RemoveNode(remove)).unwrap();
+    swarm.verb(Verb::RemoveNode(remove)).unwrap();
     let gone = expired(&joined.node_id, now_ns);
     let (_dir, trouble, _renewer) = renew(&gone);
     let refused = || {
@@ -151,7 +143,7 @@ async fn a_node_asks_again_if_the_answer_to_its_expired_certificate_got_lost() {
         let id = joined.node_id.as_str();
         let now_ns = now_ns();
         let (issued_ns, until_ns) = (now_ns - 60 * MINUTE_NS, now_ns - 2 * SECOND_NS);
-        swarm.single.patch(NodePatch {
+        swarm.patch(NodePatch {
             id: id.to_owned(),
             cert_not_after_ns: Some(until_ns),
             newest_cert_at_ns: Some(if is_known { issued_ns } else { 0 }),
@@ -165,7 +157,7 @@ async fn a_node_asks_again_if_the_answer_to_its_expired_certificate_got_lost() {
         let data_dir = tempfile::tempdir().unwrap();
         let renewer = swarm.renewer(&credentials, &data_dir);
         until("a recorded one follows", || {
-            swarm.single.node(id).newest_cert_at_ns >= now_ns
+            swarm.node(id).newest_cert_at_ns >= now_ns
         })
         .await;
         until("the node has it", || {

@@ -19,7 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::stream::{BoxStream, StreamExt};
-use skep_proto::transport::Credentials;
+use skep_core::state::World;
+use skep_proto::transport::{Credentials, Origin};
 use skep_proto::v1::audit_response::Item;
 use skep_proto::v1::{AuditBatch, AuditLive, AuditRecord, AuditResponse};
 use skep_proto::{Error, Result, host};
@@ -221,4 +222,29 @@ fn truncate_fields(mut record: AuditRecord) -> AuditRecord {
         }
     }
     record
+}
+
+/// Creates the record of a call that the manager on node `node_id` received.
+pub(crate) fn new_audit_record(
+    origin: &Origin,
+    action: &str,
+    object: String,
+    world: &World,
+    node_id: &str,
+) -> AuditRecord {
+    let node = world.node(node_id);
+    let hostname = node.map_or("", |node| node.hostname());
+    AuditRecord {
+        user: origin.user.clone(),
+        role: origin.role.into(),
+        via: origin.via.clone(),
+        from: origin.from.map(|from| from.to_string()).unwrap_or_default(),
+        action: action.to_owned(),
+        object,
+        manager: match hostname {
+            "" => node_id.to_owned(),
+            name => name.to_owned(),
+        },
+        ..AuditRecord::default()
+    }
 }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
+use skep_core::resolve::node_name;
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{DialOptions, FORWARDED_METADATA, Trust, dial};
 use skep_proto::v1::control_client::ControlClient;
@@ -12,8 +14,6 @@ use skep_proto::{Code, Error, Result};
 use tonic::metadata::MetadataValue;
 
 use super::{AuditLog, Filter, Records, merge};
-use crate::control::resolve::node_name;
-use crate::state::World;
 
 /// Timeout for a manager to begin its answer.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -59,11 +59,12 @@ pub use metrics::{CommitDurations, Figures};
 pub use network::RaftService;
 pub use types::{Member, PROPOSAL_BYTES_MAX, RaftId, TypeConfig};
 
+use skep_core::state::{Applied, World};
+
 use self::core::{Core, stopped_error};
 use self::members::MembershipChange;
 use self::types::{LeaderId, Proposal, Response};
 use crate::seam::{Follow, Leadership};
-use crate::state::{Applied, World};
 
 /// Maximum message size of the Raft service, bytes.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;

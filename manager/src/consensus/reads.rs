@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
+use skep_core::state::World;
 use skep_proto::v1::RaftReadIndexRequest;
 use skep_proto::{Code, Error, Result};
 use tokio::sync::{mpsc, oneshot};
@@ -18,7 +19,6 @@ use super::core::{Core, stopped_error};
 use super::network::TrafficClass;
 use super::types::{LogId, RaftId, Vote};
 use crate::seam::wait_for_new_leader;
-use crate::state::World;
 
 /// Maximum linearizable reads waiting for the next leadership check.
 const READERS_MAX: usize = 4096;

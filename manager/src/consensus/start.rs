@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use skep_core::state::node::newer_term;
 use skep_proto::{Error, Result, host};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Mutex, watch};
@@ -19,7 +20,6 @@ use super::network::{Network, Peers, maintain_links};
 use super::store::{self, OpenedStore, Published};
 use super::types::{Member, Raft};
 use super::{Config, Consensus, abstain, disk, members, monitor, publish, reads, takeover, ticker};
-use crate::state::node::newer_term;
 
 /// Threads reserved for consensus.
 const THREADS: usize = 2;

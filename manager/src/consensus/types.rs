@@ -7,10 +7,9 @@ use bytes::Bytes;
 use openraft::{Membership, StoredMembership};
 use prost::Message;
 use serde::{Deserialize, Serialize};
+use skep_core::state::Applied;
 use skep_proto::v1::Transaction;
 use skep_proto::{Code, Error, Result};
-
-use crate::state::Applied;
 
 /// Maximum size of an encoded transaction, bytes.
 pub const PROPOSAL_BYTES_MAX: usize = skep_core::state::TRANSACTION_BYTES_MAX;

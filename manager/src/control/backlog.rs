@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
+use skep_core::read::EventFilter;
+use skep_core::state::{Applied, Changed};
 use skep_proto::Result;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::feed::{Feed, FeedItem};
-use super::read::EventFilter;
-use crate::state::{Applied, Changed};
 
 /// Maximum memory of unread news, by estimate. Once it is exceeded, the next item replaces all of them by
 /// their number.

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::Stream;
+use skep_core::state::{Nanos, World};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{BackupHead, BackupPart};
 use skep_proto::{Error, Result, backup};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-
-use crate::state::{Nanos, World};
 
 /// Size of a message, bytes; a single object may be larger.
 const PART_BYTES: usize = 256 << 10;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use skep_core::rights::Rights;
+use skep_core::state::World;
 use skep_proto::transport::{Caller, FORWARDED_METADATA, Origin, Peer, PeerRole};
 use skep_proto::v1::Asker;
 use skep_proto::v1::write_request::Verb;
@@ -10,7 +11,6 @@ use skep_proto::{Error, Result};
 use tonic::metadata::MetadataMap;
 
 use crate::identity::{admit, rights};
-use crate::state::World;
 
 /// Timeout of a call that names none.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);

@@ -4,12 +4,11 @@
 //! so that later writes see the objects that earlier ones created.
 
 use skep_core::rights::Rights;
+use skep_core::state::{Nanos, Seed, World};
+use skep_core::verbs;
 use skep_proto::Result;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{RefusedWrite, Transaction, WriteRequest};
-
-use super::verbs;
-use crate::state::{Nanos, Seed, World};
 
 /// Returns the writes that would be refused to a caller with these rights. A refused write changes
 /// nothing for later ones. `complete` adds what a write needs, and is called only for those that the

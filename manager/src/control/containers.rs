@@ -1,12 +1,11 @@
 //! Containers of tasks, by the references of requests: a task or a service, with the name of one of
 //! its further containers after a slash (`web/proxy`).
 
+use skep_core::resolve;
+use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::v1::{Service, Task, TaskSpec, Template};
 use skep_proto::{Code, Error, Result};
-
-use super::resolve;
-use crate::state::World;
 
 /// Resolves a reference to the id of a service or a task, and the container's name.
 pub(super) fn resolve_reference(world: &World, reference: &str) -> Result<String> {

@@ -1,11 +1,10 @@
 //! Resolves the reference in an `explain` request, and summarizes the answer.
 
+use skep_core::resolve;
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Explanation;
 use skep_proto::{Code, Error, Result};
-
-use super::resolve;
-use crate::state::World;
 
 /// Returns the full id of the service, task or node that `reference` names, or an empty one
 /// for the whole swarm. The error applies if no stack has that name either.

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use skep_core::read::{FilterableEvent, leader_events};
+use skep_core::state::{Applied, World};
 use skep_proto::Result;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 
-use super::read::{FilterableEvent, leader_events};
 use super::stream::shutdown_error;
 use crate::clock::now_ns;
 use crate::seam::{Follow, Leadership};
-use crate::state::{Applied, World};
 
 /// One subscription to the feed.
 pub(super) struct Feed {

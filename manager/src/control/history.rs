@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use skep_core::read::{FilterableEvent, lasting_events};
+use skep_core::state::Nanos;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::feed::{Feed, FeedItem};
-use super::read::{FilterableEvent, lasting_events};
 use crate::seam::Follow;
-use crate::state::Nanos;
 
 /// Maximum events kept, the same number as in Docker.
 const EVENTS_MAX: usize = 256;

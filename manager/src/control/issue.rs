@@ -13,8 +13,8 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::record::new_audit_record;
 use super::service::ControlService;
+use crate::audit::new_audit_record;
 use crate::identity::{issue_context, random_id};
 
 impl ControlService {

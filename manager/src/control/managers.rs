@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use skep_core::resolve::node_name;
+use skep_core::state::World;
 use skep_proto::v1::{Explanation, Node, Object, Problem, Reachability, object};
 
 use super::parts::Members;
-use super::resolve::node_name;
 use crate::consensus::{self, Problems};
-use crate::state::World;
 
 /// Adds the reason to each manager among `objects` that is shown as unreachable.
 pub(super) fn annotate_health<'a>(

@@ -1,8 +1,8 @@
 //! The control API: turns writes into transactions and answers reads.
 //!
-//! [`verbs`] turn each write into changes (the proposer calls [`execute`]); [`read`] filters
-//! objects, fills in observed values and derives events; both are pure. [`ControlService`] is the
-//! gRPC service over them. Every other API of a manager is a thin layer over these two.
+//! [`skep_core::verbs`] turn each write into changes; [`skep_core::read`] filters objects, fills in
+//! observed values and derives events; both are pure. [`ControlService`] is the gRPC service over
+//! them. Every other API of a manager is a thin layer over these two.
 //!
 //! Invariant: nothing else defines what a verb means, so that all APIs agree; and nothing
 //! here waits for anything but the world and the leader.
@@ -33,10 +33,7 @@ mod volumes;
 mod watch;
 
 pub use crate::compat::control::*;
-pub(crate) use backup::stream_backup as backup_parts;
+pub(crate) use backup::stream_backup;
 pub use parts::{EndManager, Loads, Logs, Members, Networks, Parts};
 pub use reach::{Reaching, Requests, Responses};
-pub(crate) use record::new_audit_record;
 pub use service::ControlService;
-pub use skep_core::verbs::{Execution, execute, replayed_object};
-pub use skep_core::{dry_run as plan, read, redact, resolve, verbs};

@@ -5,10 +5,9 @@
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::Rng;
+use skep_core::state::{Seed, World};
 use skep_proto::v1::WriteRequest;
 use skep_proto::v1::write_request::Verb;
-
-use crate::state::{Seed, World};
 
 /// Attempts with a plain name of two words; later ones have a number appended.
 const PLAIN_MAX: u32 = 8;
@@ -96,10 +95,12 @@ const NOUNS: [&str; 64] = [
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::collections::BTreeSet;
+
     use skep_core::testing::spec;
     use skep_proto::v1::CreateService;
-    use std::collections::BTreeSet;
+
+    use super::*;
 
     fn nameless(request_id: &str) -> WriteRequest {
         WriteRequest {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use skep_core::dry_run::Foresee;
+use skep_core::state::{Nanos, World};
 use skep_proto::Result;
 use skep_proto::v1::{
     CheckNetworksResponse, EndManagerRequest, Explanation, LoadRequest, LoadResponse, LogsRequest,
@@ -13,12 +15,10 @@ use skep_proto::v1::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::plan::Foresee;
 use super::reach::Reaching;
 use crate::audit::AuditLog;
 use crate::consensus::{Consensus, Problem};
 use crate::seam::{Follow, Write};
-use crate::state::{Nanos, World};
 
 /// Everything that a [`ControlService`](super::ControlService) depends on.
 #[derive(Clone)]

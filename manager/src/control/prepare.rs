@@ -3,13 +3,13 @@
 //!
 //! Invariant: nothing is generated for a caller without the right to the write.
 
+use skep_core::state::World;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{RotateRootCa, UpdateCluster, WriteRequest};
 use skep_proto::{Error, Result, seal};
 
 use super::call::Call;
 use crate::identity::{begin_rotation, random_id, token_secret};
-use crate::state::World;
 
 /// Longest request id, in characters; every id is remembered for a while.
 const REQUEST_ID_LEN_MAX: usize = 128;

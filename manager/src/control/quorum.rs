@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use skep_core::resolve;
+use skep_core::state::World;
 use skep_proto::v1::{Role, UpdateNode};
 use skep_proto::{Error, Result};
 
-use super::resolve;
 use crate::identity::wanted_role;
-use crate::state::World;
 
 /// Refuses to demote a manager if the remaining healthy voters would be fewer than a
 /// quorum. `voters`: each one's Raft id, and whether it is healthy.
@@ -50,11 +50,11 @@ pub(super) fn check_demotion(
 
 #[cfg(test)]
 mod tests {
+    use skep_core::testing::{NODE, Swarm};
     use skep_proto::v1::write_request::Verb;
     use skep_proto::v1::{ManagerStatus, NodeSpec, SetManager};
 
     use super::*;
-    use skep_core::testing::{NODE, Swarm};
 
     fn refused(voters: &[(u64, bool)], demoted: &str) -> bool {
         let mut swarm = Swarm::founded();

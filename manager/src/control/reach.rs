@@ -5,6 +5,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use skep_core::resolve;
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::transport::Caller;
 use skep_proto::v1::reach::What;
@@ -12,9 +14,6 @@ use skep_proto::v1::reach_response::Item;
 use skep_proto::v1::{Reach, ReachRequest, ReachResponse, Reached, Task, TaskState, reach_request};
 use skep_proto::{Code, Error, Result};
 use tonic::Streaming;
-
-use super::resolve;
-use crate::state::World;
 
 /// Messages sent to a container.
 pub type Requests = BoxStream<'static, Result<ReachRequest>>;
@@ -196,10 +195,10 @@ pub(super) fn describe_request(reach: &Reach) -> String {
 
 #[cfg(test)]
 mod tests {
+    use skep_proto::v1::{Change, Object, Transaction, change};
     use skep_proto::v1::{ExecCommand, Meta, Service, ServiceSpec, TaskStatus};
 
     use super::*;
-    use skep_proto::v1::{Change, Object, Transaction, change};
 
     fn task(id: &str, slot: u64, state: TaskState) -> Task {
         Task {

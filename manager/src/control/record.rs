@@ -1,7 +1,9 @@
 //! Records of calls in the audit log. The manager that receives a call records it, not the leader
 //! that it is forwarded to.
 
+use skep_core::resolve;
 use skep_core::rights::{AuditedRead, WriteAction, container_access};
+use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::transport::Origin;
 use skep_proto::v1::{AuditRecord, Object, Reach, WriteResponse, object};
@@ -9,9 +11,8 @@ use skep_proto::{Code, Error, Result};
 
 use super::call::Call;
 use super::pending::PendingAudit;
-use super::resolve;
 use super::service::ControlService;
-use crate::state::World;
+use crate::audit::new_audit_record;
 
 impl ControlService {
     /// Records a write that was made or refused. One that is going to be retried is left out.
@@ -149,31 +150,6 @@ impl ControlService {
 
     fn audit_record(&self, origin: &Origin, action: &str, object: String) -> AuditRecord {
         new_audit_record(origin, action, object, &self.world(), self.node_id())
-    }
-}
-
-/// Creates the record of a call that the manager on node `node_id` received.
-pub(crate) fn new_audit_record(
-    origin: &Origin,
-    action: &str,
-    object: String,
-    world: &World,
-    node_id: &str,
-) -> AuditRecord {
-    let node = world.node(node_id);
-    let hostname = node.map_or("", |node| node.hostname());
-    AuditRecord {
-        user: origin.user.clone(),
-        role: origin.role.into(),
-        via: origin.via.clone(),
-        from: origin.from.map(|from| from.to_string()).unwrap_or_default(),
-        action: action.to_owned(),
-        object,
-        manager: match hostname {
-            "" => node_id.to_owned(),
-            name => name.to_owned(),
-        },
-        ..AuditRecord::default()
     }
 }
 

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::BoxStream;
 use prost::Message;
+use skep_core::read::{self, View};
 use skep_core::rights::WriteAction;
+use skep_core::state::{World, cluster};
 use skep_proto::access::ANSWER_BYTES_MAX;
 use skep_proto::transport::Origin;
 use skep_proto::unlock::UnlockKey;
@@ -35,14 +37,12 @@ use super::permits::StreamLimiter;
 use super::prepare::prepare;
 use super::quorum::check_demotion;
 use super::reach::split_first_message;
-use super::read::{self, View};
 use super::stream::{StreamTerminator, stream_until};
 use super::watch::Watcher;
 use super::{backup, containers, managers, volumes};
 use crate::audit::{AuditLog, Filter};
 use crate::clock::now_ns;
 use crate::seam::Leadership;
-use crate::state::{World, cluster};
 
 /// Maximum request size, in bytes; a proposal has a lower limit of its own.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
@@ -95,7 +95,7 @@ impl ControlService {
 
     /// Moves volumes and deletes discarded copies while this manager leads; ends with the manager.
     pub(crate) fn run_volume_mover(&self) -> impl Future<Output = ()> + use<> {
-        volumes::tend(self.parts.clone())
+        volumes::run_mover(self.parts.clone())
     }
 
     /// Returns the gRPC server for a listener: the cluster's, or the host's local one.
@@ -598,7 +598,7 @@ impl Control for ControlService {
         let world = self.fresh_world_for(&call).await?;
         let asked = request.into_inner();
         let name = asked.name.clone();
-        let moved = volumes::begin_move(&self.parts, world, &call.caller, asked).await;
+        let moved = volumes::start_move(&self.parts, world, &call.caller, asked).await;
         self.record_outcome(&call, &name, moved.as_ref().err());
         Ok(Response::new(stream_until(
             moved?,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream, Stream};
+use skep_core::state::{Applied, Changed};
 use skep_proto::transport::Caller;
 use skep_proto::{Error, Result};
 use tokio::sync::broadcast::error::RecvError;
@@ -17,7 +18,6 @@ use tonic::Status;
 
 use crate::identity::rights;
 use crate::seam::Follow;
-use crate::state::{Applied, Changed};
 
 /// Conditions that end a stream from outside.
 #[derive(Clone)]

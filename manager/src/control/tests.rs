@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
+use skep_core::state::{Applied, World};
 use skep_core::testing::spec;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{Credentials, DialOptions, PeerRole, Trust, accept, dial};
@@ -19,7 +20,6 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
 use skep_proto::{Code, Error, Result};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::broadcast;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Server};
@@ -28,8 +28,8 @@ use super::*;
 use crate::audit::AuditLog;
 use crate::clock::now_ns;
 use crate::identity::{Csr, FoundOptions, Founding, RootAuthority, Subject, found};
+use crate::memory::MemorySwarm;
 use crate::seam::{Follow, Leader, Leadership, Write};
-use crate::state::{Applied, Seed, World};
 
 mod first_format;
 mod forward;
@@ -41,11 +41,9 @@ mod streams;
 
 const WAIT: Duration = Duration::from_secs(10);
 
-/// In-memory replacement for consensus and proposer: applies writes at once.
-struct Memory {
-    world: Mutex<World>,
-    applied: broadcast::Sender<Arc<Applied>>,
-    leadership: tokio::sync::watch::Sender<Leadership>,
+/// The parts around the control service: they record what it asks of them.
+struct Stubs {
+    memory: Arc<MemorySwarm>,
     written: Mutex<Vec<WriteRequest>>,
     asked_logs: Mutex<Vec<(LogsRequest, bool)>>,
     ended: Mutex<Vec<u64>>,
@@ -53,47 +51,7 @@ struct Memory {
     taken: Mutex<usize>,
 }
 
-impl Memory {
-    fn commit(&self, request: &WriteRequest) -> Result<WriteResponse> {
-        let mut world = self.world.lock();
-        let now = now_ns();
-        let execution = execute(&world, request, now, Seed(world.version() + 1))?;
-        let applied = world.apply(&Transaction {
-            at_ns: now,
-            changes: execution.changes,
-            outcomes: vec![],
-        });
-        let _ = self.applied.send(Arc::new(applied));
-        Ok(execution.response)
-    }
-}
-
-impl Follow for Memory {
-    fn world(&self) -> Arc<World> {
-        Arc::new(self.world.lock().clone())
-    }
-
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
-        self.applied.subscribe()
-    }
-
-    fn leadership(&self) -> tokio::sync::watch::Receiver<Leadership> {
-        self.leadership.subscribe()
-    }
-
-    fn fresh_world(&self, deadline: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        Box::pin(async move {
-            let mut leadership = self.leadership();
-            let led = leadership.wait_for(|l| l.leader.is_some());
-            match tokio::time::timeout_at(deadline.into(), led).await {
-                Ok(_) => Ok(self.world()),
-                Err(_) => Err(Error::new(Code::Timeout, "nobody leads")),
-            }
-        })
-    }
-}
-
-impl Write for Memory {
+impl Write for Stubs {
     fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
         self.written.lock().push(request.clone());
         let mut taken = self.taken.lock();
@@ -101,11 +59,11 @@ impl Write for Memory {
             *taken -= 1;
             return Box::pin(async { Err(Error::new(Code::Exists, "taken").at("name")) });
         }
-        Box::pin(async move { self.commit(&request) })
+        Box::pin(async move { self.memory.commit(&request) })
     }
 }
 
-impl Members for Memory {
+impl Members for Stubs {
     fn reachability(&self) -> BTreeMap<u64, Reachability> {
         [(1, Reachability::Reachable)].into()
     }
@@ -115,7 +73,7 @@ impl Members for Memory {
     }
 }
 
-impl Logs for Memory {
+impl Logs for Stubs {
     fn logs(
         &self,
         request: LogsRequest,
@@ -127,13 +85,13 @@ impl Logs for Memory {
     }
 }
 
-impl Networks for Memory {
+impl Networks for Stubs {
     fn check(&self, _: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
         Box::pin(async { Ok(CheckNetworksResponse::default()) })
     }
 }
 
-impl Reaching for Memory {
+impl Reaching for Stubs {
     fn reach(&self, reach: Reach, _: Requests, _: bool) -> BoxFuture<'_, Result<Responses>> {
         let reached = Reached {
             task_id: reach.reference,
@@ -147,7 +105,7 @@ impl Reaching for Memory {
     }
 }
 
-impl EndManager for Memory {
+impl EndManager for Stubs {
     fn end(&self, request: EndManagerRequest, _: Option<SocketAddr>) -> BoxFuture<'_, Result<()>> {
         self.ended.lock().push(request.term);
         Box::pin(async { Ok(()) })
@@ -155,7 +113,8 @@ impl EndManager for Memory {
 }
 
 struct Lab {
-    memory: Arc<Memory>,
+    memory: Arc<MemorySwarm>,
+    stubs: Arc<Stubs>,
     service: ControlService,
     founding: Founding,
     addr: String,
@@ -194,10 +153,12 @@ async fn lab() -> Lab {
 
 /// Serves a swarm with this state and its only manager.
 async fn lab_of(founding: Founding, world: World) -> Lab {
-    let memory = Arc::new(Memory {
-        world: Mutex::new(world),
-        applied: broadcast::channel(4).0,
-        leadership: tokio::sync::watch::channel(leads(&founding.node_id, true)).0,
+    let memory = MemorySwarm::new(world, 4);
+    memory
+        .leadership
+        .send_replace(leads(&founding.node_id, true));
+    let stubs = Arc::new(Stubs {
+        memory: memory.clone(),
         written: Mutex::default(),
         asked_logs: Mutex::default(),
         ended: Mutex::default(),
@@ -210,14 +171,14 @@ async fn lab_of(founding: Founding, world: World) -> Lab {
     let service = ControlService::new(Parts {
         node_id: founding.node_id.clone(),
         follow: memory.clone(),
-        write: memory.clone(),
-        members: memory.clone(),
-        logs: memory.clone(),
-        networks: memory.clone(),
-        loads: memory.clone(),
-        reach: memory.clone(),
-        ender: memory.clone(),
-        foresee: crate::engine::foresee,
+        write: stubs.clone(),
+        members: stubs.clone(),
+        logs: stubs.clone(),
+        networks: stubs.clone(),
+        loads: stubs.clone(),
+        reach: stubs.clone(),
+        ender: stubs.clone(),
+        foresee: skep_core::planner::foresee,
         explain: |world, id, _| {
             let service = world
                 .service(id)
@@ -246,6 +207,7 @@ async fn lab_of(founding: Founding, world: World) -> Lab {
     tokio::spawn(local);
     Lab {
         memory,
+        stubs,
         service,
         founding,
         addr,
@@ -417,7 +379,7 @@ async fn a_request_without_an_id_gets_one_and_a_prepared_secret() {
         "a caller does not choose the secret"
     );
     assert_eq!(after.manager, before.manager);
-    assert_eq!(lab.memory.written.lock()[0].request_id.len(), 25);
+    assert_eq!(lab.stubs.written.lock()[0].request_id.len(), 25);
     let long = WriteRequest {
         request_id: "x".repeat(129),
         ..create("web")
@@ -521,7 +483,7 @@ async fn whoever_may_not_ask_is_refused_and_nothing_changes() {
         Code::Permission
     );
     assert_eq!(lab.memory.world().version(), before);
-    assert!(lab.memory.ended.lock().is_empty());
+    assert!(lab.stubs.ended.lock().is_empty());
     operator.write(create("web")).await.unwrap();
     let mut manager = lab.as_node("manager2", PeerRole::Manager).await;
     manager.write(internal()).await.unwrap();

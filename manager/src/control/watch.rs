@@ -7,16 +7,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::stream::{self, Stream};
+use skep_core::read::{EventFilter, FilterableEvent};
+use skep_core::state::Applied;
 use skep_proto::Result;
 use skep_proto::v1::{Event, WatchRequest};
 
 use super::backlog::Backlog;
 use super::feed::{Feed, FeedItem};
 use super::history::EventHistory;
-use super::read::{EventFilter, FilterableEvent};
 use crate::clock::now_ns;
 use crate::seam::Follow;
-use crate::state::Applied;
 
 /// One watcher's subscription, filter and position.
 pub(super) struct Watcher {

@@ -1,12 +1,11 @@
 //! Builds a worker's assignments: each task record combined with its service's template. Decides
 //! which state changes a worker must be sent.
 
+use skep_core::state::World;
+use skep_core::state::file::by_id;
+use skep_core::state::service::task_port_settings;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Assignment, File, Node, Service, Task, TaskState, Template};
-
-use crate::state::World;
-use crate::state::file::by_id;
-use crate::state::service::task_port_settings;
 
 /// Builds the assignment for `task` from `world`. If the service was removed meanwhile, it holds
 /// only the record's own fields, which suffice to stop the task.
@@ -118,11 +117,11 @@ pub fn manager_addr(node: &Node) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use skep_proto::v1::Kind;
     use skep_proto::v1::TaskStatus;
 
     use super::*;
     use crate::dispatch::testkit::{put_service, put_task, remove, world_of};
-    use skep_proto::v1::Kind;
 
     #[test]
     fn an_assignment_is_the_record_and_its_template() {

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
+use skep_core::state::World;
 use skep_proto::transport::{Caller, Peer, PeerRole};
 use skep_proto::{Error, Result};
 
 use super::assignment::manager_addr;
 use crate::identity;
-use crate::state::World;
 
 /// Authorizes a caller with a worker's or a manager's certificate of this swarm. Returns it with
 /// the address that the swarm knows it by.

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
+use skep_core::planner::scaling::ConnectionEvidence;
+use skep_core::state::World;
+use skep_core::state::service::sleep::is_closing;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, NodeState, Service};
 
 use super::leadership_term::LeadershipTerm;
-use crate::engine::scaling::ConnectionEvidence;
 use crate::metrics::Store;
-use crate::state::World;
-use crate::state::service::sleep::is_closing;
 
 /// Counts of all hosts, for one pass over the services.
 pub(super) struct ConnectionCounts<'a> {

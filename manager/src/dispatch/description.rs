@@ -1,8 +1,7 @@
 //! Completes a node's partial self-description with known values.
 
+use skep_core::state::World;
 use skep_proto::v1::NodeDescription;
-
-use crate::state::World;
 
 /// Fills fields that the node cannot report at the moment from its last known description. An agent
 /// that has just started, or whose engine does not answer, does not know the host's resources, so

@@ -13,10 +13,11 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::HandshakeLimiter;
+use super::drain::DrainTracker;
 use super::liveness::Timing;
 use super::logs::Broker;
 use super::members::MemberCache;
-use super::networks::{DrainTracker, NetworkSubscriptions, PartCache};
+use super::networks::{NetworkSubscriptions, PartCache};
 use super::reach::PendingCallbacks;
 use super::roster::{Clock, Roster, Session};
 use super::wake::WakeQueue;

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, ManagerPeer, Managers};
 
 use super::assignment::manager_addr;
-use crate::state::World;
 
 /// Lists from the newest state that was asked about.
 #[derive(Debug, Default)]

@@ -15,6 +15,7 @@ mod claim;
 mod close_reason;
 mod counts;
 mod description;
+mod drain;
 mod heartbeat;
 mod isolation;
 mod lead;
@@ -24,6 +25,7 @@ mod loads;
 pub mod logs;
 mod mailbox;
 mod members;
+mod network_check;
 mod networks;
 mod outbound;
 mod outbox;
@@ -34,6 +36,7 @@ mod rollback;
 mod roster;
 mod router;
 mod scale;
+mod send_tables;
 mod service;
 mod session;
 mod statuses;
@@ -49,10 +52,9 @@ use skep_proto::transport::Credentials;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::seam::{Follow, Write};
 pub use close_reason::{BUSY_METADATA, LEADER_METADATA};
 use leadership_term::{DispatcherState, LeadershipTerm};
-
-use crate::seam::{Follow, Write};
 
 /// Maximum message size from a worker, bytes; enough for a hello with 10,000 tasks.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;

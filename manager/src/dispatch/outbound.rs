@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use skep_core::state::World;
 use skep_proto::Error;
 use skep_proto::files::FileRefCounts;
 use skep_proto::v1::{
@@ -21,7 +22,6 @@ use super::networks::SentEntries;
 use super::outbox::QueuedMessage;
 use super::router::renewal_due;
 use super::session::WorkerSession;
-use crate::state::World;
 
 /// Timeout for one message; a worker that does not read it loses its session.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use skep_core::state::node::{LEADER_IN_DOUBT, LEFT};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Node, NodeLost, NodeState};
@@ -16,7 +17,6 @@ use super::close_reason::CloseReason;
 use super::isolation::IsolationDetector;
 use super::leadership_term::LeadershipTerm;
 use super::liveness::{Step, Timing, VitalSigns, judge};
-use crate::state::node::{LEADER_IN_DOUBT, LEFT};
 
 /// Debounce after a sign of life or of loss, so that concurrent ones are committed together.
 const GATHER: Duration = Duration::from_millis(5);

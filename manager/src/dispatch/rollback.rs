@@ -7,13 +7,13 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use skep_core::state::node::{NEWER_TERM, newer_term};
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{Hello, NodeLost, NodeState};
 use skep_proto::{Error, Result};
 
 use super::close_reason::CloseReason;
 use super::leadership_term::LeadershipTerm;
-use crate::state::node::{NEWER_TERM, newer_term};
 
 /// Timeout for committing that a node is awaited.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);

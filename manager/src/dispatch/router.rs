@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_core::state::{Applied, Changed, World};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, Role, Service, Task};
 use tokio::sync::broadcast;
@@ -13,7 +14,6 @@ use super::assignment::{affects_node, changed_templates, manager_addr};
 use super::leadership_term::LeadershipTerm;
 use super::networks::Changes;
 use crate::identity::{needs_renewal, trust_digest};
-use crate::state::{Applied, Changed, World};
 
 /// Maximum transactions that are routed as one batch.
 const ROUND_MAX: usize = 64;

@@ -5,7 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_core::planner::is_awaited;
+use skep_core::planner::scaling::{ClosingStep, Figures, Scaler, TaskFigures};
 use skep_core::resolve::node_name;
+use skep_core::state::World;
+use skep_core::state::service::scaling::hold_ns;
+use skep_core::state::service::sleep::is_closing;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -15,13 +20,8 @@ use skep_proto::v1::{
 use super::counts::ConnectionCounts;
 use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
-use crate::engine::is_awaited;
-use crate::engine::scaling::{ClosingStep, Figures, Scaler, TaskFigures};
 use crate::metrics::{Flow, Store, time_slot};
 use crate::prometheus;
-use crate::state::World;
-use crate::state::service::scaling::hold_ns;
-use crate::state::service::sleep::is_closing;
 
 /// Pause between two passes over all services that scale.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use skep_core::state::World;
 use skep_proto::transport::{Peer, PeerRole};
 use skep_proto::v1::{
     Hello, LeaderMessage, NodeDescription, Notice, Role, TaskReport, WorkerMessage, leader_message,
@@ -22,7 +23,6 @@ use super::rate_limit::RateLimiter;
 use super::roster::{NodeEntry, Session};
 use super::{claim, rollback, statuses};
 use crate::identity::wanted_role;
-use crate::state::World;
 
 /// Timeout for the worker's hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);

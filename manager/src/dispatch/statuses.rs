@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skep_core::state::World;
 use skep_proto::Result;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ReportStatuses, StatusBatch, TaskReport, TaskState, TaskStatus};
@@ -16,7 +17,6 @@ use tokio::sync::mpsc;
 use super::leadership_term::LeadershipTerm;
 use super::rate_limit::RateLimiter;
 use super::roster::Session;
-use crate::state::World;
 
 /// Maximum queued batches per session; beyond that the worker has to wait. Workers send as many before
 /// the first is acknowledged.

@@ -1,26 +1,28 @@
 //! In-memory swarm for the dispatcher's tests: a real state, writes that change it as the real ones
 //! do, and real connections over loopback.
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
+use skep_core::state::{Applied, World};
 use skep_proto::transport::{Credentials, DialOptions, PeerRole, Trust, accept, dial};
 use skep_proto::v1::dispatch_client::DispatchClient;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::*;
 use skep_proto::{Error, Result};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Server};
 
 use super::Dispatcher;
 use crate::control;
 use crate::identity::{Csr, RootAuthority, Subject};
+use crate::memory::MemorySwarm;
 use crate::seam::{Follow, Leader, Leadership, Write};
-use crate::state::{Applied, World};
 
 pub const CLUSTER: &str = "c1";
 const DAY_NS: i64 = 24 * 3600 * 1_000_000_000;
@@ -183,44 +185,31 @@ pub fn world_of(changes: impl IntoIterator<Item = Change>) -> World {
 
 // ---- A manager -----------------------------------------------------------
 
-/// Follows and writes to one in-memory state.
+/// In-memory swarm whose writes make only the changes that the dispatcher looks at.
 pub struct Swarm {
-    world: Mutex<Arc<World>>,
-    feed: broadcast::Sender<Arc<Applied>>,
-    leadership: watch::Sender<Leadership>,
+    memory: Arc<MemorySwarm>,
     verbs: Mutex<Vec<Verb>>,
     /// While true, writes block.
     pub held: watch::Sender<bool>,
-    /// While true, there is no quorum.
-    pub cut: watch::Sender<bool>,
 }
 
 impl Swarm {
     /// Creates a swarm that this manager leads in term 1.
     pub fn leading(changes: impl IntoIterator<Item = Change>) -> Arc<Self> {
-        let leadership = Leadership {
-            term: 1,
-            leader: None,
-            is_self: true,
-        };
         Arc::new(Self {
-            world: Mutex::new(Arc::new(world_of(changes))),
-            feed: broadcast::channel(16).0,
-            leadership: watch::channel(leadership).0,
+            memory: MemorySwarm::new(world_of(changes), 16),
             verbs: Mutex::default(),
             held: watch::channel(false).0,
-            cut: watch::channel(false).0,
         })
     }
 
     pub fn change(&self, changes: impl IntoIterator<Item = Change>) -> u64 {
-        let mut world = self.world.lock();
-        let mut next = (**world).clone();
-        let applied = apply(&mut next, changes);
-        *world = Arc::new(next);
-        let version = applied.version;
-        let _ = self.feed.send(Arc::new(applied));
-        version
+        let transaction = Transaction {
+            at_ns: 1,
+            changes: changes.into_iter().collect(),
+            outcomes: Vec::new(),
+        };
+        self.memory.apply(&transaction).version
     }
 
     pub fn lead(&self, term: u64, addr: Option<&str>) {
@@ -296,26 +285,11 @@ impl Swarm {
     }
 }
 
-impl Follow for Swarm {
-    fn world(&self) -> Arc<World> {
-        self.world.lock().clone()
-    }
+impl Deref for Swarm {
+    type Target = MemorySwarm;
 
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
-        self.feed.subscribe()
-    }
-
-    fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.subscribe()
-    }
-
-    fn fresh_world(&self, _: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        let answer = if *self.cut.borrow() {
-            Err(Error::unavailable("no quorum"))
-        } else {
-            Ok(self.world())
-        };
-        Box::pin(async { answer })
+    fn deref(&self) -> &MemorySwarm {
+        &self.memory
     }
 }
 
@@ -418,14 +392,14 @@ impl Manager {
         let credentials = authority.credentials(node_id, PeerRole::Manager);
         let shutdown = CancellationToken::new();
         let dispatcher = Dispatcher::new(
-            swarm.clone(),
+            swarm.memory.clone(),
             swarm.clone(),
             credentials.clone(),
             shutdown.clone(),
         );
         let control = control::ControlService::new(control::Parts {
             node_id: node_id.to_owned(),
-            follow: swarm.clone(),
+            follow: swarm.memory.clone(),
             write: swarm.clone(),
             members: Arc::new(Nobody),
             logs: Arc::new(dispatcher.clone()),
@@ -434,7 +408,7 @@ impl Manager {
             reach: Arc::new(dispatcher.clone()),
             ender: Arc::new(Nobody),
             explain: |_, _, _| Err(Error::internal("nobody asks")),
-            foresee: crate::engine::foresee,
+            foresee: skep_core::planner::foresee,
             audit: crate::audit::AuditLog::open(None, credentials.clone()),
             shutdown: shutdown.clone(),
         });

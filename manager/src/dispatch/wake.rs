@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use skep_core::state::World;
+use skep_core::state::service::scaling::hold_ns;
+use skep_core::state::service::sleep::is_closing;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HeldConnections, HeldService, ScaleByLoad, Service, scale_by_load::Step};
 use tokio::sync::Notify;
 
 use super::leadership_term::LeadershipTerm;
-use crate::state::World;
-use crate::state::service::scaling::hold_ns;
-use crate::state::service::sleep::is_closing;
 
 /// Timeout for committing the start of a service.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);

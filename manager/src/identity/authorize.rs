@@ -3,6 +3,7 @@
 //! every connection.
 
 use skep_core::rights::{ContextIdentity, Rights};
+use skep_core::state::{Nanos, World};
 use skep_proto::access::method;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{Caller, ExpiredCertificate, Peer, PeerRole, caller};
@@ -11,7 +12,6 @@ use skep_proto::{Code, Error, Result};
 
 use super::{trust_digest, wanted_role};
 use crate::clock::now_ns;
-use crate::state::{Nanos, World};
 
 /// Maximum difference between the clocks of managers, for the age of certificates.
 const SKEW_NS_MAX: Nanos = 600 * 1_000_000_000;

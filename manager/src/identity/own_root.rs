@@ -254,5 +254,4 @@ fn to_pem(tag: &str, der: &[u8]) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[path = "own_root_tests.rs"]
 mod tests;

@@ -1,5 +1,8 @@
 //! Restores a swarm from a backup on one host: its first certificate, and its initial state.
 
+use skep_core::resolve::node_name;
+use skep_core::state::World;
+use skep_core::verbs::{restored_world, was_manager};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, BackupHead, ManagerStatus, NodeDescription};
 use skep_proto::{Error, Result};
@@ -8,9 +11,6 @@ use super::ca::RootAuthority;
 use super::found::create_first_manager;
 use super::{cert_expiry_ns, trust_digest};
 use crate::clock::now_ns;
-use crate::control::resolve::node_name;
-use crate::control::verbs::{restored_world, was_manager};
-use crate::state::World;
 
 /// Settings for the host that is a swarm's only manager.
 #[derive(Debug, Clone, Default)]
@@ -96,13 +96,13 @@ pub(crate) fn next_safe_term(term: u64, now_ns: i64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use skep_core::state::Seed;
+    use skep_core::verbs::execute;
     use skep_proto::transport::Credentials;
     use skep_proto::v1::{Transaction, write_request::Verb};
 
     use super::*;
-    use crate::control::execute;
     use crate::identity::{FoundOptions, found};
-    use crate::state::Seed;
 
     #[test]
     fn the_new_manager_has_a_certificate_of_the_old_root() {

@@ -13,6 +13,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use skep_core::state::cluster::LABELLED_TOKENS_MAX;
+use skep_core::state::{Applied, Changed, World};
 use skep_proto::v1::{
     Cluster, JoinTokens, RootCa, RotateRootCa, WriteRequest, write_request::Verb,
 };
@@ -26,8 +28,6 @@ use super::random::{join_token, random_id, token_secret};
 use super::trust_digest;
 use crate::clock::now_ns;
 use crate::seam::{Follow, Write};
-use crate::state::cluster::LABELLED_TOKENS_MAX;
-use crate::state::{Applied, Changed, World};
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before a failed step is retried.

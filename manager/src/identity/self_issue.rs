@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::transport::PeerRole;
 use skep_proto::v1::{IssueResponse, Role};
@@ -15,7 +16,6 @@ use skep_proto::{Error, Result};
 use super::ca::{Csr, RootAuthority, Subject};
 use super::{cert_expiry_ns, wanted_role};
 use crate::clock::now_ns;
-use crate::state::World;
 
 /// Maximum lifetime of a certificate that the swarm does not record. Shorter than the time for which a
 /// removed node is refused after the end of its last recorded certificate.

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::transport::{Caller, ExpiredCertificate, PeerRole, caller};
 use skep_proto::v1::identity_server::{Identity, IdentityServer};
@@ -25,7 +26,6 @@ use super::self_issue::EXPIRY_NS_MAX;
 use super::{cert_expiry_ns, register, trust_digest, wanted_role};
 use crate::clock::now_ns;
 use crate::seam::{Follow, Write};
-use crate::state::World;
 
 /// Maximum message size: a token, a signing request and a description.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;

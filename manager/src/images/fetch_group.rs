@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::v1::{Service, Task, TaskState};
-
-use crate::state::World;
 
 /// How long a line answers the nodes in it.
 const HOLDS: Duration = Duration::from_secs(1);

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use skep_core::planner::follow_image::{LookupResult, LookupSchedule, Tag, TagLookup};
+use skep_core::state::Nanos;
 use skep_proto::transport::Origin;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{AuditRecord, FollowImage, ResolveImageRequest, ResolvedImage, WriteRequest};
@@ -15,10 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::registry::{LookupError, RegistryClient, is_on_hub};
 use super::{ImagesService, LOOKUP_TIMEOUT, nodes};
-use crate::control::new_audit_record;
-use crate::engine::follow_image::{LookupResult, LookupSchedule, Tag, TagLookup};
+use crate::audit::new_audit_record;
 use crate::seam::{Leadership, Write};
-use crate::state::Nanos;
 
 /// Pause between two passes over the services that follow a tag.
 const PAUSE: Duration = Duration::from_secs(2);

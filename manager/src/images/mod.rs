@@ -31,11 +31,11 @@ use self::fetch_group::FetchGroupCache;
 use self::grants::ReadGrants;
 use self::nodes::NodeClients;
 pub(crate) use self::nodes::peer_addr;
-use crate::audit::AuditLog;
-use crate::control::new_audit_record;
+use skep_core::state::World;
+
+use crate::audit::{AuditLog, new_audit_record};
 use crate::identity::{admit, authorize};
 use crate::seam::Follow;
-use crate::state::World;
 
 /// Maximum nodes queried concurrently for their images.
 const ASKED_MAX: usize = 32;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{BoxStream, StreamExt};
+use skep_core::resolve;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     HeldImage, Node, PushImageRequest, PushedImage, TakeImageRequest, TakenImage,
@@ -17,7 +18,6 @@ use tonic::{Status, Streaming};
 use super::nodes::{call_with_timeout, image_source, is_up};
 use super::sources::LINE_MAX;
 use super::{ImagesService, NodeImages};
-use crate::control::resolve;
 
 /// Timeout for a node to start, or to report that it has the image.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
+use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{ImageSource, NeededImages, TaskSpec, TaskState};
 
 use super::fetch_group::{FetchGroup, container_image};
 use super::nodes::{image_source, is_up};
-use crate::state::World;
 
 /// Maximum nodes in one chain, because a longer one is more likely to break.
 pub const LINE_MAX: usize = 32;

@@ -8,7 +8,6 @@
 //! Invariant: no key is written to the log or leaves this host, so that no other host can decrypt
 //! this one's disk.
 
-mod autolock;
 mod file;
 
 use std::path::{Path, PathBuf};
@@ -23,7 +22,6 @@ use tokio::sync::watch;
 
 use self::file::KeyFileContent;
 pub use crate::compat::keys::*;
-pub(crate) use autolock::follow_autolock;
 
 /// Name of the key file, beside the node's certificate.
 const FILE: &str = "manager-keys.json";

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use skep_core::resolve;
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Load, LoadPoint, LoadRequest, LoadResponse, Node, Resources, Service, Task, TaskState,
@@ -10,8 +12,6 @@ use skep_proto::{Code, Error, Result};
 
 use super::series::{Flow, HOUR, MINUTE, SLOT_NS, Series, Usage, Value};
 use super::store::{HostMetrics, Store, TaskMetrics, time_slot};
-use crate::control::resolve;
-use crate::state::World;
 
 /// Age up to which values are kept at full resolution, in time slots.
 const FINE: u32 = 5 * MINUTE;

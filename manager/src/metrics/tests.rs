@@ -1,6 +1,7 @@
 //! Tests of load measurements, from workers' messages to clients' responses.
 
 use proptest::prelude::*;
+use skep_core::state::World;
 use skep_proto::v1::{
     Change, ConnectionCount, HostLoad, LoadReading, LoadRequest, LoadResponse, Meta, Node,
     NodeDescription, Object, Service, ServiceSpec, Task, TaskLoad, TaskState, TaskStatus,
@@ -10,7 +11,6 @@ use skep_proto::v1::{
 use super::series::{POINTS_MAX, Series, Usage};
 use super::store::TRAFFIC_MAX;
 use super::*;
-use crate::state::World;
 
 const SECOND: u64 = 1_000_000_000;
 const WALL: i64 = 1_800_000_000_000_000_000;

@@ -3,14 +3,14 @@
 
 use prost::Message;
 use skep_core::level::downgrade_changes;
+use skep_core::planner::{Planner, Reason};
+use skep_core::state::{Applied, Nanos, Seed, World};
+use skep_core::verbs::{execute, replayed_object};
 use skep_proto::v1::{Boundary, Change, Outcome, Transaction, WriteResponse, change};
 use skep_proto::{Error, Result};
 use tokio::sync::oneshot;
 
 use super::{QueuedWrite, WriteOutcome};
-use crate::control;
-use crate::engine::{Engine, Reason};
-use crate::state::{Applied, Nanos, Seed, World};
 
 /// Soft limit on an entry's changes, in bytes: no further request is added beyond it. One
 /// request's changes are never split.
@@ -57,7 +57,7 @@ impl Batch {
     }
 
     /// Adds one request's changes, or the remembered response if it is a retry.
-    pub fn add_request(&mut self, queued: QueuedWrite, engine: &mut Engine) {
+    pub fn add_request(&mut self, queued: QueuedWrite, planner: &mut Planner) {
         let QueuedWrite { request, answer } = queued;
         if let Some(remembered) = self.cached_response(&request.request_id) {
             self.answers.push((answer, remembered));
@@ -66,14 +66,14 @@ impl Batch {
         // A seed per request, so that no two requests in an entry generate the same ids.
         self.requests += 1;
         let seed = Seed(self.seed.0.wrapping_add(self.requests));
-        let executed = control::execute(&self.world, &request, self.at_ns, seed);
+        let executed = execute(&self.world, &request, self.at_ns, seed);
         match executed {
             Ok(execution) => {
                 let mut response = execution.response;
                 // A report may have fields that a manager of an older version does not know.
                 let (changes, _) = downgrade_changes(execution.changes, self.world.level());
                 if let Some(applied) = self.apply_changes(changes) {
-                    engine.observe(&applied);
+                    planner.observe(&applied);
                 }
                 response.version = self.world.version();
                 if !request.request_id.is_empty() {
@@ -94,8 +94,8 @@ impl Batch {
 
     /// Adds the planner's decision on the current state. Returns when the planner wants to run
     /// again.
-    pub fn add_decision(&mut self, engine: &mut Engine) -> Option<Nanos> {
-        let decision = engine.decide(&self.world, self.at_ns, self.seed);
+    pub fn add_decision(&mut self, planner: &mut Planner) -> Option<Nanos> {
+        let decision = planner.decide(&self.world, self.at_ns, self.seed);
         for reason in &decision.reasons {
             match reason {
                 Reason::NodeForgotten { .. } | Reason::TooLarge { .. } => {
@@ -160,7 +160,7 @@ impl Batch {
             ))
         });
         Some(response.map(|response| WriteResponse {
-            object: control::replayed_object(&self.world, &response.id),
+            object: replayed_object(&self.world, &response.id),
             ..response
         }))
     }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
+use skep_core::planner::Planner;
+use skep_core::state::{Nanos, Seed, World};
 use skep_proto::v1::{Change, TimeShift, Transaction, change};
 use skep_proto::{Error, Result};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -11,9 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::batch::Batch;
 use super::clock::Clock;
 use super::{Propose, QueuedWrite, WriteOutcome};
-use crate::engine::Engine;
 use crate::seam::{Follow, Leadership};
-use crate::state::{Nanos, Seed, World};
 
 /// Maximum size of one entry's changes, in bytes; below the limit of consensus. A larger decision
 /// is split into several entries, each of which leaves a valid state.
@@ -78,7 +78,7 @@ impl LeaderLoop {
     /// Leads in `term` until the leadership is lost or a commit fails. Returns the reason.
     async fn lead(&mut self, term: u64) -> &'static str {
         let mut world = (*self.follow.world()).clone();
-        let mut engine = Engine::new(&world);
+        let mut planner = Planner::new(&world);
         let mut clock = Clock::resume_from(&world);
         let mut wake_at = Some(0);
         loop {
@@ -116,7 +116,7 @@ impl LeaderLoop {
                 // Only the swarm's founding entry is committed by someone else, so this starts over
                 // from its state.
                 world = (*applied).clone();
-                engine = Engine::new(&world);
+                planner = Planner::new(&world);
             }
             if let Some(by_ns) = clock.correction() {
                 let at_ns = clock.now();
@@ -127,7 +127,7 @@ impl LeaderLoop {
                         .for_each(|queued| reject_not_leader(queued.answer));
                     return "failed to commit a log entry";
                 }
-                engine = Engine::new(&world);
+                planner = Planner::new(&world);
             }
             let mut batch = Batch::new(&world, clock.now(), Seed(rand::random()));
             let mut count = 0;
@@ -136,7 +136,7 @@ impl LeaderLoop {
                 if queued.request.term != 0 && queued.request.term != term {
                     reject_not_leader(queued.answer);
                 } else {
-                    batch.add_request(queued, &mut engine);
+                    batch.add_request(queued, &mut planner);
                 }
                 count += 1;
                 next = if count < REQUESTS_MAX && !batch.is_full() {
@@ -145,7 +145,7 @@ impl LeaderLoop {
                     None
                 };
             }
-            wake_at = batch.add_decision(&mut engine);
+            wake_at = batch.add_decision(&mut planner);
             let (transaction, answers) = batch.finish();
             if transaction.changes.is_empty() {
                 // Keeps a planner that decided nothing from running again at once.
@@ -292,8 +292,9 @@ fn reject_not_leader(answer: oneshot::Sender<WriteOutcome>) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use skep_proto::v1::{Outcome, TaskPatch};
+
+    use super::*;
 
     #[test]
     fn a_large_decision_becomes_several_entries_in_order() {

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use skep_core::level;
+use skep_core::state::{Applied, World};
 use skep_proto::transport::Credentials;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{RaiseLevel, Transaction, WriteRequest, WriteResponse};
@@ -29,7 +30,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::seam::{Follow, Leadership, Write, wait_for_new_leader};
-use crate::state::{Applied, World};
 use forward::Forwarder;
 
 /// Queue length for the leader's next entry. Beyond it, writers are held back (backpressure).

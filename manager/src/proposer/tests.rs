@@ -1,12 +1,14 @@
 //! Tests the proposer over a one-member consensus that can be blocked and can fail.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message;
+use skep_core::state::{Applied, World};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     Change, Cluster, ContainerSpec, CreateNetwork, CreateService, Meta, NetworkSpec, Object,
@@ -14,28 +16,22 @@ use skep_proto::v1::{
     service_spec::Mode, write_request::Verb,
 };
 use skep_proto::{Code, Error, LEVEL, Result};
-use tokio::sync::{Semaphore, broadcast, watch};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::{Propose, Proposer};
 use crate::consensus::PROPOSAL_BYTES_MAX;
+use crate::memory::MemorySwarm;
 use crate::seam::{Follow, Leader, Leadership, Write};
-use crate::state::{Applied, World};
 
 /// Consensus with one member: applies a log entry for each permit.
 struct Alone {
-    world: Mutex<Arc<World>>,
-    applied: broadcast::Sender<Arc<Applied>>,
-    leadership: watch::Sender<Leadership>,
+    memory: Arc<MemorySwarm>,
     /// Permits, each for one log entry.
     gate: Semaphore,
     entries: Mutex<Vec<Transaction>>,
     /// Errors to return instead of applying, oldest first.
     failures: Mutex<VecDeque<Error>>,
-    /// Newest level of the state that each manager knows.
-    levels: Mutex<BTreeMap<u64, u32>>,
-    /// Result of linearizable reads, if it is not this manager's own state.
-    elsewhere: Mutex<Option<Result<Arc<World>>>>,
 }
 
 impl Alone {
@@ -54,48 +50,30 @@ impl Alone {
             }],
             outcomes: Vec::new(),
         });
-        let leadership = Leadership {
+        let memory = MemorySwarm::new(world, 64);
+        memory.leadership.send_replace(Leadership {
             term: 1,
             leader: leads.then(Leader::default),
             is_self: leads,
-        };
+        });
         Arc::new(Self {
-            world: Mutex::new(Arc::new(world)),
-            applied: broadcast::channel(64).0,
-            leadership: watch::channel(leadership).0,
+            memory,
             gate: Semaphore::new(1_000_000),
             entries: Mutex::default(),
             failures: Mutex::default(),
-            levels: Mutex::default(),
-            elsewhere: Mutex::default(),
         })
     }
 
     fn services(&self) -> usize {
-        self.world.lock().service_count()
+        self.world().service_count()
     }
 }
 
-impl Follow for Alone {
-    fn world(&self) -> Arc<World> {
-        self.world.lock().clone()
-    }
+impl Deref for Alone {
+    type Target = MemorySwarm;
 
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
-        self.applied.subscribe()
-    }
-
-    fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.subscribe()
-    }
-
-    fn fresh_world(&self, _: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        let elsewhere = self.elsewhere.lock().clone();
-        Box::pin(async { elsewhere.unwrap_or_else(|| Ok(self.world())) })
-    }
-
-    fn levels(&self) -> BTreeMap<u64, u32> {
-        self.levels.lock().clone()
+    fn deref(&self) -> &MemorySwarm {
+        &self.memory
     }
 }
 
@@ -110,11 +88,8 @@ impl Propose for Alone {
             if transaction.encoded_len() > PROPOSAL_BYTES_MAX {
                 return Err(Error::internal("the entry is too large"));
             }
-            let mut world = (*self.world()).clone();
-            let applied = Arc::new(world.apply(&transaction));
-            *self.world.lock() = Arc::new(world);
+            let applied = self.apply(&transaction);
             self.entries.lock().push(transaction);
-            let _ = self.applied.send(applied.clone());
             Ok(applied)
         })
     }
@@ -138,7 +113,12 @@ fn proposer(alone: &Arc<Alone>) -> (Proposer, CancellationToken) {
     )
     .unwrap();
     let shutdown = CancellationToken::new();
-    let proposer = Proposer::start(alone.clone(), alone.clone(), credentials, shutdown.clone());
+    let proposer = Proposer::start(
+        alone.memory.clone(),
+        alone.clone(),
+        credentials,
+        shutdown.clone(),
+    );
     (proposer, shutdown)
 }
 
@@ -328,7 +308,7 @@ async fn a_deposed_leader_answers_nothing_from_its_old_state() {
     let mut newer = (*alone.world()).clone();
     newer.apply(&Transaction::default());
     for elsewhere in [Err(Error::unavailable("no quorum")), Ok(Arc::new(newer))] {
-        *alone.elsewhere.lock() = Some(elsewhere);
+        *alone.read_result.lock() = Some(elsewhere);
         // A refusal, and a remembered response.
         for request_id in ["r2", "r1"] {
             let deadline = Instant::now() + Duration::from_millis(100);
@@ -337,6 +317,6 @@ async fn a_deposed_leader_answers_nothing_from_its_old_state() {
         }
     }
     // A committed entry needs no further confirmation.
-    *alone.elsewhere.lock() = Some(Err(Error::internal("not to be asked")));
+    *alone.read_result.lock() = Some(Err(Error::internal("not to be asked")));
     proposer.write(create("r3", "db"), soon()).await.unwrap();
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use skep_manager::state::backup::{KEEP_DEFAULT, obsolete_with_aliases};
+use skep_core::state::backup::{KEEP_DEFAULT, obsolete_with_aliases};
 use skep_proto::v1::BackupSchedule;
 use skep_proto::{Error, Result};
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use skep_manager::engine::volume_backups::{self, SlotVolume};
-use skep_manager::state::World;
+use skep_core::planner::volume_backups::{self, SlotVolume};
+use skep_core::state::World;
 use skep_proto::names::{STACK_LABEL, Words};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{BackupStatus, Filter, NodeState, Service, Task, TaskState};
@@ -300,5 +300,4 @@ fn write_nodes(page: &mut MetricsPage, world: &World) {
 }
 
 #[cfg(test)]
-#[path = "swarm_tests.rs"]
 mod tests;

@@ -332,5 +332,4 @@ fn split_time(name: &str) -> Option<(&str, &str)> {
 }
 
 #[cfg(test)]
-#[path = "backup_tests.rs"]
 mod tests;

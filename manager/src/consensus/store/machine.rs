@@ -8,6 +8,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
+use skep_core::state::{Applied, World};
 use skep_proto::host;
 use tokio::sync::{broadcast, watch};
 
@@ -16,7 +17,6 @@ use super::state::put_changes;
 use super::{Batch, SnapshotFile, Store, snapshot};
 use crate::consensus::convert::malformed_error;
 use crate::consensus::types::{LogId, Response, Snapshot, SnapshotMeta, StoredGroup, TypeConfig};
-use crate::state::{Applied, World};
 
 /// Maximum transactions that a subscriber of the change feed may lag behind.
 const FEED_MAX: usize = 4096;

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use skep_core::state::World;
 use skep_proto::{Error, LEVEL};
 
 use super::sealed_file::SealedWriter;
@@ -11,7 +12,6 @@ use super::snapshot;
 use super::suite::TestDisk;
 use crate::consensus::types::SnapshotMeta;
 use crate::keys::ManagerKeys;
-use crate::state::World;
 
 const OWN: &str = env!("CARGO_PKG_VERSION");
 

@@ -4,12 +4,12 @@
 use std::io;
 
 use openraft::EntryPayload;
+use skep_core::state::World;
 
 use super::meta::{put_applied, put_purged, put_vote};
 use super::state::put_world;
 use super::{Batch, LOG, SnapshotFile, Store};
 use crate::consensus::types::{SnapshotMeta, Vote};
-use crate::state::World;
 
 impl Store {
     /// Durably replaces the state with that of a verified snapshot, and returns it.

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership, StorageHelper};
+use skep_core::state::World;
 use skep_core::testing::{self as fixtures, meta, put};
 use skep_proto::v1::{Config, Kind, Network, Secret, SwarmVolume, Transaction};
 
 use super::suite::{TestDisk, append, entries};
 use super::{Batch, Published, SnapshotFile, open, snapshot};
 use crate::consensus::types::{LeaderId, LogId, Member, SnapshotMeta};
-use crate::state::World;
 
 /// Returns the disk of manager 1 in a group of `voters`, with 50 acknowledged entries and an
 /// unflushed one, and the length of the flushed part of its write-ahead log.

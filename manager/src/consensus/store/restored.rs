@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use openraft::Membership;
 use openraft::vote::RaftLeaderId;
+use skep_core::state::World;
 use skep_proto::{Error, Result};
 
 use super::meta::{put_applied, put_purged, put_vote};
@@ -16,7 +17,6 @@ use super::state::put_world;
 use super::{Batch, Store, snapshot};
 use crate::consensus::types::{LeaderId, LogId, Member, RaftId, SnapshotMeta, StoredGroup, Vote};
 use crate::keys::ManagerKeys;
-use crate::state::World;
 
 /// Creates the store in `dir`, which holds none, and closes it. Its log begins after `term`.
 /// Blocks.

@@ -2,17 +2,17 @@
 
 use std::fs;
 
+use openraft::EntryPayload;
+use openraft::storage::RaftLogStorage;
 use prost::Message;
 use rocksdb::{IteratorMode, WriteBatch};
+use skep_core::state::World;
 use skep_proto::v1::{Change, FileSpec, Meta, Secret, Transaction, change};
 
 use super::suite::{TestDisk, append, entries};
 use super::{FAMILIES, LOG, META, Store, snapshot};
 use crate::consensus::types::{Entry, Proposal, SnapshotMeta};
 use crate::keys::ManagerKeys;
-use crate::state::World;
-use openraft::EntryPayload;
-use openraft::storage::RaftLogStorage;
 
 const WORD: &[u8] = b"correct horse battery staple";
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use skep_core::state::World;
 use skep_proto::v1::{RaftSnapshotHeader, Record};
 use skep_proto::{Code, Error};
 
@@ -19,7 +20,6 @@ use super::sealed_file::{FRAME_BYTES, SealedFile, SealedWriter};
 use super::{Sealer, StoreLocation};
 use crate::consensus::convert::{header_from_proto, header_to_proto, malformed_error};
 use crate::consensus::types::SnapshotMeta;
-use crate::state::World;
 
 /// Magic number, which ends with the format.
 const MARK: &[u8; 8] = b"SKEPSNP1";

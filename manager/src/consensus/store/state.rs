@@ -4,12 +4,12 @@ use std::io;
 
 use prost::Message;
 use rocksdb::IteratorMode;
+use skep_core::state::{Applied, World};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Head, Kind, Object, Record, Remembered, object, record};
 
 use super::{Batch, STATE, Store};
 use crate::consensus::convert::malformed_error;
-use crate::state::{Applied, World};
 
 /// Key of the record with the state's version.
 const HEAD: &[u8] = b"h";

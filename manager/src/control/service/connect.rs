@@ -1,5 +1,6 @@
 //! Connections of clients to containers and nodes: authorized, opened and recorded.
 
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Reach;
 use skep_proto::v1::reach::What;
@@ -10,7 +11,6 @@ use crate::control::call::Call;
 use crate::control::pending::PendingAudit;
 use crate::control::reach::{self, Requests, Responses};
 use crate::control::{containers, volumes};
-use crate::state::World;
 
 /// Options of `ps` for its usual columns, with the names of programs instead of their command lines.
 const WITHOUT_ARGUMENTS: &str = "-eo user,pid,ppid,c,stime,tty,time,comm";

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use skep_core::rights;
+use skep_core::dry_run::plan;
+use skep_core::state::{Seed, World};
+use skep_core::{redact, rights};
 use skep_proto::v1::check_rights_request::Deed;
 use skep_proto::v1::{
     CheckRequest, CheckResponse, CheckRightsRequest, Explanation, PlanRequest, PlanResponse,
@@ -16,10 +18,8 @@ use super::{ControlService, PLANS_MAX};
 use crate::clock::now_ns;
 use crate::consensus::Problems;
 use crate::control::call::Call;
-use crate::control::plan::plan;
 use crate::control::prepare::{add_secrets, admit, prepare};
-use crate::control::{check, explanation, managers, redact, volumes};
-use crate::state::{Seed, World};
+use crate::control::{check, explanation, managers, volumes};
 
 /// Maximum writes in one check. A stack has one for each of its services, networks, secrets and
 /// configs.

@@ -20,7 +20,7 @@ async fn a_forwarded_write_goes_no_further() {
     };
     let refused = Error::from(manager.write(forwarded(create("web"))).await.unwrap_err());
     assert!(refused.is_retryable(), "{refused}");
-    assert!(lab.memory.written.lock().is_empty());
+    assert!(lab.stubs.written.lock().is_empty());
     // The manager is elected but not ready yet, so the write waits until it leads.
     let own = lab.founding.node_id.clone();
     lab.memory.leadership.send_replace(Leadership::default());
@@ -38,7 +38,7 @@ async fn a_forwarded_write_goes_no_further() {
     };
     manager.logs(forwarded_logs(asked.clone())).await.unwrap();
     lab.local().await.logs(asked).await.unwrap();
-    let asked = lab.memory.asked_logs.lock().clone();
+    let asked = lab.stubs.asked_logs.lock().clone();
     let id = lab
         .memory
         .world()
@@ -73,7 +73,7 @@ async fn a_forwarded_write_is_valid_only_in_the_term_of_its_leader() {
     let written = proposer.write(create("web"), Instant::now() + WAIT);
     written.await.unwrap();
 
-    assert_eq!(leader.memory.written.lock()[0].term, known.term);
+    assert_eq!(leader.stubs.written.lock()[0].term, known.term);
 }
 
 fn forwarded_logs(request: LogsRequest) -> tonic::Request<LogsRequest> {

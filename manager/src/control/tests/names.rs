@@ -21,9 +21,9 @@ async fn a_service_without_a_name_is_given_one_that_is_free() {
     let made = client.write(nameless("r1")).await.unwrap().into_inner();
     assert_ne!(named(made), first);
     // The name is taken on the leader, whose World is newer than this manager's.
-    *lab.memory.taken.lock() = 2;
+    *lab.stubs.taken.lock() = 2;
     let made = client.write(nameless("r2")).await.unwrap().into_inner();
-    let tried: Vec<String> = lab.memory.written.lock()[2..]
+    let tried: Vec<String> = lab.stubs.written.lock()[2..]
         .iter()
         .map(|request| match &request.verb {
             Some(Verb::CreateService(verb)) => verb.spec.as_ref().unwrap().name.clone(),
@@ -31,7 +31,7 @@ async fn a_service_without_a_name_is_given_one_that_is_free() {
         })
         .collect();
     assert_eq!((tried.len(), &named(made)), (3, &tried[2]));
-    *lab.memory.taken.lock() = usize::MAX;
+    *lab.stubs.taken.lock() = usize::MAX;
     let error = Error::from(client.write(nameless("r3")).await.unwrap_err());
     assert_eq!(error.code(), Code::Exists);
 }

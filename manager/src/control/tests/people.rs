@@ -439,6 +439,6 @@ async fn the_rights_of_a_context_travel_with_a_forwarded_write() {
     let bob = lab.context("bob", ContextRole::Administrator, "");
     let mut bob = lab.connected(bob).await;
     bob.write(on_behalf(&asker)).await.unwrap();
-    let written = lab.memory.written.lock().clone();
+    let written = lab.stubs.written.lock().clone();
     assert_eq!(written.last().unwrap().asker.as_ref().unwrap().name, "bob");
 }

@@ -18,7 +18,7 @@ impl Lab {
             spec.labels.insert("note".to_owned(), "x".repeat(bytes));
             put(skep_core::testing::service(&format!("s{number}"), spec, 1))
         };
-        self.memory.world.lock().apply(&Transaction {
+        Arc::make_mut(&mut self.memory.state.lock()).apply(&Transaction {
             at_ns: now_ns(),
             changes: (0..count).map(service).collect(),
             outcomes: vec![],

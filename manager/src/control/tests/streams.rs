@@ -90,7 +90,7 @@ async fn a_client_that_stops_reading_keeps_nothing_in_the_feed() {
     for name in &names {
         lab.memory.commit(&create(name)).unwrap();
         let read = async {
-            while !lab.memory.applied.is_empty() {
+            while !lab.memory.feed.is_empty() {
                 tokio::task::yield_now().await;
             }
         };

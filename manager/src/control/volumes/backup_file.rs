@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
+use skep_core::resolve::node_name;
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{Node, NodeState, Reach, Reached, ReadBackup};
@@ -11,8 +13,6 @@ use skep_proto::{Code, Error, Result};
 
 use crate::control::parts::Parts;
 use crate::control::reach::{Responses, with_names};
-use crate::control::resolve::node_name;
-use crate::state::World;
 
 /// Timeout for a node to open the file.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);

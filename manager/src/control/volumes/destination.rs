@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use skep_core::resolve::node_name;
+use skep_core::state::{World, backup};
 use skep_proto::backup::DESTINATION_PROBLEM;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
@@ -13,8 +15,6 @@ use tokio::sync::Mutex;
 
 use super::node_stream::VolumeStream;
 use crate::control::parts::Parts;
-use crate::control::resolve::node_name;
-use crate::state::{World, backup};
 
 /// Timeout for a manager's answer; longer than its own for the disk.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);

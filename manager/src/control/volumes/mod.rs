@@ -26,15 +26,16 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 pub(super) use self::destination::DestinationChecker;
-pub(super) use self::mover::run as tend;
+pub(super) use self::mover::run_mover;
 use self::node_stream::VolumeStream;
-pub(super) use self::progress::start_move as begin_move;
+pub(super) use self::progress::start_move;
+use skep_core::read::volumes::{VolumeFilter, annotate, recorded_volumes, removed_holders};
+use skep_core::resolve;
+use skep_core::state::World;
+
 use self::removal::record_deleted;
 use super::parts::Parts;
 use super::reach::{Requests, Responses, describe_caller, describe_request, with_names};
-use super::resolve;
-use crate::state::World;
-use skep_core::read::volumes::{VolumeFilter, annotate, recorded_volumes, removed_holders};
 
 /// Maximum nodes that are asked at a time.
 const AT_ONCE: usize = 64;

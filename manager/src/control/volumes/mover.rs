@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use skep_core::level;
+use skep_core::state::{Applied, Changed, World};
+use skep_core::{level, resolve};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::report_volume::Event;
 use skep_proto::v1::volume_copy::State;
@@ -25,8 +26,6 @@ use super::copy::Copier;
 use super::node_stream::VolumeStream;
 use super::{WRITE_TIMEOUT, list_on_node, write};
 use crate::control::parts::Parts;
-use crate::control::resolve;
-use crate::state::{Applied, Changed, World};
 
 /// Maximum moves that copy at a time while their tasks run, and maximum deletions at a time.
 const AT_ONCE: usize = 4;
@@ -83,7 +82,7 @@ fn pending_jobs(world: &World) -> BTreeSet<Job> {
 }
 
 /// Does the work while this manager leads; ends with the manager.
-pub(in crate::control) async fn run(parts: Arc<Parts>) {
+pub(in crate::control) async fn run_mover(parts: Arc<Parts>) {
     let mut leadership = parts.follow.leadership();
     let mut applied = parts.follow.applied();
     let (copies, deletions) = (

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::Stream;
+use skep_core::resolve;
+use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::transport::Caller;
 use skep_proto::v1::change_volume::Action;
@@ -21,8 +23,6 @@ use super::mover::wait_for_work;
 use super::{WRITE_TIMEOUT, list_on_node, write};
 use crate::control::parts::Parts;
 use crate::control::reach::describe_caller;
-use crate::control::resolve;
-use crate::state::World;
 
 /// Maximum time between two messages.
 const TELL_INTERVAL: Duration = Duration::from_secs(5);

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use skep_core::read::volumes::slot_volumes_on;
+use skep_core::resolve;
+use skep_core::state::{Seed, World};
+use skep_core::verbs::execute;
 use skep_proto::objects::Identified;
 use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach_response::Item;
@@ -17,8 +20,6 @@ use super::write;
 use crate::clock::now_ns;
 use crate::control::parts::Parts;
 use crate::control::reach::Responses;
-use crate::control::{execute, resolve};
-use crate::state::{Seed, World};
 
 /// Fails if the copy is needed. One that is recorded is forgotten even if the engine has lost it.
 pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolume) -> Result<()> {

@@ -21,12 +21,11 @@ pub use stream::LogStream;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{LogsRequest, Service, Task};
 use skep_proto::{Error, Result};
-
-use crate::state::World;
 
 /// Source of the requested log lines, by id.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::turns::MergeOrder;
@@ -17,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use super::LogTarget;
 use super::tracker::{RequestTracker, RequestedTask, StreamOutcome};
 use crate::dispatch::leadership_term::LeadershipTerm;
-use crate::state::World;
 
 /// Longest interval between two checks of a log subscription when nothing happens.
 const PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -2,6 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_core::state::World;
+use skep_core::state::network::attached;
+use skep_core::state::service::scaling::hold_ns;
+use skep_core::state::service::sleep::is_closing;
 use skep_proto::grants::Owned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -9,10 +13,6 @@ use skep_proto::v1::{
 };
 
 use super::tables::{encryption, host_addr, own_addrs, supports_ipv6};
-use crate::state::World;
-use crate::state::network::attached;
-use crate::state::service::scaling::hold_ns;
-use crate::state::service::sleep::is_closing;
 
 /// Ids of network and service; or of network and node, for containers that are not tasks.
 pub type Key = (String, String);

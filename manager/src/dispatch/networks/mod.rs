@@ -6,17 +6,13 @@
 //! ([`PartCache`]). A swarm whose services use no networks collects nothing.
 
 mod changes;
-mod check;
-mod drain;
 mod parts;
 mod ports;
-mod send;
-mod tables;
+pub(super) mod tables;
 #[cfg(test)]
 mod tests;
 
 pub(super) use changes::Changes;
-pub use drain::DrainTracker;
 pub use parts::PartCache;
 pub use tables::SentEntries;
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
+use skep_core::state::World;
 use skep_proto::access::bytes_with_guard;
 use skep_proto::v1::leader_message::Message;
 use skep_proto::v1::{LeaderMessage, NetworkTables};
@@ -17,7 +18,6 @@ use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
 use super::tables::{all_peers, network_backends};
-use crate::state::World;
 
 /// Size above which sessions take turns, in bytes.
 const LARGE: usize = 256 << 10;

@@ -3,6 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_core::state::World;
+use skep_core::state::network::{DATA_PATH_PORT_DEFAULT, MTU, attached, is_encrypted};
+use skep_core::state::service::scaling::hold_ns;
+use skep_core::state::service::sleep::is_closing;
 use skep_proto::grants::Owned;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -13,10 +17,6 @@ use skep_proto::v1::{
 use super::changes::{ChangedTasks, Changes, Key, accepts_connections};
 use super::parts::TablePart;
 use super::ports::{PortRouting, ingress_ports};
-use crate::state::World;
-use crate::state::network::{DATA_PATH_PORT_DEFAULT, MTU, attached, is_encrypted};
-use crate::state::service::scaling::hold_ns;
-use crate::state::service::sleep::is_closing;
 
 /// Network entries that the worker of one session has been sent.
 #[derive(Debug, Default)]
@@ -423,7 +423,7 @@ pub(super) fn encryption(node: &Node) -> Option<&Encryption> {
 }
 
 /// Returns the address at which a host receives overlay traffic, if known.
-pub(super) fn host_addr(node: &Node) -> Option<&str> {
+pub fn host_addr(node: &Node) -> Option<&str> {
     let said = node.description.as_ref().map_or("", |d| &d.data_addr);
     let seen = node.status.as_ref().map_or("", |s| &s.addr);
     [said, seen].into_iter().find(|addr| !addr.is_empty())

@@ -1,11 +1,11 @@
 //! Cloned hosts, and hosts that have seen a newer state.
 
+use skep_core::state::node::newer_term;
 use skep_proto::v1::*;
 use skep_proto::{Code, Error};
 
 use crate::dispatch::testkit::*;
 use crate::seam::Follow;
-use crate::state::node::newer_term;
 
 async fn manager() -> Manager {
     Manager::start(Swarm::leading([put(cluster()), put_node("n1")])).await

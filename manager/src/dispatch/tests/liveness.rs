@@ -108,7 +108,7 @@ async fn nodes_that_are_all_silent_are_spared_for_a_while() {
     manager.swarm.until_state("n1", NodeState::Suspect).await;
     let world = manager.swarm.world();
     let status = world.node("n1").unwrap().status.as_ref().unwrap();
-    assert_eq!(status.message, crate::state::node::LEADER_IN_DOUBT);
+    assert_eq!(status.message, skep_core::state::node::LEADER_IN_DOUBT);
     manager.swarm.until_state("n1", NodeState::Down).await;
     assert!(began.elapsed() >= period * 60);
 }

@@ -211,9 +211,9 @@ async fn a_leader_without_a_quorum_sends_its_workers_away() {
     let swarm = Swarm::leading(changes);
     let manager = Manager::start(swarm.clone()).await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
-    swarm.cut.send_replace(true);
+    *swarm.read_result.lock() = Some(Err(skep_proto::Error::unavailable("no quorum")));
     assert_eq!(worker.end().await.code(), Code::Unavailable);
-    swarm.cut.send_replace(false);
+    *swarm.read_result.lock() = None;
     until("it dispatches again", || {
         manager.dispatcher.reigns.borrow().is_some()
     })

@@ -528,5 +528,4 @@ fn port_step(asked: &Destination, addr: &str) -> Option<PathStep> {
 }
 
 #[cfg(test)]
-#[path = "walk_tests.rs"]
 mod tests;

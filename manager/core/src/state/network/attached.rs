@@ -195,5 +195,4 @@ pub fn first_container_on<'a>(
 }
 
 #[cfg(test)]
-#[path = "attached_tests.rs"]
 mod tests;

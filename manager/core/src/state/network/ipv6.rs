@@ -179,5 +179,4 @@ fn base_addresses(network: &Network) -> Option<(u32, u128)> {
 }
 
 #[cfg(test)]
-#[path = "ipv6_tests.rs"]
 mod tests;

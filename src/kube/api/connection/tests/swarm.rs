@@ -8,33 +8,34 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde_json::Value;
 use skep_client::Client;
 use skep_client::engine::Engine;
+use skep_core::planner::{self, Planner};
+use skep_core::state::{Applied, Seed, World};
+use skep_core::testing::{node, put};
 use skep_manager::audit::AuditLog;
 use skep_manager::control::{
     ControlService, EndManager, Loads, Logs, Members, Networks, Parts, Reaching, Requests,
-    Responses, execute,
+    Responses,
 };
-use skep_manager::engine::{self, Planner};
 use skep_manager::identity::{FoundOptions, found};
-use skep_manager::seam::{Follow, Leader, Leadership, Write};
-use skep_manager::state::{Applied, Seed, World};
-use skep_manager::testing::{node, put};
+use skep_manager::memory::MemorySwarm;
+use skep_manager::seam::{Follow, Leader, Write};
 use skep_proto::access::ANSWER_BYTES_MAX;
 use skep_proto::transport::{Caller, Credentials, OnBehalfOf, Origin, Peer, PeerRole};
 use skep_proto::v1::control_server::ControlServer;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    Change, CheckNetworksResponse, ContextGrant, ContextRole, EndManagerRequest, LoadRequest,
-    LoadResponse, LogsRequest, LogsResponse, Node, Reach, Reachability, RecordContext,
-    ReportedVolume, TaskState, Transaction, WriteRequest, WriteResponse,
+    CheckNetworksResponse, ContextGrant, ContextRole, EndManagerRequest, LoadRequest, LoadResponse,
+    LogsRequest, LogsResponse, Node, Reach, Reachability, RecordContext, ReportedVolume, TaskState,
+    WriteRequest, WriteResponse,
 };
 use skep_proto::{Error, Result};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::broadcast;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
@@ -46,11 +47,11 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// Maximum decisions after a write, so that a planner that never rests fails a test.
 const DECISIONS_MAX: usize = 50;
 
-/// State of the swarm, without consensus.
+/// The in-memory swarm with a planner, which decides after each write.
 struct Memory {
-    parts: Mutex<(World, Planner)>,
-    applied: broadcast::Sender<Arc<Applied>>,
-    leadership: watch::Sender<Leadership>,
+    swarm: Arc<MemorySwarm>,
+    /// The planner, and the transactions that it has not observed yet.
+    planner: Mutex<(Planner, broadcast::Receiver<Arc<Applied>>)>,
 }
 
 fn now() -> i64 {
@@ -58,32 +59,16 @@ fn now() -> i64 {
 }
 
 impl Memory {
-    fn lock(&self) -> MutexGuard<'_, (World, Planner)> {
-        self.parts.lock()
-    }
-
-    fn apply(&self, (world, planner): &mut (World, Planner), changes: Vec<Change>) {
-        if changes.is_empty() {
-            return;
-        }
-        let applied = world.apply(&Transaction {
-            at_ns: now(),
-            changes,
-            outcomes: Vec::new(),
-        });
-        planner.observe(&applied);
-        let _ = self.applied.send(Arc::new(applied));
-    }
-
     fn commit(&self, request: &WriteRequest) -> Result<WriteResponse> {
-        let mut parts = self.lock();
-        let seed = Seed(parts.0.version() + 1);
-        let execution = execute(&parts.0, request, now(), seed)?;
-        self.apply(&mut parts, execution.changes);
+        let (planner, unobserved) = &mut *self.planner.lock();
+        let response = self.swarm.commit(request)?;
         for _ in 0..DECISIONS_MAX {
-            let (world, planner) = &mut *parts;
+            while !unobserved.is_empty() {
+                planner.observe(&unobserved.try_recv().unwrap());
+            }
+            let world = self.swarm.world();
             let seed = Seed(world.version() + 1);
-            let mut changes = planner.decide(world, now(), seed).changes;
+            let mut changes = planner.decide(&world, now(), seed).changes;
             if changes.is_empty() {
                 let late = world.tasks().filter(|task| {
                     task.is_placed() && task.is_live() && task.state() < TaskState::Running
@@ -98,29 +83,11 @@ impl Memory {
                 }));
             }
             if changes.is_empty() {
-                return Ok(execution.response);
+                return Ok(response);
             }
-            self.apply(&mut parts, changes);
+            self.swarm.apply_changes(changes);
         }
         panic!("the planner never rests");
-    }
-}
-
-impl Follow for Memory {
-    fn world(&self) -> Arc<World> {
-        Arc::new(self.lock().0.clone())
-    }
-
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
-        self.applied.subscribe()
-    }
-
-    fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.subscribe()
-    }
-
-    fn fresh_world(&self, _: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        Box::pin(async { Ok(self.world()) })
     }
 }
 
@@ -232,25 +199,22 @@ impl Swarm {
             node_id: founding.node_id.clone(),
             addr: String::new(),
         };
-        let world = World::default();
+        let swarm = MemorySwarm::new(World::default(), 64);
+        swarm
+            .leadership
+            .send_modify(|now| now.leader = Some(leader));
         let memory = Arc::new(Memory {
-            parts: Mutex::new((world.clone(), Planner::new(&world))),
-            applied: broadcast::channel(64).0,
-            leadership: watch::Sender::new(Leadership {
-                term: 1,
-                leader: Some(leader),
-                is_self: true,
-            }),
+            planner: Mutex::new((Planner::new(&swarm.world()), swarm.applied())),
+            swarm: swarm.clone(),
         });
         memory.commit(&founding.request).unwrap();
-        let host = put(node("host"));
-        memory.apply(&mut memory.lock(), vec![host]);
+        swarm.apply_changes(vec![put(node("host"))]);
         let credentials =
             Credentials::from_pem(&founding.cert_pem, &founding.key_pem, &founding.root_pem);
         let shutdown = CancellationToken::new();
         let service = ControlService::new(Parts {
             node_id: founding.node_id,
-            follow: memory.clone(),
+            follow: swarm,
             write: memory.clone(),
             members: memory.clone(),
             logs: memory.clone(),
@@ -258,8 +222,8 @@ impl Swarm {
             loads: memory.clone(),
             reach: memory.clone(),
             ender: memory.clone(),
-            explain: engine::explain,
-            foresee: engine::foresee,
+            explain: planner::explain,
+            foresee: planner::foresee,
             audit: AuditLog::open(None, credentials.unwrap()),
             shutdown: shutdown.clone(),
         });
@@ -323,8 +287,8 @@ impl Swarm {
 
     /// Has the node report that its engine has a volume.
     pub fn report_volume(&self, name: &str) {
-        let mut parts = self.memory.lock();
-        let host = parts.0.nodes().find(|node| node.hostname() == "host");
+        let world = self.memory.swarm.world();
+        let host = world.nodes().find(|node| node.hostname() == "host");
         let mut host = Node::clone(host.unwrap());
         let description = host.description.get_or_insert_default();
         description.volumes.get_or_insert_default().volumes = vec![ReportedVolume {
@@ -332,7 +296,7 @@ impl Swarm {
             id: "engine:1".to_owned(),
             ..ReportedVolume::default()
         }];
-        self.memory.apply(&mut parts, vec![put(host)]);
+        self.memory.swarm.apply_changes(vec![put(host)]);
     }
 
     pub async fn connect(&self) -> UnixStream {

@@ -9,11 +9,11 @@ use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{CheckNetworksRequest, CheckNetworksResponse, HostCheck, Node, Unheard};
 use skep_proto::{Error, Result};
 
-use super::tables::host_addr;
+use super::lead::{LeaderLocation, forwarded_request, retry_until_leader};
+use super::leadership_term::LeadershipTerm;
+use super::networks::tables::host_addr;
+use super::{Dispatcher, MESSAGE_BYTES_MAX};
 use crate::control::Networks;
-use crate::dispatch::lead::{LeaderLocation, forwarded_request, retry_until_leader};
-use crate::dispatch::leadership_term::LeadershipTerm;
-use crate::dispatch::{Dispatcher, MESSAGE_BYTES_MAX};
 
 /// Timeout for the leader's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

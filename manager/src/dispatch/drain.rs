@@ -8,10 +8,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use skep_core::state::World;
 use skep_proto::v1::{Node, NodeState};
 
-use crate::dispatch::leadership_term::LeadershipTerm;
-use crate::state::World;
+use super::leadership_term::LeadershipTerm;
 
 /// Maximum pending changes; beyond that the oldest are dropped, and the workers of their tasks fall
 /// back to their own timeout.
@@ -74,7 +74,7 @@ impl DrainTracker {
 impl LeadershipTerm {
     /// Starts to drain tasks that get no new connections from `version` on; `hosts` are being sent
     /// that change.
-    pub(in crate::dispatch) fn start_drain(
+    pub(super) fn start_drain(
         &self,
         world: &World,
         version: u64,
@@ -100,7 +100,7 @@ impl LeadershipTerm {
     }
 
     /// Handles a host's confirmation that it has applied the network tables of `revision`.
-    pub(in crate::dispatch) fn on_tables_applied(&self, node_id: &str, revision: u64) {
+    pub(super) fn on_tables_applied(&self, node_id: &str, revision: u64) {
         for (task_id, node_id) in self.unlisting.confirm_revision(node_id, revision) {
             if let Some(session) = self.roster.session(&node_id) {
                 session.mailbox.notify_drained(task_id);

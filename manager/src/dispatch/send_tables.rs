@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use skep_core::state::World;
 use skep_proto::v1::leader_message::Message;
 use skep_proto::v1::{NetworkTables, Task};
 
-use super::tables::{SentEntries, Tables, delta_tables, full_tables, needed_networks};
-use crate::dispatch::close_reason::CloseReason;
-use crate::dispatch::mailbox::PendingMessages;
-use crate::dispatch::session::WorkerSession;
-use crate::state::World;
+use super::close_reason::CloseReason;
+use super::mailbox::PendingMessages;
+use super::networks::tables::{SentEntries, Tables, delta_tables, full_tables, needed_networks};
+use super::session::WorkerSession;
 
 impl WorkerSession<'_> {
     /// Sends the full network tables. The returned state is read after the host's subscriptions
     /// were recorded, so that the host misses no change.
-    pub(in crate::dispatch) async fn send_tables(
+    pub(super) async fn send_tables(
         &self,
         mut world: Arc<World>,
         told: &mut SentEntries,
@@ -37,7 +37,7 @@ impl WorkerSession<'_> {
     }
 
     /// Sends the recorded changes, and full tables of networks where the host has its first task.
-    pub(in crate::dispatch) async fn send_table_changes(
+    pub(super) async fn send_table_changes(
         &self,
         mut world: Arc<World>,
         due: &PendingMessages,

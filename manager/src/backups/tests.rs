@@ -1,53 +1,12 @@
 //! Tests of the leader's part in scheduled backups, on a state in memory.
 
 use parking_lot::Mutex;
+use skep_core::state::World;
 use skep_proto::v1::*;
-use tokio::sync::{broadcast, watch};
 
 use super::*;
+use crate::memory::MemorySwarm;
 use crate::seam::Leadership;
-use crate::state::{Applied, Seed, World};
-
-struct Swarm {
-    world: Mutex<World>,
-    applied: broadcast::Sender<Arc<Applied>>,
-    leadership: watch::Sender<Leadership>,
-}
-
-impl Follow for Swarm {
-    fn world(&self) -> Arc<World> {
-        Arc::new(self.world.lock().clone())
-    }
-
-    fn applied(&self) -> broadcast::Receiver<Arc<Applied>> {
-        self.applied.subscribe()
-    }
-
-    fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.subscribe()
-    }
-
-    fn fresh_world(&self, _: Instant) -> BoxFuture<'_, Result<Arc<World>>> {
-        Box::pin(async { Ok(self.world()) })
-    }
-}
-
-impl Write for Swarm {
-    fn write(&self, request: WriteRequest, _: Instant) -> BoxFuture<'_, Result<WriteResponse>> {
-        let mut world = self.world.lock();
-        let executed = control::execute(&world, &request, now_ns(), Seed(1));
-        let answer = executed.map(|execution| {
-            let applied = world.apply(&Transaction {
-                at_ns: now_ns(),
-                changes: execution.changes,
-                ..Transaction::default()
-            });
-            let _ = self.applied.send(Arc::new(applied));
-            execution.response
-        });
-        Box::pin(async { answer })
-    }
-}
 
 /// Answers with the next of the given results; without one, it hangs.
 #[derive(Default)]
@@ -80,7 +39,7 @@ fn led(term: u64, is_self: bool) -> Leadership {
 }
 
 /// Starts the backups of a manager whose swarm owes one.
-fn start(results: Vec<Result<u64>>) -> (Arc<Swarm>, Arc<Disk>, CancellationToken) {
+fn start(results: Vec<Result<u64>>) -> (Arc<MemorySwarm>, Arc<Disk>, CancellationToken) {
     let cluster = Cluster {
         meta: Some(Meta {
             id: "c1".to_owned(),
@@ -107,11 +66,8 @@ fn start(results: Vec<Result<u64>>) -> (Arc<Swarm>, Arc<Disk>, CancellationToken
         }],
         ..Transaction::default()
     });
-    let swarm = Arc::new(Swarm {
-        world: Mutex::new(world),
-        applied: broadcast::channel(16).0,
-        leadership: watch::channel(led(1, false)).0,
-    });
+    let swarm = MemorySwarm::new(world, 16);
+    swarm.leadership.send_replace(led(1, false));
     let disk = Arc::new(Disk {
         results: Mutex::new(results),
         ..Disk::default()
@@ -135,7 +91,7 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-fn status(swarm: &Swarm) -> BackupStatus {
+fn status(swarm: &MemorySwarm) -> BackupStatus {
     swarm.world().cluster().unwrap().backup.clone().unwrap()
 }
 

@@ -8,8 +8,8 @@ use super::*;
 use crate::clock::now_ns;
 
 const YEAR_NS: i64 = 365 * 24 * 3600 * 1_000_000_000;
-const RSA_KEY: &str = include_str!("testdata/rsa-pkcs1.key");
-const P384_KEY: &str = include_str!("testdata/p384-sec1.key");
+const RSA_KEY: &str = include_str!("../testdata/rsa-pkcs1.key");
+const P384_KEY: &str = include_str!("../testdata/p384-sec1.key");
 
 fn params() -> CertificateParams {
     let mut params = CertificateParams::default();

@@ -6,15 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skep_core::state::{World, cluster};
 use skep_proto::objects::Identified;
 use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, Result, host};
 use tokio_util::sync::CancellationToken;
 
-use super::ManagerKeys;
 use crate::consensus::Consensus;
+use crate::keys::ManagerKeys;
 use crate::seam::{Follow, wait_for_cluster_change};
-use crate::state::{World, cluster};
 
 /// Pause before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(3);
