@@ -529,5 +529,4 @@ fn port_step(asked: &Destination, addr: &str) -> Option<PathStep> {
 }
 
 #[cfg(test)]
-#[path = "walk_tests.rs"]
 mod tests;
