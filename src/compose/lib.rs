@@ -15,6 +15,7 @@ mod canonical;
 mod compat;
 mod convert;
 mod defaults;
+pub mod fields;
 mod files;
 mod forms;
 mod identity;

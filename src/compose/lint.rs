@@ -2,6 +2,7 @@
 //! items such as `"MODE: fast"` where `MODE=fast` is meant.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use super::schema::{FILE, Shape};
 use super::skep;
@@ -9,15 +10,17 @@ use super::tree::{Map, Node, Value, join_path};
 
 const EXTENSION: &str = "x-skep";
 /// Shapes of `x-skep`, each with the place where it is read.
-const PLACES: [(&Shape, &str); 4] = [
-    (&skep::SHAPE, "directly under a service"),
-    (
-        &skep::VOLUME,
-        "under a volume in the top-level volumes section",
-    ),
-    (&skep::PORT, "in an entry of a service's ports"),
-    (&skep::ADDRESSES, "under one of a service's networks"),
-];
+static PLACES: LazyLock<[(&Shape, &str); 4]> = LazyLock::new(|| {
+    [
+        (&*skep::SHAPE, "directly under a service"),
+        (
+            &skep::VOLUME,
+            "under a volume in the top-level volumes section",
+        ),
+        (&skep::PORT, "in an entry of a service's ports"),
+        (&skep::ADDRESSES, "under one of a service's networks"),
+    ]
+});
 
 /// Returns the warnings about a merged tree, and removes `environment` items that set nothing.
 pub fn check(tree: &mut Node, unfilled: bool) -> Vec<String> {
@@ -96,7 +99,7 @@ impl Lint {
         let advice = match parent.value_shape(EXTENSION) {
             Some(here) if place.is_none() || is_read_in(here) => "did you mean x-skep?".to_owned(),
             _ => {
-                let (_, place) = place.copied().unwrap_or(PLACES[0]);
+                let (_, place) = place.copied().unwrap_or((*PLACES)[0]);
                 format!("x-skep belongs {place}")
             }
         };

@@ -1,9 +1,12 @@
 //! Schema of compose files: keys, the shapes of their values, and whether they are used. This one
 //! table drives validation, merging, warnings and `docs/stacks.md`.
 
+use std::sync::LazyLock;
+
 use skep_proto::Result;
 
 use super::canonical::ValuePosition;
+use super::fields::{self, Kind};
 use super::tree::Node;
 use super::{forms, identity};
 
@@ -85,21 +88,25 @@ use Shape::{Bool, Command, Integer, Number, Options, Pairs, Path, Text};
 const WORDS: Shape = Shape::OneOrList(&Text, Some(identity::text));
 const LIST: Shape = Shape::List(&Text, Some(identity::text));
 
+static SERVICES: LazyLock<Shape> = LazyLock::new(|| Shape::Names(&SERVICE));
+
 /// Top-level keys of a compose file.
-pub const FILE: Shape = Shape::Keys(&[
-    supported_key("version", &Text),
-    supported_key("name", &Text),
-    supported_key("include", &Shape::List(&INCLUDE, None)),
-    supported_key("services", &Shape::Names(&SERVICE)),
-    supported_key("networks", &Shape::Names(&NETWORK)),
-    supported_key("volumes", &Shape::Names(&VOLUME)),
-    supported_key("secrets", &Shape::Names(&SECRET)),
-    supported_key("configs", &Shape::Names(&CONFIG)),
-    ignored_key(
-        "models",
-        "Docker's model runner is not available in a swarm",
-    ),
-]);
+pub static FILE: LazyLock<Shape> = LazyLock::new(|| {
+    Shape::Keys(Vec::leak(vec![
+        supported_key("version", &Text),
+        supported_key("name", &Text),
+        supported_key("include", &Shape::List(&INCLUDE, None)),
+        supported_key("services", &SERVICES),
+        supported_key("networks", &Shape::Names(&NETWORK)),
+        supported_key("volumes", &Shape::Names(&VOLUME)),
+        supported_key("secrets", &Shape::Names(&SECRET)),
+        supported_key("configs", &Shape::Names(&CONFIG)),
+        ignored_key(
+            "models",
+            "Docker's model runner is not available in a swarm",
+        ),
+    ]))
+});
 
 const INCLUDE: Shape = Shape::Short(
     forms::include,
@@ -426,40 +433,47 @@ const BUILD: Shape = Shape::Short(
 );
 
 const BY_NAME: &str = "services on the same network resolve each other by name";
-const NO_LIMIT_OF_IT: &str =
-    "services have no such limit; see deploy.resources for the supported ones";
-const OTHERS_SPACE: &str = "each task has its own namespaces";
 const NO_HOOKS: &str = "services have no hooks";
 const PULLING: &str = "the engine pulls images that are missing";
 
-/// Keys of a service.
-pub const SERVICE: Shape = Shape::Keys(&[
+/// Keys of a service, with those of the plain fields in their alphabetical places.
+pub static SERVICE: LazyLock<Shape> = LazyLock::new(|| {
+    let mut keys = SERVICE_KEYS.to_vec();
+    let ignored = fields::IGNORED_KEYS.iter();
+    for key in plain_keys("").chain(ignored.map(|(name, why)| ignored_key(name, why))) {
+        let position = keys.iter().take_while(|k| k.name < key.name).count();
+        keys.insert(position, key);
+    }
+    keys.push(supported_key("x-skep", &super::skep::SHAPE));
+    Shape::Keys(keys.leak())
+});
+
+/// Returns the keys of the plain fields under `prefix`.
+pub fn plain_keys(prefix: &str) -> impl Iterator<Item = Key> {
+    fields::keys_under(prefix).map(|(name, field)| match field.kind {
+        Kind::Bool => supported_key(name, &Bool),
+        Kind::Integer(..) => supported_key(name, &Integer),
+        Kind::Text(_) | Kind::Size | Kind::Duration => supported_key(name, &Text),
+    })
+}
+
+const SERVICE_KEYS: &[Key] = &[
     ignored_key("annotations", "use labels instead"),
     ignored_key(
         "attach",
         "services run detached; use skep service logs to see their output",
     ),
     supported_key("build", &BUILD),
-    ignored_key("blkio_config", NO_LIMIT_OF_IT),
+    ignored_key("blkio_config", fields::NO_SUCH_LIMIT),
     supported_key("cap_add", &LIST),
     supported_key("cap_drop", &LIST),
-    ignored_key("cgroup", OTHERS_SPACE),
-    ignored_key("cgroup_parent", "the engine chooses the parent cgroup"),
     supported_key("command", &Command),
     supported_key(
         "configs",
         &Shape::List(&FILE_REFERENCE, Some(identity::config)),
     ),
     ignored_key("container_name", "tasks are named STACK_SERVICE.SLOT.ID"),
-    ignored_key("cpu_count", NO_LIMIT_OF_IT),
-    ignored_key("cpu_percent", NO_LIMIT_OF_IT),
-    ignored_key("cpu_period", NO_LIMIT_OF_IT),
-    ignored_key("cpu_quota", NO_LIMIT_OF_IT),
-    ignored_key("cpu_rt_period", NO_LIMIT_OF_IT),
-    ignored_key("cpu_rt_runtime", NO_LIMIT_OF_IT),
-    ignored_key("cpu_shares", NO_LIMIT_OF_IT),
     supported_key("cpus", &Text),
-    ignored_key("cpuset", NO_LIMIT_OF_IT),
     ignored_key(
         "credential_spec",
         "credential specs are for Windows; nodes run Linux",
@@ -475,7 +489,6 @@ pub const SERVICE: Shape = Shape::Keys(&[
     supported_key("dns", &Shape::Short(forms::drop_empty_strings, &WORDS)),
     supported_key("dns_opt", &WORDS),
     supported_key("dns_search", &WORDS),
-    ignored_key("domainname", "include the domain in hostname instead"),
     supported_key("entrypoint", &Command),
     supported_key(
         "env_file",
@@ -492,11 +505,7 @@ pub const SERVICE: Shape = Shape::Keys(&[
     supported_key("gpus", &Shape::Short(forms::gpus, &Shape::List(&GPU, None))),
     supported_key("group_add", &LIST),
     supported_key("healthcheck", &HEALTHCHECK),
-    supported_key("hostname", &Text),
     supported_key("image", &Text),
-    supported_key("init", &Bool),
-    ignored_key("ipc", OTHERS_SPACE),
-    supported_key("isolation", &Text),
     supported_key("label_file", &Shape::OneOrList(&Path, Some(identity::text))),
     supported_key("labels", &Pairs),
     ignored_key("links", BY_NAME),
@@ -512,12 +521,6 @@ pub const SERVICE: Shape = Shape::Keys(&[
     ),
     supported_key("network_mode", &Text),
     supported_key("networks", &Shape::NamesOrList(&ATTACHMENT)),
-    ignored_key(
-        "oom_kill_disable",
-        "a task that uses all memory would bring down its node",
-    ),
-    supported_key("oom_score_adj", &Integer),
-    ignored_key("pid", OTHERS_SPACE),
     supported_key("pids_limit", &Integer),
     supported_key("platform", &Text),
     supported_key(
@@ -527,14 +530,11 @@ pub const SERVICE: Shape = Shape::Keys(&[
     ignored_key("post_start", NO_HOOKS),
     ignored_key("pre_start", NO_HOOKS),
     ignored_key("pre_stop", NO_HOOKS),
-    supported_key("privileged", &Bool),
     supported_key("profiles", &LIST),
     ignored_key("provider", "a swarm only runs containers"),
     ignored_key("pull_policy", PULLING),
     ignored_key("pull_refresh_after", PULLING),
-    supported_key("read_only", &Bool),
     supported_key("restart", &Text),
-    ignored_key("runtime", "each node chooses its container runtime"),
     supported_key("scale", &Integer),
     supported_key(
         "secrets",
@@ -547,27 +547,17 @@ pub const SERVICE: Shape = Shape::Keys(&[
             Some(identity::text),
         ),
     ),
-    supported_key("shm_size", &Text),
-    supported_key("stdin_open", &Bool),
-    supported_key("stop_grace_period", &Text),
-    supported_key("stop_signal", &Text),
     ignored_key("storage_opt", "each engine chooses its storage options"),
     supported_key("sysctls", &Pairs),
     supported_key("tmpfs", &Shape::OneOrList(&Text, Some(identity::tmpfs))),
-    supported_key("tty", &Bool),
     supported_key("ulimits", &Shape::Names(&ULIMIT)),
     ignored_key(
         "use_api_socket",
         "mount the engine's socket explicitly if a task needs it",
     ),
-    supported_key("user", &Text),
-    ignored_key("userns_mode", OTHERS_SPACE),
-    ignored_key("uts", OTHERS_SPACE),
     supported_key("volumes", &Shape::List(&MOUNT, Some(identity::mount))),
     ignored_key("volumes_from", "tasks share volumes by name"),
-    supported_key("working_dir", &Text),
-    supported_key("x-skep", &super::skep::SHAPE),
-]);
+];
 
 impl Shape {
     /// Returns the keys of a mapping; empty if keys are user-defined.

@@ -1,6 +1,8 @@
 //! `x-skep`: settings of a service that compose has no key for. Other tools ignore keys that begin
 //! with `x-`, so the file stays portable.
 
+use std::sync::LazyLock;
+
 use skep_proto::Result;
 use skep_proto::image::make_tag_explicit;
 use skep_proto::v1::service_spec::Mode;
@@ -8,9 +10,9 @@ use skep_proto::v1::{
     Affinity, Scaling, Schedule, ServiceSpec, TaskSpec, UpdateConfig, VolumeBackup,
 };
 
-use super::forms;
-use super::schema::{Shape, supported_key};
+use super::schema::{Shape, plain_keys, supported_key};
 use super::view::View;
+use super::{fields, forms};
 use crate::parse;
 use crate::parse::parse_affinity;
 use Shape::{Bool, Integer, Text};
@@ -68,29 +70,34 @@ const BACKUP: Shape = Shape::Short(
 pub const PORT: Shape = Shape::Keys(&[supported_key("proxy_protocol", &Text)]);
 
 /// Settings of a service, named like the flags of `service create`.
-pub const SHAPE: Shape = Shape::Keys(&[
-    supported_key("schedule", &SCHEDULE),
-    supported_key("max_concurrent", &Integer),
-    supported_key("max_unavailable", &Integer),
-    supported_key("on_disconnect", &Text),
-    supported_key("replace_after", &Text),
-    supported_key("when_back", &Text),
-    supported_key("drain_period", &Text),
-    supported_key("progress_deadline", &Text),
-    supported_key("canary", &Integer),
-    supported_key("auto_promote", &Bool),
-    supported_key("follow_image", &Text),
-    supported_key("priority", &Integer),
-    supported_key("affinity", &RULES),
-    supported_key("anti_affinity", &RULES),
-    supported_key("sticky", &Bool),
-    supported_key("local_first", &Bool),
-    supported_key("virtual_ports", &RULES),
-    supported_key("scale", &SCALE),
-    // Of services that run in the tasks of another one.
-    supported_key("role", &Text),
-    supported_key("container", &Text),
-]);
+pub static SHAPE: LazyLock<Shape> = LazyLock::new(|| {
+    let mut keys = vec![
+        supported_key("schedule", &SCHEDULE),
+        supported_key("max_concurrent", &Integer),
+        supported_key("max_unavailable", &Integer),
+        supported_key("on_disconnect", &Text),
+        supported_key("replace_after", &Text),
+        supported_key("when_back", &Text),
+    ];
+    keys.extend(plain_keys("x-skep."));
+    keys.extend([
+        supported_key("progress_deadline", &Text),
+        supported_key("canary", &Integer),
+        supported_key("auto_promote", &Bool),
+        supported_key("follow_image", &Text),
+        supported_key("priority", &Integer),
+        supported_key("affinity", &RULES),
+        supported_key("anti_affinity", &RULES),
+        supported_key("sticky", &Bool),
+        supported_key("local_first", &Bool),
+        supported_key("virtual_ports", &RULES),
+        supported_key("scale", &SCALE),
+        // Of services that run in the tasks of another one.
+        supported_key("role", &Text),
+        supported_key("container", &Text),
+    ]);
+    Shape::Keys(keys.leak())
+});
 
 /// Applies the `x-skep` settings to `spec`; `full_name` returns a service's name in the swarm.
 pub fn apply(
@@ -129,9 +136,8 @@ pub fn apply(
     apply_disconnect(spec, view)?;
     apply_rollout(spec, view)?;
     let task = spec.task.get_or_insert_default();
-    let period = view.get("drain_period").parse_with(parse::duration)?;
-    if let (Some(period), Some(container)) = (period, &mut task.container) {
-        container.drain_period_ns = period;
+    if let Some(container) = &mut task.container {
+        fields::read_keys(container, view, "x-skep.")?;
     }
     apply_placement(task, view, full_name)
 }

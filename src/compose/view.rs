@@ -70,10 +70,7 @@ impl<'a> View<'a> {
 
     /// Parses the scalar as a number.
     pub fn parse_number<T: std::str::FromStr>(&self) -> Result<Option<T>> {
-        self.parse_with(|word| {
-            word.parse()
-                .map_err(|_| format!("{word} is not a valid number for this key"))
-        })
+        self.parse_with(parse_number)
     }
 
     /// Whether the value is `true`.
@@ -113,4 +110,10 @@ impl<'a> View<'a> {
             .map(|(key, value)| (key.to_owned(), value.text()))
             .collect()
     }
+}
+
+/// Parses the value of a key as a number.
+pub fn parse_number<T: std::str::FromStr>(word: &str) -> Result<T, String> {
+    word.parse()
+        .map_err(|_| format!("{word} is not a valid number for this key"))
 }

@@ -2,7 +2,7 @@
 //! its path in the protocol, such as `update.monitor_ns`; the user knows it as a flag, a key of a compose
 //! file, or a field of Docker's or Kubernetes' API.
 //!
-//! Invariant: `fields.txt` has a row for every field of a spec.
+//! Invariant: every field of a spec has a row in `fields.txt`, or is in [`skep_compose::fields`].
 
 mod path;
 mod table;

@@ -1,11 +1,25 @@
-//! The table of terms, parsed from `fields.txt`.
+//! The table of terms, parsed from `fields.txt` and completed with the plain fields of a container.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use skep_compose::fields::FIELDS;
+
 /// Terms by the path of their field, without indexes.
-pub(super) static TABLE: LazyLock<BTreeMap<String, Row>> =
-    LazyLock::new(|| parse(include_str!("fields.txt")));
+pub(super) static TABLE: LazyLock<BTreeMap<String, Row>> = LazyLock::new(|| {
+    let mut table = parse(include_str!("fields.txt"));
+    let container = table.get("task.container").cloned().unwrap_or_default();
+    for field in FIELDS {
+        let row = Row {
+            flags: format!("--{}", field.flag),
+            keys: field.key.to_owned(),
+            docker: field.json.to_owned(),
+            kube: or(field.kube, &container.kube),
+        };
+        table.insert(format!("task.container.{}", field.name), row);
+    }
+    table
+});
 
 /// The terms for one field. Alternatives are separated by commas.
 #[derive(Debug, Clone, Default)]
@@ -38,7 +52,6 @@ fn parse(text: &str) -> BTreeMap<String, Row> {
             Some((path, parent)) => (format!("{path}.{name}"), parent),
             None => (name.to_owned(), &top),
         };
-        let or = |cell: &str, other: &str| if cell.is_empty() { other } else { cell }.to_owned();
         let row = Row {
             flags: or(flags, &parent.flags),
             keys: if keys.starts_with('.') {
@@ -53,6 +66,10 @@ fn parse(text: &str) -> BTreeMap<String, Row> {
         open.push((path, row));
     }
     table
+}
+
+fn or(cell: &str, fallback: &str) -> String {
+    if cell.is_empty() { fallback } else { cell }.to_owned()
 }
 
 fn pascal_case(name: &str) -> String {

@@ -7,11 +7,10 @@ use skep_proto::Result;
 use skep_proto::v1::{ContainerSpec, Device, DnsConfig, HealthCheck, Ulimit};
 
 use super::Project;
-use crate::parse;
 use crate::parse::capabilities;
-use crate::text;
 use crate::variables::{Rules, Source};
 use crate::view::View;
+use crate::{fields, parse, text};
 
 /// Converts the container spec, without mounts, secrets and configs.
 pub fn convert_container(project: &Project<'_>, view: &View<'_>) -> Result<ContainerSpec> {
@@ -21,31 +20,16 @@ pub fn convert_container(project: &Project<'_>, view: &View<'_>) -> Result<Conta
         command: view.get("entrypoint").texts(),
         args: view.get("command").texts(),
         env: convert_environment(project, view)?,
-        dir: view.get("working_dir").text(),
-        user: view.get("user").text(),
         groups: view.get("group_add").texts(),
-        hostname: view.get("hostname").text(),
         labels: convert_labels(project, view)?,
-        tty: view.get("tty").is_true(),
-        open_stdin: view.get("stdin_open").is_true(),
-        read_only: view.get("read_only").is_true(),
-        init: view.get("init").as_str().map(|word| word == "true"),
-        stop_signal: view.get("stop_signal").text(),
-        stop_grace_period_ns: view.get("stop_grace_period").parse_with(parse::duration)?,
         health: convert_health_check(&view.get("healthcheck"))?,
         dns: convert_dns(view),
         cap_add,
         cap_drop,
         sysctls: view.get("sysctls").pairs().into_iter().collect(),
-        isolation: view.get("isolation").text(),
-        oom_score_adj: view
-            .get("oom_score_adj")
-            .parse_number()?
-            .unwrap_or_default(),
-        shm_size_bytes: view.get("shm_size").parse_with(parse::size)?,
-        privileged: view.get("privileged").is_true(),
         ..ContainerSpec::default()
     };
+    fields::read_keys(&mut container, view, "")?;
     for item in view.get("extra_hosts").items() {
         let entry = item.parse_with(parse::host_entry)?;
         container.hosts.extend(entry.map(|e| e.0));

@@ -3,6 +3,7 @@
 mod convert;
 mod docs;
 mod errors;
+mod fields;
 mod fixtures;
 mod lint;
 mod load;

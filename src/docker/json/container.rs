@@ -1,8 +1,14 @@
 //! Container spec of a task.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::LazyLock;
 
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::ser::{Error as _, SerializeMap};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
+use skep_compose::fields::{FIELDS, Field, Kind, Origin};
 use skep_proto::v1;
 
 use super::mount::Mount;
@@ -10,192 +16,178 @@ use super::privileges::Privileges;
 use super::reference::{ConfigReference, SecretReference};
 use super::{ConversionError, View, is_default};
 
-/// Container spec, in the field order of Docker's API.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase", remote = "Self")]
-pub struct ContainerSpec {
-    #[serde(skip_serializing_if = "is_default")]
-    image: String,
-    #[serde(skip_serializing_if = "is_default")]
-    labels: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "is_default")]
-    command: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    args: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    hostname: String,
-    #[serde(skip_serializing_if = "is_default")]
-    env: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    dir: String,
-    #[serde(skip_serializing_if = "is_default")]
-    user: String,
-    #[serde(skip_serializing_if = "is_default")]
-    groups: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    privileges: Option<Privileges>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    init: Option<bool>,
-    #[serde(skip_serializing_if = "is_default")]
-    stop_signal: String,
-    #[serde(rename = "TTY", skip_serializing_if = "is_default")]
-    tty: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    open_stdin: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    read_only: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    pub(super) mounts: Vec<Mount>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stop_grace_period: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    healthcheck: Option<HealthCheck>,
-    #[serde(skip_serializing_if = "is_default")]
-    hosts: Vec<String>,
-    #[serde(rename = "DNSConfig", skip_serializing_if = "Option::is_none")]
-    dns_config: Option<DnsConfig>,
-    #[serde(skip_serializing_if = "is_default")]
-    secrets: Vec<SecretReference>,
-    #[serde(skip_serializing_if = "is_default")]
-    configs: Vec<ConfigReference>,
-    #[serde(skip_serializing_if = "is_default")]
-    isolation: String,
-    #[serde(skip_serializing_if = "is_default")]
-    sysctls: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "is_default")]
-    capability_add: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    capability_drop: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    ulimits: Vec<Ulimit>,
-    #[serde(skip_serializing_if = "is_default")]
-    oom_score_adj: i64,
-    #[serde(skip)]
-    drain_period: i64,
-    #[serde(skip)]
-    image_id: String,
-    #[serde(skip)]
-    shm_size: Option<i64>,
-    #[serde(skip)]
-    privileged: bool,
-    #[serde(skip)]
-    devices: Vec<Device>,
-    #[serde(skip)]
-    view: View,
+/// Fields of Docker's API, in its order.
+static API_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let order = "Image Labels Command Args Hostname Env Dir User Groups Privileges Init StopSignal \
+        TTY OpenStdin ReadOnly Mounts StopGracePeriod Healthcheck Hosts DNSConfig Secrets Configs \
+        Isolation Sysctls CapabilityAdd CapabilityDrop Ulimits";
+    append_plain_names(order, api_fields())
+});
+
+/// Fields of `inspect`, in its order.
+static INSPECT_NAMES: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let order = "Image Labels Command Args Hostname Env Dir User Groups Init StopSignal TTY \
+        OpenStdin ReadOnly Mounts StopGracePeriod DrainPeriod ImageID Healthcheck Hosts DNSConfig \
+        Sysctls CapabilityAdd CapabilityDrop Ulimits Privileges Isolation OomScoreAdj ShmSize \
+        Privileged Devices Secrets Configs";
+    append_plain_names(order, FIELDS.iter())
+});
+
+/// Returns the names in `order`, followed by those of the `plain` fields that it lacks.
+fn append_plain_names(
+    order: &'static str,
+    plain: impl Iterator<Item = &'static Field>,
+) -> Vec<&'static str> {
+    let listed = order.split(' ');
+    let others = plain.filter(|field| !order.split(' ').any(|name| name == field.json));
+    listed.chain(others.map(|field| field.json)).collect()
 }
 
-/// Container spec as `inspect` prints it, with Skep's own fields and another field order.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase", remote = "ContainerSpec")]
-struct InspectedContainerSpec {
-    image: String,
-    #[serde(skip_serializing_if = "is_default")]
-    labels: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "is_default")]
-    command: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    args: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    hostname: String,
-    #[serde(skip_serializing_if = "is_default")]
-    env: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    dir: String,
-    #[serde(skip_serializing_if = "is_default")]
-    user: String,
-    #[serde(skip_serializing_if = "is_default")]
-    groups: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    init: Option<bool>,
-    #[serde(skip_serializing_if = "is_default")]
-    stop_signal: String,
-    #[serde(rename = "TTY", skip_serializing_if = "is_default")]
-    tty: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    open_stdin: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    read_only: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    mounts: Vec<Mount>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stop_grace_period: Option<i64>,
-    #[serde(skip_serializing_if = "is_default")]
-    drain_period: i64,
-    #[serde(rename = "ImageID", skip_serializing_if = "is_default")]
-    image_id: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    healthcheck: Option<HealthCheck>,
-    #[serde(skip_serializing_if = "is_default")]
-    hosts: Vec<String>,
-    #[serde(rename = "DNSConfig", skip_serializing_if = "Option::is_none")]
-    dns_config: Option<DnsConfig>,
-    #[serde(skip_serializing_if = "is_default")]
-    sysctls: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "is_default")]
-    capability_add: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    capability_drop: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    ulimits: Vec<Ulimit>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    privileges: Option<Privileges>,
-    #[serde(skip_serializing_if = "is_default")]
-    isolation: String,
-    #[serde(skip_serializing_if = "is_default")]
-    oom_score_adj: i64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    shm_size: Option<i64>,
-    #[serde(skip_serializing_if = "is_default")]
-    privileged: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    devices: Vec<Device>,
-    #[serde(serialize_with = "sorted", skip_serializing_if = "is_default")]
-    secrets: Vec<SecretReference>,
-    #[serde(serialize_with = "sorted", skip_serializing_if = "is_default")]
-    configs: Vec<ConfigReference>,
+/// Returns the plain fields that Docker's API has.
+fn api_fields() -> impl Iterator<Item = &'static Field> {
+    FIELDS.iter().filter(|field| field.origin == Origin::Docker)
 }
 
-/// Serializes with field names in alphabetical order.
-fn sorted<T: Serialize, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
-    let value = serde_json::to_value(value).map_err(serde::ser::Error::custom)?;
-    value.serialize(serializer)
+/// Declares [`ContainerSpec`] from the JSON names of its fields that are not plain.
+macro_rules! container_spec {
+    ($($name:literal => $vis:vis $field:ident: $type:ty,)*) => {
+        /// Container spec of Docker's API, or of `inspect` with Skep's own fields.
+        #[derive(Debug, Clone, Default, PartialEq)]
+        pub struct ContainerSpec {
+            $($vis $field: $type,)*
+            /// Values of the plain fields, by JSON name.
+            plain: BTreeMap<&'static str, Value>,
+            view: View,
+        }
+
+        impl ContainerSpec {
+            /// Writes a field, unless it is unset.
+            fn write_field<M: SerializeMap>(&self, name: &str, map: &mut M) -> Result<(), M::Error> {
+                match (name, self.plain.get(name)) {
+                    $(($name, _) if !is_default(&self.$field) => {
+                        map.serialize_entry(name, &self.$field)
+                    })*
+                    (_, Some(value)) => map.serialize_entry(name, value),
+                    _ => Ok(()),
+                }
+            }
+
+            /// Reads the value of a field; one that Docker's API lacks is skipped.
+            fn read_field<'de, A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
+                match name {
+                    $($name if API_NAMES.contains(&name) => self.$field = map.next_value()?,)*
+                    _ => self.plain.extend(read_plain_field(name, map)?),
+                }
+                Ok(())
+            }
+        }
+    };
+}
+
+container_spec! {
+    "Image" => image: String,
+    "ImageID" => image_id: String,
+    "Labels" => labels: BTreeMap<String, String>,
+    "Command" => command: Vec<String>,
+    "Args" => args: Vec<String>,
+    "Env" => env: Vec<String>,
+    "Groups" => groups: Vec<String>,
+    "Privileges" => privileges: Option<Privileges>,
+    "Mounts" => pub(super) mounts: Vec<Mount>,
+    "Healthcheck" => healthcheck: Option<HealthCheck>,
+    "Hosts" => hosts: Vec<String>,
+    "DNSConfig" => dns_config: Option<DnsConfig>,
+    "Secrets" => secrets: Vec<SecretReference>,
+    "Configs" => configs: Vec<ConfigReference>,
+    "Sysctls" => sysctls: BTreeMap<String, String>,
+    "CapabilityAdd" => capability_add: Vec<String>,
+    "CapabilityDrop" => capability_drop: Vec<String>,
+    "Ulimits" => ulimits: Vec<Ulimit>,
+    "Devices" => devices: Vec<Device>,
+}
+
+fn read_plain_field<'de, A: MapAccess<'de>>(
+    name: &str,
+    map: &mut A,
+) -> Result<Option<(&'static str, Value)>, A::Error> {
+    let Some(field) = api_fields().find(|field| field.json == name) else {
+        return map.next_value().map(|IgnoredAny| None);
+    };
+    let value = match field.kind {
+        Kind::Bool => map.next_value::<Option<bool>>()?.map(Value::from),
+        Kind::Text(_) => map.next_value::<Option<String>>()?.map(Value::from),
+        _ => map.next_value::<Option<i64>>()?.map(Value::from),
+    };
+    Ok(value.map(|value| (field.json, value)))
 }
 
 impl Serialize for ContainerSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.view {
-            View::Api => Self::serialize(self, serializer),
-            View::Inspect => InspectedContainerSpec::serialize(self, serializer),
+        let is_inspect = self.view == View::Inspect;
+        let names = if is_inspect {
+            &INSPECT_NAMES
+        } else {
+            &API_NAMES
+        };
+        let mut map = serializer.serialize_map(None)?;
+        for &name in names.iter() {
+            // `inspect` always has the image, and sorts the keys of files, as a `Value` does.
+            let sorted = match name {
+                "Image" if is_inspect => serde_json::to_value(&self.image),
+                "Secrets" if is_inspect && !self.secrets.is_empty() => {
+                    serde_json::to_value(&self.secrets)
+                }
+                "Configs" if is_inspect && !self.configs.is_empty() => {
+                    serde_json::to_value(&self.configs)
+                }
+                _ => {
+                    self.write_field(name, &mut map)?;
+                    continue;
+                }
+            };
+            map.serialize_entry(name, &sorted.map_err(S::Error::custom)?)?;
         }
+        map.end()
     }
 }
 
 impl<'de> Deserialize<'de> for ContainerSpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::deserialize(deserializer)
+        deserializer.deserialize_struct("ContainerSpec", &API_NAMES, Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for ContainerSpec {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("struct ContainerSpec")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(name) = map.next_key::<String>()? {
+            self.read_field(&name, &mut map)?;
+        }
+        Ok(self)
     }
 }
 
 impl ContainerSpec {
     pub fn new(c: &v1::ContainerSpec, view: View) -> Self {
+        let values = FIELDS.iter().filter_map(|f| Some((f.json, (f.get)(c)?)));
+        let mut plain: BTreeMap<_, _> = values.collect();
+        if view == View::Api {
+            plain.entry("Isolation").or_insert_with(|| "default".into());
+        }
         Self {
             image: c.image.clone(),
             labels: c.labels.clone(),
             command: c.command.clone(),
             args: c.args.clone(),
-            hostname: c.hostname.clone(),
             env: c.env.clone(),
-            dir: c.dir.clone(),
-            user: c.user.clone(),
             groups: c.groups.clone(),
             privileges: c.privileges.as_ref().map(Into::into),
-            init: c.init,
-            stop_signal: c.stop_signal.clone(),
-            tty: c.tty,
-            open_stdin: c.open_stdin,
-            read_only: c.read_only,
             mounts: c.mounts.iter().map(|m| Mount::new(m, view)).collect(),
-            stop_grace_period: c.stop_grace_period_ns,
             healthcheck: c.health.as_ref().map(Into::into),
             hosts: c.hosts.clone(),
             dns_config: c.dns.as_ref().map(|dns| DnsConfig {
@@ -205,10 +197,6 @@ impl ContainerSpec {
             }),
             secrets: c.secrets.iter().map(Into::into).collect(),
             configs: c.configs.iter().map(Into::into).collect(),
-            isolation: match (c.isolation.as_str(), view) {
-                ("", View::Api) => "default".into(),
-                (other, _) => other.into(),
-            },
             sysctls: c.sysctls.clone(),
             capability_add: c.cap_add.clone(),
             capability_drop: c.cap_drop.clone(),
@@ -221,19 +209,25 @@ impl ContainerSpec {
                     soft: limit.soft,
                 })
                 .collect(),
-            oom_score_adj: c.oom_score_adj,
-            drain_period: c.drain_period_ns,
             image_id: c.image_id.clone(),
-            shm_size: c.shm_size_bytes,
-            privileged: c.privileged,
             devices: c.devices.iter().map(Into::into).collect(),
+            plain,
             view,
         }
     }
 
     /// Converts to Skep's spec; `base` supplies the fields that Docker's API lacks, and the
     /// registry credentials, which are sent outside the spec.
-    pub fn merge_onto(self, base: v1::ContainerSpec) -> Result<v1::ContainerSpec, ConversionError> {
+    pub fn merge_onto(
+        mut self,
+        mut base: v1::ContainerSpec,
+    ) -> Result<v1::ContainerSpec, ConversionError> {
+        for field in api_fields() {
+            (field.set)(&mut base, self.plain.remove(field.json).unwrap_or_default());
+        }
+        if base.isolation == "default" {
+            base.isolation.clear();
+        }
         let mounts = self.mounts.into_iter().map(|m| m.merge_onto(&base.mounts));
         let configs = self.configs.into_iter().map(TryInto::try_into);
         Ok(v1::ContainerSpec {
@@ -246,19 +240,10 @@ impl ContainerSpec {
             labels: self.labels,
             command: self.command,
             args: self.args,
-            hostname: self.hostname,
             env: self.env,
-            dir: self.dir,
-            user: self.user,
             groups: self.groups,
             privileges: self.privileges.map(TryInto::try_into).transpose()?,
-            init: self.init,
-            stop_signal: self.stop_signal,
-            tty: self.tty,
-            open_stdin: self.open_stdin,
-            read_only: self.read_only,
             mounts: mounts.collect::<Result<_, _>>()?,
-            stop_grace_period_ns: self.stop_grace_period,
             health: self.healthcheck.map(Into::into),
             hosts: self.hosts,
             dns: self.dns_config.map(|dns| v1::DnsConfig {
@@ -268,10 +253,6 @@ impl ContainerSpec {
             }),
             secrets: self.secrets.into_iter().map(Into::into).collect(),
             configs: configs.collect::<Result<_, _>>()?,
-            isolation: match self.isolation.as_str() {
-                "default" => String::new(),
-                _ => self.isolation,
-            },
             sysctls: self.sysctls,
             cap_add: self.capability_add,
             cap_drop: self.capability_drop,
@@ -284,7 +265,6 @@ impl ContainerSpec {
                     hard: limit.hard,
                 })
                 .collect(),
-            oom_score_adj: self.oom_score_adj,
             ..base
         })
     }
@@ -353,7 +333,7 @@ struct Ulimit {
 }
 
 /// A host device, with the field names that Docker uses for containers.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Device {
     path_on_host: String,
@@ -379,6 +359,29 @@ mod tests {
 
     use super::super::{ServiceSpec, pretty};
     use super::*;
+
+    #[test]
+    fn clients_write_only_the_plain_fields_of_dockers_api() {
+        let read = serde_json::from_str::<ContainerSpec>;
+        let sent = r#"{"User":"7","Init":false,"Privileged":true,"ShmSize":1,"Devices":1}"#;
+        let kept = v1::ContainerSpec {
+            shm_size_bytes: Some(2),
+            ..v1::ContainerSpec::default()
+        };
+        let base = v1::ContainerSpec {
+            tty: true,
+            ..kept.clone()
+        };
+        let expected = v1::ContainerSpec {
+            user: "7".into(),
+            init: Some(false),
+            ..kept
+        };
+        assert_eq!(read(sent).unwrap().merge_onto(base), Ok(expected));
+        for wrong in [r#"{"User":7}"#, r#"{"TTY":"1"}"#, r#"{"OomScoreAdj":0.5}"#] {
+            assert!(read(wrong).is_err(), "{wrong}");
+        }
+    }
 
     #[test]
     fn every_part_has_swarms_name() {

@@ -3,7 +3,6 @@
 
 mod backup;
 mod container;
-mod drain;
 mod files;
 mod follow;
 mod health;
@@ -13,6 +12,7 @@ mod moves;
 pub mod networks;
 pub mod order;
 mod placement;
+mod plain;
 mod resources;
 mod restart;
 mod rollout;
@@ -51,8 +51,6 @@ pub struct CommonFlags {
     #[command(flatten)]
     job: job::Flags,
     #[command(flatten)]
-    drain: drain::Flags,
-    #[command(flatten)]
     update: rollout::UpdateFlags,
     #[command(flatten)]
     follow: follow::Flags,
@@ -83,7 +81,6 @@ impl CommonFlags {
         self.restart.apply(task);
         self.container.apply(task);
         self.host.apply(task.container.get_or_insert_default());
-        self.drain.apply(task);
         self.health
             .apply(&mut task.container.get_or_insert_default().health)
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::{Result, Write};
 
-use skep_proto::human;
+use skep_compose::fields::FIELDS;
 use skep_proto::names::Words;
 use skep_proto::v1::{
     ContainerSpec, FileReference, Mount, MountType, VolumeKind, app_armor, seccomp,
@@ -24,45 +24,7 @@ pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
     if !c.env.is_empty() {
         writeln!(text, " Env:\t\t{} ", c.env.join(" "))?;
     }
-    for (name, value) in [("Hostname", &c.hostname), ("Stop Signal", &c.stop_signal)] {
-        if !value.is_empty() {
-            writeln!(text, " {name}:\t{value}")?;
-        }
-    }
-    if !c.dir.is_empty() {
-        writeln!(text, " Dir:\t\t{}", c.dir)?;
-    }
-    if c.drain_period_ns != 0 {
-        writeln!(text, " Drain period:\t{}", human::exact(c.drain_period_ns))?;
-    }
-    if let Some(init) = c.init {
-        writeln!(text, " Init:\t\t{init}")?;
-    }
-    if !c.user.is_empty() {
-        writeln!(text, " User:\t\t{}", c.user)?;
-    }
-    if !c.groups.is_empty() {
-        writeln!(text, " Groups:\t{}", c.groups.join(" "))?;
-    }
-    for (name, set) in [
-        ("TTY", c.tty),
-        ("Open Stdin", c.open_stdin),
-        ("Read Only", c.read_only),
-        ("Privileged", c.privileged),
-    ] {
-        if set {
-            writeln!(text, " {name}:\ttrue")?;
-        }
-    }
-    if let Some(grace) = c.stop_grace_period_ns {
-        writeln!(text, " Stop Grace:\t{}", human::exact(grace))?;
-    }
-    if c.oom_score_adj != 0 {
-        writeln!(text, " OOM Score:\t{}", c.oom_score_adj)?;
-    }
-    if let Some(size) = c.shm_size_bytes {
-        writeln!(text, " Shm Size:\t{}", human::bytes(size))?;
-    }
+    write_plain_fields(text, c)?;
     if !c.hosts.is_empty() {
         writeln!(text, " Hosts:\t\t{}", c.hosts.join(", "))?;
     }
@@ -80,6 +42,24 @@ pub(super) fn write(text: &mut String, c: &ContainerSpec) -> Result {
     write_host_access(text, c)?;
     write_security(text, c)?;
     write_mounts(text, c)
+}
+
+/// Writes the plain fields that are set, and the groups, which follow the user.
+fn write_plain_fields(text: &mut String, c: &ContainerSpec) -> Result {
+    // Other fields follow in the order of their table.
+    const ORDER: &str = "Hostname,Stop Signal,Dir,Drain period,Init,User,Groups,TTY,Open Stdin,Read Only,Privileged";
+    let labelled = FIELDS.iter().filter(|field| !field.label.is_empty());
+    let mut lines: Vec<_> = labelled
+        .filter_map(|field| Some((field.label, field.display(c)?)))
+        .chain((!c.groups.is_empty()).then(|| ("Groups", c.groups.join(" "))))
+        .collect();
+    lines.sort_by_key(|(label, _)| ORDER.split(',').take_while(|l| l != label).count());
+    for (label, value) in lines {
+        let is_padded = matches!(label, "Dir" | "Init" | "User");
+        let tabs = if is_padded { "\t\t" } else { "\t" };
+        writeln!(text, " {label}:{tabs}{value}")?;
+    }
+    Ok(())
 }
 
 /// Writes capabilities, sysctls, ulimits and devices.
