@@ -38,32 +38,28 @@ impl From<&v1::BackupSchedule> for BackupSchedule {
 }
 
 /// The newest backup, failures since, and when the next one is due.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackupStatus {
-    #[serde(skip_serializing_if = "Option::is_none")]
     due_at: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     retry_at: Option<String>,
     failures: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
     last: Option<Outcome>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     failed: Option<Outcome>,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Outcome {
+    #[serde_with(skip_apply)]
     at: String,
+    #[serde_with(skip_apply)]
     host: String,
-    #[serde(skip_serializing_if = "is_default")]
     name: String,
-    #[serde(skip_serializing_if = "is_default")]
     size: u64,
-    #[serde(skip_serializing_if = "is_default")]
     error: String,
-    #[serde(skip_serializing_if = "is_default")]
     hint: String,
 }
 

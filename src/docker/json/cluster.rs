@@ -15,6 +15,7 @@ use super::moves::Rebalance;
 use super::{BackupSchedule, BackupStatus, ConversionError, Head, View, if_set, is_default};
 
 /// The swarm object, without its private keys.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Cluster {
@@ -24,12 +25,10 @@ pub struct Cluster {
     #[serde(rename = "TLSInfo")]
     tls_info: TlsInfo,
     root_rotation_in_progress: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
     backup_status: Option<BackupStatus>,
-    #[serde(flatten, skip_serializing_if = "Option::is_none")]
+    #[serde(flatten)]
     addressing: Option<Addressing>,
     /// Absent where Docker omits them, as in `/info`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     join_tokens: Option<JoinTokens>,
 }
 
@@ -50,28 +49,27 @@ struct JoinTokens {
     manager: String,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct ClusterSpec {
-    #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
     labels: BTreeMap<String, String>,
     orchestration: Orchestration,
     /// Raft settings of Docker Swarm; only in Docker's API.
-    #[serde(skip_serializing_if = "Option::is_none")]
     raft: Option<Raft>,
     dispatcher: Dispatcher,
     #[serde(rename = "CAConfig")]
     ca_config: CaConfig,
     task_defaults: TaskDefaults,
     encryption_config: EncryptionConfig,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     placement: Option<Placement>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     rebalance: Option<Rebalance>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     backup: Option<BackupSchedule>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     forget_nodes_after: Option<i64>,
 }
 

@@ -270,20 +270,15 @@ impl ContainerSpec {
     }
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct HealthCheck {
-    #[serde(skip_serializing_if = "is_default")]
     test: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
     interval: i64,
-    #[serde(skip_serializing_if = "is_default")]
     timeout: i64,
-    #[serde(skip_serializing_if = "is_default")]
     start_period: i64,
-    #[serde(skip_serializing_if = "is_default")]
     start_interval: i64,
-    #[serde(skip_serializing_if = "is_default")]
     retries: i64,
 }
 
@@ -313,14 +308,12 @@ impl From<HealthCheck> for v1::HealthCheck {
     }
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct DnsConfig {
-    #[serde(skip_serializing_if = "is_default")]
     nameservers: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
     search: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
     options: Vec<String>,
 }
 

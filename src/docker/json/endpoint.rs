@@ -9,19 +9,18 @@ use super::policy::parse_enum;
 use super::{ConversionError, View, if_set, is_default};
 
 /// Requested ports and name resolution.
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct EndpointSpec {
-    #[serde(skip_serializing_if = "Option::is_none")]
     mode: Option<String>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     sticky: Option<bool>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     local_first: Option<bool>,
-    #[serde(skip_serializing_if = "is_default")]
     ports: Vec<Port>,
     /// Ports of the virtual addresses that lead to another port of the tasks.
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     virtual_ports: Option<Vec<Port>>,
 }
 
@@ -131,23 +130,19 @@ impl Endpoint {
 }
 
 /// Published port.
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Port {
-    #[serde(skip_serializing_if = "is_default")]
     name: String,
-    #[serde(skip_serializing_if = "is_default")]
     protocol: String,
-    #[serde(skip_serializing_if = "is_default")]
     target_port: u32,
-    #[serde(skip_serializing_if = "is_default")]
     published_port: u32,
-    #[serde(skip_serializing_if = "is_default")]
     publish_mode: String,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     bind: Option<String>,
     /// Version of the PROXY protocol.
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     proxy_protocol: Option<u32>,
 }
 

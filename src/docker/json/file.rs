@@ -10,6 +10,7 @@ use skep_proto::v1::{self, Meta, Object, object};
 use super::mount::Driver;
 use super::{ConversionError, Head, View, if_set, is_default};
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct File {
@@ -17,12 +18,11 @@ pub struct File {
     head: Head,
     spec: FileSpec,
     /// Number of the revision among those of the same name, from 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     superseded_by: Option<String>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FileSpec {
@@ -31,9 +31,7 @@ pub struct FileSpec {
     /// Content in base64; empty when a secret is read.
     #[serde(skip_serializing_if = "is_default")]
     data: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     driver: Option<Driver>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     templating: Option<Driver>,
 }
 

@@ -5,21 +5,17 @@ use skep_proto::v1;
 
 use super::{format_time, is_default};
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct FollowedImage {
     /// Last digest that the service was updated to, and when.
-    #[serde(skip_serializing_if = "is_default")]
     digest: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     at: Option<String>,
     /// Reason why it was taken back.
-    #[serde(skip_serializing_if = "is_default")]
     failure: String,
     /// Reason why the tag cannot be looked up, and since when.
-    #[serde(skip_serializing_if = "is_default")]
     error: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     error_at: Option<String>,
 }
 

@@ -16,21 +16,19 @@ pub(super) struct Generic {
     discrete: Option<DiscreteResource>,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct NamedResource {
-    #[serde(skip_serializing_if = "super::is_default")]
     kind: String,
-    #[serde(skip_serializing_if = "super::is_default")]
     value: String,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct DiscreteResource {
-    #[serde(skip_serializing_if = "super::is_default")]
     kind: String,
-    #[serde(skip_serializing_if = "super::is_default")]
     value: i64,
 }
 

@@ -102,15 +102,13 @@ pub(super) struct ScheduleStatus {
     runs: Vec<Run>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Run {
     iteration: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
     planned_at: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     started_at: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     ended_at: Option<String>,
     succeeded: bool,
     completed: u64,

@@ -8,64 +8,50 @@ use skep_proto::v1::{self, MountType};
 
 use super::{ConversionError, View, if_set, is_default};
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Mount {
-    #[serde(rename = "Type", skip_serializing_if = "is_default")]
+    #[serde(rename = "Type")]
     kind: String,
-    #[serde(skip_serializing_if = "is_default")]
     source: String,
-    #[serde(skip_serializing_if = "is_default")]
     pub(super) target: String,
-    #[serde(skip_serializing_if = "is_default")]
     read_only: bool,
-    #[serde(skip_serializing_if = "is_default")]
     consistency: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     bind_options: Option<BindOptions>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     volume_options: Option<VolumeOptions>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     tmpfs_options: Option<TmpfsOptions>,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct BindOptions {
-    #[serde(skip_serializing_if = "is_default")]
     propagation: String,
-    #[serde(skip_serializing_if = "is_default")]
     non_recursive: bool,
-    #[serde(skip_serializing_if = "is_default")]
     create_mountpoint: bool,
-    #[serde(skip_serializing_if = "is_default")]
     read_only_non_recursive: bool,
-    #[serde(skip_serializing_if = "is_default")]
     read_only_force_recursive: bool,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct VolumeOptions {
-    #[serde(skip_serializing_if = "is_default")]
     no_copy: bool,
-    #[serde(skip_serializing_if = "is_default")]
     labels: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "is_default")]
     subpath: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     driver_config: Option<Driver>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     kind: Option<&'static str>,
 }
 
 /// Driver for a volume or for logs, with its options.
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Driver {
-    #[serde(skip_serializing_if = "is_default")]
     pub name: String,
-    #[serde(skip_serializing_if = "is_default")]
     pub options: BTreeMap<String, String>,
 }
 
@@ -78,15 +64,13 @@ impl From<&v1::LogDriver> for Driver {
     }
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct TmpfsOptions {
-    #[serde(skip_serializing_if = "is_default")]
     size_bytes: i64,
-    #[serde(skip_serializing_if = "is_default")]
     mode: u32,
     /// Mount options, each a flag or a name with its value.
-    #[serde(skip_serializing_if = "is_default")]
     options: Vec<Vec<String>>,
 }
 

@@ -61,19 +61,15 @@ struct Ipam {
     config: Vec<Subnet>,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Subnet {
-    #[serde(skip_serializing_if = "super::is_default")]
     subnet: String,
-    #[serde(rename = "IPRange", skip_serializing_if = "super::is_default")]
+    #[serde(rename = "IPRange")]
     range: String,
-    #[serde(skip_serializing_if = "super::is_default")]
     gateway: String,
-    #[serde(
-        rename = "AuxiliaryAddresses",
-        skip_serializing_if = "super::is_default"
-    )]
+    #[serde(rename = "AuxiliaryAddresses")]
     reserved: BTreeMap<String, String>,
 }
 

@@ -23,17 +23,16 @@ pub struct Node {
     manager_status: Option<ManagerStatus>,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeSpec {
-    #[serde(skip_serializing_if = "is_default")]
     name: String,
+    #[serde_with(skip_apply)]
     labels: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "is_default")]
     role: String,
-    #[serde(skip_serializing_if = "is_default")]
     availability: String,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     allow: Option<AllowedPrivileges>,
 }
 
@@ -47,31 +46,27 @@ struct AllowedPrivileges {
     gpus: bool,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Description {
-    #[serde(skip_serializing_if = "Option::is_none")]
     hostname: Option<String>,
     platform: Platform,
     resources: ResourceAmounts,
     engine: Engine,
     /// Root CA that the node trusts; only in Docker's API.
-    #[serde(rename = "TLSInfo", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "TLSInfo")]
     tls_info: Option<TlsInfo>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     skep_version: Option<String>,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Engine {
-    #[serde(skip_serializing_if = "Option::is_none")]
     engine_version: Option<String>,
-    #[serde(skip_serializing_if = "is_default")]
     labels: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "is_default")]
     plugins: Vec<Plugin>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
 }
 
@@ -94,16 +89,15 @@ struct Status {
     addr: Option<String>,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ManagerStatus {
-    #[serde(skip_serializing_if = "is_default")]
     leader: bool,
+    #[serde_with(skip_apply)]
     reachability: &'static str,
     /// Reason why the manager is not healthy. Docker has no such field, and its clients ignore it.
-    #[serde(skip_serializing_if = "is_default")]
     problem: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     addr: Option<String>,
 }
 

@@ -30,22 +30,16 @@ pub(super) struct Placement {
 }
 
 /// Placement as `inspect` prints it, with Skep's own fields and another field order.
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase", remote = "Placement")]
 struct InspectedPlacement {
-    #[serde(skip_serializing_if = "is_default")]
     constraints: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
     max_replicas: u64,
-    #[serde(skip_serializing_if = "is_default")]
     platforms: Vec<Platform>,
-    #[serde(skip_serializing_if = "is_default")]
     preferences: Vec<Preference>,
-    #[serde(skip_serializing_if = "is_default")]
     affinities: Vec<Affinity>,
-    #[serde(skip_serializing_if = "is_default")]
     priority: i32,
-    #[serde(skip_serializing_if = "is_default")]
     strategy: &'static str,
 }
 
@@ -158,39 +152,36 @@ impl Placement {
     }
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Resources {
-    #[serde(skip_serializing_if = "Option::is_none")]
     limits: Option<Limits>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub reservations: Option<ResourceAmounts>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     swap_bytes: Option<i64>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     memory_swappiness: Option<i64>,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Limits {
-    #[serde(rename = "NanoCPUs", skip_serializing_if = "is_default")]
+    #[serde(rename = "NanoCPUs")]
     nano_cpus: i64,
-    #[serde(skip_serializing_if = "is_default")]
     memory_bytes: i64,
-    #[serde(skip_serializing_if = "is_default")]
     pids: i64,
 }
 
 /// Resources of a node, or reservations of a task.
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ResourceAmounts {
-    #[serde(rename = "NanoCPUs", skip_serializing_if = "is_default")]
+    #[serde(rename = "NanoCPUs")]
     nano_cpus: i64,
-    #[serde(skip_serializing_if = "is_default")]
     memory_bytes: i64,
-    #[serde(skip_serializing_if = "is_default")]
     pub generic_resources: Vec<Generic>,
 }
 

@@ -6,18 +6,15 @@ use skep_proto::v1;
 
 use super::{ConversionError, View, if_set, is_default};
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct RestartPolicy {
-    #[serde(skip_serializing_if = "is_default")]
     condition: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     delay: Option<i64>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     max_delay: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     max_attempts: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<i64>,
 }
 

@@ -33,13 +33,12 @@ struct SeLinuxContext {
     level: String,
 }
 
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "super::is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Seccomp {
-    #[serde(skip_serializing_if = "super::is_default")]
     mode: String,
     /// Seccomp profile in base64.
-    #[serde(skip_serializing_if = "super::is_default")]
     profile: String,
 }
 

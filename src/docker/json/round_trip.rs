@@ -14,27 +14,22 @@ use super::spec::{ServiceSpec, TaskSpec};
 use super::{View, is_default};
 
 /// Ways in which a client's JSON differs from the one that its spec converts to.
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RoundTripDetails {
     /// There was no `EndpointSpec`. Docker's own client always writes one, and so all services have
     /// one that were not created this way.
-    #[serde(skip_serializing_if = "is_default")]
     no_endpoint: bool,
     /// The networks were in `Spec.Networks` instead of the task template.
-    #[serde(skip_serializing_if = "is_default")]
     legacy_networks: bool,
     /// `Spec.Networks`, if the task template had networks too, which take precedence.
-    #[serde(skip_serializing_if = "is_default")]
     ignored_networks: Vec<AttachmentConfig>,
     /// The restart policy had `Window: 0`.
-    #[serde(skip_serializing_if = "is_default")]
     zero_window: bool,
     /// Generic resources, if they were not grouped by kind.
-    #[serde(skip_serializing_if = "is_default")]
     generic: Vec<Generic>,
     /// Empty objects of mounts, by their targets.
-    #[serde(skip_serializing_if = "is_default")]
     empty_options: Vec<(String, OptionsKind)>,
 }
 

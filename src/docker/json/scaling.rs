@@ -7,26 +7,22 @@ use skep_proto::v1;
 use super::is_default;
 
 /// Rule by which load decides on the number of replicas.
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Scaling {
+    #[serde_with(skip_apply)]
     min: u64,
+    #[serde_with(skip_apply)]
     max: u64,
-    #[serde(rename = "CPUPercent", skip_serializing_if = "is_default")]
+    #[serde(rename = "CPUPercent")]
     cpu_percent: u32,
-    #[serde(skip_serializing_if = "is_default")]
     memory_percent: u32,
-    #[serde(skip_serializing_if = "is_default")]
     connections: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
     prometheus: Option<Prometheus>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     peaks: Vec<Peak>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     window: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     idle: Option<i64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     wake_timeout: Option<i64>,
 }
 

@@ -15,48 +15,37 @@ use super::scaling::LastScaleEvent;
 use super::spec::ServiceSpec;
 use super::{Head, View, format_time, is_default, round_trip};
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Service {
     #[serde(flatten)]
     head: Head,
     spec: ServiceSpec,
-    #[serde(skip_serializing_if = "Option::is_none")]
     previous_spec: Option<ServiceSpec>,
     endpoint: Endpoint,
-    #[serde(skip_serializing_if = "Option::is_none")]
     update_status: Option<UpdateStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) service_status: Option<ServiceStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     job_status: Option<JobStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     schedule_status: Option<ScheduleStatus>,
     #[serde(skip_serializing_if = "is_default")]
     homes: Vec<SlotHome>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     scaled: Option<LastScaleEvent>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     followed_image: Option<FollowedImage>,
     #[serde(skip_serializing_if = "is_default")]
     volume_backups: Vec<SlotBackup>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct UpdateStatus {
     state: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
     started_at: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     completed_at: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     slots: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     done: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     failures: Option<u64>,
 }
 

@@ -19,34 +19,31 @@ use super::policy::{RestartPolicy, UpdateConfig};
 use super::scaling::Scaling;
 use super::{ConversionError, View, if_set, is_default};
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceSpec {
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) task_template: TaskSpec,
     mode: Mode,
-    #[serde(skip_serializing_if = "Option::is_none")]
     update_config: Option<UpdateConfig>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     rollback_config: Option<UpdateConfig>,
     /// Networks, as clients set them before the task template had the field.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) networks: Vec<AttachmentConfig>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) endpoint_spec: Option<EndpointSpec>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     schedule: Option<Schedule>,
     #[serde(skip_deserializing, skip_serializing_if = "is_default")]
     depends_on: Vec<Dependency>,
     #[serde(skip_deserializing, skip_serializing_if = "is_default")]
     stopped: bool,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     disconnect_policy: Option<DisconnectPolicy>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     max_unavailable: Option<u64>,
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_deserializing)]
     scaling: Option<Scaling>,
     /// Nanoseconds between two look-ups of the image's tag.
     #[serde(skip_deserializing, skip_serializing_if = "is_default")]
@@ -56,16 +53,13 @@ pub struct ServiceSpec {
 }
 
 /// Service mode; at most one field is set.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Mode {
-    #[serde(skip_serializing_if = "Option::is_none")]
     replicated: Option<Replicated>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     global: Option<EmptyObject>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     replicated_job: Option<ReplicatedJob>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     global_job: Option<EmptyObject>,
 }
 
@@ -76,12 +70,11 @@ struct Replicated {
     replicas: Option<u64>,
 }
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct ReplicatedJob {
-    #[serde(skip_serializing_if = "Option::is_none")]
     max_concurrent: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     total_completions: Option<u64>,
 }
 
@@ -229,32 +222,23 @@ impl ServiceSpec {
 }
 
 /// Task template.
+#[serde_with::apply(_ => #[serde(skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct TaskSpec {
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) container_spec: Option<ContainerSpec>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) resources: Option<Resources>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) restart_policy: Option<RestartPolicy>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     placement: Option<Placement>,
-    #[serde(skip_serializing_if = "is_default")]
     pub(super) networks: Vec<AttachmentConfig>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     log_driver: Option<Driver>,
-    #[serde(
-        rename = "GPUs",
-        skip_deserializing,
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(rename = "GPUs", skip_deserializing)]
     gpus: Option<Gpus>,
     /// Further containers of the task.
-    #[serde(skip_deserializing, skip_serializing_if = "is_default")]
+    #[serde(skip_deserializing)]
     companions: Vec<Companion>,
+    #[serde_with(skip_apply)]
     force_update: u64,
-    #[serde(skip_serializing_if = "is_default")]
     runtime: String,
 }
 

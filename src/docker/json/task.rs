@@ -16,17 +16,16 @@ use super::network::{NetworkAttachment, NetworkIndex, sort_addresses};
 use super::spec::TaskSpec;
 use super::{Head, Version, View, if_set, is_default, round_trip};
 
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Task {
     #[serde(flatten)]
     head: Head,
-    #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
     labels: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     spec: Option<TaskSpec>,
-    #[serde(rename = "ServiceID", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "ServiceID")]
     service_id: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     slot: u64,
@@ -42,9 +41,7 @@ pub struct Task {
     /// Assigned generic resources, under their field name in `inspect`.
     #[serde(skip_serializing_if = "is_default")]
     assigned_generic_resources: Vec<Generic>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     job_iteration: Option<Version>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     verdict: Option<Verdict>,
 }
 
