@@ -43,6 +43,9 @@ fields! {
     /// Container hostname
     hostname: Text(verbatim), flag("hostname", "NAME", Container), key("hostname"),
         json("Hostname", Docker), label("Hostname"), kube("hostname");
+    /// Container domain name, which completes the hostname
+    domainname: Text(domain_name), flag("domainname", "NAME", Container), key("domainname"),
+        json("Domainname", Skep), label("Domainname");
     /// Username or UID, with group or GID after a colon
     user: Text(verbatim), flag("user", "USER[:GROUP]", Container, 'u'), key("user"),
         json("User", Docker), label("User"), kube("securityContext.runAsUser");
@@ -102,7 +105,6 @@ pub(crate) const IGNORED_KEYS: &[(&str, &str)] = &[
     ("cpu_rt_runtime", NO_SUCH_LIMIT),
     ("cpu_shares", NO_SUCH_LIMIT),
     ("cpuset", NO_SUCH_LIMIT),
-    ("domainname", "include the domain in hostname instead"),
     ("ipc", OWN_NAMESPACES),
     (
         "oom_kill_disable",
@@ -217,4 +219,13 @@ fn value_if_set<T: Clone + Default + PartialEq + Into<Value>>(value: &T) -> Opti
 /// Accepts any text; the managers validate it.
 fn verbatim(text: &str) -> Parsed<String> {
     Ok(text.to_owned())
+}
+
+/// Accepts a domain name within the kernel's limit of 64 bytes, or nothing.
+fn domain_name(text: &str) -> Parsed<String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if text.len() > 64 || !text.chars().all(is_allowed) {
+        return Err("expected a domain name of at most 64 characters, such as example.com".into());
+    }
+    verbatim(text)
 }

@@ -31,6 +31,8 @@ fn a_container_is_as_its_spec_says(lab: &Lab) {
             "9",
             "--hostname",
             "{{.Service.Name}}-{{.Task.Slot}}",
+            "--domainname",
+            "example.com",
             "--workdir",
             "/tmp",
             "--env",
@@ -83,6 +85,7 @@ fn a_container_is_as_its_spec_says(lab: &Lab) {
     let see = |line: &str| inside(lab, "all", line);
     assert_eq!(see("id").trim(), "uid=7 gid=8 groups=8,9");
     assert_eq!(see("hostname").trim(), "all-1");
+    assert_eq!(see("cat /proc/sys/kernel/domainname").trim(), "example.com");
     assert_eq!(see("pwd; echo $GREETING").trim(), "/tmp\nhello");
     assert!(see("echo x 2>&1 > /x || true; test -e /x || echo no").contains("no"));
     let mounts = see("cat /proc/self/mounts");
@@ -128,6 +131,7 @@ fn a_container_is_as_its_spec_says(lab: &Lab) {
     // `inspect --pretty` shows the settings as they were given.
     let pretty = lab.ok(1, &["service", "inspect", "--pretty", "all"]);
     for words in [
+        "Domainname:\texample.com",
         "Groups:\t9",
         "Read Only:\ttrue",
         "Seccomp:\tcustom",

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use skep_proto::v1::ContainerSpec;
 
-use super::stack;
+use super::{refused, stack};
 use crate::fields::{FIELDS, Kind};
 use crate::schema::SERVICE;
 
@@ -43,4 +43,21 @@ fn no_name_is_declared_twice() {
     assert_eq!(keys.len(), SERVICE.keys().len());
     let json: BTreeSet<_> = FIELDS.iter().map(|field| field.json).collect();
     assert_eq!(json.len(), FIELDS.len());
+}
+
+#[test]
+fn a_domain_name_is_checked() {
+    let longest = "a".repeat(64);
+    for name in ["", "example.com", &longest] {
+        assert_eq!(container(&format!("domainname: '{name}'")).domainname, name);
+    }
+    for name in ["a b", "ü.example", &format!("{longest}a")] {
+        let error = refused(&format!(
+            "services:\n  web:\n    image: i\n    domainname: {name}\n"
+        ));
+        assert!(
+            error.to_string().contains("expected a domain name"),
+            "{error}"
+        );
+    }
 }

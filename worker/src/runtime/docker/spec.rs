@@ -87,6 +87,7 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
             &container.hostname,
             &mut notes,
         )?),
+        domainname: non_empty(&container.domainname),
         user: non_empty(&container.user),
         exposed_ports: exposed,
         tty: Some(container.tty),

@@ -257,6 +257,7 @@ fn what_confines_a_container_reaches_the_engine() {
             }),
         }),
         privileged: true,
+        domainname: "example.com".into(),
         oom_score_adj: -500,
         shm_size_bytes: Some(128 << 20),
         devices: vec![Device {
@@ -267,6 +268,7 @@ fn what_confines_a_container_reaches_the_engine() {
         ..ContainerSpec::default()
     }))
     .unwrap();
+    assert_eq!(made.domainname.as_deref(), Some("example.com"));
     let host = made.host_config.unwrap();
     assert_eq!(
         host.security_opt,
