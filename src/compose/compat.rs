@@ -1,12 +1,75 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
 mod import_file {
-    use crate::import::file::Text;
+    #![allow(deprecated)]
+
+    use std::collections::BTreeMap;
+
+    use crate::import::file::{Content, File, Port, Restart, Service, Text};
+    use crate::import::units;
 
     impl Text {
-        #[deprecated = "use `from_env_value`"]
+        #[deprecated = "use `units::escape_template`"]
         pub fn of_environment(text: &str) -> Self {
-            Self::from_env_value(text)
+            units::escape_template(text).into()
+        }
+    }
+
+    impl Restart {
+        #[deprecated = "use `specs::restart_after_failures`"]
+        pub fn after_failures(most: u64) -> Self {
+            Self {
+                condition: if most == 0 { "none" } else { "on-failure" }.into(),
+                max_attempts: Some(most).filter(|most| *most > 0),
+                ..Self::default()
+            }
+        }
+    }
+
+    impl File {
+        #[deprecated = "use `units::insert_once`"]
+        pub fn keep(
+            contents: &mut BTreeMap<String, Content>,
+            name: &str,
+            data: Option<&str>,
+        ) -> String {
+            let (content, external) = (data.unwrap_or_default().into(), data.is_none());
+            units::insert_once(contents, name, Content { content, external })
+        }
+    }
+
+    impl Service {
+        #[deprecated = "use `ImportedService::publish`"]
+        pub fn publish(&mut self, target: u16, published: u16, protocol: &str, mode: &str) {
+            self.publish_at("", target, published, protocol, mode);
+        }
+
+        #[deprecated = "use `ImportedService::publish`"]
+        pub fn publish_at(
+            &mut self,
+            address: &str,
+            target: u16,
+            published: u16,
+            protocol: &str,
+            mode: &str,
+        ) {
+            let protocol = protocol.to_ascii_lowercase();
+            let port = Port {
+                target,
+                published: match published {
+                    0 => String::new(),
+                    number => number.to_string(),
+                },
+                host_ip: address.into(),
+                protocol: match protocol.as_str() {
+                    "" | "tcp" => Text::default(),
+                    other => other.into(),
+                },
+                mode: mode.to_owned(),
+            };
+            if target > 0 {
+                self.ports.push(port);
+            }
         }
     }
 }

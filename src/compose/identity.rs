@@ -43,12 +43,7 @@ pub fn subnet(item: &Node) -> Option<String> {
 /// Identifies a port by host address, published port, target and protocol.
 pub fn port(item: &Node) -> Option<String> {
     let part = |key| item.get_text(key).unwrap_or_default();
-    let address = match part("host_ip").parse::<IpAddr>() {
-        // Both `0.0.0.0` and `::` publish on every address.
-        Ok(address) if address.is_unspecified() => String::new(),
-        Ok(address) => address.to_string(),
-        Err(_) => part("host_ip").to_owned(),
-    };
+    let address = canonical_address(part("host_ip"));
     Some(format!(
         "{address}:{}:{}/{}",
         part("published").trim_start_matches('0'),
@@ -62,15 +57,27 @@ fn target_path(item: &Node, folder: &str) -> Option<String> {
     let path = item
         .get_text("target")
         .or_else(|| item.get_text("source"))?;
-    Some(if path.starts_with('/') {
-        clean_path(path)
-    } else {
-        clean_path(&format!("{folder}{path}"))
-    })
+    Some(resolve_target(path, folder))
+}
+
+/// Returns the clean form of a path; a relative one is in `folder`.
+pub fn resolve_target(path: &str, folder: &str) -> String {
+    let folder = if path.starts_with('/') { "" } else { folder };
+    clean_path(&format!("{folder}{path}"))
+}
+
+/// Returns one spelling for each address that a port can be published on.
+pub fn canonical_address(text: &str) -> String {
+    match text.parse::<IpAddr>() {
+        // Both `0.0.0.0` and `::` publish on every address.
+        Ok(address) if address.is_unspecified() => String::new(),
+        Ok(address) => address.to_string(),
+        Err(_) => text.to_owned(),
+    }
 }
 
 /// Resolves `.`, `..` and extra slashes.
-fn clean_path(path: &str) -> String {
+pub fn clean_path(path: &str) -> String {
     let mut parts = Vec::new();
     for part in path.split('/') {
         match part {

@@ -34,7 +34,9 @@ mod view;
 mod yaml;
 
 pub use crate::compat::root::*;
-pub use convert::{Build, DesiredFile, DesiredService, NAMESPACE, OF_THE_ENGINE, Stack, convert};
+pub use convert::{
+    Build, DesiredFile, DesiredService, IMAGE, NAMESPACE, OF_THE_ENGINE, Stack, convert,
+};
 pub use files::{Disk, Files};
 pub use load::{ComposeProject, Options, load};
 

@@ -106,11 +106,11 @@ fn replace_list(base: Node, over: Node, shape: &Shape, identity: Identity) -> No
 }
 
 /// Deduplicates items by identity; the last one wins, in the first one's position.
-pub fn deduplicate(items: Vec<Node>, identity: Option<Identity>) -> Vec<Node> {
+pub fn deduplicate<T>(items: Vec<T>, identity: Option<Identity<T>>) -> Vec<T> {
     let Some(identity) = identity else {
         return items;
     };
-    let mut kept: Vec<Node> = Vec::with_capacity(items.len());
+    let mut kept: Vec<T> = Vec::with_capacity(items.len());
     let mut places: BTreeMap<String, usize> = BTreeMap::new();
     for item in items {
         let id = identity(&item);

@@ -19,7 +19,7 @@ pub struct Key {
 }
 
 /// Returns an item's identity in a list; when merging, an item replaces one of the same identity.
-pub type Identity = fn(&Node) -> Option<String>;
+pub type Identity<T = Node> = fn(&T) -> Option<String>;
 /// Expands a short form to the long one.
 pub type Rewrite = fn(&Node, &ValuePosition<'_>) -> Result<Node>;
 

@@ -20,11 +20,6 @@ impl Text {
         Self(format!("${{{before}{}}}", name.to_ascii_uppercase()))
     }
 
-    /// Escapes a value of a container's environment, where `{{` would begin a template.
-    pub fn from_env_value(text: &str) -> Self {
-        Self::from(text.replace("{{", "{{\"{{\"}}"))
-    }
-
     /// Returns the escaped text.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -390,87 +385,10 @@ section! {
     Content { content: Text, external: bool, }
 }
 
-impl Restart {
-    /// Restarts a failed task at most `most` times. For 0 the condition is `none`, because
-    /// `max_attempts: 0` means no limit.
-    pub fn after_failures(most: u64) -> Self {
-        let (condition, max_attempts) = match most {
-            0 => ("none", None),
-            most => ("on-failure", Some(most)),
-        };
-        Self {
-            condition: condition.into(),
-            max_attempts,
-            ..Self::default()
-        }
-    }
-}
-
 impl File {
     /// Prints the file as YAML.
     pub fn print(&self) -> Result<String> {
         serde_saphyr::to_string(self)
             .map_err(|e| Error::internal(format!("cannot write YAML: {e}")))
-    }
-
-    /// Adds a config or secret and returns its key; equal content of the same name is stored once.
-    pub fn keep(
-        contents: &mut BTreeMap<String, Content>,
-        name: &str,
-        data: Option<&str>,
-    ) -> String {
-        let content = match data {
-            Some(data) => Content {
-                content: data.into(),
-                external: false,
-            },
-            None => Content {
-                external: true,
-                ..Content::default()
-            },
-        };
-        let wanted = super::units::sanitize_name(name);
-        if contents.get(&wanted) == Some(&content) {
-            return wanted;
-        }
-        let free = super::units::unused_name(contents, name);
-        contents.insert(free.clone(), content);
-        free
-    }
-}
-
-impl Service {
-    /// Publishes a port; `published` 0 selects a free port. One that is published twice is written once.
-    pub fn publish(&mut self, target: u16, published: u16, protocol: &str, mode: &str) {
-        self.publish_at("", target, published, protocol, mode);
-    }
-
-    /// Publishes a port on one address of its node.
-    pub fn publish_at(
-        &mut self,
-        address: &str,
-        target: u16,
-        published: u16,
-        protocol: &str,
-        mode: &str,
-    ) {
-        let protocol = protocol.to_ascii_lowercase();
-        let port = Port {
-            target,
-            published: match published {
-                0 => String::new(),
-                number => number.to_string(),
-            },
-            host_ip: address.into(),
-            protocol: match protocol.as_str() {
-                "" | "tcp" => Text::default(),
-                other => other.into(),
-            },
-            mode: mode.to_owned(),
-        };
-        // 0 is not a valid port.
-        if target > 0 {
-            self.ports.push(port);
-        }
     }
 }

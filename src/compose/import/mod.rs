@@ -1,7 +1,8 @@
 //! Converts manifests of Nomad and Marathon to a stack file, and has the parts that all importers share.
 //!
-//! [`read`] deserializes manifests and reports every key that is not imported, [`mod@file`] is the
-//! generated stack file, and [`remarks`] collects all differences from the original.
+//! [`read`] deserializes manifests and reports every key that is not imported, [`specs`] is the
+//! result, `write` turns it into the stack file of [`mod@file`], and
+//! [`remarks`] collects all differences from the original.
 //!
 //! Invariant: pure, so that every conversion can be tested without a cluster. Nothing is dropped
 //! silently, and `skep stack config` accepts every generated file.
@@ -13,7 +14,9 @@ pub mod nomad;
 pub mod probe;
 pub mod read;
 pub mod remarks;
+pub mod specs;
 pub mod units;
+mod write;
 
 use file::File;
 use remarks::Remarks;
@@ -25,4 +28,12 @@ pub struct Imported {
     pub file: File,
     /// Differences from the original: omissions and changes.
     pub remarks: Remarks,
+}
+
+impl Imported {
+    /// Writes the stack file for an importer's specs.
+    pub fn new(stack: &specs::ImportedStack, remarks: Remarks) -> Self {
+        let file = stack.to_file();
+        Self { file, remarks }
+    }
 }

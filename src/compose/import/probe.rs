@@ -1,8 +1,6 @@
-//! Health checks of other systems, converted to those of a stack file.
+//! Health checks of other systems, converted to the `test` of a spec.
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-
-use super::file::Text;
 
 /// Remark on a health check by HTTPS.
 pub const OF_HTTPS: &str = "its HTTPS health check only opens a connection and sends no request";
@@ -16,28 +14,28 @@ pub fn is_https(scheme: &str) -> bool {
 }
 
 /// Returns a health check that requests a URL and fails on an error status.
-pub fn http_check(scheme: &str, port: u16, path: &str) -> Vec<Text> {
+pub fn http_check(scheme: &str, port: u16, path: &str) -> Vec<String> {
     if is_https(scheme) {
         return tcp_check(port);
     }
     let slash = if path.starts_with('/') { "" } else { "/" };
     let path = format!("{slash}{}", utf8_percent_encode(path, NOT_IN_PATHS));
-    vec!["HTTP".into(), port.to_string().into(), path.into()]
+    vec!["HTTP".into(), port.to_string(), path]
 }
 
 /// Returns a health check that opens a TCP connection.
-pub fn tcp_check(port: u16) -> Vec<Text> {
-    vec!["TCP".into(), port.to_string().into()]
+pub fn tcp_check(port: u16) -> Vec<String> {
+    vec!["TCP".into(), port.to_string()]
 }
 
 /// Returns a health check that runs a line in the container's shell.
-pub fn shell_check(line: &str) -> Vec<Text> {
+pub fn shell_check(line: &str) -> Vec<String> {
     vec!["CMD-SHELL".into(), line.into()]
 }
 
 /// Returns a health check that runs a program without a shell.
-pub fn exec_check<T: AsRef<str>>(words: impl IntoIterator<Item = T>) -> Vec<Text> {
-    let words = words.into_iter().map(Text::from);
+pub fn exec_check<T: AsRef<str>>(words: impl IntoIterator<Item = T>) -> Vec<String> {
+    let words = words.into_iter().map(|word| word.as_ref().to_owned());
     std::iter::once("CMD".into()).chain(words).collect()
 }
 
@@ -47,14 +45,11 @@ mod tests {
 
     #[test]
     fn a_request_is_one_line_whatever_its_path_is() {
-        let words = |test: Vec<Text>| -> Vec<String> {
-            test.iter().map(|word| word.as_str().to_owned()).collect()
-        };
-        assert_eq!(words(http_check("http", 80, "")), ["HTTP", "80", "/"]);
+        assert_eq!(http_check("http", 80, ""), ["HTTP", "80", "/"]);
         assert_eq!(
-            words(http_check("HTTP", 80, "/a b\r\nX: ü")),
+            http_check("HTTP", 80, "/a b\r\nX: ü"),
             ["HTTP", "80", "/a%20b%0D%0AX:%20%C3%BC"]
         );
-        assert_eq!(words(http_check("HTTPS", 443, "/a")), ["TCP", "443"]);
+        assert_eq!(http_check("HTTPS", 443, "/a"), ["TCP", "443"]);
     }
 }

@@ -1,4 +1,4 @@
-//! Converts quantities, durations and names to the stack file's format.
+//! Converts quantities, durations and names for specs and stack files.
 
 use std::collections::BTreeMap;
 
@@ -58,9 +58,19 @@ pub fn format_bytes(amount: f64) -> String {
     format!("{amount}")
 }
 
-/// Formats seconds, such as `90s`, limited to 0 to 100 years.
-pub fn format_seconds(amount: i64) -> String {
-    format!("{}s", amount.clamp(0, 3_153_600_000))
+/// Converts CPUs to billionths, rounded to a thousandth of a CPU.
+pub fn to_nano_cpus(amount: f64) -> i64 {
+    crate::parse::cpus(&format_cpus(amount)).unwrap_or_default()
+}
+
+/// Rounds an amount up to whole bytes.
+pub fn to_bytes(amount: f64) -> i64 {
+    amount.clamp(0.0, 1e18).ceil() as i64
+}
+
+/// Converts seconds to nanoseconds, limited to 0 to 100 years.
+pub fn seconds_to_ns(amount: i64) -> i64 {
+    amount.clamp(0, 3_153_600_000) * 1_000_000_000
 }
 
 /// Formats nanoseconds, such as `90s` or `1500ms`.
@@ -70,6 +80,11 @@ pub fn format_nanoseconds(amount: i64) -> String {
         0 => format!("{}s", ms / 1000),
         _ => format!("{ms}ms"),
     }
+}
+
+/// Escapes a value of a container's environment, where `{{` would begin a template.
+pub fn escape_template(text: &str) -> String {
+    text.replace("{{", "{{\"{{\"}}")
 }
 
 /// Converts a text to a valid name of a service, volume, secret or config.
@@ -118,6 +133,21 @@ pub fn unused_name<T>(taken: &BTreeMap<String, T>, text: &str) -> String {
         }
     }
     numbered(free)
+}
+
+/// Adds an entry under an unused name and returns that; an equal entry of the same name is reused.
+pub fn insert_once<T: PartialEq>(
+    entries: &mut BTreeMap<String, T>,
+    name: &str,
+    entry: T,
+) -> String {
+    let wanted = sanitize_name(name);
+    if entries.get(&wanted) == Some(&entry) {
+        return wanted;
+    }
+    let free = unused_name(entries, name);
+    entries.insert(free.clone(), entry);
+    free
 }
 
 /// Refuses a name longer than [`GIVEN_MAX`], because other names are made from it.
@@ -170,8 +200,8 @@ mod tests {
             assert_eq!(parse_quantity(text), None, "{text}");
         }
         assert_eq!(
-            (format_seconds(90), format_seconds(-1)),
-            ("90s".into(), "0s".into())
+            [90, -1].map(seconds_to_ns).map(format_nanoseconds),
+            ["90s", "0s"]
         );
         assert_eq!(format_nanoseconds(1_500_000_000), "1500ms");
         assert_eq!(format_nanoseconds(30_000_000_000), "30s");

@@ -1,16 +1,17 @@
-//! Turns a workload, with the objects around it, into the service that runs it: by the import of
-//! manifests, and then as a stack.
+//! Turns a workload, with the objects around it, into the service that runs it: imports them as specs,
+//! and names those after their namespace.
 
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use skep_compose::import::remarks::Remarks;
-use skep_compose::{self as stack, DesiredFile, Files, Options};
+use skep_compose::import::specs::{ImportedService, ImportedStack, NETWORK, update_in_batches};
+use skep_compose::{DesiredFile, IMAGE};
 use skep_proto::names::{INPUT_ONCE_LABEL, STACK_LABEL};
-use skep_proto::v1::{NetworkSpec, ServiceSpec, UpdateConfig};
+use skep_proto::v1::{
+    ContainerSpec, FileSpec, Kind, MountType, NetworkAttachment, NetworkSpec, ServiceSpec,
+};
 use skep_proto::{Error, Result};
 
 use super::names;
@@ -31,28 +32,6 @@ pub(super) struct ConvertedWorkload {
     pub networks: Vec<NetworkSpec>,
     /// Differences from Kubernetes.
     pub remarks: Remarks,
-}
-
-/// The converted manifest as the only file there is.
-#[derive(Debug)]
-struct InMemoryFile(String);
-
-impl Files for InMemoryFile {
-    fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
-        Ok(self.0.clone().into_bytes())
-    }
-
-    fn exists(&self, _: &Path) -> bool {
-        false
-    }
-
-    fn variable(&self, _: &str) -> Option<String> {
-        None
-    }
-
-    fn folder(&self) -> PathBuf {
-        PathBuf::from("/")
-    }
 }
 
 /// A workload that is compared with the objects around it, of which there may be thousands.
@@ -156,33 +135,123 @@ pub(super) fn convert(
     let objects = std::iter::once(workload)
         .chain(around)
         .map(normalize_object);
-    let imported = import::import_for_api(objects.collect())?;
-    let sheet = InMemoryFile(imported.file.print()?);
-    let options = Options {
-        files: vec![PathBuf::from("objects.yaml")],
-        ..Options::default()
+    let (mut stack, remarks) = import::convert_to_specs(objects.collect())?;
+    let Some((key, service)) = stack.services.pop_first() else {
+        let who = [text(workload, "/kind"), text(workload, "/metadata/name")].join(" ");
+        return Err(Error::invalid(who, "has no container to run on deploy"));
     };
-    let loaded = stack::load(&sheet, &options)?;
-    let stack = stack::convert(space, &loaded, &sheet)?;
-    let mut wanted = stack.services.into_iter();
-    let (Some(wanted), None) = (wanted.next(), wanted.next()) else {
-        return Err(Error::internal(
-            "the workload did not convert to exactly one service",
-        ));
-    };
+    let mut labels = BTreeMap::new();
+    set_stack_label(space, &mut labels);
+    let mut files = Vec::new();
+    for (kind, contents) in [
+        (Kind::Secret, &stack.secrets),
+        (Kind::Config, &stack.configs),
+    ] {
+        files.extend(contents.iter().filter_map(|(key, data)| {
+            let spec = FileSpec {
+                name: format!("{space}_{key}"),
+                labels: labels.clone(),
+                data: data.clone()?.into_bytes(),
+                templating: String::new(),
+            };
+            Some(DesiredFile { kind, spec })
+        }));
+    }
     let mut made = ConvertedWorkload {
-        spec: wanted.spec,
-        is_counted: wanted.counted,
-        files: stack.files,
-        networks: stack.networks,
-        remarks: imported.remarks,
+        is_counted: service.is_counted,
+        spec: name_service(space, &stack, key, service),
+        files,
+        networks: vec![NetworkSpec {
+            name: format!("{space}_{NETWORK}"),
+            labels,
+            ..NetworkSpec::default()
+        }],
+        remarks,
     };
     extend_update_monitor(&mut made.spec);
     mark_stdin_once(&mut made.spec, workload);
-    if space == names::DEFAULT {
-        strip_stack_name(&mut made);
-    }
     Ok(made)
+}
+
+/// Marks an object as part of its namespace's stack. The namespace `default` is no stack.
+fn set_stack_label(space: &str, labels: &mut BTreeMap<String, String>) {
+    if space == names::DEFAULT {
+        labels.remove(STACK_LABEL);
+    } else {
+        labels.insert(STACK_LABEL.to_owned(), space.to_owned());
+    }
+}
+
+/// Returns the spec of an imported service, with the names and labels that it has in the swarm.
+fn name_service(
+    space: &str,
+    stack: &ImportedStack,
+    key: String,
+    mut service: ImportedService,
+) -> ServiceSpec {
+    let name = if space == names::DEFAULT {
+        key.clone()
+    } else {
+        format!("{space}_{key}")
+    };
+    service.aliases.push(key);
+    service.normalize();
+    let mut spec = service.spec;
+    set_stack_label(space, &mut spec.labels);
+    let image = spec.container().map(|container| container.image.clone());
+    spec.labels
+        .insert(IMAGE.to_owned(), image.unwrap_or_default());
+    let task = spec.task.get_or_insert_default();
+    task.networks = vec![NetworkAttachment {
+        network: format!("{space}_{NETWORK}"),
+        aliases: service.aliases,
+        ..NetworkAttachment::default()
+    }];
+    // The import keeps only a workload's anti-affinity to itself.
+    for affinity in task.placement.iter_mut().flat_map(|p| &mut p.affinities) {
+        affinity.service.clone_from(&name);
+    }
+    for (companion, key) in task.companions.iter_mut().zip(service.companions) {
+        if companion.name.is_empty() {
+            companion.name = key;
+        }
+    }
+    for container in task.containers_mut() {
+        set_stack_label(space, &mut container.labels);
+        resolve_keys(space, stack, container);
+    }
+    ServiceSpec { name, ..spec }
+}
+
+/// Replaces the keys of a container's volumes, secrets and configs with their names in the swarm.
+fn resolve_keys(space: &str, stack: &ImportedStack, container: &mut ContainerSpec) {
+    for mount in &mut container.mounts {
+        let volume = stack.volumes.get(&mount.source);
+        let Some(volume) = volume
+            .filter(|_| mount.r#type() == MountType::Volume)
+            .cloned()
+        else {
+            continue;
+        };
+        mount.source = match volume.source.as_str() {
+            "" => format!("{space}_{}", mount.source),
+            _ => volume.source,
+        };
+        (mount.volume_kind, mount.volume_driver) = (volume.volume_kind, volume.volume_driver);
+        (mount.volume_options, mount.volume_labels) = (volume.volume_options, volume.volume_labels);
+        // Volumes have this label in the namespace `default` too.
+        mount
+            .volume_labels
+            .insert(STACK_LABEL.to_owned(), space.to_owned());
+    }
+    let secrets = container.secrets.iter_mut().map(|r| (r, &stack.secrets));
+    let configs = container.configs.iter_mut().map(|r| (r, &stack.configs));
+    for (reference, contents) in secrets.chain(configs) {
+        // A file that the operator creates keeps its plain name.
+        if contents.get(&reference.name).is_some_and(Option::is_some) {
+            reference.name = format!("{space}_{}", reference.name);
+        }
+    }
 }
 
 /// Has an update watch its new tasks for as long as their health check takes to find one unhealthy:
@@ -195,10 +264,7 @@ fn extend_update_monitor(spec: &mut ServiceSpec) {
         health.interval_ns.saturating_mul(health.retries)
     });
     if takes > 0 && !spec.is_job() {
-        let update = spec.update.get_or_insert(UpdateConfig {
-            parallelism: 1,
-            ..UpdateConfig::default()
-        });
+        let update = spec.update.get_or_insert(update_in_batches(1));
         let takes = takes.saturating_add(1_000_000_000);
         update.monitor_ns = update.monitor_ns.max(Some(takes));
     }
@@ -212,37 +278,6 @@ fn mark_stdin_once(spec: &mut ServiceSpec, workload: &Value) {
     if let (true, Some(container)) = (is_once, task.and_then(|task| task.container.as_mut())) {
         let label = INPUT_ONCE_LABEL.to_owned();
         container.labels.insert(label, "true".to_owned());
-    }
-}
-
-/// Removes the stack's name from services of the namespace `default`.
-fn strip_stack_name(made: &mut ConvertedWorkload) {
-    let short = |name: &mut String| {
-        let rest = name
-            .strip_prefix(names::DEFAULT)
-            .and_then(|rest| rest.strip_prefix('_'));
-        if let Some(rest) = rest {
-            *name = rest.to_owned();
-        }
-    };
-    let spec = &mut made.spec;
-    short(&mut spec.name);
-    spec.labels.remove(STACK_LABEL);
-    for dependency in &mut spec.depends_on {
-        short(&mut dependency.service);
-    }
-    let task = spec.task.get_or_insert_default();
-    for container in task.containers_mut() {
-        container.labels.remove(STACK_LABEL);
-    }
-    for affinity in task.placement.iter_mut().flat_map(|p| &mut p.affinities) {
-        short(&mut affinity.service);
-    }
-    for network in &mut made.networks {
-        network.labels.remove(STACK_LABEL);
-    }
-    for file in &mut made.files {
-        file.spec.labels.remove(STACK_LABEL);
     }
 }
 
@@ -374,6 +409,80 @@ mod tests {
         let mut labels = made.spec.containers().map(|container| &container.labels);
         assert!(labels.all(|labels| !labels.contains_key(STACK_LABEL)));
         assert!(made.remarks_on(&two).is_empty(), "{:?}", made.remarks);
+    }
+
+    #[test]
+    fn an_invalid_value_is_refused_with_its_field() {
+        let container = |more: Value| {
+            let mut container = json!({"name": "c", "image": "x"});
+            let fields = container.as_object_mut().unwrap();
+            fields.extend(more.as_object().unwrap().clone());
+            json!([container])
+        };
+        let port = json!({"containerPort": 80, "hostPort": 80, "protocol": "QUIC"});
+        let gpu = json!({"limits": {"nvidia.com/gpu": 1}});
+        for (key, value, field) in [
+            ("containers", json!([]), "containers is empty"),
+            ("containers", container(json!({"image": ""})), "c: image"),
+            (
+                "containers",
+                container(json!({"ports": [port]})),
+                "ports.protocol",
+            ),
+            (
+                "containers",
+                container(json!({"volumeMounts": [{"name": "v"}]})),
+                "mountPath",
+            ),
+            (
+                "initContainers",
+                container(json!({"resources": gpu})),
+                "nvidia.com/gpu",
+            ),
+            (
+                "hostAliases",
+                json!([{"ip": "x", "hostnames": ["a"]}]),
+                "hostAliases",
+            ),
+        ] {
+            let mut object = deployment();
+            object["spec"]["template"]["spec"]["volumes"] = json!([{"name": "v", "emptyDir": {}}]);
+            object["spec"]["template"]["spec"][key] = value;
+            let error = convert("default", &object, &[]).unwrap_err();
+            assert_eq!(error.field, "Deployment web");
+            assert!(error.message.contains(field), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_workload_has_the_spec_that_its_stack_file_deploys() {
+        use skep_compose::{Disk, Options, import::read};
+        let manifest = include_str!("../../import/tests/fixtures/shop.yaml");
+        let objects = read::parse_documents(manifest).unwrap();
+        let workloads = objects.iter().filter(|o| o["spec"]["template"].is_object());
+        assert_eq!(workloads.clone().count(), 2);
+        for workload in workloads {
+            let own = WorkloadMatcher::new(workload);
+            let parts = objects
+                .iter()
+                .filter(|o| *o == workload || own.is_affected_by(o));
+            let imported = import::import_for_api(parts.cloned().collect()).unwrap();
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path().join("compose.yaml");
+            // The environment of the test must not fill in the missing secret.
+            let file = imported.file.print().unwrap().replace("${API_KEY}", "''");
+            std::fs::write(&path, file).unwrap();
+            let options = Options {
+                files: vec![path],
+                ..Options::default()
+            };
+            let loaded = skep_compose::load(&Disk, &options).unwrap();
+            let mut stack = skep_compose::convert("shop", &loaded, &Disk).unwrap();
+            extend_update_monitor(&mut stack.services[0].spec);
+            let made = convert("shop", workload, &objects).unwrap();
+            assert_eq!(made.spec, stack.services[0].spec);
+            assert_eq!((made.files, made.networks), (stack.files, stack.networks));
+        }
     }
 
     #[test]

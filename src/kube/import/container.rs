@@ -1,30 +1,40 @@
 //! Containers: command, environment, resources, security context and health check.
 
-use skep_compose::import::file::{Check, Gpus, Service, Text};
-use skep_compose::import::{probe, units};
+use skep_compose::import::read::ScalarString;
+use skep_compose::import::{probe, specs, units};
 use skep_proto::Result;
+use skep_proto::v1::{
+    self, ContainerSpec, HealthCheck, ResourceLimits, Seccomp, TaskSpec, seccomp,
+};
 
 use super::Import;
 use super::pod::PodContext;
 use super::types::{Container, Probe, Resources, Security};
 
 impl Import {
-    /// Converts a container into `service`.
+    /// Converts a container to a task that has only this one. `spec` has the settings of its pod.
     pub(super) fn convert_container(
         &mut self,
         common: &PodContext<'_>,
         container: &Container,
-        service: &mut Service,
-    ) -> Result<()> {
+        key: &str,
+        mut spec: ContainerSpec,
+    ) -> Result<TaskSpec> {
         let who = common.who;
         let meta = &common.pod.metadata;
-        service.image = (&container.image).into();
+        spec.image = container.image.to_string();
+        if spec.image.trim().is_empty() {
+            self.reject(
+                who,
+                format!("container {}: image is missing", container.name),
+            );
+        }
         let labels = meta.labels.iter();
         let length = labels.clone().map(|(k, v)| k.len() + v.len()).sum();
         common.allowance.take(length)?;
-        service.labels = labels.map(|(k, v)| (k.clone(), v.into())).collect();
+        spec.labels = labels.map(|(k, v)| (k.clone(), v.to_string())).collect();
         let environment = self.convert_environment(common, container)?;
-        let mut words = |words: &[skep_compose::import::read::ScalarString]| -> Result<Vec<Text>> {
+        let mut words = |words: &[ScalarString]| -> Result<Vec<String>> {
             let mut texts = Vec::new();
             for word in words {
                 let (text, unknown) = environment.expand_argument(word)?;
@@ -38,36 +48,34 @@ impl Import {
             }
             Ok(texts)
         };
-        service.entrypoint = words(&container.command)?;
-        service.command = words(&container.args)?;
-        service.environment = environment.to_map();
-        service.working_dir = (&container.working_dir).into();
-        service.stdin_open = *container.stdin;
-        service.tty = *container.tty;
-        for port in &container.ports {
-            if let Some(published) = *port.host_port
-                && !*common.pod.spec.host_network
-            {
-                let (target, protocol) = (*port.container_port, &port.protocol);
-                service.publish_at(&port.host_ip, target, published, protocol, "host");
-            }
+        spec.command = words(&container.command)?;
+        spec.args = words(&container.args)?;
+        spec.env = environment.to_lines();
+        self.stack
+            .containers
+            .insert(key.to_owned(), environment.deferred());
+        spec.dir = container.working_dir.to_string();
+        spec.open_stdin = *container.stdin;
+        spec.tty = *container.tty;
+        let mut task = self.convert_resources(who, &container.resources);
+        self.convert_security(common, &container.security_context, &mut spec);
+        self.convert_mounts(common, container, &mut spec)?;
+        if spec.mounts.iter().any(|mount| mount.target.is_empty()) {
+            let why = "volumeMounts.mountPath is missing";
+            self.reject(who, format!("container {}: {why}", container.name));
         }
-        self.convert_resources(who, &container.resources, service);
-        self.convert_security(common, &container.security_context, service);
-        self.convert_mounts(common, container, service)?;
-        self.convert_probes(who, container, service);
-        Ok(())
+        self.convert_probes(who, container, &mut spec);
+        task.container = Some(spec);
+        Ok(task)
     }
 
-    fn convert_resources(&mut self, who: &str, of: &Resources, service: &mut Service) {
-        let kept = &mut service.deploy.resources;
+    fn convert_resources(&mut self, who: &str, of: &Resources) -> TaskSpec {
+        let mut task = TaskSpec::default();
+        let (mut limits, mut reservations) = (None::<v1::Resources>, None);
         // As in Kubernetes, a request defaults to its limit.
         let mut asked = of.limits.clone();
         asked.extend(of.requests.clone());
-        for (amounts, words) in [
-            (&mut kept.limits, &of.limits),
-            (&mut kept.reservations, &asked),
-        ] {
+        for (amounts, words) in [(&mut limits, &of.limits), (&mut reservations, &asked)] {
             for (kind, word) in words {
                 let Some(amount) = units::parse_quantity(word) else {
                     self.remarks.add(
@@ -78,8 +86,12 @@ impl Import {
                 };
                 match kind.as_str() {
                     _ if amount <= 0.0 => {}
-                    "cpu" => amounts.cpus = units::format_cpus(amount),
-                    "memory" => amounts.memory = units::format_bytes(amount),
+                    "cpu" => {
+                        amounts.get_or_insert_default().nano_cpus = units::to_nano_cpus(amount)
+                    }
+                    "memory" => {
+                        amounts.get_or_insert_default().memory_bytes = units::to_bytes(amount)
+                    }
                     _ => {}
                 }
             }
@@ -88,13 +100,8 @@ impl Import {
             match kind.as_str() {
                 "cpu" | "memory" => {}
                 "nvidia.com/gpu" => {
-                    kept.reservations.devices = vec![Gpus {
-                        capabilities: vec!["gpu".into()],
-                        count: units::parse_quantity(word)
-                            .unwrap_or(1.0)
-                            .ceil()
-                            .to_string(),
-                    }]
+                    let count = units::parse_quantity(word).unwrap_or(1.0).ceil();
+                    task.gpus = Some(specs::request_gpus(count as u64));
                 }
                 kind => {
                     let text = format!(
@@ -105,9 +112,26 @@ impl Import {
                 }
             }
         }
+        if limits.is_some() || reservations.is_some() {
+            let limits = limits.map(|limits| ResourceLimits {
+                nano_cpus: limits.nano_cpus,
+                memory_bytes: limits.memory_bytes,
+                ..ResourceLimits::default()
+            });
+            task.resources = Some(v1::ResourceRequirements {
+                limits,
+                reservations,
+            });
+        }
+        task
     }
 
-    fn convert_security(&mut self, common: &PodContext<'_>, own: &Security, service: &mut Service) {
+    fn convert_security(
+        &mut self,
+        common: &PodContext<'_>,
+        own: &Security,
+        spec: &mut ContainerSpec,
+    ) {
         let all = &common.pod.spec.security_context;
         let user = own.run_as_user.or(*all.run_as_user);
         let group = own.run_as_group.or(*all.run_as_group);
@@ -116,37 +140,52 @@ impl Import {
             all.run_as_non_root.mark_handled();
             own.run_as_non_root.mark_handled();
         }
-        service.user = match (user, group) {
-            (Some(user), Some(group)) => format!("{user}:{group}").into(),
-            (Some(user), None) => user.to_string().into(),
+        spec.user = match (user, group) {
+            (Some(user), Some(group)) => format!("{user}:{group}"),
+            (Some(user), None) => user.to_string(),
             (None, Some(group)) => {
                 let text = format!(
                     "runAsGroup {group} is left out: a group requires a user; set user: \
                      \"UID:{group}\" with the image's UID"
                 );
                 self.remarks.add(common.who, text);
-                Text::default()
+                String::new()
             }
-            (None, None) => Text::default(),
+            (None, None) => String::new(),
         };
-        service.privileged = *own.privileged;
+        spec.privileged = *own.privileged;
         if *own.privileged {
             let text = "runs only on nodes that allow privileged containers: skep node update --allow \
                  privileged NODE";
             self.remarks.add(common.who, text);
         }
-        service.read_only = *own.read_only_root_filesystem;
-        service.cap_add = own.capabilities.add.iter().map(Text::from).collect();
-        service.cap_drop = own.capabilities.drop.iter().map(Text::from).collect();
+        spec.read_only = *own.read_only_root_filesystem;
+        spec.cap_add = own
+            .capabilities
+            .add
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        spec.cap_drop = own
+            .capabilities
+            .drop
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         if *own.allow_privilege_escalation == Some(false) {
-            service.security_opt.push("no-new-privileges=true".into());
+            spec.privileges.get_or_insert_default().no_new_privileges = true;
         }
         let profile = match &*own.seccomp_profile.kind {
             "" => &*all.seccomp_profile.kind,
             kind => kind,
         };
         match profile {
-            "Unconfined" => service.security_opt.push("seccomp=unconfined".into()),
+            "Unconfined" => {
+                spec.privileges.get_or_insert_default().seccomp = Some(Seccomp {
+                    mode: seccomp::Mode::Unconfined.into(),
+                    profile: Vec::new(),
+                });
+            }
             "Localhost" => {
                 let text = "its seccomp profile is left out: set seccomp=FILE in security_opt";
                 self.remarks.add(common.who, text);
@@ -157,7 +196,7 @@ impl Import {
 
     /// Converts a probe to the health check. The liveness probe is preferred, because it decides
     /// about restarts.
-    fn convert_probes(&mut self, who: &str, container: &Container, service: &mut Service) {
+    fn convert_probes(&mut self, who: &str, container: &Container, spec: &mut ContainerSpec) {
         let alive = container.liveness_probe.as_ref();
         let ready = container.readiness_probe.as_ref();
         let Some(probe) = alive.or(ready).or(container.startup_probe.as_ref()) else {
@@ -213,15 +252,13 @@ impl Import {
             times.saturating_mul(p.period_seconds.unwrap_or(10))
         });
         let wait = probe.initial_delay_seconds.max(starting);
-        service.healthcheck = Some(Check {
+        spec.health = Some(HealthCheck {
             test,
-            interval: units::format_seconds(probe.period_seconds.unwrap_or(10).max(1)),
-            timeout: units::format_seconds(probe.timeout_seconds.unwrap_or(1).max(1)),
+            interval_ns: units::seconds_to_ns(probe.period_seconds.unwrap_or(10).max(1)),
+            timeout_ns: units::seconds_to_ns(probe.timeout_seconds.unwrap_or(1).max(1)),
             retries: probe.failure_threshold.unwrap_or(3).clamp(1, 1000),
-            start_period: match wait {
-                ..=0 => String::new(),
-                wait => units::format_seconds(wait),
-            },
+            start_period_ns: units::seconds_to_ns(wait),
+            start_interval_ns: 0,
         });
     }
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use skep_compose::import::file::Text;
+use skep_compose::import::units;
 use skep_proto::Result;
 
 use super::Import;
@@ -12,25 +13,29 @@ use super::data::Kind;
 use super::pod::PodContext;
 use super::types::{Container, KeyRef, Meta, Source, StringMap, Variables};
 
-/// Value of a variable as written to the stack file, and its literal value if that is known before
-/// the container runs.
+/// Value of a variable.
 #[derive(Debug, Clone)]
 struct Variable {
+    /// Form in a spec, which is a Go template.
+    value: String,
+    /// Form in a stack file, which may also refer to variables that are set on deploy.
     text: Text,
+    /// Literal value, if that is known before the container runs.
     plain: Option<String>,
 }
 
 impl Variable {
     fn from_literal(text: &str) -> Self {
         Self {
-            text: Text::from_env_value(text),
             plain: Some(text.to_owned()),
+            ..Self::from_template(&units::escape_template(text))
         }
     }
 
     /// Creates a variable's value from a Go template that the worker expands.
     fn from_template(text: &str) -> Self {
         Self {
+            value: text.to_owned(),
             text: text.into(),
             plain: None,
         }
@@ -52,16 +57,24 @@ impl<'a> Environment<'a> {
         }
     }
 
-    /// Returns the variables for the service's `environment`.
-    pub fn to_map(&self) -> BTreeMap<String, Text> {
+    /// Returns the variables as `NAME=value`.
+    pub fn to_lines(&self) -> Vec<String> {
         let known = self.known.iter();
         known
-            .map(|(name, value)| (name.clone(), value.text.clone()))
+            .map(|(name, v)| format!("{name}={}", v.value))
+            .collect()
+    }
+
+    /// Returns the variables whose values are completed on deploy.
+    pub fn deferred(&self) -> BTreeMap<String, Text> {
+        let known = self.known.iter();
+        let open = known.filter(|(_, v)| v.text != Text::from(&v.value));
+        open.map(|(name, v)| (name.clone(), v.text.clone()))
             .collect()
     }
 
     /// Expands the variables in an argument; also returns the names that cannot be expanded.
-    pub fn expand_argument(&self, text: &str) -> Result<(Text, Vec<String>)> {
+    pub fn expand_argument(&self, text: &str) -> Result<(String, Vec<String>)> {
         let mut out = String::new();
         let mut unknown = Vec::new();
         for piece in split_references(text) {
@@ -78,7 +91,7 @@ impl<'a> Environment<'a> {
             self.allowance.take(next.len())?;
             out.push_str(&next);
         }
-        Ok((out.into(), unknown))
+        Ok((out, unknown))
     }
 
     fn set(&mut self, name: &str, value: Variable) {
@@ -97,6 +110,7 @@ impl<'a> Environment<'a> {
             };
             self.allowance.take(next.text.as_str().len())?;
             made.plain = made.plain.zip(next.plain.as_deref()).map(|(a, b)| a + b);
+            made.value.push_str(&next.value);
             made.text = made.text.followed_by(&next.text);
         }
         Ok(made)
@@ -263,7 +277,10 @@ impl Import {
             text.as_str()
         );
         self.remarks.add(who, remark);
-        Some(Variable { text, plain: None })
+        Some(Variable {
+            text,
+            ..Variable::from_template("")
+        })
     }
 
     fn note_secret(&mut self, who: &str, kind: Kind) {
@@ -311,13 +328,13 @@ mod tests {
         let value = environment.expand_value("$(A)/$$(A)/$(NO)/$5 {{x}} $(ID)");
         environment.set("B", value.unwrap());
         assert_eq!(
-            environment.to_map()["B"].as_str(),
-            "one/$$(A)/$$(NO)/$$5 {{\"{{\"}}x}} {{.Task.ID}}"
+            environment.to_lines()[1],
+            "B=one/$(A)/$(NO)/$5 {{\"{{\"}}x}} {{.Task.ID}}"
         );
         let (word, unknown) = environment
             .expand_argument("-a=$(A) $(ID) {{y}} $(A $(")
             .unwrap();
-        assert_eq!(word.as_str(), "-a=one $$(ID) {{y}} $$(A $$(");
+        assert_eq!(word, "-a=one $(ID) {{y}} $(A $(");
         assert_eq!(unknown, ["ID"]);
     }
 

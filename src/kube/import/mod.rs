@@ -21,9 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skep_compose::import::Imported;
-use skep_compose::import::file::File;
 use skep_compose::import::read;
 use skep_compose::import::remarks::Remarks;
+use skep_compose::import::specs::ImportedStack;
 use skep_proto::names::KUBE_DEFAULT_SPACE;
 use skep_proto::{Error, Result};
 
@@ -48,14 +48,16 @@ const WORKLOADS: &[&str] = &[
     "Pod",
 ];
 
-/// A converted workload, with the services created from it.
+/// A converted workload, with the service created from it.
 struct ConvertedWorkload {
     who: String,
     kind: String,
     name: String,
     labels: StringMap,
-    /// Services with their ports; the first one has the workload's name.
-    services: Vec<(String, Vec<ContainerPort>)>,
+    /// Key of its service; empty if it has no container.
+    service: String,
+    /// Ports of all its containers.
+    ports: Vec<ContainerPort>,
     /// Headless Kubernetes Services that select it: each remark's name, and its own.
     headless: Vec<(String, String)>,
     /// Whether a Kubernetes Service with an address of its own leads to it.
@@ -65,8 +67,10 @@ struct ConvertedWorkload {
 /// State of the import of a Kubernetes manifest.
 #[derive(Default)]
 struct Import {
-    file: File,
+    stack: ImportedStack,
     remarks: Remarks,
+    /// First value that no service can run with.
+    invalid: Option<Error>,
     objects: read::ObjectReader,
     shelf: DataStore,
     /// Whether the stack has other parts, whose names this import cannot see.
@@ -75,7 +79,7 @@ struct Import {
     space: Option<String>,
     /// Volumes of claims, by namespace.
     claims: BTreeMap<String, claim::Bindings>,
-    /// Keys of volumes in the file that were chosen freely, by what the volume is.
+    /// Keys of volumes that were chosen freely, by what the volume is.
     volume_keys: BTreeMap<String, String>,
     made: Vec<ConvertedWorkload>,
     /// Index of `made`; `None` until all workloads are converted.
@@ -106,19 +110,28 @@ pub fn import(text: &str) -> Result<Imported> {
             Error::invalid(who, format!("its selector {why}"))
         })?;
     }
-    convert(Import::default(), objects)
+    convert(false, objects).map(Import::into_imported)
 }
 
-/// Converts one workload, with the objects around it, to a part of its namespace's stack.
+/// Converts one workload, with the objects around it, to a part of its namespace's stack file.
 pub fn import_for_api(objects: Vec<Value>) -> Result<Imported> {
-    let import = Import {
-        is_partial: true,
+    convert(true, objects).map(Import::into_imported)
+}
+
+/// Converts one workload, with the objects around it, to specs. An invalid value is an error here,
+/// while a stack file has a remark on it, because its user can still edit it.
+pub(crate) fn convert_to_specs(objects: Vec<Value>) -> Result<(ImportedStack, Remarks)> {
+    let import = convert(true, objects)?;
+    import
+        .invalid
+        .map_or(Ok((import.stack, import.remarks)), Err)
+}
+
+fn convert(is_partial: bool, mut objects: Vec<Value>) -> Result<Import> {
+    let mut import = Import {
+        is_partial,
         ..Import::default()
     };
-    convert(import, objects)
-}
-
-fn convert(mut import: Import, mut objects: Vec<Value>) -> Result<Imported> {
     import.set_stack_name(&objects);
     import.bind_templates(&objects);
     // Imports data first, then workloads, then the objects that refer to both.
@@ -133,10 +146,7 @@ fn convert(mut import: Import, mut objects: Vec<Value>) -> Result<Imported> {
         import.convert_object(object)?;
     }
     import.finish();
-    Ok(Imported {
-        file: import.file,
-        remarks: import.remarks,
-    })
+    Ok(import)
 }
 
 fn flatten_lists(document: Value, objects: &mut Vec<Value>, depth: usize) -> Result<()> {
@@ -168,6 +178,17 @@ fn text_at<'a>(value: &'a Value, pointer: &str) -> &'a str {
 }
 
 impl Import {
+    fn into_imported(self) -> Imported {
+        Imported::new(&self.stack, self.remarks)
+    }
+
+    /// Reports an invalid value; `text` names its field.
+    fn reject(&mut self, who: &str, text: String) {
+        self.invalid
+            .get_or_insert_with(|| Error::invalid(who, &text));
+        self.remarks.add(who, text);
+    }
+
     /// Names the stack after the objects' namespace.
     fn set_stack_name(&mut self, objects: &[Value]) {
         let spaces = objects.iter().map(|o| text_at(o, "/metadata/namespace"));
@@ -177,7 +198,7 @@ impl Import {
             (Some(&"default") | None, None) => self.space = Some(KUBE_DEFAULT_SPACE.to_owned()),
             (Some(one), None) => {
                 self.space = Some((*one).to_owned());
-                self.file.name =
+                self.stack.name =
                     skep_compose::import::units::sanitize_name(one).to_ascii_lowercase();
             }
             _ => {
@@ -299,7 +320,7 @@ impl Import {
         for who in self.shelf.unused_objects() {
             self.remarks.add(&who, "is left out: no container uses it");
         }
-        if !self.file.secrets.is_empty() {
+        if !self.stack.secrets.is_empty() {
             self.remarks.add(
                 "secrets",
                 "are in the file in clear, as they were before: keep it as safe",

@@ -1,6 +1,6 @@
 //! Scheduling rules of pods, converted to constraints and preferences.
 
-use skep_compose::import::file::{Placement, Preference, Service};
+use skep_proto::v1::{Affinity, Placement};
 
 use super::Import;
 use super::types::{Expression, Pod, Selector, StringMap};
@@ -39,23 +39,23 @@ impl Selector {
 }
 
 impl Import {
-    /// Converts the scheduling rules of a pod.
-    pub(super) fn convert_placement(&mut self, who: &str, pod: &Pod, service: &mut Service) {
+    /// Converts the scheduling rules of a pod, whose service has the key `service`.
+    pub(super) fn convert_placement(&mut self, who: &str, pod: &Pod, service: &str) -> Placement {
         let spec = &pod.spec;
-        let placement = &mut service.deploy.placement;
+        let mut placement = Placement::default();
         if !spec.node_name.is_empty() {
             let constraint = format!("node.hostname=={}", spec.node_name);
-            placement.constraints.push(constraint.into());
+            placement.constraints.push(constraint);
         }
         for (key, value) in &spec.node_selector {
-            self.add_constraint(who, key, "==", value, placement);
+            self.add_constraint(who, key, "==", value, &mut placement);
         }
         let required = &spec.affinity.node_affinity.required.node_selector_terms;
         match required.as_slice() {
             [] => {}
             [term] => {
                 for expression in &term.match_expressions {
-                    self.convert_expression(who, expression, placement);
+                    self.convert_expression(who, expression, &mut placement);
                 }
             }
             _ => {
@@ -73,20 +73,22 @@ impl Import {
                      x-skep.anti_affinity";
                 self.remarks.add(who, text);
             } else if *term.topology_key == *HOSTNAME {
-                placement.max_replicas_per_node = Some(1);
+                placement.max_replicas = 1;
             } else {
                 let label = self.require_node_label(who, &term.topology_key, "VALUE");
-                let rule = format!("@node.labels.{label}").into();
-                service.skep.anti_affinity.push(rule);
+                placement.affinities.push(Affinity {
+                    service: service.to_owned(),
+                    away: true,
+                    preferred: false,
+                    topology: format!("node.labels.{label}"),
+                });
             }
         }
         for spread in &spec.topology_spread_constraints {
             // The scheduler spreads tasks over nodes by default.
             if *spread.topology_key != *HOSTNAME {
                 let label = self.require_node_label(who, &spread.topology_key, "VALUE");
-                placement.preferences.push(Preference {
-                    spread: format!("node.labels.{label}").into(),
-                });
+                placement.spread_over.push(format!("node.labels.{label}"));
             }
             if *spread.when_unsatisfiable == *"DoNotSchedule" {
                 let text = "is spread as evenly as possible, but still runs if an even spread is \
@@ -94,6 +96,7 @@ impl Import {
                 self.remarks.add(who, text);
             }
         }
+        placement
     }
 
     fn convert_expression(
@@ -144,7 +147,7 @@ impl Import {
                 format!("node.labels.{label}{operator}{value}")
             }
         };
-        placement.constraints.push(constraint.into());
+        placement.constraints.push(constraint);
     }
 
     /// Returns the label's key without its domain, which constraints do not allow.

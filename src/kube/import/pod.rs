@@ -1,14 +1,14 @@
 //! Pods: the first container becomes a service, and the others become containers of its tasks.
 
-use std::collections::BTreeMap;
-
-use skep_compose::import::file::{Dependency, Service, Text};
+use skep_compose::import::specs::ImportedService;
 use skep_compose::import::units;
+use skep_compose::parse;
 use skep_proto::Result;
+use skep_proto::v1::{Companion, CompanionKind, ContainerSpec, DnsConfig, PortMode};
 
 use super::Import;
 use super::budget::ByteBudget;
-use super::types::{Container, ContainerPort, Pod};
+use super::types::{Container, Pod};
 use super::volume::PodVolumes;
 
 /// Default termination grace period of Kubernetes, seconds.
@@ -27,25 +27,30 @@ pub struct PodContext<'a> {
 }
 
 impl Import {
-    /// Converts a pod to a service, which has the workload's name. Returns the name with the ports
-    /// of all containers.
+    /// Converts a pod to a service, which has the workload's name. Returns its key; an empty one
+    /// if the pod has no container.
     pub(super) fn convert_pod(
         &mut self,
         who: &str,
         kind: &str,
         name: &str,
         pod: &Pod,
-        workload: &Service,
+        mut service: ImportedService,
         claims: &[&str],
-    ) -> Result<Vec<(String, Vec<ContainerPort>)>> {
+    ) -> Result<String> {
         let spec = &pod.spec;
         self.report_annotations(who, &pod.metadata);
-        let mut base = self.base_service(who, pod, workload);
+        let main = units::unused_name(&self.stack.containers, name);
+        let mut base = self.base_container(who, pod);
+        service.task().placement = Some(self.convert_placement(who, pod, &main));
+        if *spec.host_network {
+            let text = "is on the stack's network and not on the host's: its ports are published \
+                        on its node";
+            self.remarks.add(who, text);
+        }
         if kind == "StatefulSet" && spec.hostname.is_empty() {
             // Pods of a StatefulSet are numbered from 0, and programs read their number there.
-            base.hostname = format!("{}-{{{{.Task.Index}}}}", units::sanitize_name(name))
-                .as_str()
-                .into();
+            base.hostname = format!("{}-{{{{.Task.Index}}}}", units::sanitize_name(name));
         }
         let common = PodContext {
             who,
@@ -59,117 +64,132 @@ impl Import {
             self.remarks.add(who, text);
         }
         let Some((first, beside)) = spec.containers.split_first() else {
-            return Ok(Vec::new());
+            self.reject(
+                who,
+                "containers is empty: a pod needs at least one".to_owned(),
+            );
+            return Ok(String::new());
         };
-        let mut service = base.clone();
-        self.convert_container(&common, first, &mut service)?;
-        let main = units::unused_name(&self.file.services, name);
-        for topology in &mut service.skep.anti_affinity {
-            *topology = Text::from(&main).followed_by(topology);
-        }
-        let of_host = *spec.host_network;
-        if of_host {
-            publish_host_ports(&mut service, first);
-        }
-        self.file.services.insert(main.clone(), service);
-        let mut ports = first.ports.clone();
-        let mut waits = BTreeMap::new();
+        let shared = ContainerSpec {
+            stop_grace_period_ns: base.stop_grace_period_ns,
+            groups: base.groups.clone(),
+            ..ContainerSpec::default()
+        };
+        let own = self.convert_container(&common, first, &main, base)?;
+        self.publish_host_ports(&common, first, &mut service);
+        let task = service.task();
+        (task.container, task.resources, task.gpus) = (own.container, own.resources, own.gpus);
+        let (mut companions, mut inits) = (Vec::new(), 0_usize);
         let beside = beside.iter().map(|container| (container, false));
         let before = spec
             .init_containers
             .iter()
             .map(|container| (container, true));
         for (container, is_first) in before.chain(beside) {
-            common.allowance.take(base.group_add.len())?;
-            let mut service = Service {
-                network_mode: format!("service:{main}"),
-                stop_grace_period: base.stop_grace_period.clone(),
-                group_add: base.group_add.clone(),
-                ..Service::default()
-            };
-            service.skep.container = (&container.name).into();
+            common.allowance.take(shared.groups.len())?;
             // An init container that always restarts is a sidecar.
             let is_init = is_first && *container.restart_policy != *"Always";
-            if is_init {
-                service.skep.role = "init".into();
-                service.depends_on = std::mem::take(&mut waits);
-            } else if is_first {
+            if is_first && !is_init {
                 let text = format!(
                     "{} starts after {} has started, not before it",
                     container.name, first.name
                 );
                 self.remarks.add(who, text);
             }
-            self.convert_container(&common, container, &mut service)?;
-            if of_host {
-                publish_host_ports(&mut service, container);
+            let key = format!("{name}-{}", container.name);
+            let key = units::unused_name(&self.stack.containers, &key);
+            let own = self.convert_container(&common, container, &key, shared.clone())?;
+            self.publish_host_ports(&common, container, &mut service);
+            if own.gpus.is_some() {
+                let why = "resources nvidia.com/gpu can only be set for the pod's first container";
+                self.reject(who, format!("container {}: {why}", container.name));
             }
-            let published = std::mem::take(&mut service.ports);
-            if let Some(main) = self.file.services.get_mut(&main) {
-                main.ports.extend(published);
-            }
-            ports.extend(container.ports.iter().cloned());
-            let name = format!("{name}-{}", container.name);
-            let name = units::unused_name(&self.file.services, &name);
-            self.file.services.insert(name.clone(), service);
-            if is_init {
-                let condition = "service_completed_successfully".to_owned();
-                waits = BTreeMap::from([(name, Dependency { condition })]);
-            }
+            let (kind, rank) = if is_init {
+                inits += 1;
+                (CompanionKind::Init, inits)
+            } else {
+                (CompanionKind::Sidecar, 1)
+            };
+            let companion = Companion {
+                name: container.name.to_string(),
+                kind: kind.into(),
+                container: own.container,
+                resources: own.resources,
+            };
+            companions.push((rank, key, companion));
         }
-        Ok(vec![(main, ports)])
+        // Deploying the stack file gives this order too. Another one would replace running tasks.
+        companions.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+        for (_, key, companion) in companions {
+            service.companions.push(key);
+            service.task().companions.push(companion);
+        }
+        self.stack.services.insert(main.clone(), service);
+        Ok(main)
     }
 
-    /// Converts the settings of the pod that apply to all of its containers.
-    fn base_service(&mut self, who: &str, pod: &Pod, workload: &Service) -> Service {
+    /// Converts the settings of the pod that its first container carries.
+    fn base_container(&mut self, who: &str, pod: &Pod) -> ContainerSpec {
         let spec = &pod.spec;
-        let mut base = workload.clone();
-        let grace = *spec.termination_grace_period_seconds;
-        base.stop_grace_period = units::format_seconds(grace.unwrap_or(GRACE_PERIOD))
-            .as_str()
-            .into();
-        base.hostname = (&spec.hostname).into();
-        for alias in &spec.host_aliases {
-            let names = alias.hostnames.iter();
-            base.extra_hosts
-                .extend(names.map(|name| Text::from(format!("{name}={}", alias.ip))));
-        }
-        let dns = &spec.dns_config;
-        base.dns = dns.nameservers.iter().map(Text::from).collect();
-        base.dns_search = dns.searches.iter().map(Text::from).collect();
-        base.dns_opt = dns
-            .options
-            .iter()
-            .map(|option| match &option.value {
-                Some(value) => format!("{}:{value}", option.name).into(),
-                None => (&option.name).into(),
-            })
-            .collect();
-        let security = &spec.security_context;
-        for pair in &security.sysctls {
-            let value = pair.value.clone().unwrap_or_default();
-            base.sysctls.insert(pair.name.to_string(), value.into());
-        }
+        let (dns, security) = (&spec.dns_config, &spec.security_context);
+        let grace = spec
+            .termination_grace_period_seconds
+            .unwrap_or(GRACE_PERIOD);
         let groups = security
             .supplemental_groups
             .iter()
             .chain(&*security.fs_group);
-        base.group_add = groups.map(|id| id.to_string().into()).collect();
-        self.convert_placement(who, pod, &mut base);
-        if *spec.host_network {
-            let text = "is on the stack's network and not on the host's: its ports are published \
-                        on its node";
-            self.remarks.add(who, text);
+        let options = dns.options.iter().map(|option| match &option.value {
+            Some(value) => format!("{}:{value}", option.name),
+            None => option.name.to_string(),
+        });
+        let mut base = ContainerSpec {
+            stop_grace_period_ns: Some(units::seconds_to_ns(grace)),
+            hostname: spec.hostname.to_string(),
+            groups: groups.map(ToString::to_string).collect(),
+            dns: Some(DnsConfig {
+                nameservers: dns.nameservers.iter().map(ToString::to_string).collect(),
+                search: dns.searches.iter().map(ToString::to_string).collect(),
+                options: options.collect(),
+            }),
+            ..ContainerSpec::default()
+        };
+        for alias in &spec.host_aliases {
+            for name in &alias.hostnames {
+                match parse::host_entry(&format!("{name}={}", alias.ip)) {
+                    Ok(entry) => base.hosts.push(entry.0),
+                    Err(_) => {
+                        let why = "expected a host name and an IP address";
+                        self.reject(who, format!("hostAliases: {name} at {}: {why}", alias.ip));
+                    }
+                }
+            }
+        }
+        for pair in &security.sysctls {
+            let value = pair.value.as_deref().unwrap_or_default();
+            base.sysctls.insert(pair.name.to_string(), value.to_owned());
         }
         base
     }
-}
 
-/// Publishes all ports of a container on its node, for a pod on the host's network.
-fn publish_host_ports(service: &mut Service, container: &Container) {
-    for port in &container.ports {
-        let number = *port.container_port;
-        let published = port.host_port.unwrap_or(number);
-        service.publish_at(&port.host_ip, number, published, &port.protocol, "host");
+    /// Publishes a container's host ports on its node; for a pod on the host's network, all its ports.
+    fn publish_host_ports(
+        &mut self,
+        common: &PodContext<'_>,
+        container: &Container,
+        service: &mut ImportedService,
+    ) {
+        for port in &container.ports {
+            let own = common.pod.spec.host_network.then(|| *port.container_port);
+            let Some(published) = port.host_port.or(own) else {
+                continue;
+            };
+            let (bind, target) = (&port.host_ip, *port.container_port);
+            if let Err(why) =
+                service.publish(bind, published, target, &port.protocol, PortMode::Host)
+            {
+                self.reject(common.who, format!("ports.protocol: {why}"));
+            }
+        }
     }
 }

@@ -1,43 +1,43 @@
 //! Rollout strategies and the availability that they require.
 
-use skep_compose::import::file::Rollout;
 use skep_compose::import::read::ScalarString;
+use skep_compose::import::specs::update_in_batches;
 use skep_compose::import::units;
 use skep_proto::defaults::UPDATE_MONITOR_NS_DEFAULT;
+use skep_proto::v1::{UpdateConfig, UpdateOrder};
 
 use super::types::{Rolling, WorkloadSpec};
 
+/// Default progress deadline of a rollout, seconds; Skep's is the same.
+const PROGRESS_DEADLINE: i64 = 600;
+
 /// Returns the update policy for a workload of this kind; `None` for one task at a time, the
 /// default.
-pub fn convert_rollout(kind: &str, spec: &WorkloadSpec) -> Option<Rollout> {
-    let mut rollout = match kind {
+pub fn convert_rollout(kind: &str, spec: &WorkloadSpec) -> Option<UpdateConfig> {
+    let mut update = match kind {
         "Deployment" => deployment_rollout(spec),
         "DaemonSet" => {
             let most = spec.update_strategy.rolling_update.max_unavailable.as_ref();
-            Rollout {
-                parallelism: most.and_then(|m| m.parse().ok()).filter(|n| *n > 1),
-                ..Rollout::default()
-            }
+            update_in_batches(most.and_then(|m| m.parse().ok()).unwrap_or(1).max(1))
         }
-        _ => Rollout::default(),
+        _ => update_in_batches(1),
     };
-    let least = *spec.min_ready_seconds;
-    if least > 0 {
-        rollout.delay = units::format_seconds(least);
+    if *spec.min_ready_seconds > 0 {
+        update.delay_ns = units::seconds_to_ns(*spec.min_ready_seconds);
         // A pod that fails within that time has not become available. Updates never watch for less than they
         // do by default, because pods that fail a moment later would go unnoticed.
-        rollout.monitor =
-            units::format_seconds(least.max(UPDATE_MONITOR_NS_DEFAULT / 1_000_000_000));
+        update.monitor_ns = Some(update.delay_ns.max(UPDATE_MONITOR_NS_DEFAULT));
     }
-    (rollout != Rollout::default()).then_some(rollout)
+    let deadline = spec
+        .progress_deadline_seconds
+        .filter(|s| *s != PROGRESS_DEADLINE);
+    update.progress_deadline_ns = deadline.map(units::seconds_to_ns);
+    (update != update_in_batches(1)).then_some(update)
 }
 
-fn deployment_rollout(spec: &WorkloadSpec) -> Rollout {
+fn deployment_rollout(spec: &WorkloadSpec) -> UpdateConfig {
     if *spec.strategy.kind == *"Recreate" {
-        return Rollout {
-            parallelism: Some(0),
-            ..Rollout::default()
-        };
+        return update_in_batches(0);
     }
     let replicas = spec.replicas.unwrap_or(1);
     let Rolling {
@@ -58,15 +58,13 @@ fn deployment_rollout(spec: &WorkloadSpec) -> Rollout {
         .volumes
         .iter()
         .any(|v| v.persistent_volume_claim.is_some());
-    let (order, most) = if more > 0 && !has_volumes {
-        ("start-first", more)
+    if more > 0 && !has_volumes {
+        UpdateConfig {
+            order: UpdateOrder::StartFirst.into(),
+            ..update_in_batches(more)
+        }
     } else {
-        ("", less)
-    };
-    Rollout {
-        parallelism: Some(most).filter(|n| *n > 1),
-        order: order.into(),
-        ..Rollout::default()
+        update_in_batches(less.max(1))
     }
 }
 

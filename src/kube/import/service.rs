@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use skep_compose::import::file::{Attachment, File, Scale};
+use skep_compose::import::specs::ImportedStack;
 use skep_compose::import::units;
+use skep_compose::parse;
+use skep_proto::names::Words;
+use skep_proto::v1::service_spec::Mode;
+use skep_proto::v1::{EndpointMode, PortMode, Scaling};
 
 use super::rollout::resolve_int_or_percent;
 use super::types::{Autoscaler, Budget, Service, ServicePort, StringMap};
@@ -11,28 +15,24 @@ use super::{ConvertedWorkload, Import};
 
 /// Beginning of an alias that leads to the tasks, also if the service has an address.
 const TASKS: &str = "tasks.";
-/// CPU target of an autoscaler without metrics.
-const CPU_DEFAULT: &str = "80%";
+/// CPU target of an autoscaler without metrics, percent.
+const CPU_DEFAULT: u32 = 80;
 /// Maximum workloads that a remark names: thousands of Services may select the same thousands.
 const NAMED_MAX: usize = 10;
 
 /// Services by the ports that they publish: number and protocol.
-pub type PortOwners = BTreeMap<(String, String), String>;
+pub type PortOwners = BTreeMap<(u32, String), String>;
 
 /// Returns who publishes each port. If several do, it is the first by name.
-fn port_owners(file: &File) -> PortOwners {
-    let services = file.services.iter().rev();
-    let ports = services.flat_map(|(name, service)| {
-        let ports = service.ports.iter();
-        ports.map(move |port| {
-            let place = (
-                port.published.clone(),
-                normalize_protocol(port.protocol.as_str()),
-            );
-            (place, name.clone())
-        })
-    });
-    ports.collect()
+fn port_owners(stack: &ImportedStack) -> PortOwners {
+    let mut owners = PortOwners::new();
+    for (name, service) in stack.services.iter().rev() {
+        for port in service.spec.endpoint.iter().flat_map(|e| &e.ports) {
+            let place = (port.published_port, port.protocol().word().to_owned());
+            owners.insert(place, name.clone());
+        }
+    }
+    owners
 }
 
 /// Returns a port's protocol in lower case; an empty one is TCP.
@@ -49,37 +49,26 @@ impl ConvertedWorkload {
         !selector.is_empty() && selector.iter().all(has)
     }
 
-    /// Returns the stack's service and the container port for each name and number of a port.
-    fn port_map(&self) -> BTreeMap<String, (&str, u16)> {
-        let mut places = BTreeMap::new();
-        for (service, ports) in &self.services {
-            for port in ports {
-                let place = (service.as_str(), *port.container_port);
-                for word in [port.name.to_string(), port.container_port.to_string()] {
-                    places.entry(word).or_insert(place);
-                }
+    /// Returns the number of each container port, by its name and by its number.
+    fn port_map(&self) -> BTreeMap<String, u16> {
+        let mut numbers = BTreeMap::new();
+        for port in &self.ports {
+            for word in [port.name.to_string(), port.container_port.to_string()] {
+                numbers.entry(word).or_insert(*port.container_port);
             }
         }
-        places
+        numbers
     }
+}
 
-    /// Returns the stack's service and the container port for a port of a Kubernetes Service. `known`
-    /// are the ports of the containers.
-    fn resolve_port<'a>(
-        &'a self,
-        known: &BTreeMap<String, (&'a str, u16)>,
-        port: &ServicePort,
-    ) -> Option<(&'a str, u16)> {
-        let wanted = match port.target_port.as_deref() {
-            None | Some("") => port.port.to_string(),
-            Some(target) => target.to_owned(),
-        };
-        match known.get(&wanted) {
-            Some(place) => Some(*place),
-            // Kubernetes does not require containers to declare their ports.
-            None => Some((self.services.first()?.0.as_str(), wanted.parse().ok()?)),
-        }
-    }
+/// Returns the container port for a port of a Kubernetes Service. `known` are the containers' ports.
+fn resolve_port(known: &BTreeMap<String, u16>, port: &ServicePort) -> Option<u16> {
+    let wanted = match port.target_port.as_deref() {
+        None | Some("") => port.port.to_string(),
+        Some(target) => target.to_owned(),
+    };
+    // Kubernetes does not require containers to declare their ports.
+    known.get(&wanted).copied().or_else(|| wanted.parse().ok())
 }
 
 impl Import {
@@ -121,30 +110,21 @@ impl Import {
             return spec.mark_handled();
         }
         made.has_address = true;
-        let known = made.port_map();
-        let mut targets: BTreeMap<String, Vec<(u16, &ServicePort)>> = BTreeMap::new();
+        let (known, target) = (made.port_map(), made.service.clone());
+        let mut ports = Vec::new();
         for port in &spec.ports {
-            match made.resolve_port(&known, port) {
-                Some((target, number)) => {
-                    let ports = targets.entry(target.to_owned()).or_default();
-                    ports.push((number, port));
-                }
+            match resolve_port(&known, port) {
+                Some(number) => ports.push((number, port)),
                 None => {
                     let text = format!("port {} is left out: no container exposes it", port.port);
                     self.remarks.add(who, text);
                 }
             }
         }
-        if targets.is_empty() {
-            let first = made.services.first().map(|(name, _)| name.clone());
-            targets.extend(first.map(|name| (name, Vec::new())));
-        }
-        for (target, ports) in targets {
-            self.add_alias(who, name, &target);
-            for (number, port) in ports {
-                self.map_port(who, &target, number, port);
-                self.publish_port(who, &target, number, port, &spec.kind);
-            }
+        self.add_alias(who, name, &target);
+        for (number, port) in ports {
+            self.map_port(who, &target, number, port);
+            self.publish_port(who, &target, number, port, &spec.kind);
         }
     }
 
@@ -152,16 +132,12 @@ impl Import {
     /// themselves.
     pub(super) fn apply_headless_names(&mut self) {
         for made in std::mem::take(&mut self.made) {
-            let Some((target, _)) = made.services.first() else {
-                continue;
-            };
+            let target = &made.service;
             for (who, name) in &made.headless {
-                let service = self.file.services.get_mut(target);
-                let service =
-                    service.filter(|service| !made.has_address && service.ports.is_empty());
-                match service {
-                    Some(service) => {
-                        service.deploy.endpoint_mode = "dnsrr".into();
+                let endpoint = self.stack.services.get_mut(target).map(|s| s.endpoint());
+                match endpoint.filter(|endpoint| !made.has_address && endpoint.ports.is_empty()) {
+                    Some(endpoint) => {
+                        endpoint.set_mode(EndpointMode::Dnsrr);
                         self.add_alias(who, name, target);
                     }
                     // The service has an address for its other names.
@@ -177,7 +153,7 @@ impl Import {
     /// Has a port of the service's address lead to another port of the container.
     fn map_port(&mut self, who: &str, target: &str, number: u16, port: &ServicePort) {
         let wanted = *port.port;
-        let Some(service) = self.file.services.get_mut(target) else {
+        let Some(service) = self.stack.services.get_mut(target) else {
             return;
         };
         let protocol = match port.protocol.to_ascii_lowercase().as_str() {
@@ -194,10 +170,15 @@ impl Import {
             }
             Some(_) => {}
             None => {
-                if number != wanted {
-                    service.skep.virtual_ports.push(rule.clone().into());
+                self.leads.insert(place, rule.clone());
+                match parse::port(&rule) {
+                    _ if number == wanted => {}
+                    Ok(ports) => service.endpoint().virtual_ports.extend(ports),
+                    Err(_) => {
+                        let why = "expected port and targetPort from 1 to 65535, and protocol TCP, UDP or SCTP";
+                        self.reject(who, format!("spec.ports: {rule}: {why}"));
+                    }
                 }
-                self.leads.insert(place, rule);
             }
         }
     }
@@ -207,14 +188,13 @@ impl Import {
         if name == target {
             return;
         }
-        if self.file.services.contains_key(name) {
+        if self.stack.containers.contains_key(name) {
             let text =
                 format!("is named {target} here, because another service is already named {name}");
             return self.remarks.add(who, text);
         }
-        if let Some(service) = self.file.services.get_mut(target) {
-            let network: &mut Attachment = service.networks.entry("default".into()).or_default();
-            network.aliases.push(name.into());
+        if let Some(service) = self.stack.services.get_mut(target) {
+            service.aliases.push(name.to_owned());
         }
     }
 
@@ -237,8 +217,8 @@ impl Import {
         }
         let taken = self
             .published
-            .get_or_insert_with(|| port_owners(&self.file));
-        let place = (published.to_string(), normalize_protocol(&port.protocol));
+            .get_or_insert_with(|| port_owners(&self.stack));
+        let place = (u32::from(published), normalize_protocol(&port.protocol));
         if let Some(other) = taken.get(&place).filter(|_| published > 0) {
             let text = format!(
                 "port {}/{} is not published again: it is in use by {other}",
@@ -246,13 +226,14 @@ impl Import {
             );
             return self.remarks.add(who, text);
         }
-        if let Some(service) = self.file.services.get_mut(target) {
-            service.publish(number, published, &port.protocol, "");
-            // Published ports need a virtual IP, the default mode.
-            service.deploy.endpoint_mode = String::new();
-            if number > 0 {
-                taken.insert(place, target.to_owned());
-            }
+        let Some(service) = self.stack.services.get_mut(target) else {
+            return;
+        };
+        if let Err(why) = service.publish("", published, number, &port.protocol, PortMode::Ingress)
+        {
+            self.reject(who, format!("spec.ports.protocol: {why}"));
+        } else if number > 0 {
+            taken.insert(place, target.to_owned());
         }
     }
 
@@ -266,18 +247,17 @@ impl Import {
             let text = "is left out: its scale target is not in the file";
             return self.remarks.add(who, text);
         };
-        let services: Vec<String> = made.services.iter().map(|(name, _)| name.clone()).collect();
-        let least = spec.min_replicas.unwrap_or(1);
-        let mut scale = Scale {
-            min: Some(least),
-            max: Some(*spec.max_replicas),
-            ..Scale::default()
+        let key = made.service.clone();
+        let mut scale = Scaling {
+            min: spec.min_replicas.unwrap_or(1),
+            max: *spec.max_replicas,
+            ..Scaling::default()
         };
         for metric in spec.metrics.iter() {
             let percent = metric.resource.target.average_utilization;
             let place = match (&*metric.resource.name, percent) {
-                ("cpu", Some(_)) => &mut scale.cpu,
-                ("memory", Some(_)) => &mut scale.memory,
+                ("cpu", Some(_)) => &mut scale.cpu_percent,
+                ("memory", Some(_)) => &mut scale.memory_percent,
                 _ => {
                     let text = "one of its metrics is left out: only average CPU and memory usage are \
                          imported; use --scale-prometheus for a custom query";
@@ -285,15 +265,17 @@ impl Import {
                     continue;
                 }
             };
-            *place = format!("{}%", percent.unwrap_or_default());
+            *place = percent.and_then(|n| n.try_into().ok()).unwrap_or(0);
+            if *place == 0 {
+                let text = "spec.metrics.resource.target.averageUtilization: expected a percentage above 0";
+                self.reject(who, text.to_owned());
+            }
         }
-        if scale.cpu.is_empty() && scale.memory.is_empty() {
-            scale.cpu = CPU_DEFAULT.to_owned();
+        if scale.cpu_percent == 0 && scale.memory_percent == 0 {
+            scale.cpu_percent = CPU_DEFAULT;
         }
         let (down, up) = (&spec.behavior.scale_down, &spec.behavior.scale_up);
-        if let Some(seconds) = down.stabilization_window_seconds {
-            scale.window = units::format_seconds(seconds);
-        }
+        scale.window_ns = down.stabilization_window_seconds.map(units::seconds_to_ns);
         let has_policies = !(down.policies.is_empty() && up.policies.is_empty());
         if has_policies
             || up
@@ -303,12 +285,13 @@ impl Import {
             let text = "only the scale-down stabilisation window of its behavior is imported";
             self.remarks.add(who, text);
         }
-        for name in &services {
-            if let Some(service) = self.file.services.get_mut(name) {
-                // The number of replicas stays unset, because scaling by load sets it.
-                service.deploy.replicas = None;
-                service.skep.scale = Some(scale.clone());
+        if let Some(service) = self.stack.services.get_mut(&key) {
+            // The number of replicas stays unset, because scaling by load sets it.
+            service.is_counted = false;
+            if let Some(Mode::Replicated(mode)) = &mut service.spec.mode {
+                mode.replicas = 1;
             }
+            service.spec.scaling = Some(scale);
         }
     }
 
@@ -319,28 +302,23 @@ impl Import {
         spec.mark_handled();
         let is_selected = |m: &ConvertedWorkload| spec.selector.selects(&m.labels);
         let found = self.find_by_labels(&spec.selector.match_labels, is_selected, 1);
-        let Some(made) = found.first().and_then(|place| self.made.get(*place)) else {
+        let made = found.first().and_then(|place| self.made.get(*place));
+        let Some(service) = made.and_then(|made| self.stack.services.get_mut(&made.service)) else {
             let text = "is left out: it selects no workload in the file";
             return self.remarks.add(who, text);
         };
-        for (name, _) in &made.services {
-            let Some(service) = self.file.services.get_mut(name) else {
-                continue;
-            };
-            let scaled = service.skep.scale.as_ref().and_then(|scale| scale.min);
-            let scaled = scaled.map(|min| min.max(1));
-            let all = service.deploy.replicas.or(scaled).unwrap_or(1);
-            let most = match (&spec.max_unavailable, &spec.min_available) {
-                (Some(most), _) => resolve_int_or_percent(most, all, true),
-                (None, Some(least)) => all.saturating_sub(resolve_int_or_percent(least, all, true)),
-                (None, None) => continue,
-            };
-            if most == 0 {
-                let text = "allows no disruptions, so a node drain would never finish: one is allowed \
-                     instead";
-                self.remarks.add(who, text);
-            }
-            service.skep.max_unavailable = Some(most.max(1));
+        let scaled = service.spec.scaling.as_ref().map(|scale| scale.min.max(1));
+        let all = service.count().or(scaled).unwrap_or(1);
+        let most = match (&spec.max_unavailable, &spec.min_available) {
+            (Some(most), _) => resolve_int_or_percent(most, all, true),
+            (None, Some(least)) => all.saturating_sub(resolve_int_or_percent(least, all, true)),
+            (None, None) => return,
+        };
+        if most == 0 {
+            let text = "allows no disruptions, so a node drain would never finish: one is allowed \
+                        instead";
+            self.remarks.add(who, text);
         }
+        service.spec.max_unavailable = Some(most.max(1));
     }
 }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use skep_compose::import::field_use::Field;
-use skep_compose::import::file::{self, File, Mount, Reference, Service, Text};
 use skep_compose::import::units;
 use skep_proto::names::{ACCESS_LABEL, EPHEMERAL_LABEL, KUBE_DEFAULT_SPACE};
+use skep_proto::v1::{ContainerSpec, FileReference, Mount, MountType, VolumeKind};
 use skep_proto::{Error, Result};
 
 use super::claim::{self, Bindings, Owner};
@@ -90,7 +90,7 @@ impl Import {
         &mut self,
         common: &PodContext<'_>,
         of: &Container,
-        service: &mut Service,
+        spec: &mut ContainerSpec,
     ) -> Result<()> {
         for mount in &of.volume_mounts {
             let name = &*mount.name;
@@ -99,13 +99,11 @@ impl Import {
                     set: common.volumes.workload.to_owned(),
                     name: name.to_owned(),
                 };
-                service
-                    .volumes
-                    .push(self.mount_claim(common, &owner, mount)?);
+                spec.mounts.push(self.mount_claim(common, &owner, mount)?);
                 continue;
             }
             match common.volumes.known.get(name) {
-                Some(volume) => self.convert_mount(common, mount, volume, service)?,
+                Some(volume) => self.convert_mount(common, mount, volume, spec)?,
                 None => {
                     let text =
                         format!("the mount of {name} is left out: the pod has no such volume");
@@ -147,10 +145,10 @@ impl Import {
         }
     }
 
-    /// Returns the key in the file of the volume that `identity` describes.
+    /// Returns the key of the volume that `identity` describes.
     fn volume_key(&mut self, wanted: &str, identity: String) -> String {
         let key = self.volume_keys.entry(identity);
-        let key = key.or_insert_with(|| units::unused_name(&self.file.volumes, wanted));
+        let key = key.or_insert_with(|| units::unused_name(&self.stack.volumes, wanted));
         key.clone()
     }
 
@@ -181,20 +179,18 @@ impl Import {
                 (self.volume_key(&wanted, source.clone()), source.as_str())
             }
         };
-        let volume = self.file.volumes.entry(key.clone());
-        let volume = volume.or_insert_with(|| file::Volume {
-            name: name.into(),
-            labels: fs_group_labels(common),
-            ..file::Volume::default()
+        let volume = self.stack.volumes.entry(key.clone());
+        let volume = volume.or_insert_with(|| Mount {
+            source: name.into(),
+            volume_labels: fs_group_labels(common),
+            ..Mount::default()
         });
         if common.volumes.is_global {
             let text = "its pods do not share a claim: each node has its own volume, unless another \
                  workload also mounts the claim";
             self.remarks.add(common.who, text);
         } else {
-            volume
-                .labels
-                .insert(file::VOLUME_KIND.into(), "single".into());
+            volume.set_volume_kind(VolumeKind::Single);
         }
         let folder = claim::sub_path_folder(&mount.sub_path);
         let separate = if common.volumes.is_mounted_whole(&mount.name) {
@@ -217,8 +213,8 @@ impl Import {
             );
             self.remarks.add(&format!("volume {key}"), text);
         }
-        let mut made = new_mount("volume", key.into(), mount);
-        made.volume.subpath = folder.into();
+        let mut made = new_mount(MountType::Volume, key, mount);
+        made.volume_subpath = folder;
         Ok(made)
     }
 
@@ -227,17 +223,17 @@ impl Import {
         common: &PodContext<'_>,
         mount: &VolumeMount,
         volume: &Field<Volume>,
-        service: &mut Service,
+        spec: &mut ContainerSpec,
     ) -> Result<()> {
         let who = common.who;
         // Each task has a volume of its own, which is removed with it. All containers may write there,
         // whatever their users are.
         let of_task = |key: &str| {
             let access = (ACCESS_LABEL.to_owned(), "0777".into());
-            file::Volume {
-                name: format!("{key}-{{{{.Task.ID}}}}").into(),
-                labels: [(EPHEMERAL_LABEL.to_owned(), "true".into()), access].into(),
-                ..file::Volume::default()
+            Mount {
+                source: format!("{key}-{{{{.Task.ID}}}}"),
+                volume_labels: [(EPHEMERAL_LABEL.to_owned(), "true".into()), access].into(),
+                ..Mount::default()
             }
         };
         let name = format!("{}-{}", common.volumes.workload, mount.name);
@@ -252,24 +248,24 @@ impl Import {
             let path = join_path(&nfs.path, mounted_folder(mount));
             let options = [
                 ("type", "nfs".into()),
-                ("o", format!("addr={},{mode}", nfs.server).into()),
-                ("device", format!(":{path}").into()),
+                ("o", format!("addr={},{mode}", nfs.server)),
+                ("device", format!(":{path}")),
             ];
-            let volume = file::Volume {
-                driver: "local".into(),
-                driver_opts: options.map(|(k, v)| (k.to_owned(), v)).into(),
-                ..file::Volume::default()
+            let volume = Mount {
+                volume_driver: "local".into(),
+                volume_options: options.map(|(k, v)| (k.to_owned(), v)).into(),
+                ..Mount::default()
             };
             // Another export is another volume, since the options of a volume cannot change.
             let key = claim::hashed_name(&name, &["nfs", &nfs.server, &path, mode]);
-            self.file.volumes.entry(key.clone()).or_insert(volume);
-            new_mount("volume", Text::from(key), mount)
+            self.stack.volumes.entry(key.clone()).or_insert(volume);
+            new_mount(MountType::Volume, key, mount)
         } else if let Some(path) = &volume.host_path {
             common.allowance.take(path.path.len())?;
             let source = join_path(&path.path, mounted_folder(mount));
-            let mut made = new_mount("bind", source.into(), mount);
-            made.bind.create_host_path = *path.kind == *"DirectoryOrCreate";
-            made.bind.propagation = match &*mount.mount_propagation {
+            let mut made = new_mount(MountType::Bind, source, mount);
+            made.create_mountpoint = *path.kind == *"DirectoryOrCreate";
+            made.propagation = match &*mount.mount_propagation {
                 "HostToContainer" => "rslave",
                 "Bidirectional" => "rshared",
                 _ => "",
@@ -279,9 +275,9 @@ impl Import {
         } else if let Some(empty) = &volume.empty_dir {
             let is_met = common.volumes.is_shared(mount);
             if *empty.medium == *"Memory" && !is_met {
-                let mut made = new_mount("tmpfs", Text::default(), mount);
+                let mut made = new_mount(MountType::Tmpfs, String::new(), mount);
                 let size = units::parse_quantity(&empty.size_limit);
-                made.tmpfs.size = size.map(units::format_bytes).unwrap_or_default();
+                made.tmpfs_size_bytes = size.map(units::to_bytes).unwrap_or_default();
                 made
             } else {
                 if *empty.medium == *"Memory" {
@@ -307,17 +303,17 @@ impl Import {
                 } else {
                     of_task(&key)
                 };
-                self.file.volumes.insert(key.clone(), volume);
-                let mut made = new_mount("volume", Text::from(key), mount);
-                made.volume.subpath = subpath.into();
+                self.stack.volumes.insert(key.clone(), volume);
+                let mut made = new_mount(MountType::Volume, key, mount);
+                made.volume_subpath = subpath.into();
                 // It begins empty, also where the image has files.
-                made.volume.nocopy = true;
+                made.volume_no_copy = true;
                 made
             }
         } else {
-            return self.mount_files(common, mount, volume, service);
+            return self.mount_files(common, mount, volume, spec);
         };
-        service.volumes.push(made);
+        spec.mounts.push(made);
         Ok(())
     }
 
@@ -327,7 +323,7 @@ impl Import {
         common: &PodContext<'_>,
         mount: &VolumeMount,
         volume: &Field<Volume>,
-        service: &mut Service,
+        spec: &mut ContainerSpec,
     ) -> Result<()> {
         // Omits the volume from the report, because the remarks below cover it.
         volume.mark_handled();
@@ -353,7 +349,7 @@ impl Import {
         }
         common.allowance.take(sources.len())?;
         for (kind, projection, mode) in sources {
-            self.mount_projection(common, mount, kind, projection, mode, service)?;
+            self.mount_projection(common, mount, kind, projection, mode, spec)?;
         }
         Ok(())
     }
@@ -365,7 +361,7 @@ impl Import {
         kind: Kind,
         of: &Projection,
         mode: Option<u32>,
-        service: &mut Service,
+        spec: &mut ContainerSpec,
     ) -> Result<()> {
         let who = common.who;
         let name = if of.secret_name.is_empty() {
@@ -418,25 +414,29 @@ impl Import {
             common.allowance.take(length)?;
             let source = self.add_config_or_secret(kind, name, &item.key, data);
             let bits = item.mode.or(*of.default_mode).or(mode);
-            let reference = Reference {
-                source,
-                target: target.into(),
-                mode: bits.map_or_else(String::new, |m| format!("{:04o}", m & 0o7777)),
-                ..Reference::default()
+            let reference = FileReference {
+                target: if target.is_empty() {
+                    source.clone()
+                } else {
+                    target
+                },
+                name: source,
+                mode: bits.unwrap_or_default() & 0o7777,
+                ..FileReference::default()
             };
             match kind {
-                Kind::Config => service.configs.push(reference),
-                Kind::Secret => service.secrets.push(reference),
+                Kind::Config => spec.configs.push(reference),
+                Kind::Secret => spec.secrets.push(reference),
             }
         }
         Ok(())
     }
 
-    /// Adds a config or secret to the stack file, and returns its key there.
+    /// Adds a config or secret to the stack, and returns its key there.
     fn add_config_or_secret(&mut self, kind: Kind, object: &str, key: &str, data: &[u8]) -> String {
         let (contents, word) = match kind {
-            Kind::Config => (&mut self.file.configs, "config"),
-            Kind::Secret => (&mut self.file.secrets, "secret"),
+            Kind::Config => (&mut self.stack.configs, "config"),
+            Kind::Secret => (&mut self.stack.secrets, "secret"),
         };
         let text = std::str::from_utf8(data).ok();
         let stored = text.map(|text| if text.is_empty() { "\n" } else { text });
@@ -444,14 +444,14 @@ impl Import {
         // Operators create the files that are no text themselves, by their plain names.
         let name = match (unique.filter(|_| self.is_partial), stored) {
             (Some(name), Some(stored)) => {
-                let content = file::Content {
-                    content: stored.into(),
-                    external: false,
-                };
-                contents.insert(name.clone(), content);
+                contents.insert(name.clone(), Some(stored.to_owned()));
                 name
             }
-            _ => File::keep(contents, &format!("{object}-{key}"), stored),
+            _ => units::insert_once(
+                contents,
+                &format!("{object}-{key}"),
+                stored.map(str::to_owned),
+            ),
         };
         let remark = match text {
             Some("") => "contains a blank line, because it cannot be empty".to_owned(),
@@ -464,9 +464,9 @@ impl Import {
 }
 
 /// Returns the labels that let the pod's group write to a volume that lasts; none without a group.
-fn fs_group_labels(common: &PodContext<'_>) -> BTreeMap<String, Text> {
+fn fs_group_labels(common: &PodContext<'_>) -> BTreeMap<String, String> {
     let group = *common.pod.spec.security_context.fs_group;
-    let label = group.map(|group| (ACCESS_LABEL.to_owned(), format!("2775:{group}").into()));
+    let label = group.map(|group| (ACCESS_LABEL.to_owned(), format!("2775:{group}")));
     label.into_iter().collect()
 }
 
@@ -489,11 +489,11 @@ fn file_target(mount: &VolumeMount, path: &str) -> Option<String> {
     Some(format!("{at}/{below}"))
 }
 
-fn new_mount(kind: &str, source: Text, mount: &VolumeMount) -> Mount {
+fn new_mount(kind: MountType, source: String, mount: &VolumeMount) -> Mount {
     Mount {
-        r#type: kind.to_owned(),
+        r#type: kind.into(),
         source,
-        target: (&mount.mount_path).into(),
+        target: mount.mount_path.to_string(),
         read_only: *mount.read_only,
         ..Mount::default()
     }

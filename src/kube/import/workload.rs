@@ -1,18 +1,19 @@
 //! Workloads: Deployments and similar kinds, StatefulSets, DaemonSets, jobs and their schedules.
 
-use skep_compose::import::file::{Deploy, Restart, Schedule, Service};
+use skep_compose::import::specs::{ImportedService, restart_after_failures};
+use skep_compose::import::units;
 use skep_proto::Result;
+use skep_proto::v1::service_spec::Mode;
+use skep_proto::v1::{Concurrency, ReplicatedJob, RestartCondition, RestartPolicy, Schedule};
 
 use super::types::{Workload, WorkloadSpec};
 use super::{ConvertedWorkload, Import, rollout};
 
 /// Default number of retries of a job in Kubernetes.
 const BACKOFF_LIMIT: u64 = 6;
-/// Default progress deadline of a rollout, seconds; Skep's is the same.
-const PROGRESS_DEADLINE: i64 = 600;
 
 impl Import {
-    /// Converts a workload to a service per container.
+    /// Converts a workload to a service.
     pub(super) fn convert_workload(
         &mut self,
         kind: &str,
@@ -21,34 +22,26 @@ impl Import {
     ) -> Result<()> {
         self.report_annotations(who, &workload.metadata);
         let (meta, mut spec) = (workload.metadata, workload.spec);
-        let mut service = Service::default();
+        let mut service = ImportedService::default();
         if let Some(job) = spec.job_template.take() {
-            service.skep.schedule = Some(self.convert_schedule(who, &spec));
+            service.spec.schedule = Some(self.convert_schedule(who, &spec));
             spec = job.spec;
         }
         let labels = meta.labels.iter();
-        service.deploy = Deploy {
-            labels: labels.map(|(k, v)| (k.clone(), v.into())).collect(),
-            ..Deploy::default()
-        };
+        service.spec.labels = labels.map(|(k, v)| (k.clone(), v.to_string())).collect();
         match kind {
-            "DaemonSet" => service.deploy.mode = "global".into(),
+            "DaemonSet" => service.set_mode("global", None),
             "Job" | "CronJob" => convert_job(&mut service, &spec),
             "Pod" if !["", "Always"].contains(&&*spec.template.spec.restart_policy) => {
                 convert_bare_pod(&mut service, &spec);
             }
-            _ => service.deploy.replicas = Some(spec.replicas.unwrap_or(1)),
+            _ => service.set_mode("replicated", Some(spec.replicas.unwrap_or(1))),
         }
         let mut template = spec.template.clone();
         if template.metadata.namespace.is_empty() {
             template.metadata.namespace = meta.namespace.clone();
         }
-        service.deploy.update_config = rollout::convert_rollout(kind, &spec);
-        if let Some(deadline) = *spec.progress_deadline_seconds
-            && deadline != PROGRESS_DEADLINE
-        {
-            service.skep.progress_deadline = skep_compose::import::units::format_seconds(deadline);
-        }
+        service.spec.update = rollout::convert_rollout(kind, &spec);
         if *spec.update_strategy.kind == *"OnDelete" {
             let text = "updateStrategy OnDelete is left out: service changes are always rolled out";
             self.remarks.add(who, text);
@@ -61,19 +54,26 @@ impl Import {
             "" => meta.generate_name.trim_end_matches('-').to_owned(),
             name => name.to_owned(),
         };
-        skep_compose::import::units::check_name_length(kind, &name)?;
+        units::check_name_length(kind, &name)?;
         let claims: Vec<&str> = spec
             .volume_claim_templates
             .iter()
             .map(|claim| &*claim.metadata.name)
             .collect();
-        let services = self.convert_pod(who, kind, &name, &template, &service, &claims)?;
+        let service = self.convert_pod(who, kind, &name, &template, service, &claims)?;
+        let containers = template.spec.containers.iter();
+        let ports = containers
+            .clone()
+            .take(1)
+            .chain(&template.spec.init_containers)
+            .chain(containers.skip(1));
         self.made.push(ConvertedWorkload {
             who: who.to_owned(),
             kind: kind.to_owned(),
             name,
             labels: (*template.metadata.labels).clone(),
-            services,
+            service,
+            ports: ports.flat_map(|c| c.ports.iter().cloned()).collect(),
             headless: Vec::new(),
             has_address: false,
         });
@@ -91,13 +91,17 @@ impl Import {
             let text = "the schedule is in UTC: set x-skep.schedule.timezone for another time zone";
             self.remarks.add(who, text);
         }
+        if cron.trim().is_empty() {
+            let text = "spec.schedule is missing; expected an expression such as \"0 3 * * *\"";
+            self.reject(who, text.to_owned());
+        }
         Schedule {
             cron: cron.trim().into(),
             timezone: timezone.into(),
             concurrency: match &*spec.concurrency_policy {
-                "Forbid" => "forbid",
-                "Replace" => "replace",
-                _ => "allow",
+                "Forbid" => Concurrency::Forbid,
+                "Replace" => Concurrency::Replace,
+                _ => Concurrency::Allow,
             }
             .into(),
             history_limit: *spec.successful_jobs_history_limit,
@@ -109,26 +113,27 @@ impl Import {
 
 /// Converts a bare pod that is not always restarted to a job. With the restart policy `Never`, a
 /// failed task is not replaced.
-fn convert_bare_pod(service: &mut Service, spec: &WorkloadSpec) {
-    service.deploy.mode = "replicated-job".into();
+fn convert_bare_pod(service: &mut ImportedService, spec: &WorkloadSpec) {
     let condition = match &*spec.template.spec.restart_policy {
-        "Never" => "none",
-        _ => "on-failure",
+        "Never" => RestartCondition::None,
+        _ => RestartCondition::OnFailure,
     };
-    service.deploy.restart_policy = Some(Restart {
+    service.task().restart = Some(RestartPolicy {
         condition: condition.into(),
-        ..Restart::default()
+        ..RestartPolicy::default()
     });
+    service.set_mode("replicated-job", None);
 }
 
 /// Converts a job's completions, parallelism and retries.
-fn convert_job(service: &mut Service, spec: &WorkloadSpec) {
+fn convert_job(service: &mut ImportedService, spec: &WorkloadSpec) {
+    let retries = spec.backoff_limit.unwrap_or(BACKOFF_LIMIT);
+    service.task().restart = Some(restart_after_failures(retries));
+    service.is_counted = true;
     let at_once = spec.parallelism.unwrap_or(1).max(1);
     let total = spec.completions.unwrap_or(at_once);
-    service.deploy.mode = "replicated-job".into();
-    service.deploy.replicas = Some(total);
-    service.skep.max_concurrent = (at_once < total).then_some(at_once);
-    service.deploy.restart_policy = Some(Restart::after_failures(
-        spec.backoff_limit.unwrap_or(BACKOFF_LIMIT),
-    ));
+    service.spec.mode = Some(Mode::ReplicatedJob(ReplicatedJob {
+        max_concurrent: Some(at_once.min(total).max(1)),
+        total_completions: Some(total),
+    }));
 }

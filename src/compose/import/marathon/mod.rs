@@ -4,14 +4,16 @@ mod types;
 
 use std::collections::BTreeMap;
 
+use skep_proto::v1::{
+    Dependency, HealthCheck, Mount, MountType, PortMode, RestartPolicy, UpdateConfig, UpdateOrder,
+};
 use skep_proto::{Error, Result};
 
 use super::field_use::Field;
-use super::file::{
-    self, Check, Dependency, File, Gpus, Mount, Preference, Restart, Rollout, Service, Text,
-};
+use super::file::Text;
 use super::read::{self, ScalarString};
 use super::remarks::Remarks;
+use super::specs::{self, ImportedService, ImportedStack};
 use super::{Imported, probe, units};
 pub use types::UNSUPPORTED_KEYS;
 use types::{App, Port, Strategy, Value};
@@ -23,7 +25,7 @@ const FREE_PORT: u16 = 20_000;
 
 #[derive(Default)]
 struct Import {
-    file: File,
+    stack: ImportedStack,
     remarks: Remarks,
     objects: read::ObjectReader,
     /// Service names by app path.
@@ -50,10 +52,7 @@ pub fn import(text: &str) -> Result<Imported> {
     import
         .objects
         .report_unused_keys(UNSUPPORTED_KEYS, &mut import.remarks);
-    Ok(Imported {
-        file: import.file,
-        remarks: import.remarks,
-    })
+    Ok(Imported::new(&import.stack, import.remarks))
 }
 
 /// Resolves an app's path relative to its group.
@@ -100,9 +99,9 @@ impl Import {
             self.remarks.add(&who, text);
             return Ok(());
         }
-        let service = self.build_service(&who, app);
-        let name = units::unused_name(&self.file.services, &id);
-        self.file.services.insert(name.clone(), service);
+        let name = units::unused_name(&self.stack.services, &id);
+        let service = self.build_service(&who, &name, app);
+        self.stack.services.insert(name.clone(), service);
         let waits = app
             .dependencies
             .iter()
@@ -120,34 +119,34 @@ impl Import {
                     self.remarks.add(&name, text);
                     continue;
                 };
-                let condition = "service_started".to_owned();
-                if let Some(service) = self.file.services.get_mut(&name) {
-                    let depends_on = &mut service.depends_on;
-                    depends_on.insert(target.clone(), Dependency { condition });
+                if let Some(service) = self.stack.services.get_mut(&name) {
+                    service.spec.depends_on.push(Dependency {
+                        service: target.clone(),
+                        ..Dependency::default()
+                    });
                 }
             }
         }
     }
 
-    fn build_service(&mut self, who: &str, app: &App) -> Service {
+    fn build_service(&mut self, who: &str, key: &str, app: &App) -> ImportedService {
         let docker = &app.container.docker;
-        let mut service = Service {
-            image: (&docker.image).into(),
-            user: (&app.user).into(),
-            privileged: *docker.privileged,
-            command: app.args.iter().map(Text::from).collect(),
-            ..Service::default()
-        };
+        let mut service = ImportedService::default();
+        let container = service.container();
+        container.image = docker.image.to_string();
+        container.user = app.user.to_string();
+        container.privileged = *docker.privileged;
+        container.args = app.args.iter().map(ToString::to_string).collect();
         if !app.cmd.is_empty() {
-            service.entrypoint = vec!["/bin/sh".into()];
-            service.command = vec!["-c".into(), (&app.cmd).into()];
+            container.command = vec!["/bin/sh".into()];
+            container.args = vec!["-c".into(), app.cmd.to_string()];
         }
-        if let Some(seconds) = *app.task_kill_grace_period_seconds {
-            service.stop_grace_period = units::format_seconds(seconds).into();
-        }
+        container.stop_grace_period_ns =
+            app.task_kill_grace_period_seconds.map(units::seconds_to_ns);
+        let mut deferred = BTreeMap::new();
         for (name, value) in &app.env {
             let value = match value {
-                Value::Word(word) => Text::from_env_value(word),
+                Value::Word(word) => units::escape_template(word),
                 Value::Secret { secret } => {
                     let text = Text::variable(name);
                     let remark = format!(
@@ -155,15 +154,16 @@ impl Import {
                         text.as_str()
                     );
                     self.remarks.add(who, remark);
-                    text
+                    deferred.insert(name.clone(), text);
+                    String::new()
                 }
             };
-            if value.as_str().contains(".marathon.") {
+            if value.contains(".marathon.") {
                 let text = "variables name apps as NAME.marathon.mesos: here they are called as \
                             their services";
                 self.remarks.add(who, text);
             }
-            service.environment.insert(name.clone(), value);
+            container.env.push(format!("{name}={value}"));
         }
         self.convert_deploy(who, app, &mut service);
         let ports = self.convert_ports(who, app, &mut service);
@@ -172,38 +172,34 @@ impl Import {
         for parameter in &docker.parameters {
             self.convert_parameter(who, &parameter.key, &parameter.value, &mut service);
         }
+        // Ports and parameters override the app's own variables.
+        for line in service.container().env.iter().skip(app.env.len()) {
+            deferred.remove(line.split('=').next().unwrap_or_default());
+        }
+        self.stack.containers.insert(key.to_owned(), deferred);
         service
     }
 
-    fn convert_deploy(&mut self, who: &str, app: &App, service: &mut Service) {
-        let deploy = &mut service.deploy;
+    fn convert_deploy(&mut self, who: &str, app: &App, service: &mut ImportedService) {
         let instances = app.instances.unwrap_or(1);
-        deploy.replicas = Some(instances);
-        deploy.labels = app
-            .labels
-            .iter()
-            .map(|(k, v)| (k.clone(), v.into()))
-            .collect();
-        deploy.restart_policy = app.backoff_seconds.map(|seconds| Restart {
-            delay: units::format_seconds(seconds),
-            ..Restart::default()
-        });
+        service.set_mode("replicated", Some(instances));
+        let labels = app.labels.iter();
+        service.spec.labels = labels.map(|(k, v)| (k.clone(), v.to_string())).collect();
         let strategy = app.upgrade_strategy.clone().unwrap_or_default();
-        deploy.update_config = convert_upgrade_strategy(&strategy, instances);
-        let kept = &mut deploy.resources;
+        service.spec.update = Some(convert_upgrade_strategy(&strategy, instances));
+        let task = service.task();
+        task.restart = app.backoff_seconds.map(|seconds| RestartPolicy {
+            delay_ns: Some(units::seconds_to_ns(seconds)),
+            ..RestartPolicy::default()
+        });
+        task.gpus = (*app.gpus > 0).then(|| specs::request_gpus(*app.gpus));
+        let resources = task.resources.get_or_insert_default();
+        let reserved = resources.reservations.get_or_insert_default();
         if *app.cpus > 0.0 {
-            kept.reservations.cpus = units::format_cpus(*app.cpus);
+            reserved.nano_cpus = units::to_nano_cpus(*app.cpus);
         }
-        if *app.mem > 0.0 {
-            kept.reservations.memory = units::format_bytes(*app.mem * 1_048_576.0);
-            kept.limits.memory = kept.reservations.memory.clone();
-        }
-        if *app.gpus > 0 {
-            kept.reservations.devices = vec![Gpus {
-                capabilities: vec!["gpu".into()],
-                count: app.gpus.to_string(),
-            }];
-        }
+        reserved.memory_bytes = units::to_bytes(*app.mem * 1_048_576.0);
+        resources.limits.get_or_insert_default().memory_bytes = reserved.memory_bytes;
         for constraint in &app.constraints {
             self.convert_constraint(who, constraint, service);
         }
@@ -213,10 +209,10 @@ impl Import {
         &mut self,
         who: &str,
         constraint: &[ScalarString],
-        service: &mut Service,
+        service: &mut ImportedService,
     ) {
         let words: Vec<&str> = constraint.iter().map(|word| &**word).collect();
-        let placement = &mut service.deploy.placement;
+        let placement = service.placement();
         let key = |field: &str| match field {
             "hostname" | "@hostname" => "node.hostname".to_owned(),
             field => format!("node.labels.{}", field.trim_start_matches('@')),
@@ -224,29 +220,27 @@ impl Import {
         let is_plain =
             |value: &str| !value.contains(['*', '(', '[', '|', '+', '?', '\\', '^', '$']);
         match words.as_slice() {
-            ["hostname" | "@hostname", "UNIQUE", ..] => placement.max_replicas_per_node = Some(1),
+            ["hostname" | "@hostname", "UNIQUE", ..] => placement.max_replicas = 1,
             ["hostname" | "@hostname", "MAX_PER", most] if most.parse::<u64>().is_ok() => {
-                placement.max_replicas_per_node = most.parse().ok();
+                placement.max_replicas = most.parse().unwrap_or(0);
             }
             // The scheduler spreads tasks over nodes by default.
             ["hostname" | "@hostname", "GROUP_BY", ..] => return,
-            [field, "GROUP_BY", ..] => placement.preferences.push(Preference {
-                spread: key(field).into(),
-            }),
+            [field, "GROUP_BY", ..] => placement.spread_over.push(key(field)),
             [field, "CLUSTER" | "IS", value] => {
                 placement
                     .constraints
-                    .push(format!("{}=={value}", key(field)).into());
+                    .push(format!("{}=={value}", key(field)));
             }
             [field, "LIKE", value] if is_plain(value) => {
                 placement
                     .constraints
-                    .push(format!("{}=={value}", key(field)).into());
+                    .push(format!("{}=={value}", key(field)));
             }
             [field, "UNLIKE", value] if is_plain(value) => {
                 placement
                     .constraints
-                    .push(format!("{}!={value}", key(field)).into());
+                    .push(format!("{}!={value}", key(field)));
             }
             words => {
                 let text = format!(
@@ -266,7 +260,7 @@ impl Import {
     }
 
     /// Publishes host ports and returns the container port of each mapping.
-    fn convert_ports(&mut self, who: &str, app: &App, service: &mut Service) -> Vec<u16> {
+    fn convert_ports(&mut self, who: &str, app: &App, service: &mut ImportedService) -> Vec<u16> {
         let mut numbers = Vec::new();
         let balanced = app.labels.contains_key("HAPROXY_GROUP");
         // An app on its host's network reads its ports from `$PORT…` variables.
@@ -296,18 +290,21 @@ impl Import {
                 !name.ends_with('_') && (is_told || app.cmd.contains(name.as_str()))
             };
             for name in names.iter().filter(asked) {
-                let value = number.to_string().into();
-                service.environment.insert(name.clone(), value);
+                service.container().env.push(format!("{name}={number}"));
             }
             let published = match (balanced, *port.service_port, *port.host_port) {
-                (true, number, _) if number > 0 => Some((number, "")),
-                (_, _, number) if number > 0 => Some((number, "host")),
+                (true, number, _) if number > 0 => Some((number, PortMode::Ingress)),
+                (_, _, number) if number > 0 => Some((number, PortMode::Host)),
                 _ => None,
             };
             for protocol in port.protocol.split(',') {
-                let protocol = if protocol.is_empty() { "tcp" } else { protocol };
-                if let Some((published, mode)) = published {
-                    service.publish(number, published, protocol, mode);
+                if let Some((published, mode)) = published
+                    && let Err(why) = service.publish("", published, number, protocol, mode)
+                {
+                    self.remarks.add(
+                        who,
+                        format!("port {published} is left out: protocol: {why}"),
+                    );
                 }
             }
             if published.is_none() {
@@ -319,7 +316,13 @@ impl Import {
         numbers
     }
 
-    fn convert_health_check(&mut self, who: &str, app: &App, ports: &[u16], service: &mut Service) {
+    fn convert_health_check(
+        &mut self,
+        who: &str,
+        app: &App,
+        ports: &[u16],
+        service: &mut ImportedService,
+    ) {
         let Some(check) = app.health_checks.first() else {
             return;
         };
@@ -349,23 +352,24 @@ impl Import {
         if probe::is_https(kind) {
             self.remarks.add(who, probe::OF_HTTPS);
         }
-        service.healthcheck = Some(Check {
+        service.container().health = Some(HealthCheck {
             test,
-            interval: units::format_seconds(check.interval_seconds.unwrap_or(60).max(1)),
-            timeout: units::format_seconds(check.timeout_seconds.unwrap_or(20).max(1)),
+            interval_ns: units::seconds_to_ns(check.interval_seconds.unwrap_or(60).max(1)),
+            timeout_ns: units::seconds_to_ns(check.timeout_seconds.unwrap_or(20).max(1)),
             retries: check.max_consecutive_failures.unwrap_or(3).clamp(1, 1000),
-            start_period: units::format_seconds(check.grace_period_seconds.unwrap_or(300)),
+            start_period_ns: units::seconds_to_ns(check.grace_period_seconds.unwrap_or(300)),
+            start_interval_ns: 0,
         });
     }
 
-    fn convert_volumes(&mut self, who: &str, app: &App, service: &mut Service) {
+    fn convert_volumes(&mut self, who: &str, app: &App, service: &mut ImportedService) {
         for volume in &app.container.volumes {
             let mut mount = Mount {
-                r#type: "volume".into(),
+                r#type: MountType::Volume.into(),
                 target: if volume.container_path.starts_with('/') {
-                    (&volume.container_path).into()
+                    volume.container_path.to_string()
                 } else {
-                    format!("/mnt/mesos/sandbox/{}", volume.container_path).into()
+                    format!("/mnt/mesos/sandbox/{}", volume.container_path)
                 },
                 read_only: *volume.mode == *"RO",
                 ..Mount::default()
@@ -373,26 +377,26 @@ impl Import {
             if let Some(external) = &volume.external {
                 let key = units::sanitize_name(&external.name);
                 let driver = external.options.get("dvdi/driver");
-                let made = file::Volume {
-                    name: (&external.name).into(),
-                    driver: driver.map(Text::from).unwrap_or_default(),
-                    ..file::Volume::default()
+                let made = Mount {
+                    source: external.name.to_string(),
+                    volume_driver: driver.map(ToString::to_string).unwrap_or_default(),
+                    ..Mount::default()
                 };
-                self.file.volumes.insert(key.clone(), made);
-                mount.source = key.into();
+                self.stack.volumes.insert(key.clone(), made);
+                mount.source = key;
             } else if volume.persistent.is_some() {
                 let key = format!("{} {}", app.id, volume.container_path);
                 let key = units::sanitize_name(&key);
                 // Each task has a volume of its own.
-                let made = file::Volume {
-                    name: format!("{key}-{{{{.Task.Slot}}}}").into(),
-                    ..file::Volume::default()
+                let made = Mount {
+                    source: format!("{key}-{{{{.Task.Slot}}}}"),
+                    ..Mount::default()
                 };
-                self.file.volumes.insert(key.clone(), made);
-                mount.source = key.into();
+                self.stack.volumes.insert(key.clone(), made);
+                mount.source = key;
             } else if volume.host_path.starts_with('/') {
-                mount.r#type = "bind".into();
-                mount.source = (&volume.host_path).into();
+                mount.set_type(MountType::Bind);
+                mount.source = volume.host_path.to_string();
             } else {
                 let text = format!(
                     "the volume at {} is left out: {:?} is not a host path",
@@ -401,34 +405,37 @@ impl Import {
                 self.remarks.add(who, text);
                 continue;
             }
-            service.volumes.push(mount);
+            service.container().mounts.push(mount);
         }
     }
 
     /// Converts a flag of `docker run`.
-    fn convert_parameter(&mut self, who: &str, key: &str, value: &str, service: &mut Service) {
-        let text = Text::from(value);
+    fn convert_parameter(
+        &mut self,
+        who: &str,
+        key: &str,
+        value: &str,
+        service: &mut ImportedService,
+    ) {
+        let text = value.to_owned();
+        let (name, rest) = value.split_once('=').unwrap_or((value, ""));
+        let pair = [(name.to_owned(), rest.to_owned())];
+        let container = service.container();
         match key {
-            "hostname" => service.hostname = text,
-            "add-host" => service.extra_hosts.push(text),
-            "cap-add" => service.cap_add.push(text),
-            "cap-drop" => service.cap_drop.push(text),
-            "dns" => service.dns.push(text),
-            "dns-search" => service.dns_search.push(text),
-            "user" => service.user = text,
-            "workdir" => service.working_dir = text,
-            "entrypoint" => service.entrypoint = vec![text],
-            "security-opt" => service.security_opt.push(text),
-            "shm-size" => service.shm_size = text,
-            "label" | "env" | "sysctl" => {
-                let (name, value) = value.split_once('=').unwrap_or((value, ""));
-                let place = match key {
-                    "label" => &mut service.labels,
-                    "env" => &mut service.environment,
-                    _ => &mut service.sysctls,
-                };
-                place.insert(name.to_owned(), value.into());
-            }
+            "hostname" => container.hostname = text,
+            "add-host" => service.unparsed.extra_hosts.push(text),
+            "cap-add" => container.cap_add.push(text),
+            "cap-drop" => container.cap_drop.push(text),
+            "dns" => container.dns.get_or_insert_default().nameservers.push(text),
+            "dns-search" => container.dns.get_or_insert_default().search.push(text),
+            "user" => container.user = text,
+            "workdir" => container.dir = text,
+            "entrypoint" => container.command = vec![text],
+            "security-opt" => service.unparsed.security_opt.push(text),
+            "shm-size" => service.unparsed.shm_size = text,
+            "label" => container.labels.extend(pair),
+            "sysctl" => container.sysctls.extend(pair),
+            "env" => container.env.push(format!("{name}={rest}")),
             _ => {
                 let text = format!("the parameter {key}={value} is left out: look for its key");
                 self.remarks.add(who, text);
@@ -472,19 +479,17 @@ fn host_network_ports(app: &App) -> Vec<Port> {
 
 /// Converts the upgrade strategy: the shares of tasks that may be missing or surplus during a
 /// rollout.
-fn convert_upgrade_strategy(strategy: &Strategy, instances: u64) -> Option<Rollout> {
+fn convert_upgrade_strategy(strategy: &Strategy, instances: u64) -> UpdateConfig {
     let least = strategy.minimum_health_capacity.unwrap_or(1.0);
     let more = strategy.maximum_over_capacity.unwrap_or(1.0);
     let count = |share: f64| (share.clamp(0.0, 1.0) * instances as f64).ceil() as u64;
     let (most, order) = if more > 0.0 || least >= 1.0 {
-        (count(more), "start-first")
+        (count(more), UpdateOrder::StartFirst)
     } else {
-        (count(1.0 - least), "")
+        (count(1.0 - least), UpdateOrder::StopFirst)
     };
-    let rollout = Rollout {
-        parallelism: Some(most).filter(|n| *n > 1),
-        order: order.to_owned(),
-        ..Rollout::default()
-    };
-    (rollout != Rollout::default()).then_some(rollout)
+    UpdateConfig {
+        order: order.into(),
+        ..specs::update_in_batches(most.max(1))
+    }
 }

@@ -1,9 +1,10 @@
 //! Import of a Nomad task's volumes, and of files from its templates.
 
+use skep_proto::v1::{ContainerSpec, FileReference, Mount, MountType};
+
 use super::Import;
 use super::interpolate::GroupVariables;
 use super::types::{Group, Task, Template};
-use crate::import::file::{File, Mount, Reference, Service, Text};
 use crate::import::units;
 use crate::variables::{Rules, Source};
 
@@ -15,13 +16,13 @@ impl Import {
         facts: &GroupVariables,
         group: &Group,
         task: &Task,
-        service: &mut Service,
+        spec: &mut ContainerSpec,
     ) {
         for template in &task.templates {
             if *template.envvars {
-                self.convert_env_template(who, template, service);
+                self.convert_env_template(who, template, spec);
             } else {
-                self.convert_template(who, task, template, service);
+                self.convert_template(who, task, template, spec);
             }
         }
         for line in &task.config.volumes {
@@ -32,12 +33,13 @@ impl Import {
                 self.remarks.add(who, text);
                 continue;
             }
-            self.convert_volume(who, text.as_str(), task, service);
+            self.convert_volume(who, &text, task, spec);
         }
         for mount in &task.config.mount.0 {
             let kind = match &*mount.kind {
-                "" | "volume" => "volume",
-                kind @ ("bind" | "tmpfs") => kind,
+                "" | "volume" => MountType::Volume,
+                "bind" => MountType::Bind,
+                "tmpfs" => MountType::Tmpfs,
                 kind => {
                     mount.mark_handled();
                     let text =
@@ -47,18 +49,18 @@ impl Import {
                 }
             };
             let line = format!("{}:{}", mount.source, mount.target);
-            if kind == "bind" && !mount.source.starts_with('/') {
-                self.convert_volume(who, &line, task, service);
+            if kind == MountType::Bind && !mount.source.starts_with('/') {
+                self.convert_volume(who, &line, task, spec);
                 continue;
             }
             let source = match kind {
-                "volume" if !mount.source.is_empty() => self.declare_volume(&mount.source),
-                _ => (&mount.source).into(),
+                MountType::Volume if !mount.source.is_empty() => self.declare_volume(&mount.source),
+                _ => mount.source.to_string(),
             };
-            service.volumes.push(Mount {
-                r#type: kind.to_owned(),
+            spec.mounts.push(Mount {
+                r#type: kind.into(),
                 source,
-                target: (&mount.target).into(),
+                target: mount.target.to_string(),
                 read_only: *mount.readonly,
                 ..Mount::default()
             });
@@ -78,26 +80,26 @@ impl Import {
             );
             self.remarks.add(who, text);
             let source = self.declare_volume(&volume.source);
-            service.volumes.push(Mount {
-                r#type: "volume".into(),
+            spec.mounts.push(Mount {
+                r#type: MountType::Volume.into(),
                 source,
-                target: (&mount.destination).into(),
+                target: mount.destination.to_string(),
                 read_only: *mount.read_only || *volume.read_only,
                 ..Mount::default()
             });
         }
     }
 
-    fn declare_volume(&mut self, name: &str) -> Text {
+    fn declare_volume(&mut self, name: &str) -> String {
         let key = units::sanitize_name(name);
-        let volumes = &mut self.file.volumes;
+        let volumes = &mut self.stack.volumes;
         volumes.entry(key.clone()).or_default();
-        key.into()
+        key
     }
 
     /// Converts a volume such as `/srv/data:/data:ro` or `data:/data`, or a template's file that is
     /// mounted at another path.
-    fn convert_volume(&mut self, who: &str, line: &str, task: &Task, service: &mut Service) {
+    fn convert_volume(&mut self, who: &str, line: &str, task: &Task, spec: &mut ContainerSpec) {
         let mut parts = line.split(':');
         let (Some(source), Some(target)) = (parts.next(), parts.next()) else {
             let text = format!("the volume {line} is left out: expected SOURCE:TARGET");
@@ -114,9 +116,9 @@ impl Import {
                 let rest = relative_to(&template.dest_path, from).unwrap_or_default();
                 let old = container_path(&template.dest_path);
                 let new = format!("{}{rest}", target.trim_end_matches('/'));
-                let files = service.configs.iter_mut();
-                for file in files.filter(|f| f.target == Text::from(&old)) {
-                    file.target = (&new).into();
+                let files = spec.configs.iter_mut();
+                for file in files.filter(|f| f.target == old) {
+                    file.target.clone_from(&new);
                 }
             }
             return;
@@ -133,8 +135,13 @@ impl Import {
         } else {
             self.declare_volume(source)
         };
-        service.volumes.push(Mount {
-            r#type: if is_path { "bind" } else { "volume" }.into(),
+        spec.mounts.push(Mount {
+            r#type: if is_path {
+                MountType::Bind
+            } else {
+                MountType::Volume
+            }
+            .into(),
             source,
             target: target.into(),
             read_only,
@@ -147,22 +154,22 @@ impl Import {
         who: &str,
         task: &Task,
         template: &Template,
-        service: &mut Service,
+        spec: &mut ContainerSpec,
     ) {
         let Some(text) = self.template_content(who, template) else {
             return;
         };
         let base = template.dest_path.rsplit('/').next().unwrap_or_default();
         let name = format!("{}-{base}", task.name);
-        let source = File::keep(&mut self.file.configs, &name, Some(&text));
-        service.configs.push(Reference {
-            source,
-            target: container_path(&template.dest_path).into(),
+        let source = units::insert_once(&mut self.stack.configs, &name, Some(text));
+        spec.configs.push(FileReference {
+            name: source,
+            target: container_path(&template.dest_path),
             mode: match u32::from_str_radix(&template.perms, 8) {
-                Ok(bits) if bits != 0o644 => format!("{:04o}", bits & 0o7777),
-                _ => String::new(),
+                Ok(bits) if bits != 0o644 => bits & 0o7777,
+                _ => 0,
             },
-            ..Reference::default()
+            ..FileReference::default()
         });
     }
 
@@ -183,7 +190,7 @@ impl Import {
     }
 
     /// Converts a template of `NAME=value` lines to environment variables.
-    fn convert_env_template(&mut self, who: &str, template: &Template, service: &mut Service) {
+    fn convert_env_template(&mut self, who: &str, template: &Template, spec: &mut ContainerSpec) {
         let Some(text) = self.template_content(who, template) else {
             return;
         };
@@ -198,9 +205,10 @@ impl Import {
             };
             match source.read(line) {
                 Ok(found) => {
-                    let found = found.into_iter();
-                    let texts = found.map(|(name, value)| (name, Text::from_env_value(&value)));
-                    service.environment.extend(texts);
+                    for (name, value) in found {
+                        spec.env
+                            .push(format!("{name}={}", units::escape_template(&value)));
+                    }
                 }
                 Err(error) => {
                     let text = format!(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::types::{Group, Job};
-use crate::import::file::Text;
+use crate::import::units;
 
 /// First port number that is assigned to ports without one.
 const FREE_PORT: u16 = 20_000;
@@ -76,22 +76,22 @@ impl GroupVariables {
 
     /// Interpolates a text; also returns the names that are unknown. With `templates`, values known
     /// only at runtime become templates that the worker expands.
-    pub fn interpolate(&self, text: &str, templates: bool) -> (Text, Vec<String>) {
+    pub fn interpolate(&self, text: &str, templates: bool) -> (String, Vec<String>) {
         let plain = |text: &str| {
             if templates {
-                Text::from_env_value(text)
+                units::escape_template(text)
             } else {
-                Text::from(text)
+                text.to_owned()
             }
         };
-        let mut made = Text::default();
+        let mut made = String::new();
         let mut unknown = Vec::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once("${") {
             let Some((name, after)) = after.split_once('}') else {
                 break;
             };
-            made = made.followed_by(&plain(before));
+            made += &plain(before);
             let template = go_template_for(name).filter(|_| templates);
             let value = match (self.lookup(name), template) {
                 (Some(word), _) => plain(&word),
@@ -101,10 +101,10 @@ impl GroupVariables {
                     plain(&format!("${{{name}}}"))
                 }
             };
-            made = made.followed_by(&value);
+            made += &value;
             rest = after;
         }
-        (made.followed_by(&plain(rest)), unknown)
+        (made + plain(rest).as_str(), unknown)
     }
 
     fn lookup(&self, name: &str) -> Option<String> {

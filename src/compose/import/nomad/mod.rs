@@ -8,14 +8,13 @@ mod task;
 mod types;
 mod unsupported_keys;
 
-use std::collections::BTreeMap;
-
+use skep_proto::v1::{
+    Condition, Dependency, FailureAction, Placement, RestartPolicy, UpdateConfig,
+};
 use skep_proto::{Error, Result};
 
-use super::file::{
-    Attachment, Dependency, File, Placement, Preference, Restart, Rollout, Service, Text,
-};
 use super::remarks::Remarks;
+use super::specs::{self, ImportedService, ImportedStack};
 use super::{Imported, read, units};
 use interpolate::GroupVariables;
 use types::{Constraint, Group, Job, Spread, Update};
@@ -28,7 +27,7 @@ const PRIORITY: i64 = 50;
 
 #[derive(Default)]
 struct Import {
-    file: File,
+    stack: ImportedStack,
     remarks: Remarks,
     objects: read::ObjectReader,
 }
@@ -61,17 +60,14 @@ pub fn import(text: &str) -> Result<Imported> {
     import
         .objects
         .report_unused_keys(UNSUPPORTED_KEYS, &mut import.remarks);
-    Ok(Imported {
-        file: import.file,
-        remarks: import.remarks,
-    })
+    Ok(Imported::new(&import.stack, import.remarks))
 }
 
 impl Import {
     fn convert_job(&mut self, job: &Job) -> Result<()> {
         units::check_name_length("job", &job.id)?;
-        if self.file.name.is_empty() {
-            self.file.name = units::sanitize_name(&job.id).to_ascii_lowercase();
+        if self.stack.name.is_empty() {
+            self.stack.name = units::sanitize_name(&job.id).to_ascii_lowercase();
         }
         for group in &job.task_groups {
             self.convert_group(job, group)?;
@@ -82,39 +78,33 @@ impl Import {
     fn convert_group(&mut self, job: &Job, group: &Group) -> Result<()> {
         units::check_name_length("group", &group.name)?;
         let who = format!("group {}", group.name);
-        let mut base = Service::default();
-        let count = group.count.unwrap_or(1);
+        let mut base = ImportedService::default();
+        let count = Some(group.count.unwrap_or(1));
         match &*job.kind {
-            "system" => base.deploy.mode = "global".into(),
-            "sysbatch" => base.deploy.mode = "global-job".into(),
-            "batch" => {
-                base.deploy.mode = "replicated-job".into();
-                base.deploy.replicas = Some(count);
-            }
-            _ => base.deploy.replicas = Some(count),
+            "system" => base.set_mode("global", None),
+            "sysbatch" => base.set_mode("global-job", None),
+            "batch" => base.set_mode("replicated-job", count),
+            _ => base.set_mode("replicated", count),
         }
-        let is_job = base.deploy.mode.ends_with("-job");
-        base.skep.schedule = periodic::convert_schedule(job, &mut self.remarks);
-        base.skep.priority = job
-            .priority
-            .filter(|priority| *priority != PRIORITY)
-            .map(|priority| priority.saturating_sub(PRIORITY));
-        base.deploy.restart_policy = group
-            .restart_policy
-            .as_ref()
-            .map(|r| convert_restart(r, is_job));
+        let is_job = base.spec.mode_word().ends_with("-job");
+        let is_global = base.spec.mode_word().starts_with("global");
+        base.spec.schedule = periodic::convert_schedule(job, &mut self.remarks);
+        let priority = job.priority.unwrap_or(PRIORITY).saturating_sub(PRIORITY);
+        base.placement().priority = priority.try_into().unwrap_or(i32::MAX);
+        let restart = group.restart_policy.as_ref();
+        base.task().restart = restart.map(|r| convert_restart(r, is_job));
         // Updates are not reported as ignored: jobs have none, and a group's repeats the job's.
         job.update.mark_handled();
         group.update.mark_handled();
         if !is_job && let Some(update) = group.update.as_ref().or(job.update.as_ref()) {
-            convert_update(update, &mut base);
+            base.spec.update = Some(convert_update(update, is_global));
         }
         let constraints = job.constraints.iter().chain(&group.constraints);
         for constraint in constraints {
-            self.convert_constraint(&who, constraint, &mut base.deploy.placement);
+            self.convert_constraint(&who, constraint, base.placement());
         }
         for spread in job.spreads.iter().chain(&group.spreads) {
-            self.convert_spread(&who, spread, &mut base.deploy.placement);
+            self.convert_spread(&who, spread, base.placement());
         }
         self.convert_scaling(&who, group, &mut base);
         if group.tasks.len() > 1 {
@@ -131,25 +121,26 @@ impl Import {
             );
             self.remarks.add(&who, text);
         }
-        let mut before = BTreeMap::new();
+        let mut before = Vec::new();
         let (first, others): (Vec<_>, Vec<_>) = group.tasks.iter().partition(|t| {
             let lifecycle = t.lifecycle.as_ref();
             lifecycle.is_some_and(|l| *l.hook != *"poststop" && !*l.sidecar)
         });
         for task in first {
-            let mut service = base.clone();
-            service.deploy.mode = if base.deploy.mode.starts_with("global") {
-                "global-job".into()
-            } else {
-                "replicated-job".into()
+            let mut service = ImportedService::default();
+            service.set_mode(
+                if is_global {
+                    "global-job"
+                } else {
+                    "replicated-job"
+                },
+                None,
+            );
+            service.task().restart = restart.map(|r| convert_restart(r, true));
+            *service.placement() = Placement {
+                priority: 0,
+                ..base.placement().clone()
             };
-            service.deploy.replicas = None;
-            service.deploy.update_config = None;
-            service.deploy.restart_policy = group
-                .restart_policy
-                .as_ref()
-                .map(|r| convert_restart(r, true));
-            service.skep = super::file::Skep::default();
             let Some(name) = self.convert_task(&who, &facts, group, task, service)? else {
                 continue;
             };
@@ -160,8 +151,11 @@ impl Import {
             if !is_before {
                 continue;
             }
-            let condition = "service_completed_successfully".to_owned();
-            before.insert(name, Dependency { condition });
+            before.push(Dependency {
+                service: name,
+                condition: Condition::Completed.into(),
+                timeout_ns: 0,
+            });
         }
         for task in others {
             if let Some(lifecycle) = &task.lifecycle
@@ -176,7 +170,7 @@ impl Import {
                 continue;
             }
             let mut service = base.clone();
-            service.depends_on = before.clone();
+            service.spec.depends_on.clone_from(&before);
             self.convert_task(&who, &facts, group, task, service)?;
         }
         Ok(())
@@ -184,15 +178,13 @@ impl Import {
 
     /// Adds a network alias to a service.
     fn add_alias(&mut self, target: &str, name: &str) {
-        if name.is_empty() || name == target || self.file.services.contains_key(name) {
+        if name.is_empty() || name == target || self.stack.services.contains_key(name) {
             return;
         }
-        if let Some(service) = self.file.services.get_mut(target) {
-            let network: &mut Attachment = service.networks.entry("default".into()).or_default();
-            let name = Text::from(name);
-            if !network.aliases.contains(&name) {
-                network.aliases.push(name);
-            }
+        if let Some(service) = self.stack.services.get_mut(target)
+            && !service.aliases.iter().any(|alias| alias == name)
+        {
+            service.aliases.push(name.to_owned());
         }
     }
 
@@ -205,7 +197,7 @@ impl Import {
         let (left, right) = (&*constraint.left, &*constraint.right);
         let operator = match &*constraint.operand {
             "distinct_hosts" if right != "false" => {
-                placement.max_replicas_per_node = Some(1);
+                placement.max_replicas = 1;
                 return;
             }
             "" | "=" | "==" | "is" => "==",
@@ -221,7 +213,7 @@ impl Import {
         match convert_attribute(left) {
             Some(key) => {
                 let constraint = format!("{key}{operator}{right}");
-                placement.constraints.push(constraint.into());
+                placement.constraints.push(constraint);
                 self.require_node_label(who, &key);
             }
             None => {
@@ -239,9 +231,7 @@ impl Import {
         match key.filter(|key| key.starts_with("node.labels.")) {
             Some(key) => {
                 self.require_node_label(who, &key);
-                placement
-                    .preferences
-                    .push(Preference { spread: key.into() });
+                placement.spread_over.push(key);
             }
             // Spreading over nodes needs no setting, because Skep's scheduler does it by default.
             None if spread.attribute.contains("unique") => {}
@@ -287,45 +277,37 @@ fn convert_attribute(text: &str) -> Option<String> {
 }
 
 /// Converts a restart policy of Nomad.
-fn convert_restart(restart: &types::Restart, is_job: bool) -> Restart {
+fn convert_restart(restart: &types::Restart, is_job: bool) -> RestartPolicy {
     let most = *restart.attempts;
-    Restart {
-        delay: units::format_nanoseconds(*restart.delay),
+    RestartPolicy {
+        delay_ns: Some(*restart.delay),
         // In Nomad, a service task that fails for good on one node is rescheduled on another, so
         // its restarts are not limited.
         ..if is_job {
-            Restart::after_failures(most)
+            specs::restart_after_failures(most)
         } else {
-            Restart::default()
+            RestartPolicy::default()
         }
     }
 }
 
-fn convert_update(update: &Update, service: &mut Service) {
-    let time = |ns: i64| match ns {
-        ..=0 => String::new(),
-        ns => units::format_nanoseconds(ns),
-    };
-    service.deploy.update_config = Some(Rollout {
-        parallelism: update.max_parallel.filter(|n| *n != 1),
-        monitor: time(*update.min_healthy_time),
+fn convert_update(update: &Update, is_global: bool) -> UpdateConfig {
+    let deadline = update.progress_deadline.filter(|ns| *ns > 0);
+    let mut config = UpdateConfig {
+        monitor_ns: Some(*update.min_healthy_time).filter(|ns| *ns > 0),
         // For system jobs, `stagger` is the time between two nodes.
-        delay: match service.deploy.mode.as_str() {
-            "global" => time(*update.stagger),
-            _ => String::new(),
-        },
-        failure_action: if *update.auto_revert {
-            "rollback".into()
+        delay_ns: if is_global {
+            (*update.stagger).max(0)
         } else {
-            String::new()
+            0
         },
-        ..Rollout::default()
-    })
-    .filter(|rollout| *rollout != Rollout::default());
-    let deadline = update
-        .progress_deadline
-        .filter(|ns| *ns != PROGRESS_DEADLINE_NS);
-    service.skep.progress_deadline = time(deadline.unwrap_or_default());
-    service.skep.canary = Some(*update.canary).filter(|n| *n > 0);
-    service.skep.auto_promote = *update.auto_promote && *update.canary > 0;
+        progress_deadline_ns: deadline.filter(|ns| *ns != PROGRESS_DEADLINE_NS),
+        canary: *update.canary,
+        auto_promote: *update.auto_promote && *update.canary > 0,
+        ..specs::update_in_batches(update.max_parallel.unwrap_or(1))
+    };
+    if *update.auto_revert {
+        config.set_failure_action(FailureAction::Rollback);
+    }
+    config
 }

@@ -1,7 +1,8 @@
 //! Schedule of a periodic Nomad job.
 
+use skep_proto::v1::{Concurrency, Schedule};
+
 use super::types::Job;
-use crate::import::file::Schedule;
 use crate::import::remarks::Remarks;
 
 /// Converts a job's `periodic` block, with all of its cron expressions.
@@ -14,12 +15,12 @@ pub(super) fn convert_schedule(job: &Job, remarks: &mut Remarks) -> Option<Sched
         .map(|spec| convert_cron(spec, &who, remarks))
         .collect();
     Some(Schedule {
-        cron: expressions.join("; ").into(),
-        timezone: (&periodic.time_zone).into(),
+        cron: expressions.join("; "),
+        timezone: periodic.time_zone.to_string(),
         concurrency: if *periodic.prohibit_overlap {
-            "forbid"
+            Concurrency::Forbid
         } else {
-            "allow"
+            Concurrency::Allow
         }
         .into(),
         suspended: *periodic.enabled == Some(false),

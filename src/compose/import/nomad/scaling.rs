@@ -1,20 +1,26 @@
 //! Import of a task group's scaling policy, written for the Nomad Autoscaler.
 
 use serde_json::Value;
+use skep_proto::v1::Scaling;
 
 use super::Import;
 use super::types::Group;
-use crate::import::file::{Scale, Service};
+use crate::import::specs::ImportedService;
 
 /// Target of one of the autoscaler's checks, in percent.
 enum ScalingTarget {
-    Cpu(String),
-    Memory(String),
+    Cpu(u32),
+    Memory(u32),
 }
 
 impl Import {
     /// Converts a group's scaling policy, with targets for average CPU and memory use only.
-    pub(super) fn convert_scaling(&mut self, who: &str, group: &Group, service: &mut Service) {
+    pub(super) fn convert_scaling(
+        &mut self,
+        who: &str,
+        group: &Group,
+        service: &mut ImportedService,
+    ) {
         group.scaling.mark_handled();
         let Some(scaling) = &*group.scaling else {
             return;
@@ -24,30 +30,29 @@ impl Import {
                 .remarks
                 .add(who, "its scaling is left out: it is disabled");
         }
-        if service.deploy.mode.ends_with("-job") {
+        if service.spec.mode_word().ends_with("-job") {
             return self
                 .remarks
                 .add(who, "its scaling is left out: jobs cannot be autoscaled");
         }
         let policy = &scaling.policy;
-        let mut scale = Scale {
+        let mut scale = Scaling {
             // The minimum is at least 1, although the Nomad Autoscaler's may be 0.
-            min: Some(scaling.min.or(*group.count).unwrap_or(1).max(1)),
-            max: Some(scaling.max),
-            window: text_at(policy, "cooldown").to_owned(),
-            ..Scale::default()
+            min: scaling.min.or(*group.count).unwrap_or(1).max(1),
+            max: scaling.max,
+            ..Scaling::default()
         };
         for (name, check) in labelled_blocks(&policy["check"]) {
             match parse_target(check) {
-                Ok(ScalingTarget::Cpu(percent)) => scale.cpu = percent,
-                Ok(ScalingTarget::Memory(percent)) => scale.memory = percent,
+                Ok(ScalingTarget::Cpu(percent)) => scale.cpu_percent = percent,
+                Ok(ScalingTarget::Memory(percent)) => scale.memory_percent = percent,
                 Err(why) => {
                     let text = format!("the scaling check {name} is left out: {why}");
                     self.remarks.add(who, text);
                 }
             }
         }
-        if scale.cpu.is_empty() && scale.memory.is_empty() {
+        if scale.cpu_percent == 0 && scale.memory_percent == 0 {
             let text =
                 "is not autoscaled, because no supported metric remains: set one in x-skep.scale";
             return self.remarks.add(who, text);
@@ -57,14 +62,15 @@ impl Import {
             self.remarks.add(who, text);
         }
         let has_cores = group.tasks.iter().any(|task| *task.resources.cores > 0);
-        if !scale.cpu.is_empty() && !has_cores {
+        if scale.cpu_percent > 0 && !has_cores {
             let text = "scales on CPU usage as a percentage of one CPU: MHz are not imported; set \
                  reservations.cpus to change the baseline";
             self.remarks.add(who, text);
         }
         // The number of replicas stays unset, because scaling by load sets it.
-        service.deploy.replicas = None;
-        service.skep.scale = Some(scale);
+        service.set_mode(service.spec.mode_word(), None);
+        service.spec.scaling = Some(scale);
+        service.unparsed.scale_window = text_at(policy, "cooldown").to_owned();
     }
 }
 
@@ -102,7 +108,7 @@ fn parse_target(check: &Value) -> Result<ScalingTarget, String> {
     }
     // The names of the group and the job may follow the metric.
     let metric = query.split('/').next().unwrap_or_default();
-    let percent = format!("{number:.0}%");
+    let percent = number.round_ties_even() as u32;
     match metric.trim_start_matches("taskgroup_") {
         "avg_cpu" | "avg_cpu-allocated" => Ok(ScalingTarget::Cpu(percent)),
         "avg_memory-allocated" => Ok(ScalingTarget::Memory(percent)),

@@ -1,13 +1,14 @@
 //! Converts a job's tasks: container, ports, aliases and health checks.
 
 use skep_proto::Result;
+use skep_proto::v1::{DnsConfig, HealthCheck, PortMode};
 
 use super::Import;
 use super::interpolate::GroupVariables;
-use super::types::{Check, Config, Group, Resources, Service as NomadService, Task};
+use super::types::{Check, Config, Group, Service as NomadService, Task};
 use crate::import::field_use::Field;
-use crate::import::file::{self, Gpus, Service, Text};
 use crate::import::read::ScalarString;
+use crate::import::specs::{self, ImportedService};
 use crate::import::{probe, units};
 
 /// Nomad's drivers that run containers.
@@ -23,7 +24,7 @@ impl Import {
         facts: &GroupVariables,
         group: &Group,
         task: &Field<Task>,
-        mut service: Service,
+        mut service: ImportedService,
     ) -> Result<Option<String>> {
         let who = match group.tasks.len() {
             1 => group_who.to_owned(),
@@ -39,28 +40,24 @@ impl Import {
             return Ok(None);
         }
         for constraint in &task.constraints {
-            self.convert_constraint(&who, constraint, &mut service.deploy.placement);
-        }
-        service.user = (&task.user).into();
-        service.stop_signal = (&task.kill_signal).into();
-        let grace = task.kill_timeout.unwrap_or(KILL_TIMEOUT_NS);
-        service.stop_grace_period = units::format_nanoseconds(grace).into();
-        let drain = (*task.shutdown_delay).max(*group.shutdown_delay);
-        if drain > 0 {
-            service.skep.drain_period = units::format_nanoseconds(drain);
+            self.convert_constraint(&who, constraint, service.placement());
         }
         self.convert_config(&who, facts, &task.config, &mut service);
+        let container = service.container();
+        container.user = task.user.to_string();
+        container.stop_signal = task.kill_signal.to_string();
+        container.stop_grace_period_ns = Some(task.kill_timeout.unwrap_or(KILL_TIMEOUT_NS));
+        container.drain_period_ns = (*task.shutdown_delay).max(*group.shutdown_delay).max(0);
         for (name, value) in &task.env {
             let value = self.interpolate(&who, facts, value, true);
-            service.environment.insert(name.clone(), value);
+            container.env.push(format!("{name}={value}"));
         }
         for label in facts.auto_assigned_ports() {
-            let port = facts.port(label).unwrap_or_default().to_string();
-            let name = format!("NOMAD_PORT_{label}");
-            service.environment.insert(name, port.into());
+            let port = facts.port(label).unwrap_or_default();
+            container.env.push(format!("NOMAD_PORT_{label}={port}"));
         }
-        self.convert_resources(&who, &task.resources, &mut service);
-        self.convert_mounts(&who, facts, group, task, &mut service);
+        self.convert_resources(&who, task, &mut service);
+        self.convert_mounts(&who, facts, group, task, service.container());
         let is_first = group
             .tasks
             .first()
@@ -87,11 +84,11 @@ impl Import {
             1 => group.name.to_string(),
             _ => format!("{}-{}", group.name, task.name),
         };
-        let name = units::unused_name(&self.file.services, &name);
-        self.file.services.insert(name.clone(), service);
+        let name = units::unused_name(&self.stack.services, &name);
+        self.stack.services.insert(name.clone(), service);
         for known in known {
             let (alias, _) = facts.interpolate(&known.name, false);
-            self.add_alias(&name, alias.as_str());
+            self.add_alias(&name, &alias);
         }
         Ok(Some(name))
     }
@@ -103,7 +100,7 @@ impl Import {
         facts: &GroupVariables,
         text: &str,
         templates: bool,
-    ) -> Text {
+    ) -> String {
         let (text, unknown) = facts.interpolate(text, templates);
         for name in unknown {
             let text = format!("${{{name}}} is left as it is: nobody here fills it in");
@@ -117,44 +114,43 @@ impl Import {
         who: &str,
         facts: &GroupVariables,
         config: &Config,
-        service: &mut Service,
+        service: &mut ImportedService,
     ) {
-        let texts =
-            |words: &[ScalarString]| -> Vec<Text> { words.iter().map(Text::from).collect() };
-        service.image = self.interpolate(who, facts, &config.image, false);
-        service.entrypoint = texts(&config.entrypoint);
+        let texts = |words: &[ScalarString]| -> Vec<String> {
+            words.iter().map(ToString::to_string).collect()
+        };
+        service.unparsed.extra_hosts = texts(&config.extra_hosts);
+        service.unparsed.security_opt = texts(&config.security_opt);
+        service.unparsed.shm_size = config.shm_size.map(|n| n.to_string()).unwrap_or_default();
+        let spec = service.container();
+        spec.image = self.interpolate(who, facts, &config.image, false);
+        spec.command = texts(&config.entrypoint);
         let command = Some(&config.command).filter(|command| !command.is_empty());
         let words = command.into_iter().chain(&config.args);
-        let words: Vec<Text> = words
+        spec.args = words
             .map(|word| self.interpolate(who, facts, word, false))
             .collect();
-        service.command = words;
-        service.working_dir = (&config.work_dir).into();
-        service.hostname = self.interpolate(who, facts, &config.hostname, true);
-        service.privileged = *config.privileged;
-        service.cap_add = texts(&config.cap_add);
-        service.cap_drop = texts(&config.cap_drop);
-        service.extra_hosts = texts(&config.extra_hosts);
-        service.dns = texts(&config.dns_servers);
-        service.dns_search = texts(&config.dns_search_domains);
-        service.dns_opt = texts(&config.dns_options);
-        service.group_add = texts(&config.group_add);
-        service.security_opt = texts(&config.security_opt);
-        service.tty = *config.tty;
-        service.stdin_open = *config.interactive;
-        service.read_only = *config.readonly_rootfs;
-        service.init = *config.init;
-        service.pids_limit = config.pids_limit.filter(|n| *n > 0);
-        service.shm_size = config
-            .shm_size
-            .map(|n| n.to_string().into())
-            .unwrap_or_default();
+        spec.dir = config.work_dir.to_string();
+        spec.hostname = self.interpolate(who, facts, &config.hostname, true);
+        spec.privileged = *config.privileged;
+        spec.cap_add = texts(&config.cap_add);
+        spec.cap_drop = texts(&config.cap_drop);
+        spec.dns = Some(DnsConfig {
+            nameservers: texts(&config.dns_servers),
+            search: texts(&config.dns_search_domains),
+            options: texts(&config.dns_options),
+        });
+        spec.groups = texts(&config.group_add);
+        spec.tty = *config.tty;
+        spec.open_stdin = *config.interactive;
+        spec.read_only = *config.readonly_rootfs;
+        spec.init = config.init.then_some(true);
         for (name, value) in config.labels.0.iter().flatten() {
             let value = self.interpolate(who, facts, value, false);
-            service.labels.insert(name.clone(), value);
+            spec.labels.insert(name.clone(), value);
         }
         for (name, value) in config.sysctl.0.iter().flatten() {
-            service.sysctls.insert(name.clone(), value.into());
+            spec.sysctls.insert(name.clone(), value.to_string());
         }
         if *config.privileged {
             let text = "runs only on nodes that allow privileged containers: skep node update --allow \
@@ -163,22 +159,23 @@ impl Import {
         }
     }
 
-    fn convert_resources(&mut self, who: &str, of: &Resources, service: &mut Service) {
-        let kept = &mut service.deploy.resources;
-        let size = |mb: i64| units::format_bytes(mb.max(0) as f64 * 1_048_576.0);
+    fn convert_resources(&mut self, who: &str, task: &Task, service: &mut ImportedService) {
+        let (of, spec) = (&task.resources, service.task());
+        let kept = spec.resources.get_or_insert_default();
+        let limits = kept.limits.get_or_insert_default();
+        let reserved = kept.reservations.get_or_insert_default();
+        limits.pids = task.config.pids_limit.unwrap_or(0).max(0);
+        let size = |mb: i64| units::to_bytes(mb as f64 * 1_048_576.0);
         if *of.memory > 0 {
-            kept.reservations.memory = size(*of.memory);
-            kept.limits.memory = size((*of.memory).max(*of.memory_max));
+            reserved.memory_bytes = size(*of.memory);
+            limits.memory_bytes = size((*of.memory).max(*of.memory_max));
         }
         if *of.cores > 0 {
-            kept.reservations.cpus = units::format_cpus(*of.cores as f64);
+            reserved.nano_cpus = units::to_nano_cpus(*of.cores as f64);
         }
         for device in &of.devices {
             if device.name.ends_with("gpu") {
-                kept.reservations.devices = vec![Gpus {
-                    capabilities: vec!["gpu".into()],
-                    count: device.count.unwrap_or(1).to_string(),
-                }];
+                spec.gpus = Some(specs::request_gpus(device.count.unwrap_or(1)));
             } else {
                 let text = format!(
                     "the device {} is left out: service devices are specified by path",
@@ -197,7 +194,7 @@ impl Import {
         group: &Group,
         task: &Task,
         is_first: bool,
-        service: &mut Service,
+        service: &mut ImportedService,
     ) {
         let old = &task.resources.networks;
         for network in group.networks.iter().chain(old) {
@@ -209,7 +206,8 @@ impl Import {
                 if is_own && let Some(target) = facts.port(&port.label) {
                     // Nomad's ports are for both protocols.
                     for protocol in ["tcp", "udp"] {
-                        service.publish(target, *port.value, protocol, "host");
+                        // Only an unknown protocol fails.
+                        let _ = service.publish("", *port.value, target, protocol, PortMode::Host);
                     }
                 }
             }
@@ -229,7 +227,7 @@ impl Import {
         who: &str,
         facts: &GroupVariables,
         known: &NomadService,
-        service: &mut Service,
+        service: &mut ImportedService,
     ) {
         let mut others = Vec::new();
         for tag in &known.tags {
@@ -237,7 +235,7 @@ impl Import {
                 // Converts a `key=value` tag to a label, because proxies read both in the same way.
                 Some((key, value)) => {
                     let value = self.interpolate(who, facts, value, false);
-                    service.deploy.labels.insert(key.to_owned(), value);
+                    service.spec.labels.insert(key.to_owned(), value);
                 }
                 None => others.push(&**tag),
             }
@@ -253,15 +251,15 @@ impl Import {
             };
             let test = health_check_test(facts, check, label);
             match test {
-                Some(test) if service.healthcheck.is_none() => {
+                Some(test) if service.container().health.is_none() => {
                     if probe::is_https(&check.protocol) {
                         self.remarks.add(who, probe::OF_HTTPS);
                     }
-                    service.healthcheck = Some(file::Check {
+                    service.container().health = Some(HealthCheck {
                         test,
-                        interval: units::format_nanoseconds((*check.interval).max(1_000_000_000)),
-                        timeout: units::format_nanoseconds((*check.timeout).max(1_000_000_000)),
-                        ..file::Check::default()
+                        interval_ns: (*check.interval).max(1_000_000_000),
+                        timeout_ns: (*check.timeout).max(1_000_000_000),
+                        ..HealthCheck::default()
                     });
                 }
                 Some(_) => {
@@ -282,7 +280,7 @@ impl Import {
     }
 }
 
-fn health_check_test(facts: &GroupVariables, check: &Check, label: &str) -> Option<Vec<Text>> {
+fn health_check_test(facts: &GroupVariables, check: &Check, label: &str) -> Option<Vec<String>> {
     match &*check.kind {
         "http" => {
             let scheme = match &*check.protocol {

@@ -1,0 +1,315 @@
+//! Writes imported specs as a stack file. It covers the fields that importers set, and omits defaults.
+
+use std::collections::BTreeMap;
+
+use skep_proto::names::Words;
+use skep_proto::v1::{self, CompanionKind, Condition, seccomp};
+
+use super::file::{self, File, Text, VOLUME_KIND};
+use super::specs::{ImportedService, ImportedStack, NETWORK};
+use super::units::{format_bytes, format_cpus, format_nanoseconds};
+
+impl ImportedStack {
+    /// Returns the stack file that deploys these specs.
+    pub(super) fn to_file(&self) -> File {
+        let contents = |all: &BTreeMap<String, Option<String>>| {
+            let content = |data: &Option<String>| file::Content {
+                content: data.as_deref().unwrap_or_default().into(),
+                external: data.is_none(),
+            };
+            all.iter().map(|(k, v)| (k.clone(), content(v))).collect()
+        };
+        let volumes = self.volumes.iter();
+        let mut file = File {
+            name: self.name.clone(),
+            volumes: volumes.map(|(k, v)| (k.clone(), volume(v))).collect(),
+            configs: contents(&self.configs),
+            secrets: contents(&self.secrets),
+            ..File::default()
+        };
+        for (key, imported) in &self.services {
+            let Some(task) = &imported.spec.task else {
+                continue;
+            };
+            file.services.insert(key.clone(), service(imported, task));
+            let mut waits = BTreeMap::new();
+            for (own, companion) in imported.companions.iter().zip(&task.companions) {
+                let mut entry = companion
+                    .container
+                    .as_ref()
+                    .map(container)
+                    .unwrap_or_default();
+                entry.network_mode = format!("service:{key}");
+                entry.deploy.resources = resources(companion.resources.unwrap_or_default(), None);
+                entry.skep.role = word(companion.kind());
+                entry.skep.container = (&companion.name).into();
+                if companion.kind() == CompanionKind::Init {
+                    let next = [(own.clone(), condition(Condition::Completed))];
+                    entry.depends_on = std::mem::replace(&mut waits, next.into());
+                }
+                file.services.insert(own.clone(), entry);
+            }
+        }
+        for (key, entry) in &mut file.services {
+            let deferred = self.containers.get(key).cloned();
+            entry.environment.extend(deferred.unwrap_or_default());
+        }
+        file
+    }
+}
+
+fn service(imported: &ImportedService, task: &v1::TaskSpec) -> file::Service {
+    let spec = &imported.spec;
+    let mut entry = task.container.as_ref().map(container).unwrap_or_default();
+    let endpoint = spec.endpoint.clone().unwrap_or_default();
+    let placement = task.placement.clone().unwrap_or_default();
+    let port = |port: &v1::PortConfig| file::Port {
+        target: u16::try_from(port.target_port).unwrap_or_default(),
+        published: unless_zero(port.published_port, |number| number.to_string()),
+        host_ip: (&port.bind).into(),
+        protocol: word(port.protocol()).into(),
+        mode: word(port.mode()),
+    };
+    entry.ports = endpoint.ports.iter().map(port).collect();
+    if !imported.aliases.is_empty() {
+        let aliases = texts(&imported.aliases);
+        entry.networks = [(NETWORK.to_owned(), file::Attachment { aliases })].into();
+    }
+    for dependency in &spec.depends_on {
+        let condition = condition(dependency.condition());
+        entry
+            .depends_on
+            .insert(dependency.service.clone(), condition);
+    }
+    let unparsed = &imported.unparsed;
+    entry.extra_hosts.extend(texts(&unparsed.extra_hosts));
+    entry.security_opt.extend(texts(&unparsed.security_opt));
+    entry.shm_size = (&unparsed.shm_size).into();
+    let limits = task.resources.and_then(|resources| resources.limits);
+    entry.pids_limit = limits.map(|limits| limits.pids).filter(|n| *n > 0);
+    let rollout = spec.update.map(|update| file::Rollout {
+        parallelism: Some(update.parallelism).filter(|n| *n != 1),
+        delay: unless_zero(update.delay_ns, format_nanoseconds),
+        monitor: duration(update.monitor_ns),
+        failure_action: word(update.failure_action()),
+        order: word(update.order()),
+    });
+    let spread = texts(&placement.spread_over).into_iter();
+    entry.deploy = file::Deploy {
+        mode: match spec.mode_word() {
+            "replicated" => String::new(),
+            mode => mode.to_owned(),
+        },
+        replicas: imported.count(),
+        endpoint_mode: word(endpoint.mode()),
+        labels: pairs(&spec.labels),
+        update_config: rollout.filter(|rollout| *rollout != file::Rollout::default()),
+        restart_policy: task.restart.map(restart),
+        placement: file::Placement {
+            constraints: texts(&placement.constraints),
+            preferences: spread.map(|spread| file::Preference { spread }).collect(),
+            max_replicas_per_node: Some(placement.max_replicas).filter(|n| *n > 0),
+        },
+        resources: resources(task.resources.unwrap_or_default(), task.gpus.as_ref()),
+    };
+    let virtual_port = |port: &v1::PortConfig| {
+        let protocol = unless_zero(word(port.protocol()), |word| format!("/{word}"));
+        format!("{}:{}{protocol}", port.published_port, port.target_port).into()
+    };
+    let rule = |rule: &v1::Affinity| format!("{}@{}", rule.service, rule.topology).into();
+    let percent = |number| unless_zero(number, |number: u32| format!("{number}%"));
+    let update = spec.update.unwrap_or_default();
+    entry.skep = file::Skep {
+        schedule: spec.schedule.as_ref().map(|schedule| file::Schedule {
+            cron: (&schedule.cron).into(),
+            timezone: (&schedule.timezone).into(),
+            concurrency: schedule.concurrency().word().to_owned(),
+            missed: word(schedule.missed()),
+            history_limit: schedule.history_limit,
+            suspended: schedule.suspended,
+        }),
+        max_concurrent: Some(spec.max_concurrent()).filter(|n| *n < spec.total_completions()),
+        max_unavailable: spec.max_unavailable,
+        progress_deadline: duration(update.progress_deadline_ns),
+        canary: Some(update.canary).filter(|n| *n > 0),
+        auto_promote: update.auto_promote,
+        priority: Some(placement.priority.into()).filter(|n| *n != 0),
+        virtual_ports: endpoint.virtual_ports.iter().map(virtual_port).collect(),
+        anti_affinity: placement.affinities.iter().map(rule).collect(),
+        scale: spec.scaling.as_ref().map(|scaling| file::Scale {
+            min: Some(scaling.min),
+            max: Some(scaling.max),
+            cpu: percent(scaling.cpu_percent),
+            memory: percent(scaling.memory_percent),
+            window: scaling
+                .window_ns
+                .map_or(unparsed.scale_window.clone(), format_nanoseconds),
+        }),
+        ..entry.skep
+    };
+    entry
+}
+
+fn container(spec: &v1::ContainerSpec) -> file::Service {
+    let dns = spec.dns.clone().unwrap_or_default();
+    let privileges = spec.privileges.clone().unwrap_or_default();
+    let seccomp = privileges.seccomp.map(|seccomp| seccomp.mode());
+    let security = [
+        privileges
+            .no_new_privileges
+            .then_some("no-new-privileges=true"),
+        (seccomp == Some(seccomp::Mode::Unconfined)).then_some("seccomp=unconfined"),
+    ];
+    let env = spec.env.iter().filter_map(|line| line.split_once('='));
+    let hosts = spec.hosts.iter().filter_map(|line| line.split_once(' '));
+    file::Service {
+        image: (&spec.image).into(),
+        entrypoint: texts(&spec.command),
+        command: texts(&spec.args),
+        environment: env.map(|(k, v)| (k.to_owned(), v.into())).collect(),
+        working_dir: (&spec.dir).into(),
+        user: (&spec.user).into(),
+        group_add: texts(&spec.groups),
+        hostname: (&spec.hostname).into(),
+        tty: spec.tty,
+        stdin_open: spec.open_stdin,
+        init: spec.init.unwrap_or_default(),
+        extra_hosts: texts(hosts.map(|(ip, name)| format!("{name}={ip}"))),
+        dns: texts(dns.nameservers),
+        dns_search: texts(dns.search),
+        dns_opt: texts(dns.options),
+        volumes: spec.mounts.iter().map(mount).collect(),
+        configs: spec.configs.iter().map(reference).collect(),
+        secrets: spec.secrets.iter().map(reference).collect(),
+        healthcheck: spec.health.as_ref().map(|health| file::Check {
+            test: texts(&health.test),
+            interval: format_nanoseconds(health.interval_ns),
+            timeout: format_nanoseconds(health.timeout_ns),
+            retries: health.retries,
+            start_period: unless_zero(health.start_period_ns, format_nanoseconds),
+        }),
+        read_only: spec.read_only,
+        privileged: spec.privileged,
+        cap_add: texts(&spec.cap_add),
+        cap_drop: texts(&spec.cap_drop),
+        security_opt: texts(security.into_iter().flatten()),
+        sysctls: pairs(&spec.sysctls),
+        stop_signal: (&spec.stop_signal).into(),
+        stop_grace_period: duration(spec.stop_grace_period_ns).into(),
+        labels: pairs(&spec.labels),
+        skep: file::Skep {
+            drain_period: unless_zero(spec.drain_period_ns, format_nanoseconds),
+            ..file::Skep::default()
+        },
+        ..file::Service::default()
+    }
+}
+
+fn condition(condition: Condition) -> file::Dependency {
+    let condition = match condition {
+        Condition::Completed => "service_completed_successfully".to_owned(),
+        other => format!("service_{}", other.word()),
+    };
+    file::Dependency { condition }
+}
+
+fn restart(policy: v1::RestartPolicy) -> file::Restart {
+    file::Restart {
+        condition: word(policy.condition()),
+        delay: duration(policy.delay_ns),
+        max_attempts: Some(policy.max_attempts).filter(|n| *n > 0),
+        window: unless_zero(policy.window_ns, format_nanoseconds),
+    }
+}
+
+fn resources(spec: v1::ResourceRequirements, gpus: Option<&v1::GpuRequest>) -> file::Resources {
+    let amounts = |nano_cpus: i64, bytes: i64| file::Amounts {
+        cpus: unless_zero(nano_cpus, |nano| format_cpus(nano as f64 / 1e9)),
+        memory: size(bytes),
+        ..file::Amounts::default()
+    };
+    let limits = spec.limits.unwrap_or_default();
+    let reserved = spec.reservations.unwrap_or_default();
+    let mut reservations = amounts(reserved.nano_cpus, reserved.memory_bytes);
+    reservations.devices.extend(gpus.map(|gpus| file::Gpus {
+        capabilities: vec!["gpu".into()],
+        count: gpus.count.to_string(),
+    }));
+    file::Resources {
+        limits: amounts(limits.nano_cpus, limits.memory_bytes),
+        reservations,
+    }
+}
+
+fn mount(spec: &v1::Mount) -> file::Mount {
+    let kind = spec.r#type().as_str_name();
+    file::Mount {
+        r#type: kind.trim_start_matches("MOUNT_TYPE_").to_ascii_lowercase(),
+        source: (&spec.source).into(),
+        target: (&spec.target).into(),
+        read_only: spec.read_only,
+        bind: file::MountBind {
+            propagation: spec.propagation.clone(),
+            create_host_path: spec.create_mountpoint,
+        },
+        volume: file::MountVolume {
+            subpath: (&spec.volume_subpath).into(),
+            nocopy: spec.volume_no_copy,
+        },
+        tmpfs: file::MountTmpfs {
+            size: size(spec.tmpfs_size_bytes),
+        },
+    }
+}
+
+fn volume(shared: &v1::Mount) -> file::Volume {
+    let mut labels = pairs(&shared.volume_labels);
+    if shared.volume_kind() != v1::VolumeKind::Unspecified {
+        labels.insert(VOLUME_KIND.to_owned(), shared.volume_kind().word().into());
+    }
+    file::Volume {
+        name: (&shared.source).into(),
+        driver: (&shared.volume_driver).into(),
+        driver_opts: pairs(&shared.volume_options),
+        labels,
+        external: false,
+    }
+}
+
+fn reference(spec: &v1::FileReference) -> file::Reference {
+    file::Reference {
+        source: spec.name.clone(),
+        target: (&spec.target).into(),
+        mode: unless_zero(spec.mode, |mode| format!("{mode:04o}")),
+        ..file::Reference::default()
+    }
+}
+
+/// Formats a value; the default of its type becomes an empty text, which is not written.
+fn unless_zero<T: Default + PartialEq>(value: T, format: impl Fn(T) -> String) -> String {
+    if value == T::default() {
+        String::new()
+    } else {
+        format(value)
+    }
+}
+
+fn word<T: Words + Default + PartialEq>(value: T) -> String {
+    unless_zero(value, |value| value.word().to_owned())
+}
+
+fn duration(ns: Option<i64>) -> String {
+    ns.map(format_nanoseconds).unwrap_or_default()
+}
+
+fn size(bytes: i64) -> String {
+    unless_zero(bytes, |bytes| format_bytes(bytes as f64))
+}
+
+fn texts(list: impl IntoIterator<Item: AsRef<str>>) -> Vec<Text> {
+    list.into_iter().map(Text::from).collect()
+}
+
+fn pairs(map: &BTreeMap<String, String>) -> BTreeMap<String, Text> {
+    map.iter().map(|(k, v)| (k.clone(), v.into())).collect()
+}
