@@ -69,52 +69,43 @@ pub mod ui {
 }
 
 mod backup {
-    use crate::backup::Content;
-    use crate::backup::Input;
-    use crate::backup::Subject;
-    use skep_proto::Result;
-    use skep_proto::backup;
     use std::path::Path;
 
+    use skep_proto::{Result, backup};
+
+    use crate::backup::{Content, Input, Subject};
+
     impl Input {
-        #[deprecated = "use `open_as`"]
-        pub fn open_of(path: &Path, subject: Subject) -> Result<Self> {
-            Self::open_as(path, subject)
+        skep_proto::renamed! {
+            fn open_of(path: &Path, subject: Subject) -> Result<Self> = Self::open_as;
         }
     }
 
     impl Content {
-        #[deprecated = "use `for_each_item`"]
-        pub fn items(self, each: impl FnMut(backup::Item)) -> Result<()> {
-            Self::for_each_item(self, each)
+        skep_proto::renamed! {
+            fn items(self, each: impl FnMut(backup::Item)) -> Result<()> = for_each_item;
         }
     }
 }
 
 mod cli {
-    use crate::cli::CommandError;
-    use crate::cli::Exit;
+    use crate::cli::{CommandError, Exit};
 
     impl CommandError {
-        #[deprecated = "use `already_reported`"]
-        pub fn said(exit: Exit) -> Self {
-            Self::already_reported(exit)
-        }
+        skep_proto::renamed! { fn said(exit: Exit) -> Self = Self::already_reported; }
     }
 }
 
 pub mod daemon {
-
-    #[deprecated = "use `disable_huge_pages`"]
-    pub fn small_pages() {
-        crate::daemon::disable_huge_pages()
-    }
+    skep_proto::renamed! { fn small_pages() = crate::daemon::disable_huge_pages; }
 }
 
 pub mod daemon_addr {
-    use crate::daemon::addr::Interface;
-    use skep_proto::Result;
     use std::net::SocketAddr;
+
+    use skep_proto::Result;
+
+    use crate::daemon::addr::Interface;
 
     #[deprecated = "use `current_listen_addr`"]
     pub fn still_here(

@@ -249,7 +249,7 @@ async fn a_wrong_token_and_a_foreign_root_are_told_apart() {
 }
 
 #[tokio::test]
-async fn a_repeated_request_makes_one_node_and_a_stolen_one_gets_no_certificate_of_it() {
+async fn repeated_join_is_idempotent_and_stolen_request_fails() {
     let swarm = Swarm::found(None).await;
     let root = swarm.cluster().root_ca.unwrap();
     let channel = dial(
@@ -305,7 +305,7 @@ async fn a_repeated_request_makes_one_node_and_a_stolen_one_gets_no_certificate_
 }
 
 #[tokio::test]
-async fn a_node_lives_on_beyond_its_first_certificate() {
+async fn node_outlives_its_first_certificate() {
     let swarm = Swarm::found(Some(Duration::from_secs(4))).await;
     let joined = swarm.join(&swarm.tokens().worker).await.unwrap();
     let data_dir = tempfile::tempdir().unwrap();
@@ -367,7 +367,7 @@ async fn a_removed_node_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn the_root_is_exchanged_while_everybody_goes_on_talking() {
+async fn root_ca_rotates_without_interrupting_traffic() {
     exchange(RotateRootCa::default()).await;
 }
 
@@ -395,7 +395,7 @@ async fn a_node_trusts_a_new_root_only_once_it_has_saved_it() {
 }
 
 #[tokio::test]
-async fn a_root_of_ones_own_is_exchanged_for_and_away_again() {
+async fn custom_root_ca_can_be_rotated_in_and_out() {
     let own = own_root("Acme root");
     let root = exchange(own.clone()).await;
     assert_eq!(root.cert_pem, own.ca_cert);

@@ -51,7 +51,7 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_worker_is_lost_when_the_leader_of_many_ends() {
+async fn large_swarm_loses_no_worker_on_leader_failure() {
     let folder = tempfile::tempdir().unwrap();
     let plan = Swarm::plan(&swarm::free_addrs(3));
     let mut managers: Vec<Arc<Manager>> = Vec::new();

@@ -181,7 +181,7 @@ fn assert_none(rule: &str, breaches: &[String]) {
 }
 
 #[test]
-fn pure_rooms_reach_out_for_nothing() {
+fn pure_modules_do_no_io() {
     let mut breaches = Vec::new();
     for path in files() {
         // Tests may measure time and read scripts.
@@ -201,7 +201,7 @@ fn pure_rooms_reach_out_for_nothing() {
 }
 
 #[test]
-fn pure_code_has_the_lints_denied() {
+fn pure_code_denies_the_required_lints() {
     let denied = "#![deny(clippy::disallowed_methods, clippy::disallowed_types)]";
     assert!(read("manager/core/src/lib.rs").contains(denied), "{denied}");
 }
@@ -403,7 +403,7 @@ fn paths_of(document: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_path_on_the_map_exists() {
+fn every_path_in_the_architecture_doc_exists() {
     let mut lost = Vec::new();
     for document in ["ARCHITECTURE.md", "README.md"] {
         for path in paths_of(document) {
@@ -419,7 +419,7 @@ fn every_path_on_the_map_exists() {
 }
 
 #[test]
-fn every_room_is_on_the_map() {
+fn every_module_is_in_the_architecture_doc() {
     let on_map = paths_of("ARCHITECTURE.md");
     let mut missing = Vec::new();
     for floor in MAPPED {
@@ -443,7 +443,7 @@ fn every_room_is_on_the_map() {
 }
 
 #[test]
-fn links_of_documents_lead_somewhere() {
+fn documentation_links_resolve() {
     let mut broken = Vec::new();
     for path in files().iter().filter(|path| path.ends_with(".md")) {
         let text = read(path);
@@ -462,7 +462,7 @@ fn links_of_documents_lead_somewhere() {
 }
 
 #[test]
-fn the_changelog_keeps_its_shape() {
+fn changelog_follows_its_format() {
     let text = read("CHANGELOG.md");
     let kinds = [
         "Added",
@@ -493,7 +493,7 @@ fn the_changelog_keeps_its_shape() {
 }
 
 #[test]
-fn what_is_said_to_be_as_dockers_is_there_and_tested() {
+fn documented_docker_flags_exist_and_are_tested() {
     let help = read("src/cli/tests/snapshots/skep__cli__tests__help__the_whole_help.snap");
     let document = read("docs/parity.md");
     let (supported, rest) = document.split_once("\n## Refused\n").unwrap();

@@ -204,7 +204,7 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn workers_run_what_they_are_told_and_say_so() {
+async fn workers_run_and_report_assigned_tasks() {
     let swarm = Swarm::found().await;
     let hosts = [swarm.join().await, swarm.join().await];
     let workers = [swarm.start(&hosts[0]).await, swarm.start(&hosts[1]).await];
@@ -247,7 +247,7 @@ async fn workers_run_what_they_are_told_and_say_so() {
 }
 
 #[tokio::test]
-async fn a_worker_that_restarts_is_suspect_for_a_moment_and_keeps_its_tasks() {
+async fn restarted_worker_is_briefly_suspect_and_keeps_tasks() {
     let swarm = Swarm::found().await;
     let hosts = [swarm.join().await];
     let worker = swarm.start(&hosts[0]).await;
@@ -271,7 +271,7 @@ async fn a_worker_that_restarts_is_suspect_for_a_moment_and_keeps_its_tasks() {
 }
 
 #[tokio::test]
-async fn a_removed_worker_is_told() {
+async fn removed_worker_is_notified() {
     let swarm = Swarm::found().await;
     let host = swarm.join().await;
     let worker = swarm.start(&host).await;

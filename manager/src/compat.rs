@@ -18,8 +18,7 @@ mod audit {
     use skep_proto::Result;
     use skep_proto::v1::AuditRequest;
 
-    use crate::audit::AuditLog;
-    use crate::audit::Records;
+    use crate::audit::{AuditLog, Records};
 
     impl AuditLog {
         #[deprecated = "use `merged_records`"]
@@ -48,17 +47,12 @@ mod consensus {
 }
 
 pub mod consensus_store {
-    use crate::consensus::store::Store;
-    use crate::consensus::store::StoreLocation;
+    use crate::consensus::store::{Store, StoreLocation};
 
-    #[deprecated = "use `StoreLocation`"]
-    pub type Place = crate::consensus::store::StoreLocation;
+    skep_proto::renamed! { type Place = crate::consensus::store::StoreLocation; }
 
     impl Store {
-        #[deprecated = "use `location`"]
-        pub fn place(&self) -> &StoreLocation {
-            Self::location(self)
-        }
+        skep_proto::renamed! { fn place(&self) -> &StoreLocation = location; }
     }
 }
 
@@ -74,16 +68,14 @@ pub mod dispatch_liveness {
 
     use crate::dispatch::liveness::Timing;
 
-    #[deprecated = "use `MassReconnect`"]
-    pub type Rush = crate::dispatch::liveness::MassReconnect;
-
-    #[deprecated = "use `VitalSigns`"]
-    pub type Vital = crate::dispatch::liveness::VitalSigns;
+    skep_proto::renamed! {
+        type Rush = crate::dispatch::liveness::MassReconnect;
+        type Vital = crate::dispatch::liveness::VitalSigns;
+    }
 
     impl Timing {
-        #[deprecated = "use `for_cluster`"]
-        pub fn of(cluster: Option<&Cluster>, nodes: usize) -> Self {
-            Self::for_cluster(cluster, nodes)
+        skep_proto::renamed! {
+            fn of(cluster: Option<&Cluster>, nodes: usize) -> Self = Self::for_cluster;
         }
     }
 }
@@ -93,10 +85,7 @@ mod images {
     use crate::images::ImagesService;
 
     impl ImagesService {
-        #[deprecated = "use `with_audit_log`"]
-        pub fn recorded(self, audit: AuditLog) -> Self {
-            Self::with_audit_log(self, audit)
-        }
+        skep_proto::renamed! { fn recorded(self, audit: AuditLog) -> Self = with_audit_log; }
     }
 }
 
@@ -106,18 +95,12 @@ pub mod keys {
 
     use crate::keys::ManagerKeys;
 
-    #[deprecated = "use `LoadedKeys`"]
-    pub use crate::keys::LoadedKeys as Found;
+    skep_proto::renamed! { use Found = crate::keys::LoadedKeys; }
 
     impl ManagerKeys {
-        #[deprecated = "use `record_wrapping_key`"]
-        pub fn wrapped_with(&self, key: Option<&Key>) -> Result<()> {
-            Self::record_wrapping_key(self, key)
-        }
-
-        #[deprecated = "use `record_level`"]
-        pub fn needs_level(&self, level: u32) -> Result<()> {
-            Self::record_level(self, level)
+        skep_proto::renamed! {
+            fn wrapped_with(&self, key: Option<&Key>) -> Result<()> = record_wrapping_key;
+            fn needs_level(&self, level: u32) -> Result<()> = record_level;
         }
     }
 }

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_host_that_can_be_lost_alone_and_without_harm_is_isolated() {
+    fn drill_isolates_only_a_host_that_is_safe_to_lose() {
         let mut swarm = Swarm::founded();
         let host = IpAddr::from([192, 0, 2, 2]);
         add_node(&mut swarm, "w1", "192.0.2.2");

@@ -172,7 +172,7 @@ impl Manager {
             loads: Arc::new(dispatcher.clone()),
             reach: Arc::new(dispatcher.clone()),
             ender: drills.clone(),
-            explain: planner::explain,
+            explain: skep_core::explain::explain,
             foresee: planner::foresee,
             audit: audit.clone(),
             shutdown: shutdown.clone(),

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_number_is_read() {
+    async fn numeric_result_is_parsed() {
         let (addr, asked) = server(NUMBER, None).await;
         let server = open(&format!("http://{addr}"));
         assert_eq!(server.query("sum(hits{a=\"b\"})").await, Ok(42.5));
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_with_an_own_authority_is_told_who_asks() {
+    async fn credentials_are_sent_to_server_with_custom_ca() {
         for (user, header) in [
             ("skep", "authorization: Basic c2tlcDpzM2NyZXQ="),
             ("", "authorization: Bearer s3cret"),
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_self_signed_certificate_is_its_own_authority() {
+    async fn self_signed_certificate_can_be_its_own_ca() {
         for (name, is_expired, is_known, expected) in [
             ("127.0.0.1", false, true, "Ok(42.5)"),
             ("127.0.0.1", false, false, "self-signed"),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wrong_certificate_is_said_by_name() {
+    async fn certificate_error_is_identified() {
         for (name, is_expired, is_known, why) in [
             ("127.0.0.1", false, false, "by an unknown authority"),
             ("prom.internal", false, true, "prom.internal"),
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_number_is_said_with_the_server() {
+    async fn non_numeric_result_error_names_the_server() {
         let cases = [
             (
                 r#"{"status":"success","data":{"resultType":"vector","result":[]}}"#,

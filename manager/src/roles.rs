@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_as_it_should_be_is_left_alone() {
+    fn correct_membership_is_left_unchanged() {
         let world = world(vec![
             node("a", Role::Manager, Some(1)),
             node("b", Role::Worker, None),
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demoted_manager_leaves_the_group_before_it_is_shown_as_a_worker() {
+    fn demoted_manager_leaves_raft_before_showing_as_worker() {
         let world = world(vec![
             node("a", Role::Manager, Some(1)),
             node("b", Role::Worker, Some(2)),
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_that_says_where_it_is_enters_the_group() {
+    fn manager_joins_raft_once_it_reports_its_address() {
         let world = world(vec![
             node("a", Role::Manager, Some(1)),
             node("b", Role::Manager, Some(2)),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_that_moved_has_its_new_address_in_the_group_too() {
+    fn moved_manager_updates_its_raft_address() {
         let mut moved = node("b", Role::Manager, Some(2));
         moved.manager.get_or_insert_default().addr = "b.example:1".into();
         let world = world(vec![node("a", Role::Manager, Some(1)), moved]);
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_whose_address_is_anothers_is_said_to_be_gone() {
+    fn manager_whose_address_was_reused_is_reported_gone() {
         let world = world(vec![
             node("a", Role::Manager, Some(1)),
             node("old", Role::Manager, Some(2)),
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_a_node_gave_up_is_removed_from_the_group() {
+    fn stale_raft_id_is_removed_from_the_group() {
         let world = world(vec![
             node("a", Role::Manager, Some(1)),
             node("b", Role::Manager, Some(3)),

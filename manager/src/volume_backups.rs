@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_swarm_says_where_a_volume_goes_and_the_service_how_many_are_kept() {
+    fn swarm_sets_destination_and_service_sets_retention() {
         let mut swarm = Swarm::founded();
         let backup = BackupSchedule {
             cron: "@yearly".to_owned(),

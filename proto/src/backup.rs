@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_read_however_it_is_cut() {
+    fn backup_is_read_with_any_chunking() {
         let content = content();
         for piece in [1, 3, 64, content.len()] {
             let items = read(&content, piece).unwrap();
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_no_backups() {
+    fn non_backup_files_are_rejected() {
         for bytes in [
             &b"PK\x03\x04"[..],
             b"skep backup x\n",

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_published_encoding() {
+    fn matches_the_published_encoding() {
         // Valid strings from BIP 173, with an empty payload.
         assert_eq!(encode("a", &[]), "a12uel5l");
         assert_eq!(decode("a", "A12UEL5L"), Some(Vec::new()));
@@ -44,7 +44,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_and_a_slip_is_noticed(
+        fn round_trips_and_detects_typos(
             bytes in proptest::collection::vec(any::<u8>(), 32),
             at in any::<prop::sample::Index>(),
             other in any::<prop::sample::Index>(),

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn init_containers_need_no_room_beside_the_others() {
+    fn init_container_resources_are_not_added_to_the_rest() {
         let resources = |nano_cpus, memory_bytes| {
             Some(ResourceRequirements {
                 reservations: Some(Resources {

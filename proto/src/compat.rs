@@ -1,24 +1,57 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
+/// Declares deprecated names, each as `old = new;`: of types, of other items (`use`), of functions
+/// and of methods. For the `compat` modules of this workspace; not a stable API.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! renamed {
+    () => {};
+    (@item $new:path, { $item:item } $($rest:tt)*) => {
+        #[deprecated = concat!("use `", stringify!($new), "`")]
+        $item
+        $crate::renamed! { $($rest)* }
+    };
+    (type $old:ident = $new:path; $($rest:tt)*) => {
+        $crate::renamed! { @item $new, { pub type $old = $new; } $($rest)* }
+    };
+    (use $old:ident = $new:path; $($rest:tt)*) => {
+        $crate::renamed! { @item $new, { pub use $new as $old; } $($rest)* }
+    };
+    (fn $old:ident($($arg:ident: $type:ty),*) $(-> $out:ty)? = $new:path; $($rest:tt)*) => {
+        #[deprecated = concat!("use `", stringify!($new), "`")]
+        pub fn $old($($arg: $type),*) $(-> $out)? { $new($($arg),*) }
+        $crate::renamed! { $($rest)* }
+    };
+    (fn $old:ident(&mut $me:ident $(, $arg:ident: $type:ty)*) $(-> $out:ty)? = $new:ident; $($rest:tt)*) => {
+        $crate::renamed! { @method $old(&mut $me) $me($($arg: $type),*) $($out)? = $new; $($rest)* }
+    };
+    (fn $old:ident(&$me:ident $(, $arg:ident: $type:ty)*) $(-> $out:ty)? = $new:ident; $($rest:tt)*) => {
+        $crate::renamed! { @method $old(&$me) $me($($arg: $type),*) $($out)? = $new; $($rest)* }
+    };
+    (fn $old:ident($me:ident $(, $arg:ident: $type:ty)*) $(-> $out:ty)? = $new:ident; $($rest:tt)*) => {
+        $crate::renamed! { @method $old($me) $me($($arg: $type),*) $($out)? = $new; $($rest)* }
+    };
+    (@method $old:ident($($receiver:tt)+) $me:ident($($arg:ident: $type:ty),*) $($out:ty)? = $new:ident; $($rest:tt)*) => {
+        #[deprecated = concat!("use `", stringify!($new), "`")]
+        pub fn $old($($receiver)+, $($arg: $type),*) $(-> $out)? { Self::$new($me, $($arg),*) }
+        $crate::renamed! { $($rest)* }
+    };
+}
+
 #[cfg(feature = "transport")]
 pub mod access {
-    use crate::access::AllowedCallers;
-    use crate::v1::ContextRole;
     use bytes::Bytes;
 
-    #[deprecated = "use `bytes_with_guard`"]
-    pub fn held(data: Bytes, with: impl Send + 'static) -> Bytes {
-        crate::access::bytes_with_guard(data, with)
+    use crate::access::AllowedCallers;
+    use crate::v1::ContextRole;
+
+    crate::renamed! {
+        fn held(data: Bytes, with: impl Send + 'static) -> Bytes = crate::access::bytes_with_guard;
+        use Who = crate::access::AllowedCallers;
     }
 
-    #[deprecated = "use `AllowedCallers`"]
-    pub use crate::access::AllowedCallers as Who;
-
     impl AllowedCallers {
-        #[deprecated = "use `minimum_role`"]
-        pub fn least(self) -> Option<ContextRole> {
-            Self::minimum_role(self)
-        }
+        crate::renamed! { fn least(self) -> Option<ContextRole> = minimum_role; }
     }
 }
 
@@ -26,68 +59,42 @@ pub mod access {
 pub mod answer {
     use crate::response_queue::Writer;
 
-    #[deprecated = "use `ResponseStream`"]
-    pub use crate::response_queue::ResponseStream as Answer;
+    crate::renamed! { use Answer = crate::response_queue::ResponseStream; }
 
     impl<T> Writer<T> {
-        #[deprecated = "use `try_send`"]
-        pub fn offer(&self, item: T) {
-            Self::try_send(self, item)
-        }
+        crate::renamed! { fn offer(&self, item: T) = try_send; }
     }
 }
 
 pub mod backup {
     use crate::Result;
-    use crate::backup::Decoder;
-    use crate::backup::Item;
+    use crate::backup::{Decoder, Item};
     use crate::v1::{BackupHead, Object};
 
-    #[deprecated = "use `first_line_for_level`"]
-    pub fn first_line_of(level: u32) -> String {
-        crate::backup::first_line_for_level(level)
-    }
-
-    #[deprecated = "use `encode_head`"]
-    pub fn head(head: BackupHead) -> Vec<u8> {
-        crate::backup::encode_head(head)
-    }
-
-    #[deprecated = "use `encode_object`"]
-    pub fn object(object: Object) -> Vec<u8> {
-        crate::backup::encode_object(object)
-    }
-
-    #[deprecated = "use `encode_end`"]
-    pub fn end(objects: u64) -> Vec<u8> {
-        crate::backup::encode_end(objects)
+    crate::renamed! {
+        fn first_line_of(level: u32) -> String = crate::backup::first_line_for_level;
+        fn head(head: BackupHead) -> Vec<u8> = crate::backup::encode_head;
+        fn object(object: Object) -> Vec<u8> = crate::backup::encode_object;
+        fn end(objects: u64) -> Vec<u8> = crate::backup::encode_end;
     }
 
     impl Decoder {
-        #[deprecated = "use `next_item`"]
-        pub fn item(&mut self) -> Result<Option<Item>> {
-            Self::next_item(self)
-        }
+        crate::renamed! { fn item(&mut self) -> Result<Option<Item>> = next_item; }
     }
 }
 
 pub mod files {
-    use crate::files::FileRefCounts;
-    use crate::v1::Assignments;
     use std::collections::BTreeSet;
 
-    #[deprecated = "use `FileRefCounts`"]
-    pub type Holdings = crate::files::FileRefCounts;
+    use crate::files::FileRefCounts;
+    use crate::v1::Assignments;
+
+    crate::renamed! { type Holdings = crate::files::FileRefCounts; }
 
     impl FileRefCounts {
-        #[deprecated = "use `missing_files`"]
-        pub fn lacks(&self, change: &Assignments) -> BTreeSet<String> {
-            Self::missing_files(self, change)
-        }
-
-        #[deprecated = "use `apply_assignments`"]
-        pub fn told(&mut self, change: &Assignments) -> BTreeSet<String> {
-            Self::apply_assignments(self, change)
+        crate::renamed! {
+            fn lacks(&self, change: &Assignments) -> BTreeSet<String> = missing_files;
+            fn told(&mut self, change: &Assignments) -> BTreeSet<String> = apply_assignments;
         }
     }
 }
@@ -96,91 +103,65 @@ pub mod format {
     use std::io;
     use std::path::Path;
 
-    #[deprecated = "use `remove_marker`"]
-    pub fn forget(folder: &Path) -> io::Result<()> {
-        crate::format::remove_marker(folder)
-    }
+    crate::renamed! { fn forget(folder: &Path) -> io::Result<()> = crate::format::remove_marker; }
 }
 
 pub mod image {
     use crate::v1::ServiceSpec;
 
-    #[deprecated = "use `make_tag_explicit`"]
-    pub fn name_tag(spec: &mut ServiceSpec) {
-        crate::image::make_tag_explicit(spec)
-    }
+    crate::renamed! { fn name_tag(spec: &mut ServiceSpec) = crate::image::make_tag_explicit; }
 }
 
 pub mod objects {
-
-    #[deprecated = "use `SecretOrConfig`"]
-    pub use crate::objects::SecretOrConfig as Filed;
+    crate::renamed! { use Filed = crate::objects::SecretOrConfig; }
 }
 
 pub mod seal {
     use crate::seal::KeyId;
 
-    #[deprecated = "use `format_key_id`"]
-    pub fn name(id: KeyId) -> String {
-        crate::seal::format_key_id(id)
-    }
+    crate::renamed! { fn name(id: KeyId) -> String = crate::seal::format_key_id; }
 }
 
 #[cfg(feature = "transport")]
 mod shares {
-    use crate::shares::Shares;
     use std::hash::Hash;
     use std::sync::Arc;
+
     use tokio::sync::Semaphore;
 
+    use crate::shares::Shares;
+
     impl<K: Eq + Hash> Shares<K> {
-        #[deprecated = "use `semaphore_for`"]
-        pub fn of(&self, key: K) -> Arc<Semaphore> {
-            Self::semaphore_for(self, key)
-        }
+        crate::renamed! { fn of(&self, key: K) -> Arc<Semaphore> = semaphore_for; }
     }
 }
 
 pub mod template {
-
-    #[deprecated = "use `TemplateContext`"]
-    pub type Facts = crate::template::TemplateContext;
-
-    #[deprecated = "use `TemplateError`"]
-    pub type Fault = crate::template::TemplateError;
-
-    #[deprecated = "use `has_placeholder`"]
-    pub fn has_any(text: &str) -> bool {
-        crate::template::has_placeholder(text)
+    crate::renamed! {
+        type Facts = crate::template::TemplateContext;
+        type Fault = crate::template::TemplateError;
+        fn has_any(text: &str) -> bool = crate::template::has_placeholder;
+        use Allowance = crate::template::TimeBudget;
     }
-
-    #[deprecated = "use `TimeBudget`"]
-    pub use crate::template::TimeBudget as Allowance;
 }
 
 #[cfg(feature = "transport")]
 pub mod transport {
-    use crate::transport::Origin;
-    use crate::transport::PeerRole;
-    use crate::v1::ContextRole;
     use tonic::Request;
 
-    #[deprecated = "use `ExpiredCertificate`"]
-    pub type Expired = crate::transport::ExpiredCertificate;
+    use crate::transport::{Origin, PeerRole};
+    use crate::v1::ContextRole;
 
-    #[deprecated = "use `OnBehalfOf`"]
-    pub type Behalf = crate::transport::OnBehalfOf;
-
-    #[deprecated = "use `InProcess`"]
-    pub use crate::transport::InProcess as Inside;
-
-    #[deprecated = "use `IncomingByRole`"]
-    pub type Accepted = crate::transport::IncomingByRole;
+    crate::renamed! {
+        type Expired = crate::transport::ExpiredCertificate;
+        type Behalf = crate::transport::OnBehalfOf;
+        use Inside = crate::transport::InProcess;
+        type Accepted = crate::transport::IncomingByRole;
+    }
 
     impl PeerRole {
-        #[deprecated = "use `from_context_role`"]
-        pub fn of_context(role: ContextRole) -> Option<Self> {
-            Self::from_context_role(role)
+        crate::renamed! {
+            fn of_context(role: ContextRole) -> Option<Self> = Self::from_context_role;
         }
     }
 
@@ -193,9 +174,7 @@ pub mod transport {
 }
 
 pub mod turns {
-
-    #[deprecated = "use `MergeOrder`"]
-    pub type Turns = crate::turns::MergeOrder;
+    crate::renamed! { type Turns = crate::turns::MergeOrder; }
 }
 
 mod v1 {
@@ -204,46 +183,30 @@ mod v1 {
     };
 
     impl ResolvedImage {
-        #[deprecated = "use `pin_task`"]
-        pub fn settle(self, task: &mut TaskSpec, before: Option<&TaskSpec>) {
-            self.pin_task(task, before);
-        }
-
-        #[deprecated = "use `pin_container`"]
-        pub fn settle_container(self, name: &str, task: &mut TaskSpec, before: Option<&TaskSpec>) {
-            self.pin_container(name, task, before)
+        crate::renamed! {
+            fn settle(self, task: &mut TaskSpec, before: Option<&TaskSpec>) = pin_task;
+            fn settle_container(self, name: &str, task: &mut TaskSpec, before: Option<&TaskSpec>)
+                = pin_container;
         }
     }
 
     impl RestartHistory {
-        #[deprecated = "use `consecutive_failures`"]
-        pub fn times(&self) -> u64 {
-            self.consecutive_failures()
-        }
+        crate::renamed! { fn times(&self) -> u64 = consecutive_failures; }
     }
 
     impl Task {
-        #[deprecated = "use `target_state`"]
-        pub fn goal(&self) -> TaskState {
-            self.target_state()
-        }
-
-        #[deprecated = "use `held_addresses`"]
-        pub fn held(&self) -> &[NetworkAddress] {
-            self.held_addresses()
+        crate::renamed! {
+            fn goal(&self) -> TaskState = target_state;
+            fn held(&self) -> &[NetworkAddress] = held_addresses;
         }
     }
 
     impl TaskSpec {
-        #[deprecated = "use `total_reservations`"]
-        pub fn reserved_by_all(&self) -> Resources {
-            self.total_reservations()
-        }
+        crate::renamed! { fn reserved_by_all(&self) -> Resources = total_reservations; }
     }
 }
 
 #[cfg(feature = "transport")]
 pub mod root {
-    #[deprecated = "use `response_queue`"]
-    pub use crate::response_queue as answer;
+    crate::renamed! { use answer = crate::response_queue; }
 }

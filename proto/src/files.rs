@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_is_told_again_keeps_its_files() {
+    fn reassigned_task_keeps_its_files() {
         let run = |files: &[&str]| vec![assignment("t", TaskState::Running, files)];
         let mut held = FileRefCounts::default();
         held.apply_assignments(&change(true, run(&["a"]), &[]));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_secret_holds_is_not_in_its_debug_text() {
+    fn debug_output_omits_secret_data() {
         let spec = FileSpec {
             name: "key".into(),
             data: b"hunter2".to_vec(),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_below_their_folder_unless_absolute() {
+    fn relative_targets_resolve_under_their_directory() {
         let at = |name: &str, target: &str| FileReference {
             name: name.into(),
             target: target.into(),

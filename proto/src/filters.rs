@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neither_many_filters_nor_long_ones_are_taken() {
+    fn filter_count_and_length_are_limited() {
         let terms = |count: usize, bytes: usize| {
             let term = FilterTerm {
                 key: "id".to_owned(),

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_migration_that_is_killed_at_any_moment_goes_on_where_it_was() {
+    fn interrupted_migration_resumes_from_any_point() {
         let mut deaths = 0;
         for life in 0.. {
             let folder = tempfile::tempdir().unwrap();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_format_had_no_name_and_gets_one() {
+    fn unversioned_first_format_gets_a_version_marker() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("one"), "7").unwrap();
         FIRST.open(folder.path()).unwrap();

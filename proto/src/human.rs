@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_worded_as_docker_words_them() {
+    fn human_durations_match_docker() {
         let cases = [
             (0, "Less than a second"),
             (1, "1 second"),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn exact_durations_are_written_as_go_writes_them() {
+    fn exact_durations_match_go() {
         let cases = [
             (0, "0s"),
             (250_000_000, "250ms"),

@@ -145,7 +145,7 @@ mod tests {
     use crate::v1::{Companion, Platform};
 
     #[test]
-    fn references_have_the_characters_of_names_and_digests_alone() {
+    fn references_allow_only_name_and_digest_characters() {
         let long = "a".repeat(REFERENCE_MAX + 1);
         for (text, is_one) in [
             ("web", true),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_image_stays_as_it_was_pinned() {
+    fn unchanged_image_keeps_its_pin() {
         for (before, found, after) in [
             // The manager's engine has pulled the image since the last update.
             (
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_go_where_the_image_runs() {
+    fn image_platforms_constrain_placement() {
         let platform = |architecture: &str| Platform {
             architecture: architecture.to_owned(),
             os: "linux".to_owned(),

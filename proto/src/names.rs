@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_word_leads_back_to_its_value() {
+    fn every_name_parses_back_to_its_value() {
         for (state, word) in TaskState::ALL {
             assert_eq!(TaskState::from_word(word), Some(*state));
             assert_eq!(state.word(), *word);

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_without_a_registry_are_docker_hubs() {
+    fn registry_defaults_to_docker_hub() {
         for (image, of) in [
             ("nginx", DOCKER_HUB),
             ("library/nginx:1", DOCKER_HUB),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn credentials_become_the_header_that_engines_take() {
+    async fn credentials_encode_to_the_engine_auth_header() {
         let config: DockerConfig = serde_json::from_value(json!({
             "auths": {
                 "https://ghcr.io/v2/": { "auth": STANDARD.encode("me:pa:ss") },
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_helper_that_is_not_there_is_named() {
+    async fn missing_credential_helper_is_reported() {
         let config = DockerConfig {
             store: "surely-not-installed".into(),
             ..DockerConfig::default()

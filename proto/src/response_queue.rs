@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_ends_when_its_reader_stops_and_nothing_is_kept_for_it() {
+    async fn response_ends_and_is_freed_when_reader_stops() {
         let (writer, mut answer) = queue(1, Duration::from_millis(10));
         let chunk = Arc::new(());
         assert!(writer.send(chunk.clone()).await);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_gets_everything_until_it_goes() {
+    async fn reader_gets_everything_until_it_disconnects() {
         let (writer, mut answer) = queue(1, Duration::from_secs(60));
         let writing = async {
             for number in 0..4 {

@@ -169,7 +169,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_sealed_opens_in_its_place_and_nowhere_else(
+        fn sealed_data_opens_only_in_its_own_context(
             place in proptest::collection::vec(any::<u8>(), 0..40),
             other in proptest::collection::vec(any::<u8>(), 0..40),
             content in proptest::collection::vec(any::<u8>(), 0..300),
@@ -188,7 +188,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bit_may_change_and_no_byte_be_missing(
+        fn bit_flips_and_truncation_are_detected(
             content in proptest::collection::vec(any::<u8>(), 0..60),
             at in any::<prop::sample::Index>(),
             bit in 0..8u8,
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_its_secret_and_says_nothing_of_it() {
+    fn key_derives_from_its_secret_and_does_not_leak_it() {
         let key = Key::generate().unwrap();
         let again = Key::from_secret(*key.secret()).unwrap();
         assert_eq!(again, key);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_not_taken_for_sealed() {
+    fn plaintext_message_is_not_mistaken_for_sealed() {
         use prost::Message;
         let message = crate::v1::RaftLogId {
             index: 1 << 60,

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_in_stacks_come_before_typos() {
+    fn stack_prefixed_names_rank_before_typos() {
         let names = [
             "shop_web", "blog_web", "shop_db", "cobweb", "webs", "cache", "db",
         ];
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_word_is_named_and_a_far_one_is_not() {
+    fn only_close_matches_are_suggested() {
         let known = ["source", "target", "readonly"];
         assert_eq!(nearest("sorce", &known), Some("source"));
         assert_eq!(nearest("traget", &known), Some("target"));

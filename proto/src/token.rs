@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_reads_back_and_matches_itself_only() {
+    fn token_round_trips_and_matches_only_itself() {
         let text = token().to_string();
         let read = JoinToken::parse(&format!(" {text}\n")).unwrap();
         assert_eq!(read, token());
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_token_is_told_what_is_wrong() {
+    fn malformed_token_has_a_clear_error() {
         let good = token().to_string();
         let cut = good.get(..good.len() - 1).unwrap();
         let upper = good.to_uppercase();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_line_does_not_hold_the_secret() {
+    fn logged_token_omits_the_secret() {
         let secret = token().secret;
         assert!(!format!("{:?}", token()).contains(&secret));
     }

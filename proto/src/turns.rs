@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_ends_is_in_order_however_slow_a_source_is() {
+    async fn finite_sources_merge_in_order_however_slow() {
         let sources: &[(u64, &[i64])] =
             &[(0, &[1, 4, 7, 7]), (20, &[2, 3, 9]), (5, &[]), (1, &[5])];
         assert_eq!(
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_source_holds_up_nobody_for_long() {
+    async fn silent_source_blocks_others_only_briefly() {
         let turns = MergeOrder::new(Some(Duration::from_millis(30)));
         turns.join("a");
         turns.join("silent");
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_may_go_on_is_told_how_far() {
+    async fn wait_returns_how_far_the_source_may_proceed() {
         let turns = MergeOrder::new(None);
         assert_eq!(turns.wait("a", 1).await, i64::MAX, "it has not joined");
         turns.join("a");
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_removed_waits_no_longer() {
+    async fn removed_source_stops_waiting() {
         let turns = MergeOrder::new(None);
         for id in ["a", "b", "c"] {
             turns.join(id);

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_reads_back() {
+    fn key_round_trips() {
         let key = UnlockKey::from_bytes(&[7; KEY_BYTES]).unwrap();
         let text = key.to_string();
         assert_eq!(text, "SWMKEY-1-BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc");
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_key_is_told_what_is_wrong_and_not_repeated() {
+    fn malformed_key_error_explains_without_echoing_it() {
         for (text, said) in [
             ("", "is empty"),
             ("hunter2", "must start with SWMKEY-1-"),

@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_appears_whole_or_not_at_all() {
+    fn file_is_written_atomically() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.backup");
         let names = || std::fs::read_dir(folder.path()).unwrap().count();
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_read_sealed_or_as_another_program_opened_it() {
+    fn backup_is_read_encrypted_or_externally_decrypted() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.backup");
         let key = Identity::generate().unwrap();
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_of_the_other_kind_is_refused_with_the_command_for_it() {
+    fn wrong_backup_kind_error_suggests_the_right_command() {
         let key = Identity::generate().unwrap();
         let (lock, opener) = (
             Lock::Recipients(vec![key.recipient()]),

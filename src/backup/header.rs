@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_passphrase_opens_what_it_closed() {
+    fn passphrase_encryption_round_trips() {
         let lock = Lock::Passphrase("correct horse".to_owned());
         let sealed = sealed(&lock, b"content");
         assert!(sealed.starts_with(MARK));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn each_recipient_opens_it_and_nobody_else() {
+    fn only_recipients_can_decrypt() {
         let keys: Vec<Identity> = (0..3).map(|_| Identity::generate().unwrap()).collect();
         let lock = Lock::Recipients(vec![keys[0].recipient(), keys[1].recipient()]);
         let sealed = sealed(&lock, b"content");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn no_byte_of_the_header_may_change_or_be_missing() {
+    fn modified_or_truncated_header_is_rejected() {
         let key = Identity::generate().unwrap();
         let sealed = sealed(&Lock::Recipients(vec![key.recipient()]), b"");
         let opener = Opener::Identities(vec![key]);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_passphrase_may_not_ask_for_any_amount_of_memory() {
+    fn passphrase_kdf_memory_is_limited() {
         let text = sealed(&Lock::Passphrase("p".to_owned()), b"");
         let end = text
             .iter()

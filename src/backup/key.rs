@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_kept_as_text() {
+    fn key_round_trips_as_text() {
         let key = Identity::generate().unwrap();
         let file = format!("# created: today\n\n{}\n", key.secret());
         let read = Identity::all_in(&file).unwrap();
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_those_of_age() {
+    fn keys_are_compatible_with_age() {
         // Key pair from age's specification.
         let private = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
         let public = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_is_no_key() {
+    fn invalid_key_text_is_rejected() {
         let private = Identity::generate().unwrap().secret();
         let error = private.parse::<Recipient>().unwrap_err();
         assert!(error.message.contains("private key"), "{error}");

@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_a_line_or_what_the_template_makes_of_it() {
+    fn record_prints_as_a_line_or_by_template() {
         let record = AuditRecord {
             at_ns: 1_767_323_045_600_000_000,
             user: "ann".into(),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hostile_name_is_neither_another_record_nor_another_field() {
+    fn hostile_name_cannot_inject_records_or_fields() {
         for name in [
             "web\n2026-01-02T03:04:05Z root swarm leave",
             "web\r\n{\"User\":\"root\"}",

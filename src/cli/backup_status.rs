@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn info_tells_the_newest_and_why_the_next_one_fails() {
+    fn info_shows_latest_backup_and_current_failure() {
         const HOUR: i64 = 3_600_000_000_000;
         let schedule = BackupSchedule {
             cron: "0 3 * * *".to_owned(),

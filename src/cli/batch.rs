@@ -51,7 +51,7 @@ mod tests {
     use skep_proto::Error;
 
     #[test]
-    fn one_that_fails_is_said_and_stops_no_other() {
+    fn one_failure_is_reported_and_the_rest_continue() {
         let (mut ui, seen) = Ui::captured(None, 0);
         let mut each = BatchOutcome::default();
         let refused: Result<u8> = Err(Error::not_found("node", "beta"));

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_a_line_or_what_the_template_makes_of_it() {
+    fn event_prints_as_a_line_or_by_template() {
         let event = Event {
             at_ns: 1_767_323_045_600_000_000,
             action: Action::Update.into(),

@@ -498,7 +498,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn errors_are_cut_only_where_the_terminal_is_too_narrow() {
+    fn errors_are_truncated_only_on_narrow_terminals() {
         let (tasks, names) = example();
         let narrow = TaskListFormat::default()
             .render(tasks.clone(), &names, NOW, Some(80))
@@ -515,7 +515,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn templates_see_whole_names_and_quiet_ids_only() {
+    fn templates_get_full_names_and_quiet_prints_only_ids() {
         let (tasks, names) = example();
         let template = TaskListFormat {
             format: Some("{{.Name}} {{.Node}}".into()),
@@ -536,7 +536,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn neighbouring_ports_are_one_range() {
+    fn consecutive_ports_collapse_into_a_range() {
         let port = |published: u32, target: u32, mode: PortMode| PortConfig {
             published_port: published,
             target_port: target,
@@ -557,7 +557,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_image_goes_by_the_name_that_was_asked_for() {
+    fn image_is_shown_by_its_requested_name() {
         assert!(image_has_name("web:1@sha256:d1", "web:1"));
         assert!(image_has_name("web:1@sha256:d1", "web:1@sha256:d1"));
         assert!(!image_has_name("web:1@sha256:d1", "web:1@sha256:d2"));

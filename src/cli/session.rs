@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_win_over_the_environment_and_that_over_the_context_in_use() {
+    fn flags_override_environment_which_overrides_context() {
         let (_dir, contexts) = contexts();
         let none = Connection::default();
         assert_eq!(found(&none, &[], &contexts), DEFAULT_SOCKET);

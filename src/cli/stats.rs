@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_shows_its_sum_and_what_is_missing_in_it() {
+    fn service_shows_totals_and_missing_metrics() {
         let mut limited = load("web10", vec![point()]);
         limited.memory_bytes = 4 << 20;
         let rows = vec![limited, load("web2", vec![])];
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nodes_cpus_are_all_of_them() {
+    fn node_cpu_percentage_is_relative_to_all_cpus() {
         let mut node = load("alpha", vec![point()]);
         node.nano_cpus = 4_000_000_000;
         let format = Some("{{.Name}} {{.Running}} {{.CPUPerc}} {{.ID}}");

@@ -51,7 +51,7 @@ mod tests {
     use clap::{CommandFactory, Parser};
 
     #[test]
-    fn a_command_of_elsewhere_is_named() {
+    fn misplaced_command_suggests_the_right_one() {
         for (line, meant) in [
             (
                 "logs web",

@@ -63,7 +63,7 @@ mod tests {
     use super::is_utf8;
 
     #[test]
-    fn the_locale_says_the_character_set() {
+    fn locale_determines_the_character_set() {
         let cases = [
             (None, true),
             (Some("de_DE.UTF-8"), true),

@@ -1,30 +1,23 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
 pub mod root {
-    use crate::Client;
-    use crate::ContainerReceiver;
-    use crate::ContainerSender;
-    use crate::Contexts;
-    use skep_proto::Result;
-    use skep_proto::transport::OnBehalfOf;
     use std::future::Future;
     use std::path::PathBuf;
     use std::time::Duration;
-    use tonic::Response;
-    use tonic::Status;
+
+    use skep_proto::Result;
+    use skep_proto::transport::OnBehalfOf;
     use tonic::service::Routes;
+    use tonic::{Response, Status};
 
-    #[deprecated = "use `CopyHooks`"]
-    pub type Measures = crate::CopyHooks;
+    use crate::{Client, ContainerReceiver, ContainerSender, Contexts};
 
-    #[deprecated = "use `VolumeCopyGuard`"]
-    pub use crate::VolumeCopyGuard as Care;
-
-    #[deprecated = "use `ContainerSender`"]
-    pub use crate::ContainerSender as Speaker;
-
-    #[deprecated = "use `ContainerReceiver`"]
-    pub use crate::ContainerReceiver as Listener;
+    skep_proto::renamed! {
+        type Measures = crate::CopyHooks;
+        use Care = crate::VolumeCopyGuard;
+        use Speaker = crate::ContainerSender;
+        use Listener = crate::ContainerReceiver;
+    }
 
     impl Client {
         #[deprecated = "use `wait_for_demotion`"]
@@ -32,19 +25,11 @@ pub mod root {
             Self::wait_for_demotion(self, reference).await
         }
 
-        #[deprecated = "use `in_process`"]
-        pub fn inside(daemon: Routes, timeout: Duration) -> Self {
-            Self::in_process(daemon, timeout)
-        }
-
-        #[deprecated = "use `in_process_for`"]
-        pub fn inside_for(behalf: Option<OnBehalfOf>, daemon: Routes, timeout: Duration) -> Self {
-            Self::in_process_for(behalf, daemon, timeout)
-        }
-
-        #[deprecated = "use `with_via`"]
-        pub fn through(self, via: &'static str) -> Self {
-            Self::with_via(self, via)
+        skep_proto::renamed! {
+            fn inside(daemon: Routes, timeout: Duration) -> Self = Self::in_process;
+            fn inside_for(behalf: Option<OnBehalfOf>, daemon: Routes, timeout: Duration) -> Self
+                = Self::in_process_for;
+            fn through(self, via: &'static str) -> Self = with_via;
         }
 
         #[deprecated = "use `call_with_timeout`"]
@@ -65,14 +50,9 @@ pub mod root {
     }
 
     impl Contexts {
-        #[deprecated = "use `for_user`"]
-        pub fn of_user() -> Result<Self> {
-            Self::for_user()
-        }
-
-        #[deprecated = "use `in_dir`"]
-        pub fn at(dir: impl Into<PathBuf>) -> Self {
-            Self::in_dir(dir)
+        skep_proto::renamed! {
+            fn of_user() -> Result<Self> = Self::for_user;
+            fn at(dir: impl Into<PathBuf>) -> Self = Self::in_dir;
         }
     }
 

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_comes_back_as_it_was_kept_and_is_private() {
+    fn context_round_trips_and_is_private() {
         let dir = tempfile::tempdir().unwrap();
         let contexts = Contexts::in_dir(dir.path().join("skep"));
         assert_eq!(contexts.current(), "default");
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_leave_its_folder() {
+    fn context_name_cannot_escape_its_directory() {
         for name in ["", "..", "a/b", ".hidden", "a b"] {
             assert!(check_name(name).is_err(), "{name:?}");
         }
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_context_is_named() {
+    fn invalid_context_file_is_reported() {
         let error = parse("{}", "x.json").unwrap_err();
         assert!(error.message.contains("x.json"));
         let error = parse("{\"manager\": []}", "x.json").unwrap_err();

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn history_is_left_out_and_a_restarting_task_tells_the_last_error() {
+    fn history_is_omitted_and_restart_shows_last_error() {
         let mut next = task("b", 1, 2, TaskState::Ready, "");
         next.restarts = Some(RestartHistory {
             in_a_row: 3,

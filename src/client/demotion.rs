@@ -40,7 +40,7 @@ mod tests {
     use skep_proto::v1::{ManagerStatus, NodeSpec};
 
     #[test]
-    fn only_a_manager_that_is_to_be_none_is_waited_for() {
+    fn only_a_manager_being_demoted_is_awaited() {
         let node = |role: Role, in_group: bool| Node {
             spec: Some(NodeSpec {
                 role: role.into(),

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_missing_daemon_is_said_with_what_to_do() {
+    async fn missing_daemon_is_reported_with_a_hint() {
         let dir = tempfile::tempdir().unwrap();
         let target = Target::Socket(dir.path().join("none.sock"));
         let error = super::super::Client::connect(&target, Duration::from_secs(5))
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_daemon_that_has_gone_since_is_named() {
+    async fn daemon_lost_after_connecting_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let endpoint = Endpoint::local(&dir.path().join("gone.sock"));
         let mut control = ControlClient::new(endpoint.transport());

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_guarded_engine_only_reads_what_everybody_may_know() {
+    async fn guarded_engine_allows_only_public_reads() {
         let engine = Engine::from_socket(Path::new("/nowhere.sock")).restrict_access();
         let code = async |method: Method, target: &str| {
             engine.send_empty(method, target).await.unwrap_err().code()
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_engine_that_is_not_there_is_said() {
+    async fn missing_engine_is_reported() {
         let engine = Engine::from_socket(Path::new("/nonexistent/docker.sock"));
         let error = engine
             .send_empty(Method::GET, "/version")

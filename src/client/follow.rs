@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn events_say_what_to_read() {
+    fn events_determine_what_to_refetch() {
         let mut news = PendingChanges::default();
         assert!(news.is_empty());
         news.record_event(event(Kind::Task, "t1", Some("s1")));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_gap_everything_is_read() {
+    fn gap_triggers_a_full_refetch() {
         let mut news = PendingChanges::default();
         news.record_event(Event {
             missed: 3,

@@ -74,7 +74,7 @@ mod tests {
     use crate::{Client, Target};
 
     #[tokio::test]
-    async fn dockers_socket_is_named_instead_of_being_retried() {
+    async fn docker_socket_is_reported_instead_of_retried() {
         let dir = tempfile::tempdir().unwrap();
         let (docker, own) = (dir.path().join("docker.sock"), dir.path().join("skep.sock"));
         std::fs::write(&own, "").unwrap();

@@ -466,7 +466,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broken_connection_is_retried_and_a_managers_word_is_not() {
+    fn connection_errors_are_retried_but_manager_errors_not() {
         assert!(Error::from(Status::unknown("transport error")).is_retryable());
         assert!(Error::from(Status::cancelled("gone")).is_retryable());
         let said: Status = Error::internal("a bug").into();

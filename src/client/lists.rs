@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_ran_on_a_node_that_is_down_is_lost() {
+    fn tasks_on_a_down_node_are_shown_as_lost() {
         use skep_proto::v1::{Meta, NodeStatus, TaskStatus};
         let node = |id: &str, state: NodeState| Node {
             meta: Some(Meta {

@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_called_by_its_node_too_where_several_have_one() {
+    fn ambiguous_volume_name_includes_its_node() {
         let all = volumes(&[("alpha", "data"), ("beta", "data"), ("beta", "logs")]);
         assert_eq!(all.references(), ["alpha/data", "beta/data", "logs"]);
         let error = all.into_single("data").unwrap_err();

@@ -78,14 +78,9 @@ mod import_remarks {
     use crate::import::remarks::Remarks;
 
     impl Remarks {
-        #[deprecated = "use `for_object`"]
-        pub fn on(&self, who: &str) -> Vec<String> {
-            Self::for_object(self, who)
-        }
-
-        #[deprecated = "use `add`"]
-        pub fn say(&mut self, who: &str, text: impl Into<String>) {
-            Self::add(self, who, text)
+        skep_proto::renamed! {
+            fn on(&self, who: &str) -> Vec<String> = for_object;
+            fn say(&mut self, who: &str, text: impl Into<String>) = add;
         }
     }
 }
@@ -93,24 +88,19 @@ mod import_remarks {
 pub mod root {
     use crate::Build;
 
-    #[deprecated = "use `DesiredFile`"]
-    pub type FileOf = crate::DesiredFile;
-
-    #[deprecated = "use `ComposeProject`"]
-    pub type Loaded = crate::ComposeProject;
+    skep_proto::renamed! {
+        type FileOf = crate::DesiredFile;
+        type Loaded = crate::ComposeProject;
+    }
 
     impl Build {
-        #[deprecated = "use `docker_args`"]
-        pub fn words(&self, image: &str) -> Vec<String> {
-            Self::docker_args(self, image)
-        }
+        skep_proto::renamed! { fn words(&self, image: &str) -> Vec<String> = docker_args; }
     }
 }
 
 pub mod text {
-
-    #[deprecated = "use `describe_odd_whitespace`"]
-    pub fn odd_blank(text: &str, line: u64) -> Option<String> {
-        crate::text::describe_odd_whitespace(text, line)
+    skep_proto::renamed! {
+        fn odd_blank(text: &str, line: u64) -> Option<String>
+            = crate::text::describe_odd_whitespace;
     }
 }

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_is_filled_in() {
+    fn every_substitution_form_is_expanded() {
         for (written, meant) in [
             ("x", "x"),
             ("$A-$A", "one-one"),
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn interpolation_errors_are_reported() {
         for (written, why) in [
             ("${NO:?give it}", "NO is not set: give it"),
             ("${NO?}", "NO is not set"),

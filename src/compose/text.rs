@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_read_as_it_was_saved() {
+    fn text_is_decoded_in_its_saved_encoding() {
         let text = "name: Bücher 🐝\n";
         let marked = format!("\u{feff}{text}");
         for data in [
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blank_that_is_none_is_found_on_its_line() {
+    fn non_ascii_whitespace_is_reported_with_its_line() {
         let text = "a: 1\nb:\u{a0}2\nc: 3\nd: 4\n";
         for line in [2, 3] {
             assert!(
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_with_its_line() {
+    fn undecodable_text_is_reported_with_its_line() {
         let mut cut = utf16("\u{feff}a\nb", u16::to_le_bytes);
         cut.pop();
         for (data, why) in [

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn compose_has_quotes_comments_and_variables() {
+    fn compose_env_supports_quotes_comments_and_variables() {
         for (text, meant) in [
             ("\u{feff}A=1\n", "A=1"),
             ("# comment\r\n  A = two words # said\r\n", "A=two words"),
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_line_is_taken_as_it_is() {
+    fn plain_line_is_taken_literally() {
         let text = "\u{feff}A=\"1\" # x \r\n\n # comment\n B=$A:\nHOST\nNOWHERE\nC:d=e";
         let (found, warnings) = read(Rules::Plain, text).unwrap();
         assert_eq!(found, ["A=\"1\" # x ", "B=$A:", "HOST=h", "C:d=e"]);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn nomad_joins_what_is_in_quotes_and_not() {
+    fn nomad_concatenates_quoted_and_unquoted_parts() {
         for (text, meant) in [
             ("A='se cret'", "A=se cret"),
             ("A=\"say \\\"hi\\\"\\u00fc\\n\"", "A=say \"hi\"ü\n"),
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_has_its_line() {
+    fn error_reports_its_line() {
         for (rules, text, at) in [
             (Rules::Compose, "A=1\n=2", "e:2"),
             (Rules::Compose, "A=\"1\n2\"\nB=\"x", "e:3"),
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_double_each_other_are_refused() {
+    fn exponential_variable_expansion_is_rejected() {
         let double = |n: usize| format!("A{}=$A{n}${{A{n}}}\n", n + 1);
         let text: String = (0..40).map(double).collect();
         let error = read(Rules::Compose, &format!("A0=0123456789abcdef\n{text}")).unwrap_err();
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_file_takes_no_longer_for_each_line() {
+    fn parse_time_is_linear_in_file_length() {
         let text: String = (0..50_000).map(|n| format!("A{n}=$A0 {n}\n")).collect();
         let (found, _) = read(Rules::Compose, &format!("A0=x\n{text}B=\"{text}\"")).unwrap();
         assert_eq!(found.len(), 50_002);

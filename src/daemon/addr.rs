@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn traffic_of_networks_goes_by_an_address_of_the_host() {
+    fn data_path_uses_a_host_address() {
         let host = host(&[("eth0", "192.168.0.1"), ("eth1", "10.1.0.1")]);
         let path = |text| data_path(text, &host);
         assert_eq!(path("").unwrap(), "");
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_with_one_address_needs_to_say_nothing() {
+    fn single_address_is_advertised_automatically() {
         let host = host(&[
             ("lo", "127.0.0.1"),
             ("docker0", "172.17.0.1"),
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_wins() {
+    fn explicit_advertise_address_wins() {
         let host = host(&[("eth0", "10.0.0.5"), ("eth1", "10.1.0.5")]);
         let to = |text| advertise(Some(text), any(), &host);
         assert_eq!(to("eth1").unwrap(), "10.1.0.5:2377");
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_moved_listens_where_its_daemon_is_told_to() {
+    fn moved_host_listens_on_the_configured_address() {
         let host = host(&[("eth0", "10.1.0.5")]);
         let listens = |stored, setting| {
             current_listen_addr(stored, setting, &host)
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_specific_listener_is_what_is_advertised() {
+    fn specific_listen_address_is_advertised() {
         let listen: SocketAddr = "10.1.0.5:2400".parse().unwrap();
         assert_eq!(advertise(None, listen, &[]).unwrap(), "10.1.0.5:2400");
     }

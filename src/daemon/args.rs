@@ -350,13 +350,13 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_that_is_no_socket_is_refused() {
+    fn non_socket_engine_address_is_rejected() {
         let error = with_file("engine = \"tcp://1.2.3.4:2375\"\n", Args::default()).unwrap_err();
         assert_eq!(error.field, "engine");
     }
 
     #[test]
-    fn the_docker_socket_is_placed_or_switched_off() {
+    fn docker_socket_path_can_be_set_or_disabled() {
         let settings = with_file("socket = \"/run/a/skep.sock\"\n", Args::default()).unwrap();
         let beside = Some(PathBuf::from("/run/a/docker.sock"));
         assert_eq!(settings.docker_socket, beside);

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn contexts_are_accepted_beside_the_clients_of_the_daemons_ca() {
+    fn contexts_are_accepted_alongside_daemon_ca_clients() {
         let [own, swarm, other] = [(); 3].map(|()| authority());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut roots = RootCertStore::empty();

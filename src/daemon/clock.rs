@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_of_tomorrow_tells_of_a_wrong_clock() {
+    fn future_certificate_indicates_clock_skew() {
         let now_ns = 1_767_323_045_000_000_000;
         assert_eq!(describe_skew(now_ns - CERT_BACKDATE_NS, now_ns), None);
         let said = describe_skew(now_ns + CERT_BACKDATE_NS, now_ns).unwrap();

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_remembers_and_forgets() {
+    fn node_state_is_saved_and_cleared() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::open(dir.path()).unwrap();
         assert_eq!(data.read_node().unwrap(), None);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_file_is_told_and_kept() {
+    fn torn_file_is_reported_and_kept() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::open(dir.path()).unwrap();
         std::fs::write(dir.path().join("node.json"), b"{\"node").unwrap();

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_is_dropped_but_the_connection_that_asked() {
+    fn all_traffic_is_dropped_except_the_requester() {
         let all = partition_rules(2377, None, CUT_MAX * 2);
         assert!(!all.contains("accept"), "{all}");
         assert_eq!(all.matches("tcp dport @cut drop").count(), 2);

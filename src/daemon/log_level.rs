@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_understood_or_refused() {
+    fn log_level_is_parsed_or_rejected() {
         for (said, meant) in [
             (None, USUAL),
             (Some(""), USUAL),

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_in_the_sockets_place_gives_way_and_its_files_are_kept() {
+    async fn directory_at_socket_path_is_moved_with_its_files() {
         let run = tempfile::tempdir().unwrap();
         let [empty, used, mistyped] = ["empty.sock", "used.sock", "etc"].map(|name| {
             fs::create_dir(run.path().join(name)).unwrap();

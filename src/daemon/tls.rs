@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_no_tcp_without_certificates() {
+    fn tcp_requires_certificates() {
         let path = |name: &str| Some(PathBuf::from(name));
         let all = [path("ca"), path("cert"), path("key")];
         assert_eq!(DockerTcp::new(None, [None, None, None]), Ok(None));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_certificate_is_named() {
+    fn invalid_certificate_file_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("ca.pem");
         std::fs::write(&file, "hello").unwrap();

@@ -108,13 +108,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_large_pages_are_given_from_then_on() {
+    fn transparent_huge_pages_are_disabled() {
         disable_huge_pages();
         assert!(nix::sys::prctl::get_thp_disable().unwrap());
     }
 
     #[test]
-    fn code_is_found_and_goes_on_to_run() {
+    fn code_pages_are_found_and_still_run_after_release() {
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
         let addr = read_only_mappings as fn(_, _) -> _ as usize;
         let found = read_only_mappings(&maps, addr);

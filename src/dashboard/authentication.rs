@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn only_local_names_lead_to_an_operators_page() {
+    fn operator_page_accepts_only_local_host_names() {
         let door = Authenticator::new(4000, None);
         for host in [
             "127.0.0.1:4000",
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_screen_on_the_wall_may_use_the_hosts_name_and_addresses() {
+    fn wall_display_accepts_host_name_and_addresses() {
         let door = Authenticator::new(80, Some(vec!["alpha".into()]));
         for host in ["alpha", "alpha:80", "10.0.0.1", "[fd00::1]:80"] {
             assert!(is_let_in(&door, &[("host", host)]), "{host}");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn other_sites_are_refused() {
+    fn cross_site_requests_are_rejected() {
         let door = Authenticator::new(4000, None);
         let host = ("host", "localhost:4000");
         assert!(is_let_in(
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_becomes_a_cookie_and_the_first_one_only_once() {
+    fn token_becomes_a_cookie_and_first_token_is_single_use() {
         let door = Authenticator::new(4000, None);
         let once = door.one_time_token();
         let cookie = door.sign_in(&once).unwrap();
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_form_is_no_json() {
+    fn form_content_type_is_not_accepted_as_json() {
         let check = |kind| check_json(&headers(&[("content-type", kind)]));
         assert!(check("application/json").is_ok());
         assert!(check("application/json; charset=utf-8").is_ok());

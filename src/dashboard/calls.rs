@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_read_by_its_verb() {
+    fn change_request_is_parsed_by_its_verb() {
         let read = |text| serde_json::from_str::<Change>(text);
         let scale = read(r#"{"verb":"scale","service":"web","replicas":5,"version":7}"#);
         assert!(matches!(scale, Ok(Change::Scale { replicas: 5, .. })));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_that_wait_for_the_same_reason_are_told_together() {
+    fn pending_tasks_are_grouped_by_reason() {
         let task = |slot, state: TaskState, missing: &str| Task {
             meta: Some(Meta::default()),
             service_name: "web".into(),

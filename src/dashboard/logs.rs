@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_have_their_tasks_names_and_stay_text() {
+    fn lines_carry_task_names_and_stay_plain_text() {
         let mut names = TaskNames::default();
         let source = LogSource {
             task_id: "t1".into(),

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changed_is_told() {
+    fn delta_contains_only_changes() {
         let mut snapshot = Snapshot::default();
         let mut first = Delta::default();
         let all = [object("a", 1), object("b", 1)];
@@ -233,7 +233,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn deltas_lead_to_the_snapshot(
+        fn applying_deltas_yields_the_snapshot(
             reads in proptest::collection::vec(
                 (0_u8..3, proptest::collection::btree_map(0_u8..6, 0_u8..3, 0..6)),
                 1..20,

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn viewers_share_one_snapshot_until_it_changes_or_they_have_gone() {
+    async fn viewers_share_a_snapshot_until_it_changes_or_is_unused() {
         let board = Arc::new(ViewerHub::new(false));
         let whole = |board: &ViewerHub| {
             board
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_is_waited_for_until_there_is_a_viewer() {
+    async fn board_wakes_waiters_when_a_viewer_connects() {
         let board = Arc::new(ViewerHub::new(false));
         assert!(!board.has_viewers());
         let wait = || {

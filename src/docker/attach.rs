@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_are_found_where_clients_name_them() {
+    fn networks_are_found_in_every_request_field() {
         let mut wanted = json!({
             "HostConfig": {"NetworkMode": "abc"},
             "NetworkingConfig": {"EndpointsConfig": {"abc": {"Aliases": ["x"]}, "front": null}},

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn null_is_what_is_absent() {
+    fn null_is_treated_as_absent() {
         let with = br#"{"Name":"a","Labels":null,"Mode":{"Replicated":null},"TaskTemplate":
             {"ContainerSpec":{"Image":"i","Env":null},"Networks":null}}"#;
         let without = br#"{"Name":"a","TaskTemplate":{"ContainerSpec":{"Image":"i"}}}"#;
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_refused() {
+    fn invalid_json_is_rejected() {
         let refused = |bytes: &[u8]| parse::<ServiceSpec>(bytes).unwrap_err();
         let empty = refused(b"");
         assert_eq!(empty.message, "got EOF while reading request body");

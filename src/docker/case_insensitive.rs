@@ -147,7 +147,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_service_is_the_same_in_any_letters(upper: [bool; 32]) {
+        fn service_field_names_are_case_insensitive(upper: [bool; 32]) {
             let mut turns = upper.iter().cycle();
             let mut case = |name: &str| -> String {
                 let letters = name.chars();
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_as_it_should_be_counts() {
+    fn exact_case_field_name_wins() {
         for twice in [
             json!({ "NAME": "a", "Name": "web", "name": "b" }),
             json!({ "Name": "web" }),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_named_as_ever() {
+    fn type_errors_keep_the_usual_message() {
         let wrong = ServiceSpec::deserialize(CaseInsensitive(json!({ "name": 1 })));
         let error = wrong.unwrap_err().to_string();
         assert!(error.contains("invalid type: integer `1`"), "{error}");

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scripts_find_swarms_words() {
+    fn errors_use_swarm_wording_that_scripts_match() {
         let converted = |error: Error| {
             let error = ApiError::from(error);
             (error.status.as_u16(), error.message)

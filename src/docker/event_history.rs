@@ -119,7 +119,7 @@ mod tests {
     use crate::query::Query;
 
     #[test]
-    fn a_moment_is_written_as_it_is_read() {
+    fn timestamp_round_trips() {
         for at_ns in [1, 999_999_999, 1_767_323_045_600_000_001] {
             let query = Query::parse(Some("since=5&x=a%20b"))
                 .encode_with("since", &format_timestamp(at_ns));

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_of_the_swarm_is_as_dockers() {
+    fn swarm_event_matches_docker_format() {
         let line = filters(&[]).format_event(&event()).unwrap();
         assert_eq!(
             String::from_utf8_lossy(&line),
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_choose_among_the_swarms_events() {
+    fn filters_apply_to_swarm_events() {
         let wants = |terms: &[(&str, &str)]| filters(terms).format_event(&event()).is_some();
         for wanted in [
             &[("type", "node"), ("type", "service")][..],
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn events_of_the_engine_are_whole_and_none_fills_the_memory() {
+    fn engine_events_are_complete_and_bounded_in_size() {
         let (mut read, mut skips) = (b"{\"a\":1}\n{\"b\":2}\n{\"c".to_vec(), false);
         let mut take = |read: &mut Vec<u8>| take_lines(read, &mut skips);
         assert_eq!(take(&mut read).unwrap(), &b"{\"a\":1}\n{\"b\":2}\n"[..]);

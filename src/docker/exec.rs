@@ -293,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_that_run_are_not_forgotten_and_the_others_in_their_order() {
+    fn running_execs_are_kept_and_oldest_others_evicted() {
         let commands = ExecRegistry::default();
         let first = commands.add("t", ExecCommand::default()).unwrap();
         let second = commands.add("t", ExecCommand::default()).unwrap();
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_unique_and_as_long_as_an_engines() {
+    fn exec_ids_are_unique_and_match_engine_length() {
         let id = new_id();
         assert_eq!(id.len(), 64);
         assert_ne!(id, new_id());
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_shown_as_dockers() {
+    fn exec_inspect_matches_docker_format() {
         let exec = ExecCommand {
             command: vec!["sh".into(), "-c".into()],
             ..ExecCommand::default()

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_client_says_only_what_it_knows() {
+    fn fields_newer_than_the_client_version_are_dropped() {
         let spec = json!({
             "Name": "web",
             "TaskTemplate": {

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_but_those_of_the_connection_goes_on_as_it_came() {
+    fn all_but_hop_by_hop_headers_are_forwarded_unchanged() {
         let head = head(
             "POST /v1.41/build?t=a%20b HTTP/1.1\r\nHost: docker\r\nX-REGISTRY-Config: e30=\r\n\
              connection: keep-alive\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nbody",
@@ -256,13 +256,13 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_knows_neither_hosts_nor_chunks_keeps_its_version() {
+    fn http_1_0_client_keeps_its_version() {
         let sent = head("GET /images/json HTTP/1.0\r\n\r\n").encode_for_engine();
         assert!(sent.starts_with(b"GET /images/json HTTP/1.0\r\n"));
     }
 
     #[test]
-    fn an_upgrade_stays_one() {
+    fn upgrade_headers_are_preserved() {
         let head = head(
             "POST /exec/1/start HTTP/1.1\r\nConnection: keep-alive, Upgrade\r\nUpgrade: tcp\r\n\r\n",
         );
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_goes_on_after_a_plain_request_only() {
+    fn connection_is_reused_only_after_a_plain_request() {
         let plain = |fields: &str| head(&format!("GET /info {fields}\r\n\r\n")).plain_body_length();
         assert_eq!(plain("HTTP/1.1"), Some(0));
         assert_eq!(plain("HTTP/1.1\r\nContent-Length: 12"), Some(12));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_may_come_in_pieces_and_has_to_be_one() {
+    fn head_may_be_fragmented_but_must_be_valid() {
         let whole = b"GET /info HTTP/1.1\r\nHost: d\r\n\r\n";
         for end in 0..whole.len() {
             assert_eq!(RequestHead::parse(&whole[..end]), Ok(None), "{end}");
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_in_small_pieces_is_parsed_a_few_times_only() {
+    fn fragmented_head_is_parsed_only_a_few_times() {
         let long = format!("GET / HTTP/1.1\r\nA: {}\r\n\r\n", "x".repeat(1_000));
         for text in [long, "\r\n".repeat(500), "a: b\r\n".repeat(150)] {
             let mut partial = PartialHead::default();
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_of_a_head_end_where_it_does() {
+    fn fragmented_head_ends_at_the_right_byte() {
         for text in [
             "GET /info HTTP/1.1\r\nHost: d\r\n\r\n",
             "\r\n\n\r\nGET /info HTTP/1.1\nHost: d\n\r\n",
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_may_name_its_host() {
+    fn request_target_may_be_in_absolute_form() {
         assert_eq!(target_path("http://docker/v1.41/nodes?x=1"), "/v1.41/nodes");
         assert_eq!(target_path("http://docker"), "/");
         assert_eq!(

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_who_shows_a_certificate_of_ours_is_let_in() {
+    async fn only_clients_with_a_trusted_certificate_are_accepted() {
         let (ours, theirs) = (authority(), authority());
         let friend = greeted(&ours, Some(identity(&ours))).await;
         assert_eq!(friend.unwrap(), "welcome");

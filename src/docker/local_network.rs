@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_engines_network_tells_whether_containers_may_join() {
+    fn engine_network_shows_whether_it_is_attachable() {
         let back = |label: &str, range| local("back", &json!({label: "n1"}), range);
         assert_eq!(back("other", "10.9.0.1/32"), None);
         let open = back(LABEL, "10.9.0.128/29").unwrap();

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_is_checked_before_anything_is_sent() {
+    fn log_options_are_validated_before_streaming() {
         let all = options("stdout=1&stderr=0").unwrap();
         assert_eq!((all.stdout, all.stderr, all.tail), (true, false, None));
         assert_eq!(options("stdout=1&tail=0").unwrap().tail, Some(0));
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_framed_and_say_who_printed_them() {
+    fn lines_are_framed_and_show_their_source() {
         let options = options("stdout=1&details=1&timestamps=1").unwrap();
         let mut printer = LogFormatter::new(&options, true);
         let source = LogsResponse {
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminals_bytes_go_as_they_came() {
+    fn tty_output_is_passed_through_unchanged() {
         let mut printer = LogFormatter::new(&options("stdout=1").unwrap(), false);
         let lines = vec![
             line(LogStream::Stdout, b"a\r\n"),
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_said_last() {
+    fn missing_logs_are_reported_last() {
         let mut printer = LogFormatter::new(&options("stdout=1").unwrap(), true);
         assert!(printer.final_frame(None).is_empty());
         let gap = LogGap {

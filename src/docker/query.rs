@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_has_to_be_a_number() {
+    fn version_must_be_a_number() {
         assert_eq!(Query::parse(Some("version=12")).version("node"), Ok(12));
         for text in ["", "version=", "version=-1", "version=x"] {
             let fault = Query::parse(Some(text)).version("node").unwrap_err();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_read_to_the_nanosecond() {
+    fn timestamps_are_parsed_to_the_nanosecond() {
         let time = |text: &str| Query::parse(Some(&format!("since={text}"))).time("since");
         assert_eq!(time(""), Ok(None));
         assert_eq!(time("5"), Ok(Some(5_000_000_000)));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_that_is_no_flag_is_named() {
+    fn invalid_boolean_parameter_is_reported() {
         let query = Query::parse(Some("status=true&insertDefaults=maybe&x=1"));
         assert_eq!(query.strict_flag("status"), Ok(true));
         assert_eq!(query.strict_flag("absent"), Ok(false));

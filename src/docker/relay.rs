@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_of_one_direction_leaves_the_other_open() {
+    async fn half_close_leaves_the_other_direction_open() {
         let (mut client, mut engine) = relayed();
         client.write_all(b"all of stdin").await.unwrap();
         client.shutdown().await.unwrap();
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_engine_that_refuses_half_an_upload_is_heard() {
+    async fn engine_rejection_mid_upload_reaches_the_client() {
         let (mut client, mut engine) = relayed();
         client.write_all(b"the first half").await.unwrap();
         let mut half = [0; 14];
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_taken_from_a_client_that_the_engine_does_not_take() {
+    async fn client_is_read_no_faster_than_the_engine_accepts() {
         let (client, _engine) = relayed();
         let block = vec![0; 64 << 10];
         let mut sent = 0;

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_is_given_again_until_something_changes() {
+    async fn response_is_cached_until_state_changes() {
         let swarm = Arc::new(Swarm::default());
         let cache = swarm.cache(IDLE);
         let says = |said: WireResponse, text: &str| {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_round_waits_for_those_who_were_in_the_ones_before_and_not_for_ever() {
+    async fn batch_waits_briefly_for_recent_callers() {
         let (requests, mut received) = mpsc::channel(ASKING_MAX);
         let mut round = vec![oneshot::channel().0];
         for _ in 0..3 {
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_that_nobody_wants_are_forgotten() {
+    async fn unused_responses_are_evicted() {
         let swarm = Arc::new(Swarm::default());
         let cache = swarm.cache(Duration::from_millis(1));
         for _ in 0..2 {
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_have_no_more_than_their_room() {
+    async fn cache_stays_within_its_capacity() {
         let swarm = Arc::new(Swarm::default());
         let cache = swarm.cache(IDLE);
         let long = "x".repeat(BYTES_MAX / 8);

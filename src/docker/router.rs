@@ -403,7 +403,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_context_has_few_answers_on_their_way() {
+    async fn in_flight_responses_per_context_are_limited() {
         let api = Router::new(Path::new("/nowhere"), Routes::default(), None);
         let seen_by = |name: &str| {
             let peer = Peer {
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_about_the_swarm_are_skeps_and_all_others_the_engines() {
+    fn swarm_requests_go_to_skep_and_others_to_the_engine() {
         for (method, path, pattern) in [
             ("GET", "/_ping", "_ping"),
             ("HEAD", "/v1.24/_ping", "_ping"),

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_field_is_replaced_and_the_others_stay_where_they_are() {
+    fn replacing_one_field_keeps_the_others_in_place() {
         let mut fields =
             parse_object(br#"{"ID":"x","Swarm":{"NodeID":""},"NCPU":2,"A":null}"#).unwrap();
         fields.set("Swarm", Value::Bool(true));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ping_has_this_hosts_state_in_the_swarm() {
+    fn ping_reports_the_local_swarm_state() {
         let mut info = InfoResponse::default();
         assert_eq!(swarm_header_value(&info), "inactive");
         info.set_state(SwarmState::Active);

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_is_never_drilled_away() {
+    fn drill_never_breaks_quorum() {
         for nodes in [
             vec![manager("a", true, true)],
             vec![manager("a", true, true), manager("b", false, true)],

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_managers_own_word_counts_as_a_refusal() {
+    fn only_an_explicit_manager_error_counts_as_a_refusal() {
         let own = |error: Error| classify_reaction(Some(error.into()));
         assert_eq!(own(Error::unavailable("no quorum")), Reaction::Refused);
         assert_eq!(own(Error::not_found("service", "web")), Reaction::Answered);

@@ -285,14 +285,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_of_an_even_count_is_between() {
+    fn median_of_an_even_count_is_the_midpoint() {
         assert_eq!(median(&[1.0, 2.0, 4.0, 9.0]), Some(3.0));
         assert_eq!(median(&[1.0, 2.0, 9.0]), Some(2.0));
         assert_eq!(median(&[]), None);
     }
 
     #[test]
-    fn a_gap_counts_only_around_the_end() {
+    fn only_gaps_around_the_failure_count() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let samples: Vec<Sample> = [(0, 1), (500, 501), (520, 570)]

@@ -343,7 +343,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_knows_its_own_addresses_from_others() {
+    fn host_distinguishes_its_own_addresses() {
         assert!(is_local_addr("127.0.0.1:2377"));
         assert!(!is_local_addr("192.0.2.1:2377"));
         assert!(!is_local_addr("no address"));

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_shows_as_a_gap_between_answers() {
+    fn wait_shows_as_a_gap_between_responses() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let call = |from, to, result| Sample {

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_field_is_refused_with_rows_and_without() {
+    fn unknown_field_is_rejected_even_without_rows() {
         for listing in [listing(), Listing::new(COLUMNS)] {
             for format in ["{{.Nme}}", "table {{.ID}}\\t{{.Nme}}"] {
                 let error = listing.render(Some(format)).unwrap_err();
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_is_a_line_per_row_and_json_an_object() {
+    fn template_and_json_print_one_line_per_row() {
         assert_eq!(
             listing().render(Some("{{.Name}}!")).unwrap(),
             "web!\na-long-name!\n"

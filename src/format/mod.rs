@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_there_is_not_is_an_error() {
+    fn unknown_field_is_an_error() {
         let thing = Thing {
             name: "web",
             labels: [("a".to_owned(), 1)].into(),

@@ -130,7 +130,7 @@ fn change(data: &mut Vec<u8>, other: &[u8], numbers: &mut Numbers) {
 }
 
 #[test]
-fn changed_seeds_are_decoded_or_refused() {
+fn mutated_seeds_are_decoded_or_rejected() {
     on_main_stack(decode_changed_seeds);
 }
 
@@ -177,7 +177,7 @@ fn stretch(data: &[u8], piece: std::ops::Range<usize>, length: usize) -> Vec<u8>
 /// Prints inputs of which four times as many bytes take more than eight times as long.
 #[test]
 #[ignore = "a report of many minutes"]
-fn time_grows_with_the_input() {
+fn decode_time_is_proportional_to_input_size() {
     on_main_stack(|| {
         let rounds = std::env::var("SKEP_FUZZ_ROUNDS").map(|text| text.parse().unwrap());
         let rounds: usize = rounds.unwrap_or(ROUNDS);

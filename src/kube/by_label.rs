@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_is_near_to_what_has_its_rarest_label() {
+    fn selector_candidates_come_from_its_rarest_label() {
         let index = six();
         for (selector, near) in [
             ("", &[0, 1, 2, 3, 4, 5][..]),

@@ -16,19 +16,15 @@ mod failure {
     use crate::failure::Failure;
 
     impl Failure {
-        #[deprecated = "use `bad_request`"]
-        pub fn bad(message: impl Into<String>) -> Self {
-            Self::bad_request(message)
-        }
+        skep_proto::renamed! { fn bad(message: impl Into<String>) -> Self = Self::bad_request; }
     }
 }
 
 pub mod kinds {
     use crate::kinds::Kind;
 
-    #[deprecated = "use `find_by_kind`"]
-    pub fn named(kind: &str) -> Option<&'static Kind> {
-        crate::kinds::find_by_kind(kind)
+    skep_proto::renamed! {
+        fn named(kind: &str) -> Option<&'static Kind> = crate::kinds::find_by_kind;
     }
 }
 
@@ -38,59 +34,33 @@ mod list {
     use crate::table::Include;
 
     impl List {
-        #[deprecated = "use `for_objects`"]
-        pub fn of_objects(kind: &Kind, version: u64) -> Self {
-            Self::for_objects(kind, version)
-        }
-
-        #[deprecated = "use `for_table`"]
-        pub fn of_rows(kind: &Kind, version: u64, include: Include, now: i64) -> Self {
-            Self::for_table(kind, version, include, now)
+        skep_proto::renamed! {
+            fn of_objects(kind: &Kind, version: u64) -> Self = Self::for_objects;
+            fn of_rows(kind: &Kind, version: u64, include: Include, now: i64) -> Self
+                = Self::for_table;
         }
     }
 }
 
 mod selector {
-    use crate::selector::Fields;
-    use crate::selector::Labels;
     use serde_json::Value;
 
+    use crate::selector::{Fields, Labels};
+
     impl Fields {
-        #[deprecated = "use `required_value`"]
-        pub fn wanted(&self, path: &str) -> Option<&str> {
-            Self::required_value(self, path)
-        }
-
-        #[deprecated = "use `first_unknown_field`"]
-        pub fn unknown(&self, message: &str) -> Option<&str> {
-            Self::first_unknown_field(self, message)
-        }
-
-        #[deprecated = "use `matches`"]
-        pub fn fit(&self, object: &Value) -> bool {
-            Self::matches(self, object)
+        skep_proto::renamed! {
+            fn wanted(&self, path: &str) -> Option<&str> = required_value;
+            fn unknown(&self, message: &str) -> Option<&str> = first_unknown_field;
+            fn fit(&self, object: &Value) -> bool = matches;
         }
     }
 
     impl Labels {
-        #[deprecated = "use `from_label_selector`"]
-        pub fn of(selector: &Value) -> Self {
-            Self::from_label_selector(selector)
-        }
-
-        #[deprecated = "use `from_service_selector`"]
-        pub fn of_service(selector: Option<&Value>) -> Self {
-            Self::from_service_selector(selector)
-        }
-
-        #[deprecated = "use `required_labels`"]
-        pub fn asked(&self) -> impl Iterator<Item = (&str, Option<&[String]>)> {
-            Self::required_labels(self)
-        }
-
-        #[deprecated = "use `matches`"]
-        pub fn fit(&self, labels: Option<&Value>) -> bool {
-            Self::matches(self, labels)
+        skep_proto::renamed! {
+            fn of(selector: &Value) -> Self = Self::from_label_selector;
+            fn of_service(selector: Option<&Value>) -> Self = Self::from_service_selector;
+            fn asked(&self) -> impl Iterator<Item = (&str, Option<&[String]>)> = required_labels;
+            fn fit(&self, labels: Option<&Value>) -> bool = matches;
         }
     }
 }
@@ -101,18 +71,13 @@ pub mod socket {
 }
 
 pub mod spdy {
-
-    #[deprecated = "use `OpenedStream`"]
-    pub type Opened = crate::spdy::OpenedStream;
+    skep_proto::renamed! { type Opened = crate::spdy::OpenedStream; }
 }
 
 mod table {
     use crate::table::Include;
 
     impl Include {
-        #[deprecated = "use `parse`"]
-        pub fn of(word: &str) -> Self {
-            Self::parse(word)
-        }
+        skep_proto::renamed! { fn of(word: &str) -> Self = Self::parse; }
     }
 }

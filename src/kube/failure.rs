@@ -149,7 +149,7 @@ mod tests {
     use crate::kinds;
 
     #[test]
-    fn errors_are_in_the_words_that_scripts_match() {
+    fn errors_use_the_wording_that_scripts_match() {
         let deployments = kinds::find("apps", "v1", "deployments").unwrap();
         let status = Failure::not_found(deployments, "web").status();
         assert_eq!(status["message"], "deployments.apps \"web\" not found");

@@ -25,14 +25,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checksum_is_that_of_other_programs() {
+    fn checksum_matches_other_implementations() {
         assert!(gzip(b"123456789").ends_with(&[0x26, 0x39, 0xf4, 0xcb, 9, 0, 0, 0]));
         assert!(gzip(b"").ends_with(&[0; 8]));
     }
 
     proptest! {
         #[test]
-        fn data_is_the_same_when_it_is_unpacked(
+        fn compression_round_trips(
             data in prop::collection::vec(any::<u8>(), 0..300), times in 1..50_usize,
         ) {
             let data = data.repeat(times);

@@ -84,7 +84,7 @@ mod tests {
     use crate::patch::tests::document;
 
     #[test]
-    fn lists_and_objects_are_levels() {
+    fn depth_counts_lists_and_objects() {
         for (value, levels) in [
             (json!("text"), 0),
             (json!([]), 1),

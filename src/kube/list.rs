@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_the_json_of_its_objects() {
+    fn list_serialises_as_json_of_its_objects() {
         let kind = kinds::find_by_kind("Pod").unwrap();
         let mut list = List::for_objects(kind, 7);
         let empty = read(List::for_objects(kind, 7));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_the_one_that_a_watch_begins_with() {
+    fn table_matches_the_initial_watch_table() {
         let kind = kinds::find_by_kind("Pod").unwrap();
         let items = [pod("a"), pod("b")];
         for include in [Include::None, Include::Metadata, Include::Object] {

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_listed_document_exists_and_refers_only_to_its_own_schemas() {
+    fn listed_documents_exist_and_are_self_contained() {
         for (path, entry) in index("1")["paths"].as_object().unwrap() {
             let url = entry["serverRelativeURL"].as_str().unwrap();
             assert_eq!(url, format!("/openapi/v3/{path}?hash=1"));

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_line_is_read_and_every_message_that_is_named_exists() {
+    fn schema_parses_and_all_referenced_messages_exist() {
         let lines = include_str!("schema/fields.txt").lines();
         assert_eq!(lines.count(), messages().count());
         for (name, fields) in messages() {

@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn an_objects_selector_is_read() {
+    fn object_selector_is_parsed() {
         let selector = Labels::from_label_selector(&json!({
             "matchLabels": {"app": "web"},
             "matchExpressions": [
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_are_no_texts_are_compared_as_they_are_printed() {
+    fn non_string_fields_are_compared_as_printed() {
         let object = json!({"count": 12, "on": false, "list": ["a"], "none": null});
         for (selector, fits) in [
             ("count=12", true),
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_has_a_maximum_of_conditions_and_values() {
+    fn selector_conditions_and_values_are_limited() {
         let set = |values| format!("app in ({})", vec!["a"; values].join(","));
         assert!(Labels::parse(&set(PARTS_MAX)).is_ok());
         assert!(Labels::parse(&set(PARTS_MAX + 1)).is_err());

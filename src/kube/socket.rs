@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_may_come_in_frames_and_frames_in_pieces() {
+    fn fragmented_messages_and_frames_are_reassembled() {
         let bytes = [
             masked(0x02, b"\0ab"),
             masked(0x89, b"p"),
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_have_the_shortest_length_and_no_mask() {
+    fn responses_use_minimal_length_and_no_mask() {
         assert_eq!(data(1, b"hi"), [0x82, 3, 1, b'h', b'i']);
         assert_eq!(data(1, &[0; 200])[..4], [0x82, 126, 0, 201]);
         assert_eq!(data(1, &[0; 70_000])[..2], [0x82, 127]);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_the_protocol_is_refused() {
+    fn protocol_violations_are_rejected() {
         let refused = |bytes: &[u8]| {
             let mut reader = Reader::default();
             reader.feed(bytes);

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_within_another_one_may_say_what_it_is() {
+    fn nested_object_may_declare_its_kind() {
         let claim = |kind: &str| json!({"apiVersion": "v1", kind: "PersistentVolumeClaim"});
         let set = |claim: Value| json!({"spec": {"volumeClaimTemplates": [claim]}});
         assert_eq!(check("StatefulSet", &set(claim("kind"))), Ok(Vec::new()));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_another_type_is_an_error() {
+    fn type_mismatch_is_an_error() {
         for (spec, said) in [
             (
                 json!({"replicas": "2"}),

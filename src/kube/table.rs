@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_says_why_it_does_not_run() {
+    fn pod_shows_why_it_is_not_running() {
         let pod = |state: Value| {
             json!({
                 "metadata": {"name": "a"},
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_counts_its_containers_and_its_way_there() {
+    fn pod_row_shows_ready_count_and_init_progress() {
         let pod = |phase: &str, init: Value, proxy: Value| {
             json!({
                 "metadata": {"name": "a"},
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_are_addresses_with_ports_and_only_the_first_are_shown() {
+    fn endpoints_show_a_truncated_address_and_port_list() {
         let shown = |subsets: Value| {
             let object = json!({"metadata": {"name": "web"}, "subsets": subsets});
             cells("Endpoints", object)[1].clone()
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_autoscaler_shows_what_is_measured_beside_its_targets() {
+    fn autoscaler_shows_metrics_beside_targets() {
         let metric = |name: &str, target: Value| {
             json!({
                 "type": "Resource", "resource": {"name": name, "target": target},

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_the_json_that_a_client_would_have_sent() {
+    fn protobuf_object_decodes_to_equivalent_json() {
         let labels = field(11, &[field(1, b"app"), field(2, b"web")].concat());
         // generation: 0, which Go's encoder writes although it is unset.
         let meta = [field(1, b"web"), vec![7 << 3, 0], labels].concat();
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_may_be_names_and_embedded_fields_are_read() {
+    fn int_or_string_and_embedded_fields_are_decoded() {
         let named = [vec![1 << 3, 1], field(3, b"http")].concat();
         let ports = [vec![3 << 3, 80], field(4, &named)].concat();
         let object = field(2, &field(1, &ports));
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_told() {
+    fn malformed_input_is_reported() {
         assert_eq!(decode(b"{}"), Err(Malformed::NoMagic));
         let whole = body("ConfigMap", &field(1, &field(1, b"a")));
         assert!(decode(&whole).is_ok());

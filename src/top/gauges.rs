@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_curve_has_its_last_minutes_and_gaps() {
+    fn graph_shows_recent_minutes_and_gaps() {
         let mut gauges = Gauges::default();
         let response = |loads: Vec<Load>| LoadResponse {
             services: loads,

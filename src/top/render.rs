@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_others_cannot_move_the_cursor() {
+    fn untrusted_text_cannot_move_the_cursor() {
         let spans = [("\x1b[2J\rweb\n", BAD), ("\x1b]0;x\x07\u{202e}", PLAIN)];
         let (bad, plain) = (r"\u{1b}[2J web ", r"\u{1b}]0;x\u{7}\u{202e}");
         assert_eq!(encode(&spans, 200, false, true), format!("{bad}{plain}"));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn without_colour_and_utf8_there_is_neither() {
+    fn output_is_plain_ascii_without_colour_and_utf8() {
         let spans = [("▁█ ", GOOD), ("größer", WARNING)];
         assert_eq!(encode(&spans, 7, false, false), ".# gr?~");
     }

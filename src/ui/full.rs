@@ -155,7 +155,7 @@ mod tests {
     const FAILS: &str = "SKEP_TEST_FAILS_ON_THE_WHOLE_TERMINAL";
 
     #[test]
-    fn after_a_panic_the_terminal_is_as_it_was() {
+    fn terminal_is_restored_after_a_panic() {
         if std::env::var_os(FAILS).is_some() {
             let mut ui = Ui::standard(Color::Never);
             let mut full = Full::enter(&mut ui).unwrap();
@@ -163,7 +163,7 @@ mod tests {
             panic!("on purpose");
         }
         let own = std::env::current_exe().unwrap();
-        let name = "ui::full::tests::after_a_panic_the_terminal_is_as_it_was";
+        let name = "ui::full::tests::terminal_is_restored_after_a_panic";
         let script = format!(
             "stty -g; {} --exact {name} --nocapture; stty -g",
             own.display()

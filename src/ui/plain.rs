@@ -44,7 +44,7 @@ mod tests {
     use crate::ui::{Ui, table};
 
     #[test]
-    fn what_others_wrote_stays_text() {
+    fn untrusted_text_is_escaped() {
         assert_eq!(plain("web\t1\nüber"), "web\t1\nüber");
         assert_eq!(plain("a\u{1b}[2Jb\u{9b}c"), "a\\u{1b}[2Jb\\u{9b}c");
         assert_eq!(plain("exe\u{202e}gpj"), "exe\\u{202e}gpj");
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_is_given_no_control_characters_and_a_pipe_all() {
+    fn control_characters_are_filtered_only_for_terminals() {
         let name = "x\u{1b}]0;y\u{7}";
         let spelled = "x\\u{1b}]0;y\\u{7}\n";
         let (mut terminal, seen) = Ui::captured(Some(80), 0);

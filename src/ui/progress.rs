@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_terminal_only_changes_are_said() {
+    fn only_changes_are_printed_without_a_terminal() {
         let (mut ui, seen) = Ui::captured(None, 0);
         let mut progress = ui.progress(false);
         for _ in 0..2 {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn quiet_progress_says_nothing() {
+    fn quiet_progress_prints_nothing() {
         let (mut ui, seen) = Ui::captured(None, 0);
         let mut progress = ui.progress(true);
         progress.overall("x");

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_line_is_taken_without_its_end() {
+    fn first_line_is_read_without_its_newline() {
         let read = |text: &str| read_bounded_line(text.as_bytes(), 16).unwrap();
         assert_eq!(read("key\r\nmore"), "key");
         assert_eq!(read("key"), "key");

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_as_wide_as_their_widest_cell_and_at_least_ten() {
+    fn columns_fit_widest_cell_with_a_minimum_of_ten() {
         let rows = [
             row(&["ID", "NAME", "PORTS"]),
             row(&["abcdefghijkl", "web", ""]),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn cutting_counts_characters() {
+    fn truncation_counts_characters() {
         assert_eq!(ellipsis("größer", 4), "grö…");
         assert_eq!(ellipsis("ok", 4), "ok");
     }

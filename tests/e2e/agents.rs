@@ -7,7 +7,7 @@ use crate::view::{Container, PATIENT};
 use crate::wait::throughout;
 
 #[test]
-fn agents_and_engines_may_restart_under_running_containers() {
+fn containers_survive_daemon_and_engine_restarts() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     lab.create("web", 4, PATIENT);
     let web = lab.until_containers(&[1, 2], "web", 4);

@@ -107,7 +107,7 @@ fn standalone_containers_resolve_names_whatever_the_engine_forwards() {
 }
 
 #[test]
-fn networks_take_containers_and_addresses_that_people_choose() {
+fn networks_accept_containers_and_static_addresses() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     dockers_client_at_the_daemon_joins_containers_and_says_where_nobody_may(&lab);
     addresses_that_people_choose_stay_with_their_places(&lab);
@@ -218,7 +218,7 @@ fn containers_run_by_hand_join_attachable_networks_on_every_host(lab: &Lab) {
 }
 
 #[test]
-fn containers_run_by_hand_outlast_agents_and_leaders_and_end_with_their_host() {
+fn standalone_containers_survive_all_but_host_loss() {
     let Some(lab) = Lab::swarm(4, 3) else { return };
     lab.ok(1, &["network", "create", "--attachable", "back"]);
     lab.until_everywhere("back");

@@ -23,7 +23,7 @@ fn write(folder: &Path, name: &str, content: &[u8]) -> String {
 const OTHER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format-1/swarm.backup");
 
 #[test]
-fn backups_are_made_while_leaders_die() {
+fn backups_continue_through_leader_failures() {
     let Some(lab) = Lab::swarm(3, 3) else { return };
     scheduled_backups_outlive_their_leader_and_tell_why_they_fail(&lab);
     a_backup_that_cannot_be_finished_leaves_no_file(&lab);

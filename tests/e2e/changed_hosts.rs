@@ -8,7 +8,7 @@ use crate::view::CONVERGE;
 use crate::wait::eventually;
 
 #[test]
-fn changed_hosts_are_named_and_recover() {
+fn changed_hosts_are_reported_and_recover() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     lab.create("web", 3, &["--restart-delay", "1s"]);
     a_manager_on_an_old_copy_gets_its_workers_back(&lab);

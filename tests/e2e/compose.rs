@@ -164,7 +164,7 @@ fn differences(shell: &Shell, program: &Path) -> Result<Vec<String>, String> {
 }
 
 #[test]
-fn generated_projects_are_read_as_docker_compose_reads_them() {
+fn generated_projects_load_like_docker_compose() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut install = Command::new(root.join("deploy/dev/conda-forge"));
     install.arg("docker-compose");

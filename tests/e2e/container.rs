@@ -11,7 +11,7 @@ fn inside(lab: &Lab, service: &str, line: &str) -> String {
 }
 
 #[test]
-fn containers_are_as_specs_and_the_swarm_say() {
+fn containers_match_spec_and_swarm_settings() {
     let Some(lab) = Lab::swarm(1, 1) else { return };
     a_container_is_as_its_spec_says(&lab);
     a_missing_source_is_told_with_its_node_and_the_swarms_log_driver_is_used(&lab);

@@ -121,7 +121,7 @@ fn talk(lab: &Lab) {
 }
 
 #[test]
-fn operators_and_viewers_have_the_swarm_on_a_page() {
+fn dashboard_works_for_operators_and_viewers() {
     if !has_browser() {
         return;
     }
@@ -150,7 +150,7 @@ fn ten_viewers_watch_the_leader_fail(lab: &Lab) {
 }
 
 #[test]
-fn a_thousand_hosts_are_in_sight() {
+fn dashboard_shows_a_thousand_hosts() {
     if !has_browser() {
         return;
     }

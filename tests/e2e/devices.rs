@@ -24,7 +24,7 @@ fn until_told(lab: &Lab, name: &str, why: &[&str]) {
 }
 
 #[test]
-fn host_access_is_for_nodes_that_allow_it() {
+fn host_access_requires_node_permission() {
     let Some(lab) = Lab::with_gpus(2, 1, &["GPU-a", "GPU-b"]) else {
         return;
     };

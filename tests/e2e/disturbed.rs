@@ -69,7 +69,7 @@ fn recovered(lab: &Lab, host: usize, what: &str) {
 }
 
 #[test]
-fn tasks_talk_on_while_a_node_flaps_and_the_leader_dies() {
+fn traffic_survives_node_flapping_and_leader_loss() {
     let Some(lab) = Lab::swarm(4, 3) else { return };
     // Host 1 is the leader, because it created the swarm.
     let calm = Calm::on(&lab, [2, 3]);
@@ -96,7 +96,7 @@ fn tasks_talk_on_while_a_node_flaps_and_the_leader_dies() {
 }
 
 #[test]
-fn tasks_talk_on_while_agents_and_engines_restart_and_nodes_swap_addresses() {
+fn traffic_survives_restarts_and_address_swaps() {
     let Some(lab) = Lab::swarm(4, 1) else { return };
     let calm = Calm::on(&lab, [1, 2]);
     let flags = ["--network", "calm", "--constraint", "node.labels.calm!=yes"];

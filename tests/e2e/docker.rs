@@ -77,7 +77,7 @@ fn path(path: &Path) -> &str {
 }
 
 #[test]
-fn the_stock_client_has_an_engine_and_then_a_swarm() {
+fn docker_cli_uses_the_engine_then_a_swarm() {
     let Some(lab) = Lab::without_swarm(2) else {
         return;
     };
@@ -86,7 +86,7 @@ fn the_stock_client_has_an_engine_and_then_a_swarm() {
 }
 
 #[test]
-fn the_stock_client_changes_and_reads_a_swarm() {
+fn docker_cli_reads_and_updates_a_swarm() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     the_stock_client_has_networks_of_the_swarm_beside_its_own(&lab);
     the_stock_client_changes_the_swarm(&lab);

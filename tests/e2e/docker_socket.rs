@@ -61,7 +61,7 @@ fn create(lab: &Lab, name: &str, host: usize, mount: &str, flags: &[&str]) -> Co
 }
 
 #[test]
-fn dockers_default_socket_leads_to_the_swarm() {
+fn default_docker_socket_serves_the_swarm() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     let folder = tempfile::tempdir().unwrap();
     let engine = lab.named("engine", 1);

@@ -61,7 +61,7 @@ impl Drop for Listening {
 }
 
 #[test]
-fn the_stock_client_deploys_stacks_and_hears_the_swarm() {
+fn docker_cli_deploys_stacks_and_streams_events() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     the_stock_client_deploys_a_stack(&lab);
     the_stock_client_hears_the_swarm(&lab);
@@ -164,7 +164,7 @@ fn the_stock_client_hears_the_swarm(lab: &Lab) {
 }
 
 #[test]
-fn the_stock_client_exchanges_the_root_and_pins_images() {
+fn docker_cli_rotates_the_ca_and_pins_images() {
     if !server::is_possible() {
         return;
     }

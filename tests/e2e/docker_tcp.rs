@@ -77,7 +77,7 @@ pub fn daemon_flags(folder: &Path) -> String {
 }
 
 #[test]
-fn clients_show_a_certificate_and_lead_a_service_through_its_life() {
+fn tls_clients_manage_a_full_service_lifecycle() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     let (ours, theirs) = (authority(), authority());

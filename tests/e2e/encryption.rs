@@ -180,7 +180,7 @@ fn checksum(bytes: &[u8]) -> [u8; 2] {
 }
 
 #[test]
-fn encrypted_traffic_is_neither_read_nor_forged() {
+fn encrypted_traffic_cannot_be_read_or_forged() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     let create = ["network", "create", "--ipv6"];
     lab.ok(1, &[&create[..], &["open"]].concat());
@@ -340,7 +340,7 @@ fn what_came_in_clear_text_is_not_taken(lab: &Lab) {
 }
 
 #[test]
-fn keys_change_under_traffic_and_go_with_their_node() {
+fn keys_rotate_under_traffic_and_are_removed_with_node() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     lab.ok(1, &["network", "create", "--opt", "encrypted", "secret"]);
     let web = lab.create_on(&["secret"]);
@@ -405,7 +405,7 @@ fn keys_change_under_traffic_and_go_with_their_node() {
 }
 
 #[test]
-fn a_host_that_cannot_encrypt_gets_no_task_and_says_what_it_lacks() {
+fn host_without_encryption_gets_no_task_and_reports_why() {
     let Some(lab) = Lab::without_swarm(2) else {
         return;
     };

@@ -44,7 +44,7 @@ fn bring_back(lab: &Lab, gone: usize) {
 }
 
 #[test]
-fn managers_fail_in_every_way() {
+fn swarm_survives_every_kind_of_manager_failure() {
     let Some(lab) = Lab::supervised(3, 3) else {
         return;
     };

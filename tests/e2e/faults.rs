@@ -11,7 +11,7 @@ use crate::wait::eventually;
 const ENDS_SECONDS: &str = "60";
 
 #[test]
-fn a_daemon_says_what_keeps_it_from_working() {
+fn daemon_reports_blocking_faults() {
     let Some(lab) = Lab::without_swarm(1) else {
         return;
     };
@@ -22,14 +22,14 @@ fn a_daemon_says_what_keeps_it_from_working() {
 }
 
 #[test]
-fn hosts_go_on_without_an_engine_that_answers() {
+fn hosts_survive_an_unresponsive_engine() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     without_an_engine_a_node_says_so_and_takes_part_when_it_is_there(&lab);
     an_engine_that_hangs_holds_up_nobody_else(&lab);
 }
 
 #[test]
-fn managers_go_on_without_the_disk_of_one() {
+fn managers_survive_one_failed_disk() {
     let Some(lab) = Lab::swarm(3, 3) else { return };
     let full = lab.leader(1);
     let rest: Vec<usize> = lab.hosts().filter(|host| *host != full).collect();

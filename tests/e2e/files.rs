@@ -56,7 +56,7 @@ fn until_secret(lab: &Lab, data: &str) -> Container {
 }
 
 #[test]
-fn a_secret_is_in_its_container_and_on_no_workers_disk() {
+fn secret_reaches_its_container_but_no_worker_disk() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     let folder = tempfile::tempdir().unwrap();
     let first = write(folder.path(), "first", FIRST.as_bytes());
@@ -196,7 +196,7 @@ fn a_secret_is_in_its_container_and_on_no_workers_disk() {
 }
 
 #[test]
-fn an_engine_with_remapped_users_and_log_limits_of_its_own_runs_tasks_with_secrets() {
+fn secrets_work_with_userns_remap_and_engine_log_limits() {
     let Some(lab) = Lab::swarm(1, 1) else { return };
     let folder = tempfile::tempdir().unwrap();
     let ranges = b"nobody:500000:65536\nnogroup:600000:65536\n";

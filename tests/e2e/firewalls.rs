@@ -60,7 +60,7 @@ impl Lab {
 }
 
 #[test]
-fn firewalld_lets_pass_what_networks_carry_also_after_it_forgot() {
+fn firewalld_allows_overlay_traffic_even_after_reload() {
     let Some(lab) = Lab::without_swarm(2) else {
         return;
     };
@@ -94,7 +94,7 @@ fn firewalld_lets_pass_what_networks_carry_also_after_it_forgot() {
 }
 
 #[test]
-fn ufw_lets_pass_what_networks_carry_whenever_it_is_switched_on() {
+fn ufw_allows_overlay_traffic_whenever_enabled() {
     let Some(lab) = Lab::without_swarm(2) else {
         return;
     };

@@ -147,7 +147,7 @@ fn workers_are_promoted_and_managers_demoted(lab: &Lab) {
 }
 
 #[test]
-fn a_manager_that_lost_its_disk_joins_again_and_says_what_is_left_of_it() {
+fn manager_rejoins_after_disk_loss_and_reports_old_node() {
     let Some(lab) = Lab::swarm(3, 3) else { return };
     let id = ["node", "inspect", &lab.name(3), "--format", "{{.ID}}"];
     let old = lab.ok(1, &id).trim().to_owned();

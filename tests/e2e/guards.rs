@@ -40,7 +40,7 @@ fn bad_input_is_refused_within_a_second_and_20_mib() {
 }
 
 #[test]
-fn the_daemon_leaves_no_core_dump_with_the_roots_key() {
+fn daemon_leaves_no_core_dump_with_the_ca_key() {
     let unit = include_str!("../../deploy/skep.service");
     assert!(unit.lines().any(|line| line == "LimitCORE=0"));
 }

@@ -190,7 +190,7 @@ fn disturb(lab: &Lab, round: usize) {
 
 #[test]
 #[ignore = "takes three minutes: --ignored --nocapture after changes of consensus or the proposer"]
-fn histories_are_linearizable_under_kills_pauses_and_cuts() {
+fn histories_are_linearizable_under_faults() {
     let Some(lab) = Lab::swarm(3, 3) else {
         return;
     };

@@ -49,14 +49,14 @@ impl Lab {
 }
 
 #[test]
-fn hosts_are_lost_and_cut_off() {
+fn swarm_handles_lost_and_partitioned_hosts() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     a_lost_hosts_tasks_run_elsewhere_and_none_is_doubled_when_it_is_back(&lab);
     a_host_that_was_cut_off_for_long_runs_nothing_twice_when_it_is_back(&lab);
 }
 
 #[test]
-fn hosts_are_away_for_a_moment_or_for_good() {
+fn swarm_handles_brief_and_permanent_host_outages() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     lab.create("web", 4, &[]);
     a_host_that_is_away_for_a_moment_keeps_its_containers(&lab);

@@ -124,7 +124,7 @@ fn a_removed_node_is_refused_at_once() {
 }
 
 #[test]
-fn hosts_join_by_tokens_and_strangers_get_nothing() {
+fn hosts_join_by_token_and_outsiders_are_rejected() {
     let Some(lab) = Lab::without_swarm(2) else {
         return;
     };
@@ -136,7 +136,7 @@ fn hosts_join_by_tokens_and_strangers_get_nothing() {
 }
 
 #[test]
-fn certificates_and_roots_are_exchanged_without_a_restart() {
+fn certificates_and_roots_rotate_without_a_restart() {
     let Some(lab) = Lab::swarm(3, 2) else { return };
     lab.create("web", 3, PATIENT);
     certificates_are_renewed_without_a_restart(&lab);
@@ -411,7 +411,7 @@ fn a_root_of_ones_own_takes_over_without_a_restart(lab: &Lab) {
 }
 
 #[test]
-fn short_lived_certificates_are_renewed_again_and_again() {
+fn short_lived_certificates_are_renewed_repeatedly() {
     let Some(lab) = Lab::with_daemon_flags(3, 2, "--cert-expiry-seconds 24") else {
         return;
     };

@@ -36,7 +36,7 @@ fn id(lab: &Lab, host: usize, name: &str) -> Option<String> {
 }
 
 #[test]
-fn images_go_to_the_hosts_that_need_them() {
+fn images_are_distributed_to_hosts_that_need_them() {
     let Some(lab) = Lab::swarm(3, 3) else { return };
     an_image_of_one_host_runs_on_hosts_that_have_never_seen_it(&lab);
     managers_that_lack_each_others_images_all_get_them(&lab);
@@ -133,7 +133,7 @@ fn managers_that_lack_each_others_images_all_get_them(lab: &Lab) {
 }
 
 #[test]
-fn an_image_is_pushed_to_all_nodes_though_one_of_them_dies() {
+fn image_push_to_all_nodes_survives_a_node_failure() {
     let Some(lab) = Lab::swarm(4, 1) else { return };
     lab.skep(1, &["image", "push", "team/none:1"])
         .expect_refusal(1, &["has no image team/none:1"]);
@@ -204,7 +204,7 @@ fn an_image_is_pushed_to_all_nodes_though_one_of_them_dies() {
 }
 
 #[test]
-fn images_that_came_for_tasks_go_when_no_spec_needs_them() {
+fn fetched_images_are_removed_when_no_spec_needs_them() {
     let flags = "--remove-images-after 3s";
     let Some(lab) = Lab::with_daemon_flags(2, 1, flags) else {
         return;

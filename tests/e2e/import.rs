@@ -69,7 +69,7 @@ fn old_swarm(lab: &Lab, folder: &Path) {
 }
 
 #[test]
-fn a_docker_swarm_moves_in() {
+fn docker_swarm_is_imported() {
     let Some(lab) = Lab::without_swarm(2) else {
         return;
     };
@@ -179,7 +179,7 @@ fn interrupt(lab: &Lab, takeover: &[&str], signal: Signal) -> String {
 }
 
 #[test]
-fn an_interrupted_takeover_finishes_or_goes_back() {
+fn interrupted_takeover_resumes_or_rolls_back() {
     let Some(lab) = Lab::without_swarm(2) else {
         return;
     };

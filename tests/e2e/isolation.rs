@@ -27,7 +27,7 @@ impl Lab {
 }
 
 #[test]
-fn no_packet_passes_from_one_network_to_another_or_to_the_swarms_own_ports() {
+fn networks_are_isolated_from_each_other_and_swarm_ports() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     for network in ["front", "back"] {
         lab.ok(1, &["network", "create", network]);
@@ -114,7 +114,7 @@ fn no_packet_passes_from_one_network_to_another_or_to_the_swarms_own_ports() {
 }
 
 #[test]
-fn tasks_reach_no_host_that_is_closed_to_them() {
+fn tasks_cannot_reach_blocked_hosts() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     lab.ok(1, &["network", "create", "open"]);
     lab.ok(1, &["network", "create", "--internal", "--ipv6", "closed"]);

@@ -34,7 +34,7 @@ impl Lab {
 const RUNS: &str = "{{len .ScheduleStatus.Runs}}";
 
 #[test]
-fn jobs_run_once_and_by_the_clock() {
+fn jobs_run_once_and_on_a_schedule() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     jobs_run_to_their_end_and_say_so_when_they_cannot(&lab);
     a_job_runs_by_the_clock_and_by_hand(&lab);

@@ -67,7 +67,7 @@ fn failed(cluster: &Cluster, stories: &[Story]) -> Vec<&'static str> {
 }
 
 #[test]
-fn clients_of_kubernetes_do_their_work() {
+fn kubernetes_clients_work() {
     let Some(cluster) = Cluster::new(3) else {
         return;
     };

@@ -71,7 +71,7 @@ fn holds(folder: &Path, word: &[u8]) -> bool {
 }
 
 #[test]
-fn a_locked_manager_waits_for_its_key_and_containers_run_on() {
+fn locked_manager_awaits_key_while_containers_run() {
     let Some(lab) = Lab::swarm(3, 3) else { return };
     lab.create("web", 3, &[]);
     lab.until_containers(&[1, 2, 3], "web", 3);
@@ -154,7 +154,7 @@ fn a_locked_manager_waits_for_its_key_and_containers_run_on() {
 }
 
 #[test]
-fn a_swarm_that_is_locked_from_the_start_can_be_left_without_its_key() {
+fn autolocked_swarm_can_be_left_without_its_key() {
     let Some(lab) = Lab::without_swarm(1) else {
         return;
     };

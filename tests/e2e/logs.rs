@@ -20,7 +20,7 @@ fn whole(lab: &Lab, host: usize, args: &[&str]) -> String {
 }
 
 #[test]
-fn logs_come_from_all_hosts_that_answer() {
+fn logs_come_from_all_responsive_hosts() {
     let Some(lab) = Lab::swarm(3, 2) else { return };
     what_a_logging_driver_adds_is_shown(&lab);
     logs_of_every_task_come_through_any_manager(&lab);

@@ -5,7 +5,7 @@ use crate::view::{CONVERGE, PATIENT};
 use crate::wait::eventually;
 
 #[test]
-fn a_manager_with_a_full_disk_does_not_count_until_there_is_space() {
+fn manager_with_full_disk_is_unhealthy_until_freed() {
     let Some(lab) = Lab::swarm(3, 3) else {
         return;
     };

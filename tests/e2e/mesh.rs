@@ -129,7 +129,7 @@ impl Load {
 }
 
 #[test]
-fn clients_reach_tasks_through_every_host_whatever_changes() {
+fn routing_mesh_works_on_every_host_through_changes() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     datagrams_to_a_published_port_show_their_sender_through_every_host(&lab);
     lab.ok(1, &["service", "rm", "echo"]);

@@ -53,7 +53,7 @@ fn sample(text: &str, metric: &str, label: &str) -> Result<f64, String> {
 }
 
 #[test]
-fn load_and_metrics_follow_what_containers_do() {
+fn load_and_metrics_track_container_activity() {
     let flags = "--metrics-addr 127.0.0.1:9324";
     let Some(lab) = Lab::with_daemon_flags(3, 3, flags) else {
         return;
@@ -143,7 +143,7 @@ fn load_and_metrics_follow_what_containers_do() {
 }
 
 #[test]
-fn the_rules_for_prometheus_are_sound() {
+fn prometheus_rules_are_valid() {
     if promtool(&["--version"]).output().is_err() {
         return eprintln!("NOT RUN: there is no promtool");
     }

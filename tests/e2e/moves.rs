@@ -13,7 +13,7 @@ fn hosts_of(lab: &Lab, service: &str) -> BTreeSet<usize> {
 }
 
 #[test]
-fn a_drain_keeps_to_the_budget_and_says_when_it_is_done_or_cannot_go_on() {
+fn drain_respects_budget_and_reports_done_or_blocked() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     cannot_go_on(&lab);
     lab.create("web", 6, &["--max-unavailable", "1"]);
@@ -79,7 +79,7 @@ fn cannot_go_on(lab: &Lab) {
 }
 
 #[test]
-fn lost_hosts_come_back_to_what_their_services_and_volumes_say() {
+fn returning_hosts_follow_service_and_volume_policies() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     the_service_says_who_stays(&lab);
     slots_return_to_the_hosts_of_their_volumes(&lab);
@@ -162,7 +162,7 @@ fn places(lab: &Lab) -> BTreeSet<(usize, String)> {
 }
 
 #[test]
-fn a_host_that_joins_gets_its_share_when_asked_for_or_by_itself() {
+fn new_host_is_rebalanced_manually_or_automatically() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     gets_its_share_when_asked_for(&lab);
     gets_its_share_by_itself(&lab);

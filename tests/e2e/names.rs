@@ -50,7 +50,7 @@ impl Lab {
 }
 
 #[test]
-fn names_lead_to_services_of_networks_and_stacks() {
+fn dns_resolves_services_in_networks_and_stacks() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     services_find_each_other_by_name_and_only_on_their_networks(&lab);
     a_stack_brings_its_networks_along_and_takes_them_away(&lab);

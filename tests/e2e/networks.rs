@@ -121,7 +121,7 @@ impl Lab {
 }
 
 #[test]
-fn networks_and_published_ports_lead_to_tasks_of_all_hosts() {
+fn networks_and_published_ports_reach_tasks_on_all_hosts() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     a_published_port_is_served_by_every_host_and_shows_the_client(&lab);
     tasks_on_several_hosts_reach_each_other_and_other_networks_do_not(&lab);

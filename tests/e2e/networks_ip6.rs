@@ -37,7 +37,7 @@ impl Lab {
 }
 
 #[test]
-fn swarms_have_networks_of_both_families_by_ipv6_alone() {
+fn dual_stack_networks_work_on_ipv6_only_hosts() {
     let Some(lab) = Lab::without_swarm(2) else {
         return;
     };

@@ -30,7 +30,7 @@ impl Lab {
 }
 
 #[test]
-fn a_way_between_tasks_is_walked_to_where_it_breaks() {
+fn path_trace_finds_where_connectivity_breaks() {
     let Some(lab) = Lab::swarm(2, 2) else { return };
     let [first, second] = [1, 2].map(|host| format!("node.hostname=={}", lab.name(host)));
     for network in ["back", "other"] {

@@ -77,7 +77,7 @@ impl People<'_> {
 }
 
 #[test]
-fn people_do_what_their_role_allows_until_it_is_revoked() {
+fn roles_are_enforced_until_revoked() {
     let folder = tempfile::tempdir().unwrap();
     let names = crate::lab::subnets().map(|subnet| format!("{subnet}.11"));
     let server = folder.path().join("server");

@@ -7,7 +7,7 @@ use crate::view::CONVERGE;
 use crate::wait::eventually;
 
 #[test]
-fn tasks_are_spread_over_labels_and_get_resources_of_their_own() {
+fn tasks_spread_over_labels_and_get_exclusive_resources() {
     let flags = "--generic-resource SSD=2 --generic-resource CARD=a --generic-resource CARD=b";
     let Some(lab) = Lab::with_daemon_flags(3, 1, flags) else {
         return;
@@ -107,7 +107,7 @@ fn resources_are_told_to_their_tasks(lab: &Lab) {
 }
 
 #[test]
-fn tasks_are_packed_and_the_more_important_ones_make_room() {
+fn tasks_are_packed_and_higher_priority_preempts() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     let strategy = ["--placement-strategy", "binpack"];
     let little = ["--reserve-memory", "16m"];

@@ -3,7 +3,7 @@
 use crate::lab::{IMAGE, Lab};
 
 #[test]
-fn a_plan_tells_what_an_update_then_does() {
+fn plan_matches_the_actual_update() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     let create = [
         "service",

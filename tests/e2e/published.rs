@@ -15,7 +15,7 @@ use crate::view::CONVERGE;
 use crate::wait::eventually;
 
 #[test]
-fn published_ports_are_as_they_are_asked_for() {
+fn published_ports_match_their_spec() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     a_task_is_told_who_the_client_is_where_it_asks_for_that(&lab);
     ports_of_sctp_lead_to_tasks_on_other_hosts(&lab);

@@ -9,7 +9,7 @@ const FATAL: &str = "sh -c 'echo starting; echo no DATABASE_URL; exit 1'";
 const CAUSE: &str = "non-zero exit (1): no DATABASE_URL (skep service logs";
 
 #[test]
-fn the_first_cause_of_a_failure_is_told_wherever_one_looks() {
+fn root_cause_of_a_failure_is_shown_everywhere() {
     let Some(lab) = Lab::swarm(1, 1) else { return };
     let told = lab.ok(1, &["explain"]);
     assert!(told.starts_with("nothing is wrong\n"), "{told}");

@@ -3,7 +3,7 @@
 use crate::lab::{IMAGE, Lab};
 
 #[test]
-fn a_manager_refuses_what_is_wrong_or_ends_it() {
+fn manager_rejects_bad_input_and_quorum_loss() {
     let Some(lab) = Lab::swarm(1, 1) else { return };
     bad_input_names_the_field_and_changes_nothing(&lab);
     removing_or_demoting_what_quorum_needs_is_refused(&lab);

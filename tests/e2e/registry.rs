@@ -11,7 +11,7 @@ use crate::view::CONVERGE;
 use crate::wait::eventually;
 
 #[test]
-fn a_service_brings_the_credentials_of_its_images_registry() {
+fn service_uses_its_registry_credentials() {
     if !server::is_possible() {
         return;
     }

@@ -16,7 +16,7 @@ fn replicas(lab: &Lab) -> String {
 }
 
 #[test]
-fn services_scale_by_load_that_is_known() {
+fn services_scale_on_measured_load() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     an_unknown_load_is_said_and_changes_nothing(&lab);
     replicas_follow_the_load_up_and_down(&lab);

@@ -16,7 +16,7 @@ fn spread(containers: &[Container]) -> BTreeMap<usize, usize> {
 }
 
 #[test]
-fn services_spread_over_hosts_that_take_them() {
+fn services_spread_over_eligible_hosts() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     a_service_spreads_scales_and_goes(&lab);
     a_global_service_runs_once_on_every_node(&lab);
@@ -24,7 +24,7 @@ fn services_spread_over_hosts_that_take_them() {
 }
 
 #[test]
-fn tasks_are_placed_replaced_and_started_again() {
+fn tasks_are_placed_replaced_and_restarted() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     a_constraint_is_kept_and_an_unplaceable_task_says_why(&lab);
     an_update_replaces_every_task_and_a_rollback_brings_it_back(&lab);

@@ -30,7 +30,7 @@ fn ids(lab: &Lab, service: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_stack_is_what_its_file_says() {
+fn deployed_stack_matches_its_file() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("site.conf"), "first\n").unwrap();

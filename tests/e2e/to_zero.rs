@@ -79,7 +79,7 @@ fn the_first_connection_is_held_until_a_task_is_ready() {
 }
 
 #[test]
-fn a_connection_that_no_task_can_take_is_refused_in_time() {
+fn unservable_connection_is_refused_at_the_timeout() {
     let Some(lab) = Lab::swarm(1, 1) else { return };
     let flags = ["--publish", "8080:80", "--constraint", "node.labels.a==b"];
     let idle = ["--scale-min", "0", "--scale-wake-timeout", "3s"];
@@ -117,7 +117,7 @@ fn a_connection_that_no_task_can_take_is_refused_in_time() {
 }
 
 #[test]
-fn only_unused_services_go_idle_and_their_releases_are_verified() {
+fn only_unused_services_idle_and_releases_are_verified() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     lab.ok(1, &["network", "create", "inner"]);
     let on = |host| format!("node.hostname=={}", lab.name(host));

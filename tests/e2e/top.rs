@@ -89,7 +89,7 @@ impl Drop for Terminal {
 }
 
 #[test]
-fn the_swarm_is_live_on_a_terminal() {
+fn top_shows_live_swarm_state() {
     let Some(lab) = Lab::swarm(1, 1) else { return };
     let script = "i=0; while :; do i=$((i + 1)); printf 'tick\\033[2J %s\\n' $i; sleep 1; done";
     let create = ["service", "create", "--name", "talk", IMAGE];

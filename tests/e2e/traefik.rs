@@ -109,7 +109,7 @@ fn until_routed(lab: &Lab, count: usize) {
 }
 
 #[test]
-fn the_usual_stack_routes_through_a_scale_an_update_and_restarts_of_the_daemons() {
+fn traefik_routes_through_scale_update_and_restarts() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     provide_images(&lab, 1);
     let folder = tempfile::tempdir().unwrap();

@@ -85,14 +85,14 @@ fn create(lab: &Lab, name: &str, replicas: usize, flags: &[&str]) {
 }
 
 #[test]
-fn updates_keep_to_their_order_and_to_canaries() {
+fn updates_honour_order_and_canaries() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     start_first_never_has_less_and_stop_first_never_more(&lab);
     canaries_are_promoted_or_called_off(&lab);
 }
 
 #[test]
-fn tasks_that_fail_are_replaced_and_tell_why() {
+fn failed_tasks_are_replaced_and_report_why() {
     let Some(lab) = Lab::swarm(1, 1) else { return };
     an_update_that_fails_is_paused_or_taken_back(&lab);
     an_unhealthy_task_is_replaced_and_its_last_probe_told(&lab);

@@ -302,7 +302,7 @@ fn keep_their_data(lab: &Lab, containers: &[Container; 2]) {
 }
 
 #[test]
-fn a_swarm_is_upgraded_host_by_host_under_load_and_goes_back() {
+fn swarm_upgrades_and_downgrades_host_by_host_under_load() {
     let Some(older) = older() else { return };
     let Some(lab) = Lab::engines(4) else { return };
     let new = skep_binary();

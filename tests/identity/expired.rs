@@ -52,7 +52,7 @@ impl Swarm {
 }
 
 #[tokio::test]
-async fn only_a_nodes_newest_certificate_is_renewed_once_it_has_expired() {
+async fn only_the_newest_expired_certificate_can_be_renewed() {
     let swarm = Swarm::found(None).await;
     let joined = swarm.join(&swarm.tokens().worker).await.unwrap();
     let now_ns = now_ns();
@@ -98,7 +98,7 @@ async fn only_a_nodes_newest_certificate_is_renewed_once_it_has_expired() {
 }
 
 #[tokio::test]
-async fn a_node_renews_where_the_operator_says_once_all_managers_it_knew_are_gone() {
+async fn node_renews_at_given_address_if_all_managers_are_gone() {
     let swarm = Swarm::found(None).await;
     // Nobody else gets this port, and nobody listens on it.
     let gone = tokio::net::TcpSocket::new_v4().unwrap();
@@ -134,7 +134,7 @@ async fn a_node_renews_where_the_operator_says_once_all_managers_it_knew_are_gon
 }
 
 #[tokio::test]
-async fn a_node_asks_again_if_the_answer_to_its_expired_certificate_got_lost() {
+async fn expired_node_retries_renewal_after_a_lost_response() {
     const MINUTE_NS: i64 = 60 * SECOND_NS;
     let swarm = Swarm::found(None).await;
     // The time of the newest certificate is not known of nodes that an earlier version registered.

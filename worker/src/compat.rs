@@ -1,14 +1,9 @@
 //! Deprecated public names of earlier releases. Nothing in this workspace uses them.
 
 mod network {
-    use skep_proto::v1::Assignment;
-    use skep_proto::v1::Encryption;
-    use skep_proto::v1::NetworkTables;
+    use skep_proto::v1::{Assignment, Encryption, NetworkTables};
 
-    use crate::network::Bridges;
-    use crate::network::Joined;
-    use crate::network::Keys;
-    use crate::network::Networks;
+    use crate::network::{Bridges, Joined, Keys, Networks};
     use crate::runtime::Result;
 
     impl Bridges {
@@ -19,21 +14,13 @@ mod network {
     }
 
     impl Keys {
-        #[deprecated = "use `public_keys`"]
-        pub fn told(&self) -> Encryption {
-            Self::public_keys(self)
-        }
+        skep_proto::renamed! { fn told(&self) -> Encryption = public_keys; }
     }
 
     impl Networks {
-        #[deprecated = "use `apply_change`"]
-        pub fn tell(&self, change: NetworkTables) -> Result<(), String> {
-            Self::apply_change(self, change)
-        }
-
-        #[deprecated = "use `has_tables`"]
-        pub fn is_told(&self) -> bool {
-            Self::has_tables(self)
+        skep_proto::renamed! {
+            fn tell(&self, change: NetworkTables) -> Result<(), String> = apply_change;
+            fn is_told(&self) -> bool = has_tables;
         }
     }
 }
@@ -41,27 +28,18 @@ mod network {
 mod network_tables {
     use skep_proto::v1::NetworkTables;
 
-    use crate::network::tables::Group;
-    use crate::network::tables::Held;
-    use crate::network::tables::Key;
-    use crate::network::tables::Tables;
+    use crate::network::tables::{Group, Held, Key, Tables};
 
     impl Held {
-        #[deprecated = "use `apply_change`"]
-        pub fn tell(&self, change: NetworkTables) -> Result<(), String> {
-            Self::apply_change(self, change)
+        skep_proto::renamed! {
+            fn tell(&self, change: NetworkTables) -> Result<(), String> = apply_change;
         }
     }
 
     impl Tables {
-        #[deprecated = "use `apply_change`"]
-        pub fn tell(&mut self, change: NetworkTables) -> Result<(), String> {
-            Self::apply_change(self, change)
-        }
-
-        #[deprecated = "use `services_on`"]
-        pub fn of(&self, network_id: &str) -> impl Iterator<Item = (&Key, &Group)> {
-            Self::services_on(self, network_id)
+        skep_proto::renamed! {
+            fn tell(&mut self, change: NetworkTables) -> Result<(), String> = apply_change;
+            fn of(&self, network_id: &str) -> impl Iterator<Item = (&Key, &Group)> = services_on;
         }
     }
 }
@@ -75,25 +53,22 @@ mod runtime_reached {
     use futures_util::stream::Stream;
 
     use crate::runtime::Result;
-    use crate::runtime::reached::Contact;
-    use crate::runtime::reached::Piece;
+    use crate::runtime::reached::{Contact, Piece};
 
     impl Contact {
-        #[deprecated = "use `from_output`"]
-        pub fn of_output(output: impl Stream<Item = Result<Piece>> + Send + 'static) -> Self {
-            Self::from_output(output)
+        skep_proto::renamed! {
+            fn of_output(output: impl Stream<Item = Result<Piece>> + Send + 'static) -> Self
+                = Self::from_output;
         }
     }
 }
 
 mod runtime_simulated {
-    use crate::runtime::simulated::Behaviour;
-    use crate::runtime::simulated::Simulated;
+    use crate::runtime::simulated::{Behaviour, Simulated};
 
     impl Simulated {
-        #[deprecated = "use `set_behaviour`"]
-        pub fn behave(&self, change: impl FnOnce(&mut Behaviour)) {
-            Self::set_behaviour(self, change)
+        skep_proto::renamed! {
+            fn behave(&self, change: impl FnOnce(&mut Behaviour)) = set_behaviour;
         }
     }
 }

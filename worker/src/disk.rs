@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_full_by_its_free_space_or_for_a_while_after_an_error() {
+    fn disk_is_full_on_low_space_or_after_a_recent_error() {
         assert!(is_full(false, Some(0), None));
         assert!(!is_full(false, None, None));
         assert!(!is_full(false, Some(FREE_MIN), None));

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_counts_and_names_add_up() {
+    fn counts_are_parsed_and_names_accumulate() {
         let all = read(&["SSD=3", "GPU=a", "GPU=b"]).unwrap();
         assert_eq!((all[0].kind.as_str(), all[0].count), ("SSD", 3));
         assert_eq!(all[1].names, ["a", "b"]);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_named() {
+    fn invalid_resources_are_reported() {
         for (texts, why) in [
             (&["GPU"][..], "expected KIND=VALUE"),
             (&["=1"], "kind must be"),

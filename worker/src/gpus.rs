@@ -224,7 +224,7 @@ kind: nvidia.com/gpu
 "#;
 
     #[test]
-    fn specs_are_found_and_each_gpu_counts_once() {
+    fn cdi_specs_are_found_and_each_gpu_counts_once() {
         let dir = tempfile::tempdir().unwrap();
         let places = places(dir.path());
         assert_eq!(
@@ -254,7 +254,7 @@ kind: nvidia.com/gpu
     }
 
     #[test]
-    fn the_engines_own_list_comes_first() {
+    fn engine_device_list_takes_precedence() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("etc")).unwrap();
         std::fs::write(dir.path().join("etc/nvidia.yaml"), NVIDIA).unwrap();
@@ -269,7 +269,7 @@ kind: nvidia.com/gpu
     }
 
     #[test]
-    fn nvidias_device_files_count_where_the_engine_has_the_runtime() {
+    fn nvidia_device_files_count_if_engine_has_the_runtime() {
         let dir = tempfile::tempdir().unwrap();
         let places = places(dir.path());
         std::fs::create_dir_all(&places.dev).unwrap();
@@ -281,7 +281,7 @@ kind: nvidia.com/gpu
     }
 
     #[test]
-    fn specs_count_only_where_the_engine_can_give_what_they_name() {
+    fn cdi_specs_count_only_if_the_engine_supports_them() {
         let dir = tempfile::tempdir().unwrap();
         let places = places(dir.path());
         std::fs::create_dir_all(dir.path().join("etc")).unwrap();
@@ -297,7 +297,7 @@ kind: nvidia.com/gpu
     }
 
     #[test]
-    fn the_operators_list_counts_instead() {
+    fn operator_list_overrides_discovery() {
         let dir = tempfile::tempdir().unwrap();
         let declared = vec![GenericResource {
             kind: "gpu".into(),

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_given_name_stays_and_the_hosts_own_is_asked_for() {
+    fn hostname_defaults_to_the_system_hostname() {
         assert_eq!(hostname("web-1"), "web-1");
         let own = nix::unistd::gethostname().unwrap();
         assert_eq!(hostname(""), own.to_str().unwrap());

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_other_nodes_containers_are_meant() {
+    fn filter_matches_only_containers_of_other_nodes() {
         let owner = Owner {
             node_id: "n1".into(),
             ..Owner::default()

@@ -317,7 +317,7 @@ mod tests {
     use crate::testing::{Swarm, create, host, node_state, spec};
 
     #[test]
-    fn an_unknown_name_suggests_that_of_the_stack() {
+    fn unknown_name_suggests_stack_prefixed_name() {
         let mut swarm = Swarm::founded();
         swarm.ok(create(spec("shop_web")));
         let world = &swarm.world;

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_written_as_people_write_them() {
+    fn amounts_are_human_readable() {
         assert_eq!(format_bytes(512 << 20), "512 MiB");
         assert_eq!(format_bytes(3 << 29), "1.5 GiB");
         assert_eq!(format_bytes(100), "100 B");

@@ -164,7 +164,7 @@ fn needed(cpus: f64) -> u64 {
 const HOUR: i64 = 3_600;
 
 #[test]
-fn a_day_is_followed_without_flapping() {
+fn daily_load_is_tracked_without_flapping() {
     // Load is low at night, highest in the early evening, and has a smaller peak at noon.
     let day = |at: i64| {
         let part = at as f64 / (24 * HOUR) as f64;
@@ -203,7 +203,7 @@ fn a_noisy_plateau_settles() {
 }
 
 #[test]
-fn a_spike_is_met_within_a_minute_and_paid_for_no_longer_than_the_window() {
+fn spike_scales_up_in_a_minute_and_down_after_window() {
     let (from, to) = (HOUR, HOUR + 300);
     let spike = |at: i64| if (from..to).contains(&at) { 12.0 } else { 1.5 };
     for seed in 0..20 {
@@ -229,7 +229,7 @@ fn a_spike_is_met_within_a_minute_and_paid_for_no_longer_than_the_window() {
 
 /// Real requests are noisy: from one reading to the next, a third more or less is usual.
 #[test]
-fn recorded_requests_turn_at_most_once_in_ten_minutes() {
+fn recorded_load_reverses_at_most_once_in_ten_minutes() {
     let recorded = include_str!("load_curves/requests.txt");
     let recorded = recorded.lines().filter(|line| !line.starts_with('#'));
     let requests: Vec<f64> = recorded
@@ -253,7 +253,7 @@ fn recorded_requests_turn_at_most_once_in_ten_minutes() {
 }
 
 #[test]
-fn bursts_turn_at_most_once_in_ten_minutes() {
+fn bursts_reverse_at_most_once_in_ten_minutes() {
     for seed in 0..20 {
         let moments = played(6 * HOUR, Noise::new(seed, 0.4), |_| 6.0);
         assert_calm(&moments, seed);

@@ -80,7 +80,7 @@ use skep_proto::v1::{
 use words::{has, report, set};
 
 #[test]
-fn every_script_is_answered_as_written() {
+fn every_script_matches_its_transcript() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let rewrite = std::env::var("SKEP_REWRITE").is_ok();
     let mut count = 0;

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_powers_of_two_at_most_the_value() {
+    fn percentiles_round_down_to_powers_of_two() {
         let mut histogram = Histogram::<()>::new();
         histogram.record_n(5, 90);
         histogram.record_n(1000, 9);

@@ -42,7 +42,7 @@ async fn actions(mut records: Records) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn records_outlive_the_process_and_half_a_record_is_left_out() {
+async fn records_survive_restart_and_torn_record_is_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path());
     log.write(record("ann", "one"));
@@ -75,7 +75,7 @@ async fn records_outlive_the_process_and_half_a_record_is_left_out() {
 }
 
 #[tokio::test]
-async fn a_newest_file_that_cannot_be_read_does_not_stop_the_log() {
+async fn unreadable_newest_file_does_not_stop_logging() {
     let dir = tempfile::tempdir().unwrap();
     // Not even root can read a directory as a file.
     std::fs::create_dir(dir.path().join(format!("{:020}.log", 1))).unwrap();
@@ -91,7 +91,7 @@ async fn a_newest_file_that_cannot_be_read_does_not_stop_the_log() {
 }
 
 #[tokio::test]
-async fn the_oldest_records_go_when_the_log_is_full() {
+async fn oldest_records_are_dropped_when_log_is_full() {
     let dir = tempfile::tempdir().unwrap();
     let limits = disk::Limits {
         file_bytes: 1_000,
@@ -129,7 +129,7 @@ async fn the_oldest_records_go_when_the_log_is_full() {
 }
 
 #[tokio::test]
-async fn no_call_waits_for_a_log_that_is_not_written_in_time() {
+async fn slow_audit_log_does_not_block_calls() {
     let dir = tempfile::tempdir().unwrap();
     let place = Some(dir.path().to_owned());
     let (log, start) = AuditLog::with_deferred_writer(place, disk::LIMITS, credentials());
@@ -149,7 +149,7 @@ async fn no_call_waits_for_a_log_that_is_not_written_in_time() {
 }
 
 #[tokio::test]
-async fn who_follows_gets_each_record_once() {
+async fn follower_gets_each_record_once() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path());
     log.write(record("ann", "old"));

@@ -96,7 +96,7 @@ fn status(swarm: &MemorySwarm) -> BackupStatus {
 }
 
 #[tokio::test]
-async fn whoever_leads_writes_the_backup_that_is_owed_and_records_it() {
+async fn leader_writes_and_records_the_due_backup() {
     let (swarm, disk, stop) = start(vec![Ok(42)]);
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert_eq!(disk.written.lock().len(), 0, "another leads");
@@ -127,7 +127,7 @@ async fn a_failure_is_recorded_with_its_reason() {
 }
 
 #[tokio::test]
-async fn a_backup_ends_with_the_leadership_and_the_next_leader_begins_anew() {
+async fn backup_aborts_on_leader_change_and_restarts() {
     let (swarm, disk, stop) = start(Vec::new());
     swarm.leadership.send_replace(led(2, true));
     until("begun", || disk.written.lock().len() == 1).await;

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_to_an_old_request_for_votes_begins_no_abstention() {
+    fn stale_vote_response_does_not_trigger_abstention() {
         let eligibility = Eligibility::new(2, false);
         let (asked_with, since) = (Some(entry(1, 10)), Some(entry(2, 11)));
         assert!(eligibility.may_count_votes(asked_with, asked_with));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_only_rise_and_go_with_their_member() {
+    fn positions_only_rise_and_are_removed_with_member() {
         let eligibility = Eligibility::new(2, false);
         eligibility.record_acknowledged(3, entry(3, 10));
         eligibility.record_acknowledged(3, entry(3, 4));

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_entry_survives_the_disk() {
+    fn every_entry_kind_round_trips() {
         let group = Membership::new(
             vec![BTreeSet::from([1, 2])],
             BTreeMap::from([
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_without_a_place_is_refused() {
+    fn entry_without_log_id_is_rejected() {
         let error = entry_from_proto(RaftEntry::default()).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }

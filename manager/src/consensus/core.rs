@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quorum_is_one_of_both_groups_while_they_change() {
+    fn joint_consensus_needs_a_quorum_of_both_groups() {
         let members: BTreeMap<_, _> = (1..=5).map(|id| (id, Member::default())).collect();
         let old = BTreeSet::from([1, 2, 3]);
         let new = BTreeSet::from([3, 4, 5]);

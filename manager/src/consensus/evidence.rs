@@ -177,7 +177,7 @@ mod tests {
     const SOON: Duration = Duration::from_millis(1);
 
     #[tokio::test]
-    async fn a_lost_link_alone_excuses_no_election() {
+    async fn lost_link_alone_does_not_justify_an_election() {
         let (evidence, vote) = (PeerEvidence::default(), Vote::new_committed(3, 1));
         evidence.link_up(1, 7);
         evidence.link_down(1);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_that_is_back_as_another_process_was_gone() {
+    async fn restarted_leader_process_counts_as_lost() {
         let (evidence, vote) = (PeerEvidence::default(), Vote::new_committed(3, 1));
         evidence.link_up(1, 7);
         evidence.link_down(1);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hand_over_excuses_the_end_of_that_term_only() {
+    async fn handover_justifies_an_election_for_its_term_only() {
         let evidence = PeerEvidence::default();
         evidence.record_handover(Vote::new_committed(3, 1));
         assert!(

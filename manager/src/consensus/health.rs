@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_has_a_few_seconds_to_answer_and_to_write() {
+    fn member_gets_a_grace_period_to_respond_and_write() {
         let (start, connected) = (Instant::now(), BTreeSet::from([1, 2]));
         let mut tenure = TermObservations::new(1, &connected, start);
         tenure.observe(entry(10), &connected, start);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_returns_is_unhealthy_until_it_has_what_it_missed() {
+    fn returning_member_is_unhealthy_until_caught_up() {
         let now = Instant::now();
         let mut tenure = TermObservations::new(1, &BTreeSet::from([1]), now);
         tenure.observe(entry(10), &BTreeSet::from([1, 2]), now);
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_blames_itself_only_if_the_others_can_do_without_it() {
+    fn manager_blames_itself_only_if_others_have_a_quorum() {
         let closed_port = [(2, 1), (3, 1)];
         assert_eq!(blamed(&closed_port, CONNECT_GRACE), [1]);
         assert!(blamed(&closed_port, CONNECT_GRACE / 2).is_empty());

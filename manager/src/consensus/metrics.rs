@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commits_are_counted_up_to_each_bound() {
+    fn commit_histogram_buckets_are_cumulative() {
         let commits = CommitHistogram::default();
         for us in [1, 500, 501, 9_000_000] {
             commits.record(Duration::from_micros(us));

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn news_beyond_the_limit_are_let_go_and_counted() {
+    fn events_over_the_limit_are_dropped_and_counted() {
         let all: Vec<_> = (1..=9).map(|version| of_a_config(version, 2_000)).collect();
         let mut unread = UnreadQueue::new(8_000);
         for applied in &all {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_has_no_endless_list_of_small_news() {
+    fn backlog_of_small_events_is_bounded() {
         let mut unread = UnreadQueue::new(usize::MAX);
         for _ in 0..=ITEMS_MAX {
             unread.push(Ok(FeedItem::Led(Vec::new())));

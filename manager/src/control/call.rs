@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_ends_a_little_before_its_caller_gives_up() {
+    fn call_times_out_just_before_the_caller_deadline() {
         assert_eq!(timeout(&MetadataMap::new()), Ok(TIMEOUT_DEFAULT));
         assert_eq!(asked("10S"), Ok(Duration::from_millis(9_950)));
         assert_eq!(asked("100m"), Ok(Duration::from_millis(90)));

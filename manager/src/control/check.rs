@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_made_for_a_caller_without_the_right() {
+    fn nothing_is_prepared_for_an_unauthorised_caller() {
         let mut swarm = Swarm::founded();
         let grant = ContextGrant {
             name: "ann".to_owned(),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_taken_by_a_service_before_it() {
+    fn port_conflicts_with_earlier_service_in_the_batch() {
         let swarm = Swarm::founded();
         let mut writes = vec![service("one", |spec| {
             publishing(spec);

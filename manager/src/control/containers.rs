@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_container_is_refused_with_those_there_are() {
+    fn unknown_container_error_lists_existing_ones() {
         let template = Template {
             task: Some(TaskSpec {
                 companions: ["proxy", "log"]

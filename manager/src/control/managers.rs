@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_whether_quorum_survives_another_loss() {
+    fn reports_whether_quorum_survives_another_loss() {
         let well = explained(3, &[]);
         assert_eq!(well.headline, "nothing is wrong");
         assert_eq!(

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_the_same_names_on_every_manager_and_others_have_others() {
+    fn generated_names_are_deterministic_per_request() {
         let world = World::default();
         let names = |id: &str| -> Vec<String> {
             let mut names = NameGenerator::for_request(&nameless(id)).unwrap();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_has_a_name_or_needs_none_is_left_alone() {
+    fn no_name_is_generated_if_given_or_not_needed() {
         let mut named = nameless("r1");
         if let Some(Verb::CreateService(verb)) = &mut named.verb {
             verb.spec.as_mut().unwrap().name = "web".to_owned();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn every_word_is_there_once_and_may_be_part_of_a_name() {
+    fn name_words_are_unique_and_valid() {
         for words in [ADJECTIVES, NOUNS] {
             assert_eq!(words.iter().collect::<BTreeSet<_>>().len(), words.len());
             assert!(

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_caller_leaves_places_for_others() {
+    fn one_caller_cannot_take_all_permits() {
         let places = StreamLimiter::new(4, "watches");
         let caller = |name: &str, role| {
             let peer = Peer {

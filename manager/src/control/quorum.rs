@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demotion_leaves_a_quorum_that_can_be_reached() {
+    fn demotion_must_leave_a_reachable_quorum() {
         let (up, down) = (true, false);
         assert!(!refused(&[(1, up), (2, up), (3, up)], "n2"));
         assert!(

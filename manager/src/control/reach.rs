@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_means_the_first_of_its_tasks_that_runs() {
+    fn service_resolves_to_its_first_running_task() {
         let service = Service {
             meta: Some(Meta {
                 id: "s1".into(),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_says_what_was_run_and_not_with_which_variables() {
+    fn audit_log_records_command_but_not_environment() {
         let exec = ExecCommand {
             command: vec!["psql".into(), "-l".into()],
             env: vec!["PGPASSWORD=hunter2".into()],
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_means_its_live_task_and_not_one_that_was_replaced() {
+    fn service_resolves_to_live_task_not_a_replaced_one() {
         use skep_core::testing::{NODE, Swarm, create, spec};
         let mut swarm = Swarm::founded();
         swarm.ok(create(spec("db")));

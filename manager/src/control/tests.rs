@@ -317,7 +317,7 @@ fn code<T: std::fmt::Debug>(answer: Result<T, tonic::Status>) -> Code {
 }
 
 #[tokio::test]
-async fn a_write_is_read_back_and_an_error_keeps_its_field_and_hint() {
+async fn write_is_readable_and_error_keeps_field_and_hint() {
     let lab = lab().await;
     let mut client = lab.local().await;
     let made = client.write(create("web")).await.unwrap().into_inner();
@@ -392,7 +392,7 @@ async fn a_request_without_an_id_gets_one_and_a_prepared_secret() {
 }
 
 #[tokio::test]
-async fn an_operator_asks_for_a_new_root_and_a_manager_makes_it() {
+async fn manager_generates_a_new_root_ca_on_request() {
     let lab = lab().await;
     let mut client = lab.local().await;
     client
@@ -426,7 +426,7 @@ async fn an_operator_asks_for_a_new_root_and_a_manager_makes_it() {
 }
 
 #[tokio::test]
-async fn a_mark_is_the_same_until_something_changes() {
+async fn change_marker_is_stable_until_a_write() {
     let lab = lab().await;
     let mut client = lab.local().await;
     let mut mark = async || client.mark(MarkRequest {}).await.unwrap().into_inner();
@@ -437,7 +437,7 @@ async fn a_mark_is_the_same_until_something_changes() {
 }
 
 #[tokio::test]
-async fn self_is_the_node_that_was_asked() {
+async fn self_resolves_to_the_node_that_was_called() {
     let lab = lab().await;
     let mut client = lab.local().await;
     let me = GetRequest {
@@ -456,7 +456,7 @@ async fn self_is_the_node_that_was_asked() {
 }
 
 #[tokio::test]
-async fn whoever_may_not_ask_is_refused_and_nothing_changes() {
+async fn unauthorised_caller_is_rejected_without_changes() {
     let lab = lab().await;
     lab.node("worker1", Role::Worker);
     lab.node("manager2", Role::Manager);
@@ -510,7 +510,7 @@ async fn whoever_may_not_ask_is_refused_and_nothing_changes() {
 }
 
 #[tokio::test]
-async fn a_read_waits_for_a_leader_no_longer_than_its_caller() {
+async fn read_waits_for_a_leader_only_until_its_deadline() {
     let lab = lab().await;
     lab.memory.leadership.send_replace(Leadership::default());
     let mut client = lab.local().await;

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_as_fit_are_let_in_and_a_place_is_given_back() {
+    fn admission_is_limited_and_permits_are_released() {
         let gate = HandshakeLimiter::with_capacity(2);
         let first = gate.try_acquire(1).unwrap();
         let _second = gate.try_acquire(2).unwrap();
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_turned_away_comes_back_when_there_is_room() {
+    fn rejected_node_retries_when_capacity_is_free() {
         let second = 1_000_000_000;
         assert_eq!(retry_delay(4_000, 0, second), Duration::from_secs(2));
         assert_eq!(retry_delay(4_000, 1_000, second), Duration::from_secs(2));

@@ -124,7 +124,7 @@ mod tests {
     use crate::dispatch::testkit::{put_service, put_task, remove, world_of};
 
     #[test]
-    fn an_assignment_is_the_record_and_its_template() {
+    fn assignment_combines_task_record_and_template() {
         let world = world_of([put_service("s1", "web", 3), put_task("t1", "s1", "n1", 3)]);
         let told = assignments_of(&world, "n1");
         assert_eq!(told.len(), 1);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_is_not_echoed_and_a_wish_is_told() {
+    fn only_desired_state_changes_are_sent_to_the_node() {
         let before = Task::default();
         let mut after = before.clone();
         after.status = Some(TaskStatus {

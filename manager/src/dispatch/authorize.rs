@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn only_nodes_of_this_swarm_may_speak() {
+    fn only_nodes_of_this_swarm_are_authorised() {
         let mut world = world_of([put(cluster()), put(node("n1"))]);
         let worker = certified("n1", CLUSTER, PeerRole::Worker);
         assert!(authorize(&world, &worker).is_ok());
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_on_the_leaders_host_goes_by_what_it_advertises() {
+    fn manager_on_leader_host_uses_its_advertised_address() {
         let mut manager = node("n1");
         manager.manager = Some(ManagerStatus {
             addr: "10.0.0.1:2377".to_owned(),

@@ -53,7 +53,7 @@ mod tests {
     use crate::dispatch::testkit::{node, put, world_of};
 
     #[test]
-    fn what_a_host_has_stands_while_its_engine_is_silent() {
+    fn description_is_kept_while_engine_is_unresponsive() {
         let mut known = node("n1");
         let full = NodeDescription {
             hostname: "old".to_owned(),

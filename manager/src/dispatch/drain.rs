@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_answers_is_given_up() {
+    fn unacknowledged_unlisting_times_out() {
         let unlisting = DrainTracker::default();
         for version in 0..=WAITING_MAX as u64 {
             unlisting.begin(version, &[place("a")], ["n2".to_owned()].into());

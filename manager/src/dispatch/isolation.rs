@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_of_the_leader_spares_even_one_node() {
+    fn leader_stall_spares_even_a_single_node() {
         let mut doubt = IsolationDetector::default();
         assert!(spares(&mut doubt, &[1, 7_000], 5_000, 7_000));
         assert!(!spares(&mut doubt, &[1, 11_000], 5_000, 11_000));

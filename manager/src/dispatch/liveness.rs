@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_heard_is_ready_and_nothing_is_said_twice() {
+    fn live_node_is_marked_ready_only_once() {
         assert_eq!(say(NodeState::Ready, connected(1_000), 2_999), None);
         assert_eq!(
             say(NodeState::Down, connected(1_000), 1_001),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_heartbeat_connection_is_suspect_until_the_next_sign_of_life() {
+    fn broken_heartbeat_is_suspect_until_next_contact() {
         let mut vital = connected(1_000);
         vital.broken_ns = Some(1_200);
         assert_eq!(say(NodeState::Ready, vital, 1_200), Some(Step::Suspect));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_gives_a_fresh_grace() {
+    fn new_leader_restarts_the_grace_period() {
         let vital = VitalSigns {
             expected_ns: 10_000,
             ..VitalSigns::default()
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_of_the_leader_counts_against_nobody() {
+    fn leader_stall_does_not_count_against_nodes() {
         let mut vital = connected(1_000);
         vital.expected_ns = 60_000;
         assert_eq!(say(NodeState::Ready, vital, 60_001), None);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_being_told_of_is_left_alone() {
+    fn opening_session_gets_no_state_change() {
         let mut vital = lost(1_000, 1_000);
         vital.opening = true;
         assert_eq!(say(NodeState::Down, vital, 1_000), None);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_sets_the_period() {
+    fn cluster_spec_sets_the_heartbeat_period() {
         let cluster = Cluster {
             spec: Some(skep_proto::v1::ClusterSpec {
                 heartbeat_period_ns: Some(1_000),
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_very_large_swarm_beats_more_rarely_and_is_waited_for_longer() {
+    fn large_swarm_uses_longer_heartbeat_and_grace_periods() {
         let large = Timing::for_cluster(None, 10_000);
         assert_eq!(large.period_ns, 2_500_000_000);
         assert_eq!(large.grace_ns, 10_000_000_000);
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sessions_first_heartbeat_has_a_fresh_grace() {
+    fn first_heartbeat_gets_a_fresh_grace_period() {
         let mut vital = connected(1_000);
         vital.beaten = false;
         assert_eq!(say(NodeState::Ready, vital, 4_999), None);
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn while_very_many_arrive_nobodys_silence_counts() {
+    fn silence_is_ignored_during_a_connection_surge() {
         let second = MassReconnect::WINDOW_NS;
         let mut rush = MassReconnect::default();
         rush.note((3_000, 50), (50, 9), 10);
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_were_down_are_a_rush_when_they_come() {
+    fn returning_down_nodes_count_as_a_surge() {
         let mut rush = MassReconnect::default();
         let second = MassReconnect::WINDOW_NS;
         rush.note((3_000, 0), (0, 0), second);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rush_that_goes_on_ends_all_the_same() {
+    fn sustained_surge_still_times_out() {
         let mut rush = MassReconnect::default();
         for n in 1..10_000 {
             let now_ns = n * MassReconnect::WINDOW_NS / 10;

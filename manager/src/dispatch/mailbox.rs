@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn marks_come_together_and_once() {
+    async fn dirty_marks_are_coalesced_and_delivered_once() {
         let mailbox = Mailbox::default();
         mailbox.mark_tasks(3, ["b".to_owned(), "a".to_owned()]);
         mailbox.mark_tasks(4, ["a".to_owned()]);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn more_marks_than_fit_become_a_full_set() {
+    async fn mark_overflow_becomes_a_full_set() {
         let mailbox = Mailbox::default();
         mailbox.mark_tasks(9, (0..=DIRTY_MAX).map(|n| n.to_string()));
         mailbox.mark_tasks(10, ["another".to_owned()]);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_subscription_that_ends_before_it_was_told_is_never_told() {
+    async fn subscription_cancelled_before_delivery_is_not_sent() {
         let mailbox = Mailbox::default();
         let subscription = |id: &str| LogSubscription {
             id: id.to_owned(),

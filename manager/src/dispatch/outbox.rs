@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_messages_share_is_merged_into_each_without_a_copy() {
+    async fn shared_payload_is_merged_without_copying() {
         let tables = |ids: &[&str]| NetworkTables {
             peers: ids
                 .iter()

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_passes_and_then_one_at_a_time() {
+    fn burst_is_allowed_then_rate_limited() {
         let second = Duration::from_secs(1);
         let mut pace = RateLimiter::new(second, 5);
         let now = Instant::now() + second;

@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_session_that_ends_takes_nothing_with_it() {
+    fn ending_a_replaced_session_keeps_the_new_one() {
         let member = NodeEntry::new(1);
         let (old, new) = (session(1), session(2));
         assert!(member.open_session(&old, 2).unwrap().is_none());

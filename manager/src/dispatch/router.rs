@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_nodes_that_a_change_concerns_are_marked() {
+    fn only_affected_nodes_are_marked() {
         let mut world = world_of([
             put_service("s1", "web", 1),
             put_task("t1", "s1", "n1", 1),
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn managers_are_told_when_their_addresses_change_and_only_then() {
+    fn manager_list_is_sent_only_when_addresses_change() {
         let mut world = world_of([put_node("n1")]);
         let mut manager = node("n1");
         manager.manager = Some(ManagerStatus {
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_root_and_a_new_role_ask_for_certificates() {
+    fn new_root_or_role_triggers_certificate_renewal() {
         let mut old = node("n1");
         old.cert_trust = trust_digest(&cluster());
         let mut world = world_of([put(cluster()), put(old.clone())]);

@@ -182,7 +182,7 @@ mod tests {
     use crate::dispatch::testkit::{put_service, put_task, task_report as report, world_of};
 
     #[test]
-    fn a_node_is_heard_about_its_own_tasks_and_the_newest_counts() {
+    fn only_newest_reports_of_own_tasks_are_accepted() {
         let world = world_of([
             put_service("s1", "web", 1),
             put_task("t1", "s1", "n1", 1),

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_waiting_time_counts_once() {
+    fn hold_time_is_counted_once() {
         let report = |waited_ns| HeldService {
             service_id: "web".to_owned(),
             waited_ns,

@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_let_in_with_its_role_and_no_other() {
+    fn node_is_authorised_only_for_its_role() {
         let world = world(vec![node("w", Role::Worker), node("m", Role::Manager)], &[]);
         let worker = caller("w", PeerRole::Worker);
         assert_eq!(
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_not_yet_known_may_come_again() {
+    fn not_yet_known_node_may_retry() {
         let unknown = caller("new", PeerRole::Worker);
         let refused = authorize(&world(vec![], &[]), &unknown, &ALL).unwrap_err();
         assert!(refused.is_retryable());
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn raft_is_let_in_by_a_manager_that_is_behind() {
+    fn lagging_manager_still_accepts_raft_calls() {
         let leader = caller("new", PeerRole::Manager);
         assert!(authorize_member(&World::default(), &leader).is_ok());
         let behind = world(vec![node("new", Role::Worker)], &[]);
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn raft_refuses_the_certificate_of_before_a_demotion() {
+    fn raft_rejects_certificate_issued_before_demotion() {
         let old = caller("m", PeerRole::Manager);
         let Caller::Certified(peer, _) = &old else {
             unreachable!()
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn another_swarm_an_expired_and_an_uncertified_caller_are_refused() {
+    fn foreign_expired_and_anonymous_callers_are_rejected() {
         let world = world(vec![node("w", Role::Worker)], &[]);
         for change in [
             (|peer: &mut Peer| peer.cluster_id = "c2".to_owned()) as fn(&mut Peer),
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_connection_lives_on_with_its_nodes_newer_certificate() {
+    fn open_connection_survives_certificate_renewal() {
         let mut renewed = node("w", Role::Worker);
         renewed.cert_not_after_ns = now_ns() + 1_000_000_000_000;
         let Caller::Certified(mut peer, at) = caller("w", PeerRole::Worker) else {
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_renews_for_another_role_or_other_roots() {
+    fn node_renews_when_role_or_roots_change() {
         let cluster = Cluster::default();
         let mut node = node("w", Role::Worker);
         node.cert_trust = trust_digest(&cluster);

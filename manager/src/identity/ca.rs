@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_request_says_of_itself_counts_for_nothing() {
+    fn subject_claimed_in_csr_is_ignored() {
         let now = crate::clock::now_ns();
         let authority = RootAuthority::generate(now).unwrap();
         let (key, csr) = request();
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_root_reads_back_and_signs_as_before() {
+    fn root_ca_round_trips_and_still_signs() {
         let now = crate::clock::now_ns();
         let made = RootAuthority::generate(now).unwrap();
         let read = RootAuthority::from_root_ca(made.root_ca()).unwrap();
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_request_is_told_what_is_wrong() {
+    fn invalid_csr_has_a_clear_error() {
         let edwards = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
         let other_key = CertificateParams::default()
             .serialize_request(&edwards)
@@ -426,7 +426,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_request_from_the_wire_brings_the_manager_down(
+        fn arbitrary_csr_does_not_panic(
             at in 0usize..400,
             bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..64),
         ) {

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_founded_swarm_holds_together() {
+    fn new_swarm_has_consistent_credentials() {
         let founding = found(FoundOptions::default()).unwrap();
         let credentials =
             Credentials::from_pem(&founding.cert_pem, &founding.key_pem, &founding.root_pem)

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_name_or_time_is_refused() {
+    fn invalid_name_or_expiry_is_rejected() {
         let cluster = cluster();
         for (name, ns, field) in [
             ("", 0, "name"),

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manager_helps_itself_only_if_nobody_else_can() {
+    fn manager_self_issues_only_if_no_other_can() {
         let founding = found(FoundOptions::default()).unwrap();
         let mut swarm = Swarm::default();
         swarm.ok(founding.request.verb.clone().unwrap());

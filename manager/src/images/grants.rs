@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grant_is_for_one_node_and_ends() {
+    fn grant_is_for_one_node_and_expires() {
         let (grants, now) = (ReadGrants::default(), Instant::now());
         grants.grant("a", "sha256:1", now);
         let ids = ["sha256:0".to_owned(), "sha256:1".to_owned()];

@@ -325,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn managers_agree_on_an_image_that_their_engines_call_differently() {
+    fn managers_agree_on_image_despite_different_engine_ids() {
         let image = |id: &str, other_ids: &[&str]| ResolvedImage {
             image_id: id.to_owned(),
             other_ids: other_ids.iter().map(|&id| id.to_owned()).collect(),

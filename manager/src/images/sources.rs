@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn managers_that_are_fetching_it_are_asked_last() {
+    fn managers_still_fetching_are_tried_last() {
         let mut world = world(vec![
             task("m", TaskState::Preparing, 2),
             task("a", TaskState::Preparing, 2),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_the_same_image_is_asked_before_managers() {
+    fn nodes_with_the_image_are_tried_before_managers() {
         let world = world(vec![
             task("a", TaskState::Running, 2),
             task("b", TaskState::Running, 1),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_read_what_its_tasks_have_to_fetch() {
+    fn node_may_read_images_its_tasks_need() {
         let mut world = world(vec![
             task("a", TaskState::Preparing, 2),
             task("b", TaskState::Running, 2),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_begin_together_stand_in_line() {
+    fn simultaneous_fetchers_form_a_relay_chain() {
         let world = world(vec![
             task("a", TaskState::Preparing, 2),
             task("b", TaskState::Assigned, 2),
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_answers_the_nodes_in_it_for_a_moment() {
+    fn relay_chain_is_cached_briefly() {
         let (lines, now) = (FetchGroupCache::default(), Instant::now());
         let mut world = world(vec![
             task("a", TaskState::Preparing, 2),

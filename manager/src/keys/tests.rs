@@ -29,7 +29,7 @@ fn open(path: &Path) -> Arc<ManagerKeys> {
 }
 
 #[test]
-fn keys_are_kept_and_for_roots_eyes_alone() {
+fn keys_are_persisted_and_readable_only_by_root() {
     let (_dir, path) = folder();
     assert!(ManagerKeys::load(&path).unwrap().is_none());
     let keys = ManagerKeys::create(&path, true).unwrap();
@@ -42,7 +42,7 @@ fn keys_are_kept_and_for_roots_eyes_alone() {
 }
 
 #[test]
-fn a_lock_changes_the_data_key_and_keeps_the_older_one_until_it_is_needed_no_more() {
+fn locking_rotates_data_key_and_keeps_old_one_while_used() {
     let (_dir, path) = folder();
     let keys = ManagerKeys::create(&path, false).unwrap();
     let before = keys.data_keys().current.clone();
@@ -66,7 +66,7 @@ fn a_lock_changes_the_data_key_and_keeps_the_older_one_until_it_is_needed_no_mor
 }
 
 #[test]
-fn a_lock_that_is_taken_away_leaves_everything_to_be_read() {
+fn data_stays_readable_after_disabling_the_lock() {
     let (_dir, path) = folder();
     let keys = ManagerKeys::create(&path, false).unwrap();
     let wrapped = keys.node_key();
@@ -96,7 +96,7 @@ fn a_lock_that_is_taken_away_leaves_everything_to_be_read() {
 }
 
 #[test]
-fn a_wrong_key_is_told_apart_and_the_file_tells_no_secret() {
+fn wrong_key_is_detected_and_file_leaks_no_secret() {
     let (_dir, path) = folder();
     let keys = ManagerKeys::create(&path, false).unwrap();
     keys.lock_with(Some(&unlock(1)), 1).unwrap();
@@ -114,7 +114,7 @@ fn a_wrong_key_is_told_apart_and_the_file_tells_no_secret() {
 }
 
 #[test]
-fn a_file_that_was_changed_is_named_with_the_remedy() {
+fn tampered_key_file_is_reported_with_a_remedy() {
     let (_dir, path) = folder();
     let keys = ManagerKeys::create(&path, false).unwrap();
     keys.lock_with(Some(&unlock(1)), 1).unwrap();

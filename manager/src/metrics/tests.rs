@@ -191,7 +191,7 @@ fn a_service_is_the_sum_of_its_tasks() {
 }
 
 #[test]
-fn what_is_no_longer_measured_is_not_known() {
+fn stale_metrics_become_unknown() {
     let mut worker = Worker::new(1);
     for at in 1..=3 {
         worker.pass(5);
@@ -254,7 +254,7 @@ fn jumps_of_clocks_and_counters_are_gaps() {
 }
 
 #[test]
-fn a_new_leader_gets_the_past_and_a_repetition_changes_nothing() {
+fn new_leader_gets_history_and_duplicates_are_ignored() {
     let mut worker = Worker::new(1);
     let mut sent = Vec::new();
     for _ in 0..40 {
@@ -278,7 +278,7 @@ fn a_new_leader_gets_the_past_and_a_repetition_changes_nothing() {
 }
 
 #[test]
-fn a_host_speaks_only_for_itself() {
+fn host_can_report_only_its_own_metrics() {
     let mut worker = Worker::new(1);
     for at in 1..=3 {
         worker.pass(5);
@@ -311,7 +311,7 @@ fn ports_beyond_the_limit_are_left_out() {
 }
 
 #[test]
-fn what_is_named_often_is_answered_once() {
+fn duplicate_targets_are_returned_once() {
     let mut worker = Worker::new(2);
     let api = Service {
         meta: meta("s0"),
@@ -349,7 +349,7 @@ fn what_is_named_often_is_answered_once() {
 }
 
 #[test]
-fn older_values_are_averages_of_minutes() {
+fn older_values_are_averaged_per_minute() {
     let mut series = Series::<Usage>::default();
     let cpus = |cpus: f64| Usage {
         cpus,
@@ -406,7 +406,7 @@ proptest! {
 
     /// Whatever a worker sends, values stay plausible and their number bounded.
     #[test]
-    fn any_readings_give_possible_values(
+    fn any_readings_yield_plausible_values(
         readings in prop::collection::vec(
             (0..3_u64, any::<u64>(), 0..10_000 * SECOND, 0..40 * SECOND, any::<[u64; 4]>()),
             1..200,

@@ -133,14 +133,14 @@ mod tests {
     }
 
     #[test]
-    fn no_two_entries_are_of_the_same_time() {
+    fn entry_timestamps_are_unique() {
         let mut clock = Clock::resume_from(&World::default());
         let times: Vec<Nanos> = (0..1000).map(|_| clock.now()).collect();
         assert!(times.windows(2).all(|pair| pair[0] < pair[1]));
     }
 
     #[test]
-    fn time_goes_on_when_the_hosts_clock_is_set() {
+    fn time_keeps_advancing_when_the_host_clock_jumps() {
         for by in [-HOUR, HOUR] {
             let mut host = Host::new(0, 9 * HOUR);
             assert_eq!(host.read(1, 9 * HOUR + SECOND), 9 * HOUR + SECOND);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_back_and_forth_is_not_believed() {
+    fn oscillating_host_clock_is_ignored() {
         let mut host = Host::new(0, 9 * HOUR);
         assert_eq!(host.correct(40, HOUR), None);
         assert_eq!(host.correct(90, 7 * HOUR), None);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_goes_on_where_the_one_before_was() {
+    fn new_leader_continues_from_the_previous_time() {
         let mut host = Host::new(9 * HOUR, 7 * HOUR);
         assert_eq!(host.read(5, 7 * HOUR + 5 * SECOND), 9 * HOUR + 5 * SECOND);
         let moved = host.correct(65, 7 * HOUR + 65 * SECOND);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_little_ahead_it_goes_slower() {
+    fn clock_slows_down_when_slightly_ahead() {
         let mut host = Host::new(9 * HOUR + 4 * SECOND, 9 * HOUR);
         assert_eq!(host.read(2, 9 * HOUR + 2 * SECOND), 9 * HOUR + 5 * SECOND);
         assert_eq!(host.read(8, 9 * HOUR + 8 * SECOND), 9 * HOUR + 8 * SECOND);

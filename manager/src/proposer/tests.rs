@@ -160,7 +160,7 @@ async fn a_retried_request_is_applied_once() {
 }
 
 #[tokio::test]
-async fn what_an_older_manager_does_not_know_waits_for_its_upgrade() {
+async fn new_feature_waits_until_older_managers_upgrade() {
     // A manager that follows refuses it, too, because an older leader would not notice.
     for leads in [true, false] {
         let alone = Alone::new(leads);
@@ -183,7 +183,7 @@ async fn what_an_older_manager_does_not_know_waits_for_its_upgrade() {
 }
 
 #[tokio::test]
-async fn requests_that_wait_together_share_an_entry_and_keep_versions_of_their_own() {
+async fn batched_requests_share_an_entry_with_distinct_versions() {
     let alone = Alone::new(true);
     // Blocks every entry until permits are added below.
     alone.gate.forget_permits(1_000_000);
@@ -222,7 +222,7 @@ async fn requests_that_wait_together_share_an_entry_and_keep_versions_of_their_o
 }
 
 #[tokio::test]
-async fn an_entry_that_was_not_committed_is_asked_for_again() {
+async fn uncommitted_entry_is_retried() {
     let alone = Alone::new(true);
     alone
         .failures
@@ -274,7 +274,7 @@ async fn a_verb_for_another_term_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_request_that_fits_into_no_entry_is_refused_by_itself() {
+async fn oversized_request_fails_without_affecting_others() {
     let alone = Alone::new(true);
     let (proposer, _shutdown) = proposer(&alone);
     let mut large = create("r2", "large");
@@ -301,7 +301,7 @@ async fn a_request_that_fits_into_no_entry_is_refused_by_itself() {
 }
 
 #[tokio::test]
-async fn a_deposed_leader_answers_nothing_from_its_old_state() {
+async fn deposed_leader_never_responds_from_stale_state() {
     let alone = Alone::new(true);
     let (proposer, _shutdown) = proposer(&alone);
     proposer.write(create("r1", "web"), soon()).await.unwrap();

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_wants_too_much_memory_is_refused_at_its_header() {
+    fn oversized_entry_is_rejected_at_its_header() {
         for kind in [
             EntryType::GNULongName,
             EntryType::GNULongLink,
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_holes_takes_no_more_memory_than_its_data_explains() {
+    fn sparse_map_memory_is_bounded_by_data_size() {
         let mut list = GnuExtSparseHeader::new();
         for part in list.sparse_mut() {
             part.set_offset(0);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_archive_is_read_as_it_is() {
+    fn valid_archive_is_read_unchanged() {
         let mut archive = Builder::new(Vec::new());
         // As content, it is no entry.
         let evil = header(EntryType::GNULongName, 1 << 40);

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_refused_by_its_header_however_it_is_cut() {
+    fn message_is_rejected_by_header_with_any_chunking() {
         let method = method("/skep.v1.Identity/RootCertificate").unwrap();
         let mut stream = message(3);
         stream.extend([255; 3]);

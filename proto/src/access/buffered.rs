@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_long_answer_keeps_only_the_pieces_that_have_not_gone() {
+    async fn long_response_keeps_only_unsent_chunks() {
         let kept = Arc::new(());
         let data = bytes_with_guard(Bytes::from(vec![7; 100]), kept.clone());
         let answer = Response::new(Body::new(BufferedBody([Frame::data(data)].into())));

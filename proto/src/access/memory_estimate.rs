@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_counted_at_all_depths_however_they_are_cut() {
+    fn nested_messages_are_counted_with_any_chunking() {
         let hello = Hello {
             description: Some(NodeDescription::default()),
             tasks: vec![task(), task()],
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_followed_is_refused() {
+    fn unfollowable_input_is_rejected() {
         // The beginning of a group, and a number of more than 64 bits.
         for data in [&[0x0b][..], &[0xff; 11]] {
             assert!(MemoryEstimator::for_method(SESSION).read(data).is_err());
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_requests_of_every_method_are_known() {
+    fn every_method_has_a_known_request_type() {
         for method in METHODS {
             assert!(
                 MemoryEstimator::for_method(method.path).root < NESTED.len(),

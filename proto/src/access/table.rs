@@ -198,7 +198,7 @@ mod tests {
     use crate::transport::Peer;
 
     #[test]
-    fn every_method_has_one_row_and_every_row_a_method() {
+    fn methods_and_access_rules_match_one_to_one() {
         let all = FileDescriptorSet::decode(crate::DESCRIPTORS).unwrap();
         let mut defined = BTreeSet::new();
         for file in &all.file {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn each_method_is_for_its_callers_only() {
+    fn each_method_admits_only_its_allowed_callers() {
         let remote = ([10, 0, 0, 1], 1).into();
         let certified = |role| {
             let peer = Peer {

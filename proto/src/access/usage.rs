@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_from_one_address_stops_nobody_else() {
+    fn flood_from_one_address_does_not_block_others() {
         let (usage, now) = (RateLimiter::default(), Instant::now());
         let method = method("/skep.v1.Identity/Issue").unwrap();
         let (loud, calm) = (from([10, 0, 0, 1]), from([10, 0, 0, 2]));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_addresses_told_apart_is_bounded() {
+    fn number_of_tracked_addresses_is_bounded() {
         let (usage, now) = (RateLimiter::default(), Instant::now());
         let method = method("/skep.v1.Identity/Issue").unwrap();
         for n in 0..10_000u32 {

@@ -41,7 +41,7 @@ fn file(text: &str) -> Result<String, TemplateError> {
 }
 
 #[test]
-fn swarms_placeholders_are_filled_in() {
+fn swarm_placeholders_are_expanded() {
     for (text, filled) in [
         ("plain }} text", "plain }} text"),
         ("{{.Service.ID}}/{{.Service.Name}}", "s1/web"),
@@ -77,7 +77,7 @@ fn swarms_placeholders_are_filled_in() {
 }
 
 #[test]
-fn a_mistake_is_told_with_its_place() {
+fn error_reports_its_position() {
     for (text, line, word) in [
         ("{{.Node.Hostname", 1, "unclosed"),
         ("a\nb {{.Task.Color}}", 2, "Color"),
@@ -124,7 +124,7 @@ fn files_may_read_secrets_configs_and_variables() {
 }
 
 #[test]
-fn a_secret_is_not_in_the_reason() {
+fn errors_do_not_leak_secrets() {
     for text in [
         r#"{{index (secret "key") "hunter"}}"#,
         r#"{{index .Service.Labels (secret "key") 1 2}}"#,
@@ -136,7 +136,7 @@ fn a_secret_is_not_in_the_reason() {
 }
 
 #[test]
-fn a_template_cannot_take_more_than_its_share() {
+fn template_resource_use_is_limited() {
     let loops = "{{range 9000}}{{range 9000}}{{end}}{{end}}";
     assert!(expand(loops, &facts()).is_err());
     let large = "{{range 9000}}".to_owned() + &"x".repeat(1000) + "{{end}}";
@@ -148,7 +148,7 @@ fn a_template_cannot_take_more_than_its_share() {
 }
 
 #[test]
-fn nesting_is_limited_where_the_parser_needs_stack() {
+fn nesting_is_limited_to_protect_the_parser_stack() {
     let nested = |before: &str, depth: usize| {
         format!("{before}{}1{}}}}}", "(".repeat(depth), ")".repeat(depth))
     };
@@ -180,7 +180,7 @@ fn nesting_is_limited_where_the_parser_needs_stack() {
 }
 
 #[test]
-fn characters_can_be_written_as_numbers() {
+fn numeric_character_escapes_are_supported() {
     for (text, expanded) in [
         (r#"{{"\x41bcdef\x42"}}"#, "AbcdefB"),
         (r#"{{"\xc3\xa9é\u00e9t\U0001F41D."}}"#, "ééét🐝."),
@@ -221,7 +221,7 @@ fn many_calls_in_each_round_of_a_loop_are_cut_off() {
 }
 
 #[test]
-fn a_name_is_short_and_takes_no_time() {
+fn name_templates_have_tighter_limits() {
     let name = |text: &str| expand_name(text, &facts());
     assert_eq!(name("data").unwrap(), "data");
     let slot = "data-{{.Task.Slot}}";
@@ -237,7 +237,7 @@ fn a_name_is_short_and_takes_no_time() {
 }
 
 #[test]
-fn a_validation_takes_less_than_an_expansion() {
+fn validation_is_cheaper_than_expansion() {
     for text in [
         r#"{{range 100}}{{len (printf "%9000d" 1)}}{{end}}"#,
         "{{range 9000}}{{end}}{{range 9000}}{{end}}",
@@ -249,7 +249,7 @@ fn a_validation_takes_less_than_an_expansion() {
 }
 
 #[test]
-fn any_text_is_filled_in_or_refused() {
+fn any_text_is_expanded_or_rejected() {
     let alphabet = [
         "{{", "}}", ".", "Task", "ID", "\"", "`", "(", ")", "|", "if ", "end", "range ", "$x",
         ":=", "index ", " ", "-", "9", "\n", "é", "secret ", "printf ", "%!d",

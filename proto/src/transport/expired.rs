@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_owner_of_a_certificate_of_this_swarm_proves_it() {
+    fn only_the_key_owner_can_prove_a_swarm_certificate() {
         let (ours, theirs) = (authority(), authority());
         let (cert, key) = signed(&ours, "w1", PeerRole::Worker, 2001);
         let roots = ours.pem.as_bytes();

@@ -93,7 +93,7 @@ mod tests {
     use crate::transport::{Peer, PeerInfo, PeerRole};
 
     #[test]
-    fn only_the_daemon_itself_speaks_for_others() {
+    fn only_the_daemon_may_act_on_behalf_of_others() {
         let from: SocketAddr = ([10, 0, 0, 1], 1).into();
         let peer = Peer {
             node_id: "ann".to_owned(),

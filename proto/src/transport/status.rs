@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_survives_the_wire() {
+    fn error_round_trips_through_grpc_status() {
         let sent = Error::invalid("task.container.image", "is empty").hint("name an image");
         let status = Status::from(sent.clone());
         assert_eq!(status.code(), tonic::Code::InvalidArgument);
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_connection_is_worth_another_try() {
+    fn broken_connection_is_retryable() {
         let error = Error::from(Status::unknown("h2 protocol error"));
         assert!(error.is_retryable());
         let said = Status::from(Error::internal("a bug"));
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_status_keeps_its_words() {
+    fn foreign_status_keeps_its_message() {
         let error = Error::from(Status::unavailable("no route"));
         assert_eq!(error.code(), Code::Unavailable);
         assert_eq!(error.message, "no route");

@@ -172,7 +172,7 @@ async fn a_caller_without_a_certificate_is_unknown() {
 }
 
 #[test]
-fn a_call_within_the_daemon_is_local_and_one_from_nowhere_is_refused() {
+fn in_process_call_is_local_and_unknown_origin_rejected() {
     let mut request = Request::new(());
     assert!(caller(&request).is_err());
     request.extensions_mut().insert(InProcess);
@@ -213,7 +213,7 @@ async fn a_worker_cannot_pose_as_a_manager() {
 }
 
 #[tokio::test]
-async fn only_the_named_manager_will_do() {
+async fn only_the_expected_manager_is_accepted() {
     let ours = authority();
     let addr = serve(manager(&ours), AcceptOptions::default()).await;
     let trust = Trust::Credentials(credentials(&ours, "m2", PeerRole::Manager));
@@ -247,7 +247,7 @@ async fn an_expired_certificate_is_refused() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_yet_to_begin_is_as_good_as_one_that_has() {
+async fn not_yet_valid_certificate_is_accepted() {
     let ours = authority();
     let early = |id: &str, role| {
         let (cert, key) = signed_from(&ours, id, role, 2098, 2099);
@@ -269,7 +269,7 @@ async fn a_certificate_that_is_yet_to_begin_is_as_good_as_one_that_has() {
 }
 
 #[tokio::test]
-async fn an_exchanged_certificate_is_shown_by_the_next_connection() {
+async fn next_connection_uses_the_replaced_certificate() {
     let (ours, next) = (authority(), authority());
     let server = manager(&ours);
     let addr = serve(server.clone(), AcceptOptions::default()).await;
@@ -322,7 +322,7 @@ async fn a_caller_that_never_finishes_its_handshake_is_dropped() {
 }
 
 #[tokio::test]
-async fn callers_that_say_nothing_take_nobodys_turn() {
+async fn idle_callers_do_not_block_handshakes() {
     let ours = authority();
     let options = AcceptOptions {
         handshakes_max: 1,
@@ -339,7 +339,7 @@ async fn callers_that_say_nothing_take_nobodys_turn() {
 }
 
 #[tokio::test]
-async fn a_connection_goes_on_from_the_last_one_until_trust_changes() {
+async fn tls_session_resumes_until_trust_changes() {
     let ours = authority();
     let server = manager(&ours);
     let addr = serve(server.clone(), AcceptOptions::default()).await;
@@ -370,7 +370,7 @@ async fn a_connection_goes_on_from_the_last_one_until_trust_changes() {
 }
 
 #[tokio::test]
-async fn a_dead_address_fails_in_time_and_is_named() {
+async fn dead_address_times_out_and_is_named() {
     let ours = authority();
     let trust = Trust::Credentials(manager(&ours));
     let options = DialOptions {
@@ -398,7 +398,7 @@ async fn a_dead_address_fails_in_time_and_is_named() {
 }
 
 #[tokio::test]
-async fn a_caller_without_a_certificate_may_not_stay() {
+async fn caller_without_certificate_is_disconnected() {
     let ours = authority();
     let options = AcceptOptions {
         strangers_max: 1,
@@ -451,7 +451,7 @@ async fn a_call_over_a_lazy_channel_says_why_it_failed() {
 }
 
 #[tokio::test]
-async fn silent_callers_keep_nobody_out() {
+async fn idle_callers_do_not_lock_out_others() {
     let ours = authority();
     let options = AcceptOptions {
         pending_max: 16,
@@ -476,7 +476,7 @@ async fn silent_callers_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn who_may_not_call_is_refused_before_anything_is_read() {
+async fn unauthorised_caller_is_rejected_before_body_is_read() {
     let ours = authority();
     let addr = serve(manager(&ours), AcceptOptions::default()).await;
     let sent = Arc::new(AtomicUsize::new(0));
@@ -504,7 +504,7 @@ async fn who_may_not_call_is_refused_before_anything_is_read() {
 }
 
 #[tokio::test]
-async fn a_message_without_a_certificate_is_small() {
+async fn unauthenticated_messages_have_a_small_size_limit() {
     let ours = authority();
     let addr = serve(manager(&ours), AcceptOptions::default()).await;
     let trust = Trust::Root(ours.pem.clone().into_bytes());

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_failed_says_what_its_last_task_said() {
+    fn failed_run_shows_its_last_task_error() {
         let mut failed = of_run(2, 1, TaskState::Failed);
         failed.status.as_mut().unwrap().error = "task: non-zero exit (3)".into();
         let service = job(JobRun {

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_identical_rejections_are_enough() {
+    fn repeated_identical_rejections_end_the_wait() {
         let missing = rejected("image x:1 cannot be pulled");
         let older = [&missing, &missing, &missing];
         assert_eq!(
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_from_try_to_try_may_yet_go_well() {
+    fn varying_errors_do_not_end_the_wait() {
         let (one, other) = (rejected("connection refused"), rejected("no such image"));
         assert_eq!(
             start_failure_reason(&after(3, TaskState::Pending), &[&one, &other, &one]),

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_is_a_failure_of_the_update_and_the_aim_of_a_rollback() {
+    fn rollback_fails_an_update_but_completes_a_rollback() {
         let back = with(State::RollbackCompleted);
         assert!(matches!(
             interpret_status("web", &back, false),
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_that_was_taken_back_ends_with_its_first_failure() {
+    fn rolled_back_update_reports_its_first_failure() {
         let mut back = with(State::RollbackCompleted);
         let status = back.update_status.as_mut().unwrap();
         status.first_failure = "web.2 is failed: task: non-zero exit (1)".into();
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_is_told_while_there_is_some() {
+    fn progress_is_reported_while_the_update_advances() {
         assert_eq!(
             format_progress(&with(State::Updating)),
             "update: 3 of 10 done, 1 failed"

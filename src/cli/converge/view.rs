@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn converged_is_what_is_wanted_and_no_more() {
+    fn converged_means_exactly_the_desired_tasks() {
         let web = service("s1", "web", 2);
         assert!(view(&web, &[running("a", 1), running("b", 2)]).is_converged());
         assert!(!view(&web, &[running("a", 1)]).is_converged());
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_of_an_older_template_do_not_count_unless_only_placement_differs() {
+    fn old_template_tasks_count_only_if_placement_differs() {
         let mut web = service("s1", "web", 1);
         let mut newer = web.templates[0].clone();
         newer.version = 9;
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn blocked_means_that_all_the_rest_has_no_node() {
+    fn blocked_means_all_remaining_tasks_are_unschedulable() {
         let web = service("s1", "web", 2);
         assert!(view(&web, &[running("a", 1), pending("b", 2)]).is_blocked());
         let starting = task("a", 1, TaskState::Starting, TaskState::Running, 1);
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_starts_ends_the_wait_once_nothing_else_is_on_its_way() {
+    fn unstartable_tasks_end_the_wait_once_others_settle() {
         let web = service("s1", "web", 3);
         let mut rejected = task("r", 2, TaskState::Rejected, TaskState::Shutdown, 9);
         rejected.status.as_mut().unwrap().error = "image x:1 cannot be pulled".into();
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_that_nothing_follows_ends_the_wait() {
+    fn failure_without_restart_ends_the_wait() {
         let web = service("s1", "web", 2);
         let mut failed = task("f", 2, TaskState::Failed, TaskState::Shutdown, 9);
         failed.status.as_mut().unwrap().error = "task: non-zero exit (1)".into();

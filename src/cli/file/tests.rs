@@ -40,7 +40,7 @@ fn the_columns_are_dockers() {
 }
 
 #[test]
-fn a_config_is_shown_with_its_data_and_a_secret_without() {
+fn inspect_shows_config_data_but_not_secret_data() {
     let config = inspect::format_pretty(Kind::Config, &found("site"));
     assert!(config.ends_with("Data:\nlisten 80;\n"), "{config}");
     let secret = inspect::format_pretty(Kind::Secret, &found("key"));

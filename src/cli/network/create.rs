@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_a_network_has_its_flag() {
+    fn every_network_field_has_a_flag() {
         let made = spec(&[
             "-d",
             "overlay",
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_said() {
+    fn invalid_network_flags_are_reported() {
         let error = spec(&["--gateway=10.0.0.1", "a"]).unwrap_err();
         assert_eq!(error.field, "--gateway");
         assert_eq!(spec(&["--ipv4=false", "a"]).unwrap_err().field, "--ipv4");

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_says_what_it_waits_for() {
+    fn remaining_tasks_show_what_they_wait_for() {
         let old = task("old", TaskState::Running, TaskState::Running);
         let mut next = task("new", TaskState::Preparing, TaskState::Running);
         let (why, stuck) = said(&old, &[next.clone()]);

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn permissions_are_given_and_taken_by_word() {
+    fn permissions_are_granted_and_revoked_by_name() {
         let none = NodeSpec::default();
         let spec = permitted(&none, &["--allow", "privileged,gpus"]).unwrap();
         let allow = spec.allow.unwrap();

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_drains_own_failures_are_trouble() {
+    fn only_failures_of_this_drain_are_errors() {
         for stage in [Stage::Failed, Stage::Blocked] {
             let error = moves("n1", "two", Some((stage, true))).trouble.unwrap();
             assert!(error.message.ends_with("move: no space"), "{error}");

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_given_is_one_replica_and_no_opinion() {
+    fn no_flags_means_one_replica_and_unset_fields() {
         let spec = parsed(&["nginx"]);
         assert_eq!(spec.replicas(), 1);
         assert_eq!((spec.update, spec.rollback), (None, None));
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_a_spec_has_its_flag() {
+    fn every_spec_field_has_a_flag() {
         let spec = parsed(&[
             "--name",
             "web",
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn every_time_and_share_has_its_flag() {
+    fn every_duration_and_ratio_has_a_flag() {
         let spec = parsed(&[
             "--update-delay=1s",
             "--update-monitor=2s",
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_variables_name_the_broken_line() {
+    fn env_file_error_names_the_line() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("env");
         std::fs::write(

@@ -297,14 +297,14 @@ mod tests {
     }
 
     #[test]
-    fn lines_carry_what_printed_them() {
+    fn lines_are_prefixed_with_their_source() {
         let (out, err) = printed(&[]);
         assert_eq!(out, "web.1.aaaaaaaaaaaa@alpha    | hello\n");
         assert_eq!(err, "web.10.bbbbbbbbbbbb@be      | oops\n");
     }
 
     #[test]
-    fn what_a_driver_added_comes_before_the_line() {
+    fn log_driver_details_precede_the_line() {
         let (out, err) = printed(&["--details"]);
         assert_eq!(
             out,
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_a_further_container_have_its_name() {
+    fn companion_lines_show_the_container_name() {
         let line = Line::try_parse_from(["logs", "--container", "proxy", "web"]).unwrap();
         let reference = container_reference(&line.args.reference, line.args.container.as_deref());
         assert_eq!(reference, "web/proxy");
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_strip_lines_down() {
+    fn flags_strip_line_prefixes() {
         assert_eq!(printed(&["--raw"]).0, "hello\n");
         assert_eq!(printed(&["--no-task-ids"]).0, "web.1@alpha    | hello\n");
         assert_eq!(
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_breaks_goes_on_behind_what_was_shown() {
+    fn broken_stream_resumes_after_the_last_line_shown() {
         let request = LogsRequest {
             tail: Some(0),
             since_ns: 5,

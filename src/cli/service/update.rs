@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_given_changes_nothing() {
+    fn no_flags_change_nothing() {
         let mut spec = example();
         spec.task
             .as_mut()
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_that_finds_nothing_is_told() {
+    fn removing_a_missing_item_is_reported() {
         let line = |line: &[&str]| Line::try_parse_from([&["update"], line, &["web"]].concat());
         let said =
             |flags: &[&str]| unmatched_removals(&line(flags).unwrap().args, &example()).unwrap();
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_published_again_moves() {
+    fn republishing_a_port_replaces_it() {
         let spec = edited(&example(), &["--publish-add", "8080:81"]);
         let ports = spec.endpoint.unwrap().ports;
         assert_eq!(ports.len(), 1);
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn force_counts_up_and_image_and_args_replace() {
+    fn force_increments_and_image_and_args_are_replaced() {
         let spec = edited(
             &example(),
             &[

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_follows_from_another_refusal_is_not_told() {
+    fn follow_on_errors_are_suppressed() {
         let about = ["secret shop_key".to_owned(), "service shop_web".to_owned()];
         let large = Error::invalid("data", "is too large");
         let missing = Error::invalid("task.container.secrets[0]", "secret not found");

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_none_is_refused() {
+    fn invalid_key_is_rejected() {
         let line = ["update", "--backup-recipient", "age1x"];
         let error = Line::try_parse_from(line).unwrap_err().to_string();
         assert!(error.contains("invalid age public key"), "{error}");

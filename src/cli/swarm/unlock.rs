@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_locked_is_unlocked() {
+    fn only_locked_managers_are_unlocked() {
         assert!(require_locked(SwarmState::Locked).is_ok());
         for (state, said) in [
             (SwarmState::Inactive, "not part of a swarm"),

@@ -53,13 +53,13 @@ mod tests {
     }
 
     #[test]
-    fn a_root_that_others_sign_with_is_refused_in_words() {
+    fn external_ca_is_rejected_with_an_explanation() {
         let error = Ca::try_parse_from(["x", "--external-ca=x"]).unwrap_err();
         assert!(error.to_string().contains("its own certificate authority"));
     }
 
     #[test]
-    fn what_cannot_be_done_is_said_and_not_only_unknown() {
+    fn unsupported_flags_are_explained_not_just_unknown() {
         for (flag, words) in [
             (
                 "--external-ca=protocol=cfssl",

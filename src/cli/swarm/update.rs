@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn another_log_driver_has_options_of_its_own() {
+    fn changing_log_driver_resets_its_options() {
         let mut spec = ClusterSpec::default();
         apply(
             &mut spec,

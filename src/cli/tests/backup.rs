@@ -41,7 +41,7 @@ fn content() -> Vec<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn a_backup_is_written_for_its_owner_and_listed_without_values() {
+async fn backup_is_owner_only_and_listed_without_values() {
     let host = Host::start().await;
     host.fake.state.lock().backup = content();
     let folder = tempfile::tempdir().unwrap();
@@ -84,7 +84,7 @@ async fn a_backup_is_written_for_its_owner_and_listed_without_values() {
 }
 
 #[tokio::test]
-async fn a_backup_that_breaks_off_leaves_what_there_was() {
+async fn interrupted_backup_keeps_the_existing_file() {
     let host = Host::start().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.backup");
@@ -105,7 +105,7 @@ async fn a_backup_that_breaks_off_leaves_what_there_was() {
 }
 
 #[tokio::test]
-async fn objects_of_another_swarm_are_copied_only_on_purpose() {
+async fn copying_objects_from_another_swarm_is_opt_in() {
     let host = Host::start().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.backup");
@@ -129,7 +129,7 @@ async fn objects_of_another_swarm_are_copied_only_on_purpose() {
 }
 
 #[tokio::test]
-async fn a_host_in_a_swarm_restores_nothing() {
+async fn restore_is_rejected_on_a_swarm_member() {
     let host = Host::start().await;
     let said = host.skep("swarm restore /no/such").await;
     assert!(said.err.contains("already part of a swarm"), "{said:?}");

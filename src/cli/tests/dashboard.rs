@@ -80,7 +80,7 @@ fn assert_status(answer: &str, status: u16) {
 }
 
 #[tokio::test]
-async fn the_page_gets_the_swarm_and_strangers_get_nothing() {
+async fn dashboard_serves_only_authenticated_clients() {
     let served = Served::start(Mode::Operator).await;
     let page = served.ask("GET /", "", "", "").await;
     assert_status(&page, 200);
@@ -104,7 +104,7 @@ async fn the_page_gets_the_swarm_and_strangers_get_nothing() {
 }
 
 #[tokio::test]
-async fn changes_are_made_and_bad_requests_are_refused_by_name() {
+async fn changes_apply_and_bad_requests_name_the_problem() {
     let served = Served::start(Mode::Operator).await;
     let cookie = served.enter().await;
     let scale = r#"{"verb":"scale","service":"web","replicas":3}"#;
@@ -123,7 +123,7 @@ async fn changes_are_made_and_bad_requests_are_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_screen_on_the_wall_changes_nothing() {
+async fn wall_display_is_read_only() {
     let served = Served::start(Mode::Wall { names: Vec::new() }).await;
     let cookie = served.enter().await;
     let stream = served.ask("GET /api/stream", &cookie, "", "\n\n").await;

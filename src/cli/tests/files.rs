@@ -10,7 +10,7 @@ async fn lines(host: &Host, line: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn they_are_made_listed_shown_and_removed() {
+async fn create_list_inspect_and_remove_work() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("content");
     std::fs::write(&path, "listen 80;").unwrap();

@@ -26,7 +26,7 @@ fn the_whole_help() {
 }
 
 #[test]
-fn no_command_contradicts_itself() {
+fn command_definitions_are_consistent() {
     Cli::command().debug_assert();
 }
 

@@ -68,7 +68,7 @@ impl Images for Together {
 }
 
 #[tokio::test]
-async fn a_stack_asks_at_once_what_all_its_images_mean() {
+async fn stack_resolves_all_its_images_at_once() {
     let together = Together(Arc::new(Barrier::new(3)));
     let host = Host::with(|server| server.add_service(ImagesServer::new(together))).await;
     let folder = tempfile::tempdir().unwrap();

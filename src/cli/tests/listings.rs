@@ -42,7 +42,7 @@ async fn services_and_tasks_are_listed_as_ids_json_or_by_a_template() {
 }
 
 #[tokio::test]
-async fn thousands_of_services_fit_into_one_answer() {
+async fn thousands_of_services_fit_in_one_response() {
     let host = Host::start().await;
     // Whole, as an older manager sends them: 20 MB.
     let large = |number: usize| {
@@ -61,7 +61,7 @@ async fn thousands_of_services_fit_into_one_answer() {
 }
 
 #[tokio::test]
-async fn nodes_and_what_runs_on_them_likewise() {
+async fn node_commands_support_quiet_filter_and_format() {
     let host = Host::start().await;
     lines(&host, CREATE).await;
     assert_eq!(lines(&host, "node ls --quiet").await, ["n1"]);
@@ -79,20 +79,23 @@ async fn nodes_and_what_runs_on_them_likewise() {
 }
 
 #[tokio::test]
-async fn a_drained_node_says_what_keeps_its_tasks() {
+async fn drained_node_shows_what_blocks_its_tasks() {
     let host = Host::start().await;
     lines(&host, CREATE).await;
     let errors = "node ps --format {{.Name}}:{{.Error}}";
     assert_eq!(lines(&host, errors).await, ["web.1:", "web.2:"]);
     host.state().drained = true;
     let told = lines(&host, errors).await;
-    assert!(told[0].starts_with("web.1:\"is waiting its turn"), "{told:?}");
+    assert!(
+        told[0].starts_with("web.1:\"is waiting its turn"),
+        "{told:?}"
+    );
     let pretty = lines(&host, "node inspect --pretty self").await.join("\n");
     assert!(pretty.contains("- web.2 waits its turn"), "{pretty}");
 }
 
 #[tokio::test]
-async fn nobody_waits_who_does_not_want_to() {
+async fn detach_skips_waiting() {
     let host = Host::start().await;
     lines(&host, CREATE).await;
     host.state().fate = super::fake::Fate::Wait;
@@ -111,7 +114,7 @@ async fn nobody_waits_who_does_not_want_to() {
 }
 
 #[tokio::test]
-async fn a_rollback_is_waited_for_or_not() {
+async fn rollback_waits_unless_detached() {
     let host = Host::start().await;
     lines(&host, CREATE).await;
     let said = host.skep("service rollback --detach web").await;
@@ -124,7 +127,7 @@ async fn a_rollback_is_waited_for_or_not() {
 }
 
 #[tokio::test]
-async fn a_nodes_flags_change_what_they_name_and_nothing_else() {
+async fn node_flags_change_only_their_own_fields() {
     let host = Host::start().await;
     let change = "node update --availability drain --role worker --label-rm zone \
                   --label-add rack=7 self";
@@ -146,7 +149,7 @@ async fn a_nodes_flags_change_what_they_name_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn an_exchange_of_the_root_is_waited_for_or_not_and_may_shorten_certificates() {
+async fn ca_rotation_supports_detach_and_cert_expiry() {
     let host = Host::start().await;
     assert_eq!(lines(&host, "swarm ca").await, ["ROOT"]);
     let said = host
@@ -167,7 +170,7 @@ async fn an_exchange_of_the_root_is_waited_for_or_not_and_may_shorten_certificat
 }
 
 #[tokio::test]
-async fn a_root_of_ones_own_is_sent_with_its_key_or_not_at_all() {
+async fn custom_root_ca_is_sent_only_with_its_key() {
     let host = Host::start().await;
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, data: &str| {
@@ -210,7 +213,7 @@ async fn a_root_of_ones_own_is_sent_with_its_key_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn a_host_founds_or_joins_with_what_it_was_told() {
+async fn init_and_join_pass_on_their_flags() {
     let host = Host::start().await;
     let found = "swarm init --advertise-addr eth0 --listen-addr 10.0.0.1:2400 \
                  --availability drain --cert-expiry 2h --dispatcher-heartbeat 1s \

@@ -12,7 +12,7 @@ async fn lines(host: &Host, line: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn they_are_made_listed_shown_and_removed() {
+async fn create_list_inspect_and_remove_work() {
     let host = Host::start().await;
     let create = "network create --driver overlay --attachable --subnet 10.9.0.0/24";
     let id = lines(&host, &format!("{create} back")).await.concat();
@@ -40,7 +40,7 @@ async fn they_are_made_listed_shown_and_removed() {
 }
 
 #[tokio::test]
-async fn who_prunes_has_to_mean_it() {
+async fn prune_requires_confirmation() {
     let host = Host::start().await;
     let said = host.skep("network prune").await;
     assert_eq!(said.exit, Exit::Usage, "{}", said.err);
@@ -66,7 +66,7 @@ async fn who_prunes_has_to_mean_it() {
 }
 
 #[tokio::test]
-async fn services_join_and_leave_them_by_name() {
+async fn services_join_and_leave_networks_by_name() {
     let host = Host::start().await;
     lines(&host, "network create back").await;
     lines(&host, "network create front").await;
@@ -91,7 +91,7 @@ async fn services_join_and_leave_them_by_name() {
 }
 
 #[tokio::test]
-async fn a_swarm_is_founded_with_its_networks_in_mind() {
+async fn swarm_init_passes_on_network_flags() {
     let host = Host::start().await;
     let init = "swarm init --default-addr-pool 10.20.0.0/16,10.30.0.0/16 \
                 --default-addr-pool-mask-length 24 --data-path-port 5000 --data-path-addr eth1";

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use super::fake::Fake;
 
 #[tokio::test]
-async fn an_operator_reaches_whichever_manager_lives() {
+async fn client_fails_over_to_a_live_manager() {
     let founding = found(FoundOptions::default()).unwrap();
     let Some(Verb::InitCluster(init)) = &founding.request.verb else {
         panic!("a swarm begins with InitCluster");

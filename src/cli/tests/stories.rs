@@ -9,7 +9,7 @@ use crate::cli::Exit;
 const CREATE: &str = "service create --name web --replicas 2 --update-monitor 1ms nginx";
 
 #[tokio::test]
-async fn a_created_service_is_waited_for() {
+async fn service_create_waits_for_convergence() {
     let host = Host::start().await;
     let said = host.skep(CREATE).await;
     assert_eq!(
@@ -45,7 +45,7 @@ async fn a_created_service_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_write_that_finds_no_leader_is_sent_again_under_its_id() {
+async fn write_without_leader_is_retried_with_the_same_id() {
     let host = Host::start().await;
     host.state().leaderless_writes = 2;
     let said = host.skep(CREATE).await;
@@ -65,7 +65,7 @@ async fn a_write_that_finds_no_leader_is_sent_again_under_its_id() {
 }
 
 #[tokio::test]
-async fn a_service_without_a_node_ends_with_three() {
+async fn unschedulable_service_exits_with_3() {
     let host = Host::start().await;
     host.state().fate = Fate::Wait;
     let said = host
@@ -84,7 +84,7 @@ async fn a_service_without_a_node_ends_with_three() {
 }
 
 #[tokio::test]
-async fn a_paused_update_ends_with_four_and_detaching_with_none() {
+async fn paused_update_exits_with_4_and_detach_with_0() {
     let host = Host::start().await;
     assert_eq!(host.skep(CREATE).await.exit, Exit::Ok);
     host.state().fate = Fate::Pause;
@@ -104,7 +104,7 @@ async fn a_paused_update_ends_with_four_and_detaching_with_none() {
 }
 
 #[tokio::test]
-async fn a_refusal_names_field_and_remedy_and_the_rest_goes_on() {
+async fn rejection_names_field_and_remedy_and_rest_continue() {
     let host = Host::start().await;
     host.skep(CREATE).await;
     let said = host.skep(CREATE).await;
@@ -124,7 +124,7 @@ async fn a_refusal_names_field_and_remedy_and_the_rest_goes_on() {
 }
 
 #[tokio::test]
-async fn a_command_line_that_makes_no_sense_ends_with_two() {
+async fn usage_error_exits_with_2() {
     let host = Host::start().await;
     for line in [
         "service create --limit-memory lots nginx",
@@ -141,7 +141,7 @@ async fn a_command_line_that_makes_no_sense_ends_with_two() {
 }
 
 #[tokio::test]
-async fn init_prints_the_line_for_the_others_and_join_takes_it() {
+async fn init_prints_a_working_join_command() {
     let host = Host::start().await;
     let said = host.skep("swarm init --advertise-addr 10.0.0.1").await;
     let line = said
@@ -184,7 +184,7 @@ async fn scale_waits_for_each_service() {
 }
 
 #[tokio::test]
-async fn missing_lines_are_told_per_node() {
+async fn missing_log_lines_are_reported_per_node() {
     let host = Host::start().await;
     host.skep(CREATE).await;
     host.state().logs = vec![

@@ -64,7 +64,7 @@ async fn volumes_are_listed_with_their_users_and_silent_nodes_are_named() {
 }
 
 #[tokio::test]
-async fn a_volume_is_found_by_its_name_if_that_is_enough() {
+async fn volume_is_found_by_name_if_unambiguous() {
     let host = host().await;
     let said = host
         .skep("volume inspect --format {{.Node.Hostname}} db-1")
@@ -161,7 +161,7 @@ async fn a_bare_name_never_means_an_outdated_copy() {
 }
 
 #[tokio::test]
-async fn prune_keeps_recorded_copies_and_says_whose_they_are() {
+async fn prune_keeps_recorded_copies_and_names_their_owners() {
     let host = host_with_a_lost_copy().await;
     let said = host.skep("volume prune --all --force").await;
     assert_eq!(

@@ -166,7 +166,7 @@ fn a_field_is_named_as_it_was_typed() {
 }
 
 #[test]
-fn fields_within_a_message_are_translated_and_values_are_not() {
+fn field_names_in_messages_are_translated_but_not_values() {
     let text = "update.monitor_ns is \"update.order\" (task.placement.max_replicas), in a/update.order, \
                 update.order-1, update.ü or an update.";
     assert_eq!(

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_has_its_flag() {
+    fn every_build_option_has_a_flag() {
         let build = Build {
             context: "/srv/app".into(),
             dockerfile: "Dockerfile.prod".into(),

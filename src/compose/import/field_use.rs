@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_is_asked_for() {
+    fn fields_that_were_never_read_are_tracked() {
         let value = serde_json::json!({
             "name": "a", "size": 3, "words": ["x"],
             "parts": [{"name": "b", "size": 4}, {"name": "c", "parts": [{"name": "d"}]}],

@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_no_room_for_is_told_once() {
+    fn unsupported_fields_are_reported_once() {
         let text = "
 name: 7
 uid: 4711
@@ -385,7 +385,7 @@ parts:
     }
 
     #[test]
-    fn what_is_wrong_has_its_place() {
+    fn errors_report_their_location() {
         let error = read("parts: [{size: 1}, {size: many}]").unwrap_err();
         assert_eq!(error.field, "thing");
         assert!(error.message.starts_with("parts[1].size: "), "{error}");

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sentences_and_names_are_in_the_order_of_their_first_appearance() {
+    fn remarks_keep_first_appearance_order() {
         let mut remarks = Remarks::default();
         for (who, text) in [("b", "z"), ("b", "a"), ("a", "z"), ("b", "z"), ("c", "z")] {
             remarks.add(who, text);

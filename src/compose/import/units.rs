@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_such_as_there_may_be() {
+    fn names_are_sanitised() {
         for (text, made) in [
             ("web", "web"),
             ("/shop/web.v2", "shop-web-v2"),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_others_are_made_of_is_limited() {
+    fn base_name_length_is_limited() {
         assert_eq!(check_name_length("job", &"x".repeat(GIVEN_MAX)), Ok(()));
         let error = check_name_length("job", &"x".repeat(GIVEN_MAX + 1)).unwrap_err();
         assert_eq!(error.field, format!("job {}…", "x".repeat(NAME_MAX)));

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn invalid_backup_options_are_reported() {
         for (text, part) in [
             ("data", "\"data\""),
             ("volume=data", "schedule="),

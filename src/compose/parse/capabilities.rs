@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn adding_wins_and_all_is_all() {
+    fn cap_add_wins_and_all_covers_everything() {
         let (add, drop) = normalize_lists(
             &names(&["net_admin", "NET_ADMIN"]),
             &names(&["cap_net_admin", "kill"]),
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_takes_back_before_it_does_the_opposite() {
+    fn update_first_cancels_the_opposite_capability() {
         let none: (&[&str], &[&str]) = (&[], &[]);
         assert_eq!(
             updated(none, &["KILL"], &[]),

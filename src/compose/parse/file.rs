@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_alone_is_its_own_target() {
+    fn target_defaults_to_the_name() {
         let short = file("key").unwrap();
         assert_eq!((short.name.as_str(), short.target.as_str()), ("key", "key"));
         let long = file("source=key,target=/a/b,uid=33,gid=7,mode=0440").unwrap();
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named() {
+    fn invalid_file_option_is_reported() {
         for (text, word) in [
             ("", "source is missing"),
             ("target=x", "source is missing"),

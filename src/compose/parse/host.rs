@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_option_says_what_is_wrong() {
+    fn invalid_option_has_a_clear_error() {
         for (text, why) in [
             ("secomp=unconfined", "did you mean seccomp?"),
             ("seccomp", "requires a value"),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn swap_can_be_without_limit_or_the_engines() {
+    fn swap_can_be_unlimited_or_engine_default() {
         assert_eq!(swap("-1"), Ok(Some(-1)));
         assert_eq!(swap("64m"), Ok(Some(64 << 20)));
         assert_eq!(swap("default"), Ok(None));

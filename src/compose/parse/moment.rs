@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_a_time_or_a_duration_ago() {
+    fn time_is_a_timestamp_or_relative_duration() {
         let now = 1_767_323_045_000_000_000;
         assert_eq!(point_in_time("10s", now), Ok(now - 10_000_000_000));
         for text in [

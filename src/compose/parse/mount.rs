@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_has_options() {
+    fn each_mount_type_parses_its_options() {
         let m = mount(
             "type=bind,source=/a,target=/b,ro,bind-propagation=RShared,\
              bind-recursive=writable,bind-create-src,consistency=cached",
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_mount_says_what_is_wrong() {
+    fn invalid_mount_has_a_clear_error() {
         let cases = [
             ("source=data", "target is missing"),
             ("target=data", "not an absolute path"),

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_network_is_named_alone_or_with_what_tasks_are_called_there() {
+    fn network_is_a_name_with_optional_aliases() {
         assert_eq!(attachment("backend").unwrap().network, "backend");
         let long = attachment("name=backend,alias=db,alias=store,driver-opt=a=b=c").unwrap();
         assert_eq!(long.network, "backend");

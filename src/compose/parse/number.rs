@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_gos() {
+    fn durations_use_go_syntax() {
         let cases = [
             ("0", 0),
             ("0s", 0),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn ratios_are_shares() {
+    fn ratios_are_fractions() {
         assert_eq!(ratio("0.25"), Ok(0.25));
         assert!(ratio("1.1").is_err());
         assert!(ratio("NaN").is_err());

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pairs_split_at_the_first_sign() {
+    fn pairs_split_at_the_first_equals_sign() {
         assert_eq!(key_value("a=b=c"), Ok(("a".into(), "b=c".into())));
         assert_eq!(key_value("a"), Ok(("a".into(), String::new())));
         assert!(key_value("=b").is_err());
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn environment_names_take_their_value_from_here() {
+    fn bare_env_names_inherit_the_local_value() {
         assert_eq!(env("A=1"), Ok("A=1".into()));
         let path = std::env::var("PATH").unwrap();
         assert_eq!(env("PATH"), Ok(format!("PATH={path}")));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_turned_around() {
+    fn host_entries_convert_to_hosts_file_order() {
         assert_eq!(
             host_entry("db:10.0.0.7"),
             Ok(HostEntry("10.0.0.7 db".into()))
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_removed_from_one_address_or_all() {
+    fn host_entry_is_removed_for_one_address_or_all() {
         let left = |rm: &str, line: &str| host_removal(rm).unwrap().remove_from(line);
         assert_eq!(left("db", "10.0.0.7 db"), None);
         assert_eq!(left("db", "10.0.0.7 db db2"), Some("10.0.0.7 db2".into()));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn one_limit_is_both() {
+    fn single_ulimit_sets_soft_and_hard() {
         let limit = ulimit("nofile=1024").unwrap();
         assert_eq!((limit.soft, limit.hard), (1024, 1024));
         let limit = ulimit("memlock=-1:-1").unwrap();

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_may_be_open_on_some_addresses_only() {
+    fn port_can_be_bound_to_specific_addresses() {
         let bind = |text: &str| port(text).unwrap().remove(0).bind;
         assert_eq!(bind("10.0.0.1:8080:80"), "10.0.0.1");
         assert_eq!(bind("[fd00::1]:8080:80/udp"), "fd00::1");
@@ -197,14 +197,14 @@ mod tests {
     }
 
     #[test]
-    fn tasks_may_be_told_who_the_client_is() {
+    fn port_can_pass_the_client_address_to_tasks() {
         let version = |text: &str| port(text).unwrap().remove(0).proxy_protocol;
         assert_eq!(version("target=80,proxy-protocol=v2"), 2);
         assert_eq!(version("target=80"), 0);
     }
 
     #[test]
-    fn a_wrong_port_says_what_is_wrong() {
+    fn invalid_port_has_a_clear_error() {
         let cases = [
             ("", "not a port"),
             ("0:80", "not a port"),

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_a_shells() {
+    fn words_are_split_like_a_shell() {
         let cases: [(&str, &[&str]); 9] = [
             ("", &[]),
             ("  a  b ", &["a", "b"]),

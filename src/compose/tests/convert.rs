@@ -13,7 +13,7 @@ fn service(lines: &str) -> ServiceSpec {
 }
 
 #[test]
-fn names_and_labels_are_dockers() {
+fn names_and_labels_match_docker() {
     let stack = stack(
         "services: {web: {image: \"nginx:1\", labels: {c: d}, deploy: {labels: {a: b}}}}\n\
          secrets: {key: {environment: PATH_OF_IT}, far: {external: true, name: elsewhere}}\n\
@@ -50,7 +50,7 @@ fn names_and_labels_are_dockers() {
 }
 
 #[test]
-fn nothing_said_is_no_opinion() {
+fn omitted_keys_stay_unset() {
     let wanted = &stack("services: {web: {image: nginx}}").services[0];
     assert!(!wanted.counted);
     let spec = &wanted.spec;
@@ -72,7 +72,7 @@ fn nothing_said_is_no_opinion() {
 }
 
 #[test]
-fn files_of_variables_stand_behind_the_services_own() {
+fn environment_overrides_env_files() {
     let text = "
 services:
   web:
@@ -118,7 +118,7 @@ services:
 }
 
 #[test]
-fn mounts_are_of_the_stacks_volumes() {
+fn mounts_refer_to_stack_volumes() {
     let spec = service(
         "volumes: [\"data:/a\", \"own:/b:nocopy\", \"out:/c\", \"./d:/d:ro,rslave\", /e, \
          {type: tmpfs, target: /f, tmpfs: {size: 1m, mode: 01777}}, \
@@ -169,7 +169,7 @@ fn mounts_are_of_the_stacks_volumes() {
 }
 
 #[test]
-fn restarts_limits_and_gpus_have_an_older_spelling() {
+fn legacy_restart_limit_and_gpu_keys_are_supported() {
     let restart = |lines: &str| {
         let restart = service(lines).task.unwrap().restart;
         restart.map(|r| (r.condition().word(), r.max_attempts))
@@ -261,7 +261,7 @@ fn what_is_left_alone_is_said_once_for_each_key() {
 }
 
 #[test]
-fn a_service_in_the_network_of_another_is_a_container_of_its_tasks() {
+fn service_sharing_a_network_stack_becomes_a_sidecar() {
     let text = "
 services:
   web: {image: web:1, depends_on: [db], ports: [\"80:80\"]}
@@ -306,7 +306,7 @@ services:
 }
 
 #[test]
-fn a_service_comes_after_what_its_further_containers_wait_for() {
+fn service_inherits_dependencies_of_its_companions() {
     let stack = stack(
         "services:\n  app: {image: a, depends_on: [ground]}\n  store: {image: s, depends_on: [ground]}\n  \
          ground: {image: g}\n  proxy: {image: p, network_mode: \"service:app\", \
@@ -334,7 +334,7 @@ fn a_service_comes_after_what_its_further_containers_wait_for() {
 }
 
 #[test]
-fn a_container_of_another_service_has_no_network_of_its_own() {
+fn companion_container_has_no_network_of_its_own() {
     let with = |lines: &str| {
         let text = format!("services: {{web: {{image: w}}, proxy: {{image: p, {lines}}}}}");
         refused(&text).to_string()

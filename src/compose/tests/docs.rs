@@ -44,7 +44,7 @@ fn rows(shape: &Shape, path: &str, out: &mut String) {
 }
 
 #[test]
-fn the_table_of_keys_is_true() {
+fn documented_key_table_is_accurate() {
     let mut table = "| key | what becomes of it |\n| --- | --- |\n".to_owned();
     rows(&FILE, "", &mut table);
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/stacks.md");

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_blank_from_a_web_page_is_named() {
+fn non_ascii_whitespace_is_reported() {
     let error = loaded(
         &[("c.yaml", "name: a\nservices:\u{a0}{}\nx-a: 1\n")],
         &["c.yaml"],
@@ -13,7 +13,7 @@ fn a_blank_from_a_web_page_is_named() {
 }
 
 #[test]
-fn a_mistake_has_its_line_and_its_key() {
+fn error_reports_its_line_and_key() {
     let web = |line: &str| format!("services:\n  web:\n    image: nginx\n    {line}\n");
     for (line, words) in [
         ("prots: [80]", "services.web.prots: unknown key"),
@@ -84,7 +84,7 @@ fn a_mistake_has_its_line_and_its_key() {
 }
 
 #[test]
-fn what_is_no_yaml_has_its_line_too() {
+fn yaml_syntax_error_reports_its_line() {
     for (text, line) in [
         ("services:\n  web: [\n", "c.yaml:"),
         (
@@ -100,7 +100,7 @@ fn what_is_no_yaml_has_its_line_too() {
 }
 
 #[test]
-fn a_section_says_what_it_lacks() {
+fn section_error_names_the_missing_key() {
     for (text, words) in [
         ("", "no active service"),
         (

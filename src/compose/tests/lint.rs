@@ -11,7 +11,7 @@ fn service(line: &str) -> String {
 }
 
 #[test]
-fn a_misplaced_or_misspelled_extension_is_named_with_its_place() {
+fn misplaced_or_misspelled_extension_is_located() {
     for (line, warning) in [
         (
             "deploy: {x-skep: {schedule: '@daily'}}",
@@ -62,7 +62,7 @@ fn other_extensions_and_anchors_get_no_warning() {
 }
 
 #[test]
-fn an_item_without_its_equals_sign_is_named_without_its_value() {
+fn item_without_equals_sign_is_reported_without_value() {
     for line in [
         "environment: ['MODE: hunter2']",
         "environment: ['MODE:hunter2']",

@@ -232,7 +232,7 @@ services:
 }
 
 #[test]
-fn a_profile_brings_its_services_and_what_only_they_use() {
+fn profile_enables_its_services_and_their_resources() {
     let text = "
 services:
   web: {image: web, depends_on: {debug: {required: false, condition: service_healthy}}}
@@ -271,7 +271,7 @@ secrets:
 }
 
 #[test]
-fn profiles_are_also_those_of_files_of_variables() {
+fn profiles_are_also_read_from_env_files() {
     let text = "services: {shop: {image: a}, mailer: {image: b, profiles: [mail]}}";
     let files = [
         ("c.yaml", text),
@@ -293,7 +293,7 @@ fn profiles_are_also_those_of_files_of_variables() {
 }
 
 #[test]
-fn a_variable_that_stands_in_a_password_is_told() {
+fn unset_variable_inside_a_password_warns() {
     let text = "services: {db: {image: a, environment: {PASSWORD: \"${PASSWORD}\"}}}";
     let files = [("c.yaml", text), (".env", "\nPASSWORD=winter$summer9\n")];
     let loaded = loaded(&files, &["c.yaml"]).unwrap();
@@ -304,7 +304,7 @@ fn a_variable_that_stands_in_a_password_is_told() {
 }
 
 #[test]
-fn what_is_laid_over_as_nothing_takes_away_a_value() {
+fn null_override_clears_a_value() {
     let base = "
 services:
   web:
@@ -357,7 +357,7 @@ services:
 }
 
 #[test]
-fn a_port_stays_on_its_address() {
+fn port_keeps_its_host_address() {
     let port = |text: &str| {
         let text = format!("services: {{web: {{image: a, ports: [\"{text}\"]}}}}");
         let loaded = loaded(&[("c.yaml", &text)], &["c.yaml"])?;
@@ -395,7 +395,7 @@ fn one_anchor_may_be_in_very_many_services() {
 }
 
 #[test]
-fn sources_that_are_elsewhere_are_no_paths() {
+fn remote_sources_are_not_treated_as_paths() {
     let said = config(
         "services: {a: {build: 'https://host/app.git'}, b: {build: {context: 'git@host:b'}}, c: {build: c}}",
     );

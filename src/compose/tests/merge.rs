@@ -9,7 +9,7 @@ fn merged(layers: &[&str]) -> String {
 }
 
 #[test]
-fn an_item_replaces_the_one_that_means_the_same() {
+fn item_replaces_the_equivalent_item() {
     for (key, base, over) in [
         ("volumes", "'a:/data/'", "'b:/srv/../data'"),
         ("volumes", "{source: a, target: /data/.}", "'b://data'"),
@@ -37,7 +37,7 @@ fn an_item_replaces_the_one_that_means_the_same() {
 }
 
 #[test]
-fn layers_give_what_one_file_would() {
+fn merged_layers_equal_a_single_file() {
     let cases: [(&[&str], &str); 7] = [
         (
             &["ports: [1]", "ports: !reset []", "ports: [2, !reset 3]"],
@@ -77,7 +77,7 @@ fn layers_give_what_one_file_would() {
 }
 
 #[test]
-fn the_name_of_the_project_is_a_variable() {
+fn project_name_is_available_as_a_variable() {
     let said = config("name: shop\nservices: {web: {image: a, user: $COMPOSE_PROJECT_NAME}}");
     assert!(said.contains("user: shop"), "{said}");
     assert_eq!(config("name: ${COMPOSE_PROJECT_NAME:-a}-b"), "name: a-b\n");

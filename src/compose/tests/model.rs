@@ -145,7 +145,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn what_is_printed_is_read_as_the_same(model in any(&FILE)) {
+    fn printed_model_round_trips(model in any(&FILE)) {
         let place = ValuePosition {
             path: String::new(),
             folder: Path::new("/srv/app"),

@@ -92,7 +92,7 @@ async fn files_are_complete_and_replace_only_their_own_kind() {
 }
 
 #[tokio::test]
-async fn a_command_reads_the_backup_and_its_failure_is_told() {
+async fn command_receives_backup_and_its_failure_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let (key, scheduled) = (
         Identity::generate().unwrap(),
@@ -116,7 +116,7 @@ async fn a_command_reads_the_backup_and_its_failure_is_told() {
 }
 
 #[tokio::test]
-async fn a_command_is_killed_before_it_takes_a_part_for_the_whole() {
+async fn command_is_killed_before_accepting_a_partial_backup() {
     let folder = tempfile::tempdir().unwrap();
     let (key, scheduled) = (
         Identity::generate().unwrap(),
@@ -143,7 +143,7 @@ async fn a_command_is_killed_before_it_takes_a_part_for_the_whole() {
 }
 
 #[tokio::test]
-async fn a_volume_that_is_not_read_to_its_end_leaves_no_file() {
+async fn partially_read_volume_leaves_no_file() {
     let folder = tempfile::tempdir().unwrap();
     let (key, scheduled) = (
         Identity::generate().unwrap(),

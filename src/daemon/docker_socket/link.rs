@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_at_another_path_is_left_alone_and_so_is_another_program() {
+    fn other_engine_paths_and_programs_are_left_alone() {
         let run = tempfile::tempdir().unwrap();
         let link = link(run.path(), "elsewhere.sock");
         let engine = UnixListener::bind(&link.engine).unwrap();

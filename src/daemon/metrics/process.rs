@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_read_whatever_its_name() {
+    fn process_stats_parse_with_any_process_name() {
         let own = "7 (a) b) S 1 7 7 0 -1 4194560 1 2 3 4 150 50 0 0 20 0 9 0 1000 8192 3 \
                    18446744073709551615 1 1\n";
         let cost = ProcessStats::parse(own, "cpu 1\nbtime 1700000000\n", 4096.0);

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn both_formats_differ_in_a_counters_name_and_the_end() {
+    fn formats_differ_in_counter_names_and_eof_marker() {
         let text = page(Format::Prometheus);
         let wanted = "# HELP a_seconds_total Time.\n# TYPE a_seconds_total counter\n\
                       a_seconds_total{name=\"x\\\"\\\\\\n}\"} 1.5\na_seconds_total 1000000000000\n\
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_bounded() {
+    fn response_size_is_bounded() {
         let mut page = MetricsPage::new(Format::Prometheus);
         let mut family = page.family("many", MetricKind::Gauge, "Many.");
         let long = "ä".repeat(10_000);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scraper_gets_the_format_that_it_knows() {
+    fn scraper_gets_the_format_it_accepts() {
         let modern = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;q=0.3";
         assert_eq!(Format::from_accept_header(modern), Format::OpenMetrics);
         assert_eq!(Format::from_accept_header("*/*"), Format::Prometheus);

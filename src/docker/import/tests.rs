@@ -80,7 +80,7 @@ fn planned() -> Plan {
 }
 
 #[test]
-fn what_is_missing_is_made_and_the_rest_left_alone() {
+fn only_missing_objects_are_created() {
     let plan = planned();
     let services: Vec<&str> = plan.services.iter().map(|s| s.name.as_str()).collect();
     assert_eq!(services, ["shop_web", "Plain"]);
@@ -125,7 +125,7 @@ fn what_is_missing_is_made_and_the_rest_left_alone() {
 }
 
 #[test]
-fn what_is_not_the_same_is_told() {
+fn differences_are_reported() {
     let remarks = planned().remarks.lines();
     for words in [
         "node A: has availability drain in the Docker Swarm",
@@ -142,7 +142,7 @@ fn what_is_not_the_same_is_told() {
 }
 
 #[test]
-fn a_secret_is_read_where_it_is() {
+fn secret_is_read_where_it_is_mounted() {
     let secrets = planned().secrets;
     assert_eq!(
         secrets[0].command,
@@ -156,7 +156,7 @@ fn a_secret_is_read_where_it_is() {
 }
 
 #[test]
-fn anything_may_be_listed() {
+fn malformed_listings_do_not_panic() {
     for odd in [
         json!(null),
         json!(1),

@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_adopted_where_the_last_container_of_its_slot_ran() {
+    fn volume_is_adopted_where_its_slot_last_ran() {
         let db = spec("db", 3, "db-{{.Task.Slot}}");
         let tasks = [
             task(&db, 1, "a", "running", 1),

@@ -384,7 +384,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_of_the_swarm_is_not_shown() {
+    fn swarm_key_is_not_shown() {
         let cluster = v1::Cluster {
             root_ca: Some(v1::RootCa {
                 cert_pem: b"CERT".to_vec(),

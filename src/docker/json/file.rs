@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_config_has_its_data_and_a_secret_none() {
+    fn config_includes_data_and_secret_does_not() {
         let spec = Some(v1::FileSpec {
             name: "a".into(),
             data: b"hunter2".to_vec(),

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_is_told_in_the_words_of_its_flags() {
+    fn policy_is_shown_with_its_flag_values() {
         let json = value(&DisconnectPolicy::from(&v1::DisconnectPolicy {
             never_replace: true,
             ..v1::DisconnectPolicy::default()

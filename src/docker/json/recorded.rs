@@ -96,7 +96,7 @@ fn services() {
 }
 
 #[test]
-fn specs_with_their_defaults() {
+fn specs_with_defaults_match_recording() {
     let swarms = parse_recorded(include_str!("fixtures/service_plain_defaults.json"));
     let mut spec = spec(&parse_recorded(include_str!("fixtures/service_plain.json"))["Spec"]);
     defaults::insert(&mut spec);
@@ -202,7 +202,7 @@ fn the_swarm() {
 }
 
 #[test]
-fn a_hosts_place_in_the_swarm() {
+fn host_swarm_info_matches_recording() {
     let swarms = parse_recorded(include_str!("fixtures/info_swarm.json"));
     let info = v1::InfoResponse {
         state: v1::SwarmState::Active.into(),

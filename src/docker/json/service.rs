@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_reads_as_dockers() {
+    fn service_json_matches_docker() {
         let service = v1::Service {
             meta: Some(v1::Meta {
                 id: "s1".into(),

@@ -245,21 +245,21 @@ fn spec() -> impl Strategy<Value = v1::ServiceSpec> {
 
 proptest! {
     #[test]
-    fn a_client_that_writes_back_what_it_read_changes_nothing(spec in spec()) {
+    fn writing_back_an_unchanged_service_is_a_no_op(spec in spec()) {
         let text = serde_json::to_string(&ServiceSpec::new(&spec, View::Api)).unwrap();
         let read: ServiceSpec = serde_json::from_str(&text).unwrap();
         prop_assert_eq!(read.merge_onto(spec.clone()), Ok(spec));
     }
 
     #[test]
-    fn nobody_is_shown_credentials(spec in spec()) {
+    fn credentials_are_never_shown(spec in spec()) {
         let text = serde_json::to_string(&ServiceSpec::new(&spec, View::Api)).unwrap();
         prop_assert!(!text.contains("RegistryAuth"));
     }
 }
 
 #[test]
-fn old_clients_name_networks_beside_the_task() {
+fn old_clients_set_networks_outside_the_task_template() {
     let networks = |json: &str| {
         let spec: ServiceSpec = serde_json::from_str(json).unwrap();
         let spec = spec.merge_onto(v1::ServiceSpec::default()).unwrap();
@@ -298,7 +298,7 @@ fn written(json: &str) -> v1::ServiceSpec {
 }
 
 #[test]
-fn placement_and_resources_are_given_back_as_they_were_written() {
+fn placement_and_resources_round_trip() {
     let text = r#"{"TaskTemplate":{"ContainerSpec":{"Image":"web"},
         "Placement":{"Preferences":[{"Spread":{"SpreadDescriptor":"engine.labels.rack"}},
             {"Spread":{"SpreadDescriptor":"node.labels.zone"}},
@@ -330,7 +330,7 @@ fn placement_and_resources_are_given_back_as_they_were_written() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_in_dockers_words() {
+fn invalid_specs_are_rejected_with_docker_messages() {
     let refused = |json: &str| {
         let spec: ServiceSpec = serde_json::from_str(json).unwrap();
         spec.merge_onto(v1::ServiceSpec::default()).unwrap_err()
@@ -350,7 +350,7 @@ fn what_makes_no_sense_is_refused_in_dockers_words() {
 }
 
 #[test]
-fn a_swarm_that_is_written_back_is_the_same() {
+fn swarm_spec_round_trips() {
     let spec = v1::ClusterSpec {
         name: "default".into(),
         labels: [("a".to_owned(), "b".to_owned())].into(),
@@ -388,7 +388,7 @@ fn a_swarm_that_is_written_back_is_the_same() {
 }
 
 #[test]
-fn a_root_is_exchanged_for_another_one_or_when_it_is_forced() {
+fn root_ca_rotates_when_changed_or_forced() {
     let cluster = v1::Cluster {
         spec: Some(v1::ClusterSpec {
             forced_rotation: 4,
@@ -418,7 +418,7 @@ fn a_root_is_exchanged_for_another_one_or_when_it_is_forced() {
 }
 
 #[test]
-fn defaults_are_shown_when_they_are_asked_for() {
+fn defaults_are_shown_on_request() {
     let mut spec = v1::ServiceSpec {
         task: Some(v1::TaskSpec {
             container: Some(v1::ContainerSpec::default()),
@@ -472,7 +472,7 @@ fn task_in(state: v1::TaskState, desired: v1::TaskState, iteration: u64) -> v1::
 }
 
 #[test]
-fn tasks_are_counted_by_swarms_rules() {
+fn tasks_are_counted_like_swarm() {
     use v1::TaskState::{Complete, Running, Shutdown};
     let service = |mode, iteration: Option<u64>| v1::Service {
         spec: Some(v1::ServiceSpec {
@@ -519,7 +519,7 @@ fn tasks_are_counted_by_swarms_rules() {
 }
 
 #[test]
-fn canaries_are_an_update_that_goes_on() {
+fn canary_state_is_shown_as_updating() {
     let service = v1::Service {
         update_status: Some(v1::UpdateStatus {
             state: update_status::State::Canary.into(),
@@ -536,7 +536,7 @@ fn canaries_are_an_update_that_goes_on() {
 }
 
 #[test]
-fn a_task_that_waits_says_why() {
+fn pending_task_shows_its_reason() {
     let waiting = v1::Task {
         verdict: Some(v1::Verdict {
             summary: "no suitable node".into(),

@@ -130,7 +130,7 @@ fn lost(system: System, known: &[UnsupportedKey], text: &str) -> Vec<String> {
 const SAYS_NOTHING: &str = "src/import/tests/fixtures/says_nothing.txt";
 
 #[test]
-fn every_key_is_in_the_stack_or_somebody_is_told() {
+fn every_key_is_converted_or_reported() {
     let mut found = Vec::new();
     for (name, system, known, text) in [
         (

@@ -34,7 +34,7 @@ fn again(stack: &Stack) -> (bool, RestartCondition, u64) {
 }
 
 #[test]
-fn never_again_is_not_for_ever() {
+fn never_restart_policy_does_not_retry_forever() {
     let job = |more: &str| {
         let text = format!(
             "kind: Job\nmetadata: {{name: j}}\nspec: {{{more} template: {{spec: {{restartPolicy: \
@@ -60,7 +60,7 @@ fn never_again_is_not_for_ever() {
 }
 
 #[test]
-fn a_pod_that_ends_is_a_job() {
+fn run_to_completion_pod_becomes_a_job() {
     let of = |policy: &str| {
         let spec = format!("{{{policy} containers: [{{name: c, image: x}}]}}");
         again(&pod("Pod", &spec).0)
@@ -78,7 +78,7 @@ fn a_pod_that_ends_is_a_job() {
 }
 
 #[test]
-fn hooks_of_helm_run_at_a_deploy_or_not_at_all() {
+fn helm_hooks_run_on_deploy_or_not_at_all() {
     let text = "
 kind: Deployment
 metadata: {name: shop}
@@ -108,7 +108,7 @@ spec: {template: {spec: {containers: [{name: c, image: x}]}}}
 }
 
 #[test]
-fn a_folder_of_a_volume_is_there_when_a_task_starts() {
+fn volume_subpath_exists_when_a_task_starts() {
     let mounts = |volumes: &str, mounts: &str| {
         let spec = format!(
             "{{volumes: [{volumes}], containers: [{{name: c, image: x, volumeMounts: [{mounts}]}}]}}"
@@ -239,7 +239,7 @@ spec:
 }
 
 #[test]
-fn an_app_on_its_hosts_network_publishes_what_it_requires() {
+fn host_network_app_publishes_its_required_ports() {
     for more in [
         r#""container": {"docker": {"image": "x", "network": "HOST"}}, "ports": [8081]"#,
         r#""container": {"docker": {"image": "x"}}, "networks": [{"mode": "host"}],
@@ -271,7 +271,7 @@ fn an_app_on_its_hosts_network_publishes_what_it_requires() {
 }
 
 #[test]
-fn a_group_alone_is_no_root() {
+fn run_as_group_alone_does_not_imply_root() {
     let (stack, said) = pod(
         "Deployment",
         "{securityContext: {runAsGroup: 3000}, containers: [{name: c, image: x}]}",
@@ -281,7 +281,7 @@ fn a_group_alone_is_no_root() {
 }
 
 #[test]
-fn what_a_conversion_does_not_ask_for_is_told() {
+fn ignored_fields_are_reported() {
     let containers = "containers: [{name: c, image: x, volumeMounts: [{name: s, mountPath: /s}]}]";
     for (kind, key, words) in [
         (

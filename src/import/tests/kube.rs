@@ -24,7 +24,7 @@ fn service(pod: &str) -> Stack {
 }
 
 #[test]
-fn a_dollar_and_a_brace_are_no_variable() {
+fn dollar_brace_is_not_interpolated() {
     let stack = service(
         "{containers: [{image: x, command: [sh, -c, 'echo $HOME $(A) ${B} $$(A) {{x}}'], \
          env: [{name: A, value: 'a$b{{c}}'}, {name: B, value: 'x$(A)'}]}]}",
@@ -39,7 +39,7 @@ fn a_dollar_and_a_brace_are_no_variable() {
 }
 
 #[test]
-fn a_secret_of_an_odd_name_is_asked_for_by_a_possible_one() {
+fn secret_with_invalid_name_is_requested_by_a_valid_one() {
     let text = "kind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: c, image: x, env: [\
                 {name: '0.a', valueFrom: {secretKeyRef: {name: s, key: k}}}]}]}\n";
     let file = import(System::Kube, text).unwrap().file.print().unwrap();
@@ -48,7 +48,7 @@ fn a_secret_of_an_odd_name_is_asked_for_by_a_possible_one() {
 }
 
 #[test]
-fn containers_of_a_pod_are_containers_of_a_task() {
+fn pod_containers_become_task_containers() {
     let stack = service(
         "{initContainers: [{name: second-is-later, image: i, volumeMounts: [{name: s, mountPath: /w}]}, \
          {name: after, image: j}, {name: old, image: k, restartPolicy: Always}], \
@@ -94,7 +94,7 @@ fn behind(services: &[&str]) -> (skep_proto::v1::EndpointSpec, Vec<String>) {
 }
 
 #[test]
-fn the_port_of_a_service_leads_to_that_of_the_container() {
+fn service_port_maps_to_container_port() {
     let (endpoint, _) = behind(&[
         "ports: [{port: 80, targetPort: http}, {port: 53, targetPort: 5353, protocol: UDP}, {port: 8080}]",
         "ports: [{port: 80, targetPort: 9090}]",
@@ -117,7 +117,7 @@ fn the_port_of_a_service_leads_to_that_of_the_container() {
 }
 
 #[test]
-fn a_port_that_leads_to_its_own_number_is_not_redirected_by_a_second_service() {
+fn second_service_does_not_redirect_an_identity_port() {
     let (endpoint, _) = behind(&[
         "ports: [{port: 8080}, {port: 53, protocol: UDP}]",
         "ports: [{port: 8080, targetPort: 9090}, {port: 53, targetPort: 5353, protocol: TCP}]",
@@ -130,7 +130,7 @@ fn a_port_that_leads_to_its_own_number_is_not_redirected_by_a_second_service() {
 }
 
 #[test]
-fn a_headless_service_leads_to_the_tasks() {
+fn headless_service_resolves_to_tasks() {
     use skep_proto::v1::EndpointMode;
     let headless = "clusterIP: None, ports: [{port: 80, targetPort: http}]";
     let (alone, aliases) = behind(&[headless]);
@@ -147,7 +147,7 @@ fn a_headless_service_leads_to_the_tasks() {
 }
 
 #[test]
-fn a_port_is_published_by_the_first_that_wants_it() {
+fn first_service_to_claim_a_port_publishes_it() {
     let text = "
 kind: DaemonSet
 metadata: {name: agent}
@@ -187,7 +187,7 @@ spec:
 }
 
 #[test]
-fn what_a_workload_repeats_is_limited() {
+fn workload_expansion_is_limited() {
     let text = |times: usize| {
         let value = "x".repeat(100_000);
         let from = "{name: A, valueFrom: {configMapKeyRef: {name: c, key: k}}}, ".repeat(times);
@@ -208,7 +208,7 @@ fn what_a_workload_repeats_is_limited() {
 }
 
 #[test]
-fn where_pods_may_run_are_constraints() {
+fn pod_placement_rules_become_constraints() {
     let stack = service(
         "{nodeSelector: {kubernetes.io/os: linux, topology.kubernetes.io/zone: eu, fast: ''}, \
          affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: \
@@ -238,7 +238,7 @@ fn where_pods_may_run_are_constraints() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_its_place() {
+fn invalid_manifest_error_reports_its_location() {
     for (text, field, words) in [
         (
             "kind: Deployment\nmetadata: {name: web}\nspec: {replicas: many}",
@@ -266,7 +266,7 @@ fn what_is_wrong_is_said_with_its_place() {
 }
 
 #[test]
-fn what_has_no_place_is_told() {
+fn unsupported_features_are_reported() {
     let said = remarks(
         System::Kube,
         "
@@ -296,7 +296,7 @@ items:
 }
 
 #[test]
-fn an_update_watches_pods_until_they_are_available_and_no_less_than_by_default() {
+fn monitor_period_covers_availability_and_the_default() {
     for (least, monitor) in [(1, "5s"), (30, "30s")] {
         let text = format!(
             "kind: Deployment\nmetadata: {{name: web}}\nspec: {{minReadySeconds: {least}, template: \
@@ -311,7 +311,7 @@ fn an_update_watches_pods_until_they_are_available_and_no_less_than_by_default()
 }
 
 #[test]
-fn an_autoscaler_may_leave_no_task() {
+fn autoscaler_may_scale_to_zero() {
     let text = "
 apiVersion: apps/v1
 kind: Deployment
@@ -353,7 +353,7 @@ spec:
 }
 
 #[test]
-fn a_selector_finds_its_workloads_among_many_with_the_same_labels() {
+fn selector_finds_workloads_among_many_similar_ones() {
     let mut text = String::new();
     for number in 0..13 {
         text += &format!(

@@ -13,7 +13,7 @@ fn a_group_of_apps() {
 }
 
 #[test]
-fn what_is_no_job_is_said_to_be_none() {
+fn non_job_input_is_reported() {
     let error = import(System::Nomad, "{\"Job\": {\"ID\": \"x\"}}").unwrap_err();
     assert!(error.message.contains("no TaskGroups"), "{error}");
     let error = import(System::Nomad, "job \"x\" {\n}").unwrap_err();

@@ -32,7 +32,7 @@ fn imported(scaling: &Value) -> (ServiceSpec, Vec<String>) {
 }
 
 #[test]
-fn targets_of_cpu_and_memory_are_carried_over() {
+fn cpu_and_memory_targets_are_imported() {
     let (spec, said) = imported(&json!({
         "Enabled": true,
         "Min": 2,
@@ -71,7 +71,7 @@ fn targets_of_cpu_and_memory_are_carried_over() {
 }
 
 #[test]
-fn scaling_that_says_no_measure_keeps_the_number() {
+fn scaling_without_a_metric_keeps_the_replica_count() {
     for (scaling, why) in [
         (
             json!({"Min": 0, "Max": 10, "Policy": null}),

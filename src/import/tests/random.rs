@@ -82,7 +82,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn whatever_comes_out_is_a_stack(
+    fn import_output_is_always_a_valid_stack(
         which in 0..MANIFESTS.len(),
         changes in prop::collection::vec((any::<prop::sample::Index>(), odd()), 1..4),
     ) {
@@ -112,7 +112,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_is_too_odd(text in "[\\PC\n]{0,200}") {
+    fn arbitrary_text_does_not_panic(text in "[\\PC\n]{0,200}") {
         for (system, _) in MANIFESTS {
             let _ = import(*system, &text);
         }

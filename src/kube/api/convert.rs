@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_watches_tasks_until_their_check_can_have_failed() {
+    fn monitor_period_covers_the_probe_failure_time() {
         let mut checked = deployment();
         let container = checked
             .pointer_mut("/spec/template/spec/containers/0")
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn the_input_of_a_container_may_end_with_its_first_client() {
+    fn container_stdin_may_close_with_its_first_client() {
         let mut asks = deployment();
         let is_marked = |object: &Value| {
             let spec = convert("default", object, &[]).unwrap().spec;
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn services_that_select_it_publish_its_ports() {
+    fn selecting_services_publish_the_workload_ports() {
         let service = |kind: &str, app: &str| {
             json!({"kind": "Service", "metadata": {"name": "web"}, "spec": {
                 "type": kind, "selector": {"app": app}, "ports": [{"port": 80}],
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn further_containers_are_in_the_same_tasks() {
+    fn extra_containers_run_in_the_same_task() {
         let mut two = deployment();
         let spec = two.pointer_mut("/spec/template/spec").unwrap();
         spec["initContainers"] = json!([{"name": "prepare", "image": "a"}]);
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_of_pods_are_those_of_their_namespace() {
+    fn pod_volumes_are_scoped_to_their_namespace() {
         let mut set = deployment();
         set["kind"] = json!("StatefulSet");
         set["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_of_other_clients_survives_its_conversion() {
+    fn service_from_other_clients_round_trips() {
         let spec = convert("default", &deployment(), &[]).unwrap().spec;
         let service = Service {
             spec: Some(spec.clone()),

@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_size_counts_once_it_is_known() {
+    fn zero_or_malformed_terminal_size_is_ignored() {
         let known = parse_terminal_size(b"{\"Width\":100,\"Height\":30}\n").unwrap();
         assert_eq!((known.rows, known.columns), (30, 100));
         assert_eq!(parse_terminal_size(b"{\"Width\":0,\"Height\":0}"), None);

@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_earlier_revisions_are_kept_in_little_room() {
+    fn ten_earlier_revisions_are_stored_compactly() {
         assert_eq!(seen(&changed(0)), images(&[(1, 1)]));
         let service = changed(13);
         let all: Vec<(u64, u64)> = (4..=14).map(|number| (number, number)).collect();
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_was_rolled_back_is_the_newest_until_the_next_write() {
+    fn rolled_back_revision_is_newest_until_the_next_write() {
         let task = |image: &str| TaskSpec {
             container: Some(ContainerSpec {
                 image: image.to_owned(),
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_revision_that_failed_again_is_there_once() {
+    fn earlier_revision_that_failed_again_is_listed_once() {
         let mut service = changed(2);
         service.previous_spec = None;
         service.templates = vec![Template {

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_room_is_shared_and_given_back() {
+    fn capacity_is_shared_and_released() {
         let room = CapacityPool::new(100);
         let (mut one, mut more) = (room.new_reservation("ann"), room.new_reservation("ann"));
         assert!(one.resize(30) && !more.resize(21) && more.resize(20));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_leaves_as_much_time_to_others_as_it_took() {
+    async fn read_yields_for_as_long_as_it_ran() {
         let limits = Limits::default();
         let read = Duration::from_millis(20);
         let mut turns = Vec::new();
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_that_does_not_get_its_turn_is_refused() {
+    async fn list_is_rejected_if_it_waits_too_long() {
         let limits = Limits::default();
         let others = limits.lists.try_acquire_many(8).unwrap();
         let refused = limits.run_list_with_timeout(Duration::ZERO, async {}).await;

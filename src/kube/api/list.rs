@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_version_alone_is_no_change() {
+    fn version_bump_alone_is_not_a_change() {
         let digest = |pod: Value| snapshot_of(&[pod]).into_values().next().unwrap().digest;
         assert_eq!(
             digest(pod("a", 1, "Running")),
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_of_pods_is_made_of_as_much_as_it_shows() {
+    fn pod_table_builds_only_the_fields_it_shows() {
         let (selected, state) = (pods("app=web"), state(7, 3));
         let mut rows = Vec::new();
         selected.visit_after(&state, Detail::Row, ("", ""), &mut |pod| {
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn recent_lists_are_found_by_their_version_and_the_oldest_are_forgotten() {
+    fn recent_lists_are_cached_by_version_and_oldest_evicted() {
         let recent = RecentLists::default();
         for version in 0..u64::try_from(LISTS_MAX).unwrap() + 1 {
             recent.remember(pods(""), state(version, 2));

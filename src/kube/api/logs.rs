@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_may_have_their_time_and_end_at_a_limit() {
+    fn logs_support_timestamps_and_a_limit() {
         let line = LogLine {
             at_ns: 1_767_323_045_600_000_000,
             data: b"hello\n".to_vec().into(),

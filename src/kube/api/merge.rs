@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_write_does_not_change_stays_as_others_made_it() {
+    fn write_preserves_fields_set_by_other_clients() {
         let mut now = spec("web:1@sha256:1", &["A=1", "OTHER=1", "GONE=1"], &[80, 9]);
         now.labels.insert("other".into(), "x".into());
         now.mode = Some(Mode::Replicated(Replicated { replicas: 7 }));
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_further_container_stays_pinned_until_its_image_changes() {
+    fn extra_container_stays_pinned_until_its_image_changes() {
         let with = |image: &str, arg: &str| {
             let mut spec = spec("web:1", &[], &[]);
             spec.task.as_mut().unwrap().companions = vec![Companion {

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_parts_are_stable_and_differ() {
+    fn generated_name_parts_are_stable_and_distinct() {
         assert_eq!(suffix_from_id("a", 7), suffix_from_id("a", 7));
         assert_ne!(suffix_from_id("a", 7), suffix_from_id("b", 7));
         assert_eq!(suffix_from_id("", 10).len(), 10);

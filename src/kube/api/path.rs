@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_name_a_resource_its_object_or_a_part_of_it() {
+    fn paths_name_a_resource_object_or_subresource() {
         let place = |path: &str| match Route::parse(path) {
             Some(Route::Object(p)) => Some((p.kind.kind, p.space, p.name, p.part)),
             _ => None,

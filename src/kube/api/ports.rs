@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn declared_ports_are_those_of_a_container() {
+    fn declared_ports_become_container_ports() {
         let ports = parse_ports(["443/tcp", "53/udp", "80", "x/tcp"].into_iter());
         assert_eq!(
             json!(ports),

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_limit_counts_and_others_stay() {
+    fn lowest_quota_wins_and_unrelated_limits_are_kept() {
         let object = |hard: Value| json!({"spec": {"hard": hard}});
         let first =
             object(json!({"pods": "10", "cpu": "1500m", "limits.memory": "1Gi", "secrets": 3}));

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_repeat_no_more_text_than_a_body_may_have() {
+    fn alias_expansion_is_limited_to_the_body_size_limit() {
         let read = |aliases: usize| {
             let (text, aliases) = ("x".repeat(64 << 10), "*a, ".repeat(aliases));
             ApiRequest::creating(format!("a: &a {text}\nb: [{aliases}]\n").as_bytes()).body_object()

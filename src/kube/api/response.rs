@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_compressed_for_clients_elsewhere() {
+    fn lists_are_compressed_for_remote_clients() {
         assert!(should_compress("10.0.0.5:2376", "gzip"));
         assert!(should_compress("swarm.example.com", "deflate, gzip, br"));
         assert!(!should_compress("10.0.0.5:2376", ""));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_list_takes_room_until_it_is_sent() {
+    async fn long_list_counts_against_the_budget_until_sent() {
         let (call, room) = (
             ApiRequest::creating(b""),
             CapacityPool::new(PACKED_BYTES_MIN * 12),

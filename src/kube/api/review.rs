@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_asked_about_as_the_write_that_it_becomes() {
+    fn access_review_checks_the_equivalent_write() {
         for (verb, resource, part) in [
             ("get", "pods", ""),
             ("watch", "deployments", ""),

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_carries_both_directions_until_it_is_given_up() {
+    async fn stream_is_bidirectional_until_reset() {
         let (mut client, server) = duplex(64 << 10);
         let mut session = Session::new(server, false);
         let sent = [

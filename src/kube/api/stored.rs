@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_under_the_labels_of_another_is_none() {
+    fn record_with_mismatched_labels_is_ignored() {
         let config = |place: &str, space: &str, name: Option<&str>| {
             let record = Record {
                 object: json!({"kind": "Secret", "metadata": {"name": "key", "namespace": "bank"}}),

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_protocol_that_both_know_is_chosen() {
+    fn best_common_protocol_is_negotiated() {
         let socket = headers(&[
             ("upgrade", "websocket"),
             ("sec-websocket-protocol", "v3, v4"),

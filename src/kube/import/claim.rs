@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_names_are_those_of_earlier_versions() {
+    fn plain_names_match_earlier_versions() {
         let owners = [claim("files"), template("db", "data"), claim("data-db-0")];
         assert_eq!(
             bound("shop", &owners),

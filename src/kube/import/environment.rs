@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_stand_in_others_and_in_commands() {
+    fn variables_expand_in_other_variables_and_commands() {
         let allowance = ByteBudget::new("Pod p");
         let mut environment = Environment::new(&allowance);
         environment.set("A", environment.expand_value("one").unwrap());
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_double_each_other_are_refused() {
+    fn exponential_variable_expansion_is_rejected() {
         let allowance = ByteBudget::new("Pod p");
         let mut environment = Environment::new(&allowance);
         environment.set("A", environment.expand_value("0123456789abcdef").unwrap());

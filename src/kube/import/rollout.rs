@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_a_number_or_a_percentage() {
+    fn amount_is_a_count_or_a_percentage() {
         assert_eq!(resolve_int_or_percent("3", 10, true), 3);
         assert_eq!(
             (

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_manager_does_not_want_any_more_is_removed_and_the_rest_stays() {
+    fn apply_removes_only_fields_the_manager_dropped() {
         let spec = |container: Value| json!({"template": {"spec": {"containers": [container]}}});
         let before = json!({
             "metadata": {"labels": {"a": "1", "b": "1"}},
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_items_with_one_key_the_first_is_the_managers() {
+    fn manager_owns_the_first_of_duplicate_keys() {
         let port = |protocol: &str| json!({"port": 53, "name": "dns", "protocol": protocol});
         let spec = |ports: &[Value]| json!({"spec": {"ports": ports}});
         let both = [port("TCP"), port("UDP")];

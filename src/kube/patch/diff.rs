@@ -52,7 +52,7 @@ mod tests {
     use crate::patch::tests::document;
 
     #[test]
-    fn only_what_differs_is_in_the_patch() {
+    fn patch_contains_only_differences() {
         let from = json!({"spec": {"containers": [{"image": "web:1", "tty": true}]}, "a/b": 1});
         let to = json!({"spec": {"containers": [{"image": "web:2", "args": ["x"]}]}});
         let wanted = json!([
@@ -67,7 +67,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_patch_leads_from_one_to_the_other(from in document(), to in document()) {
+        fn applying_the_diff_yields_the_target(from in document(), to in document()) {
             let mut target = from.clone();
             json_patch(&mut target, &diff(&from, &to)).unwrap();
             prop_assert_eq!(target, to);

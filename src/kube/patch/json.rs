@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_that_fails_is_told() {
+    fn failed_operation_is_reported() {
         for (operation, words) in [
             (json!({"op": "remove", "path": "/x"}), "path not found"),
             (
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_into_copies_are_no_deeper_than_any_document() {
+    fn nested_copies_respect_the_depth_limit() {
         // Each puts a copy of the value at `/` into its deepest object.
         let double = |step: u32| {
             let path = "/".repeat(2_usize.pow(step) + 1);

@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_items_with_one_key_the_first_is_changed_and_both_are_deleted() {
+    fn duplicate_keys_update_the_first_and_delete_both() {
         let ports = |change: Value| {
             let both = json!([{"port": 53, "protocol": "TCP"}, {"port": 53, "protocol": "UDP"}]);
             let mut target = json!({"spec": {"ports": both}});
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_one_item_are_limited() {
+    fn changes_per_item_are_limited() {
         let patch = |changes| json!({"spec": {"ports": vec![json!({"port": 53}); changes]}});
         let patched = |changes| strategic("Service", &mut json!({}), &patch(changes));
         assert_eq!(patched(SAME_MAX), Ok(()));

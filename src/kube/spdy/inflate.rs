@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dictionary_is_that_of_spdy_3() {
+    fn dictionary_matches_spdy_3() {
         let all = dictionary();
         let (mut a, mut b) = (1_u32, 0_u32);
         for byte in &all {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_may_bring_its_own_codes() {
+    fn blocks_may_use_dynamic_huffman_codes() {
         let block = "78f9e3c6a7c21493c901c02008045ba18470c8d17f63997d69745906829fb9959d795b3ccbb6\
                      3aebb27563aecc83b58a5b1487044d3cd63dcb28f444a36378acb6ecc5d99bb646d7acc3f770\
                      bedc1fba6bf912e81f0eee58b93c3d30f7549652baa7bc2d8016c940e45b6280903987c2451c\
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_and_boundless_blocks_are_refused() {
+    fn corrupt_and_unbounded_blocks_are_rejected() {
         let refused = |bytes: &[u8]| Inflater::default().inflate_block(bytes).unwrap_err();
         assert_eq!(refused(b""), CORRUPT);
         assert_eq!(refused(b"GET / HTTP/1.1"), CORRUPT);

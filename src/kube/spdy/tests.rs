@@ -92,7 +92,7 @@ fn streams_are_opened_used_and_closed() {
 }
 
 #[test]
-fn bytes_stay_in_place_until_others_come() {
+fn bytes_stay_buffered_until_more_arrive() {
     let frame = data(1, b"ab", false);
     let mut connection = Connection::default();
     connection.feed(&[&frame[..], &ping(1), &frame, &frame[..3]].concat());
@@ -121,7 +121,7 @@ fn replies_have_headers_that_can_be_inflated() {
 }
 
 #[test]
-fn what_breaks_the_protocol_is_refused() {
+fn protocol_violations_are_rejected() {
     let refused = |bytes: &[u8]| events(bytes, 5).1.unwrap_err().0;
     assert!(refused(b"\x80\x02\0\x01\0\0\0\0").contains("SPDY/3"));
     assert!(refused(b"\x80\x03\0\x01\0\xff\0\0").contains("too long"));

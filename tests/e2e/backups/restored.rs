@@ -105,7 +105,7 @@ fn fill(lab: &Lab, folder: &Path, secret: &str) {
 }
 
 #[test]
-fn a_swarm_without_managers_comes_back_on_another_host_and_no_container_stops() {
+fn restore_on_another_host_stops_no_container() {
     let Some(lab) = Lab::without_swarm(6) else {
         return;
     };

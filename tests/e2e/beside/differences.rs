@@ -123,7 +123,7 @@ pub(super) fn unlisted(swarm: &[String], skep: &[String], allowed: &[&Allowed]) 
 }
 
 #[test]
-fn only_what_is_listed_may_differ() {
+fn only_listed_differences_are_allowed() {
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
     let allowed: Vec<_> = ["- a*c", "+? x"].map(|t| Allowed::parse(t).unwrap()).into();
     let all: Vec<&Allowed> = allowed.iter().collect();

@@ -303,7 +303,7 @@ fn networks(api: &Api, listed: &Value) -> Value {
 }
 
 #[test]
-fn generated_requests_get_the_answers_of_docker_swarm() {
+fn generated_requests_match_docker_swarm_responses() {
     let Some(lab) = Lab::without_swarm(2) else {
         return;
     };

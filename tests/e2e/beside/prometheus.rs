@@ -145,7 +145,7 @@ fn fill(socket: &str) {
 }
 
 #[test]
-fn prometheus_finds_what_it_finds_in_docker_swarm() {
+fn prometheus_discovery_matches_docker_swarm() {
     let Some(beside) = Beside::new() else { return };
     beside.form();
     for side in [Side::Swarm, Side::Skep] {

@@ -196,7 +196,7 @@ fn clients() -> Vec<PathBuf> {
 
 #[test]
 #[ignore = "a report of ten minutes: --ignored --nocapture after changes of Docker's API"]
-fn what_the_stock_client_finds_otherwise_than_in_docker_swarm() {
+fn report_docker_cli_differences_from_docker_swarm() {
     let Some(beside) = Beside::new() else { return };
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/beside/session.txt");
     let (anywhere, steps) = read(&std::fs::read_to_string(path).unwrap());

@@ -10,7 +10,7 @@ use crate::view::CONVERGE;
 use crate::wait::eventually;
 
 #[test]
-fn a_volume_comes_back_whole_and_a_torn_backup_changes_nothing() {
+fn volume_restores_fully_and_torn_backup_changes_nothing() {
     let Some(lab) = Lab::swarm(2, 1) else { return };
     super::schedule::a_stacks_volume_is_backed_up_and_comes_back(&lab);
     lab.create("web", 1, &["--mount", SLOT]);

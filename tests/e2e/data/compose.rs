@@ -34,7 +34,7 @@ volumes:
 }
 
 #[test]
-fn a_database_keeps_its_rows_through_every_operation_and_the_loss_of_its_host() {
+fn database_survives_every_operation_and_host_loss() {
     let Some(lab) = Lab::swarm(3, 1) else { return };
     let Some(db) = Postgres::build(&lab, SERVICE) else {
         return;

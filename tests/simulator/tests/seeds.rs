@@ -9,7 +9,7 @@ use std::process::Command;
 const SEEDS: [u64; 6] = [1, 2, 360, 1724, 1849, 2438];
 
 #[test]
-fn fixed_seeds_hold_and_replay_exactly() {
+fn fixed_seeds_pass_and_replay_exactly() {
     for seed in SEEDS {
         let output = Command::new(env!("CARGO_BIN_EXE_skep-simulator"))
             .args(["--from", &seed.to_string(), "--seeds", "1", "--twice"])

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_label_has_a_mode_and_maybe_a_group() {
+    fn label_has_a_mode_and_an_optional_group() {
         let access = |mode, group| Some(VolumeAccess { mode, group });
         assert_eq!(VolumeAccess::parse("0777"), access(0o777, None));
         assert_eq!(VolumeAccess::parse("2775:999"), access(0o2775, Some(999)));

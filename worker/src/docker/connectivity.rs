@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ways_on_this_host_answer_or_say_why_not() {
+    fn local_path_probes_succeed_or_report_why() {
         assert_eq!(checksum(&[8, 0, 0, 0, 0x12, 0x34, 0, 1]), !0x1a35);
         if !nix::unistd::geteuid().is_root() {
             eprintln!("NOT RUN: echoes need root");

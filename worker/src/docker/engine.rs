@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn devices_come_by_their_cdi_names_where_the_engine_says_so() {
+    fn devices_use_cdi_names_if_the_engine_reports_them() {
         let dirs = ["/etc/cdi".to_owned()];
         assert!(supports_cdi((1, 44), Some(&dirs)));
         assert!(!supports_cdi((1, 48), Some(&[])), "it is switched off");

@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_process_that_ended_says_with_what() {
+    fn only_die_events_carry_an_exit_code() {
         let died = Event::Died {
             task_id: "t".to_owned(),
             container_id: "c".to_owned(),

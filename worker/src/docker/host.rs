@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_process_has_ended_unless_running_ones_are_missing_too() {
+    fn missing_process_has_ended_unless_pids_are_hidden() {
         let (host, own) = (Host::default(), i64::from(std::process::id()));
         assert_eq!(host.is_alive("no-container", own), Some(false));
         assert_eq!(host.is_alive("no-container", i64::MAX), Some(false));

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_driver_added_is_read_and_taken_off() {
+    fn log_driver_details_are_parsed_and_stripped() {
         let split = |text: &'static str| {
             let (details, data) = split_details(Bytes::from_static(text.as_bytes()));
             let details: Vec<String> = details.iter().map(|(k, v)| format!("{k}={v}")).collect();
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_loses_its_time_and_keeps_the_rest() {
+    fn timestamp_is_stripped_from_the_line() {
         let (at, data) = split_time(Bytes::from_static(b"1970-01-01T00:00:01Z a b\n"));
         assert_eq!((at, data.as_ref()), (1_000_000_000, b"a b\n".as_ref()));
         let (at, data) = split_time(Bytes::from_static(b"no time here\n"));

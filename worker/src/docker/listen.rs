@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_servers_that_others_reach_count() {
+    fn only_externally_reachable_listeners_count() {
         let list = "  sl  local_address rem_address   st tx_queue rx_queue
    0: 00000000:0050 00000000:0000 0A 00000000:00000000 00:00000000
    1: 0B00007F:A1B2 00000000:0000 0A 00000000:00000000 00:00000000

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_mount_names_has_to_match() {
+    fn only_options_set_on_the_mount_must_match() {
         for (wanted, has) in [
             (("", ""), ("ceph", "a")),
             (("local", "a"), ("local", "a")),

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_has_time_to_start_and_then_a_few_failures() {
+    fn probe_allows_a_start_period_and_retries() {
         let check = check(&["TCP", "80"]).unwrap();
         let at = Duration::from_secs;
         let mut record = CheckHistory::default();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_status_decides() {
+    async fn http_status_decides_probe_result() {
         assert_eq!(asked("HTTP/1.1 204 No Content\r\n\r\n").await, Ok(()));
         assert_eq!(asked("HTTP/1.0 302 Found\r\n\r\n").await, Ok(()));
         let failed = asked("HTTP/1.1 503 Service Unavailable\r\n\r\nwait").await;

@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_refused_is_told_where_to_log_in() {
+    fn denied_pull_suggests_where_to_log_in() {
         let refused = "Get \"http://r:5000/v2/\": unauthorized: authentication required";
         let text = remedy("r:5000/web", true, refused);
         assert!(text.contains("rejected") && text.contains("docker login r:5000 "));
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_credentials_are_known_by_every_engines_words() {
+    fn expired_credentials_are_detected_for_every_engine() {
         for why in [
             "unauthorized: authentication required",
             "pull access denied for r:5000/x, repository does not exist or may require 'docker \
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_read_in_either_alphabet_and_refused_with_a_remedy() {
+    fn credentials_accept_both_base64_alphabets_or_give_hint() {
         let json = r#"{"username":"u?","password":"p>"}"#;
         for auth in [STANDARD.encode(json), URL_SAFE.encode(json)] {
             let read = parse_credentials(&auth).unwrap().unwrap();

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hosts_settings_reach_the_task_and_ndots_does_not_reach_the_engine() {
+    fn host_dns_settings_reach_task_but_ndots_not_the_engine() {
         let config = Config::merge(HOST, None);
         assert_eq!(
             config.to_resolv_conf(),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tasks_own_lists_replace_the_hosts() {
+    fn task_dns_lists_override_host_lists() {
         let own = DnsConfig {
             search: vec![".".to_owned()],
             options: vec!["ndots:0".to_owned()],

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn mounts_of_the_socket_and_of_its_folder_get_the_swarm() {
+    fn socket_and_directory_mounts_get_the_swarm_socket() {
         let (run, socket) = host();
         let run = run.path().display().to_string();
         let engine = format!("{run}/engine.sock");

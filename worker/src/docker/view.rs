@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_companion_is_told_from_the_main_container_by_its_label() {
+    fn companion_is_distinguished_by_its_label() {
         let view = from_inspected(inspected(
             r#"{"Id":"c","State":{"Status":"running"},"Config":{"Labels":{
                 "com.docker.swarm.task.id":"t","io.skep.companion":"proxy"}}}"#,
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_on_its_way_out_is_none() {
+    fn container_being_removed_counts_as_absent() {
         assert_eq!(
             from_inspected(inspected(r#"{"State":{"Status":"removing"}}"#)),
             None

@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_tells_whether_to_look_wait_or_give_up() {
+    fn engine_errors_are_classified_by_status_and_message() {
         let client = Client::new("/run/d.sock");
         let kinds = [
             (404, "No such image: nginx:1", "image"),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_engine_that_is_not_there_is_said_to_be_unavailable() {
+    async fn missing_engine_is_reported_as_unavailable() {
         let folder = tempfile::tempdir().unwrap();
         let client = Client::new(folder.path().join("none.sock").to_str().unwrap());
         let error = client.docker().await.unwrap_err();

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_engine_is_asked_for_a_while_only() {
+    async fn unresponsive_engine_request_times_out() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("silent.sock");
         // The kernel accepts connections, and nobody answers them.
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_are_taken_apart_wherever_they_are_cut() {
+    async fn frames_are_parsed_with_any_chunking() {
         let mut bytes = Vec::new();
         for (stream, text) in [(1, "out "), (2, "err"), (1, ""), (1, "more")] {
             bytes.extend_from_slice(&[stream, 0, 0, 0]);
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_terminals_bytes_are_not_taken_for_frames() {
+    async fn tty_output_is_not_parsed_as_frames() {
         let (mut near, far) = tokio::io::duplex(64);
         near.write_all(b"\x01\0\0\0\0\0\0\x09rest").await.unwrap();
         drop(near);

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn security_options_tell_the_kind_of_engine() {
+    fn security_options_identify_the_engine_kind() {
         let root = "/var/lib/docker/500000.600000";
         let plain = settings(&["name=seccomp,profile=builtin"], root, JSON_FILE);
         assert!(!plain.is_rootless && !plain.has_selinux && plain.remapped_root.is_none());
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_only_and_labelled_where_the_engine_has_selinux() {
+    fn files_are_read_only_and_relabelled_under_selinux() {
         let files = [FileMount {
             source: "/run/skep/skep.files/t1/0".to_owned(),
             target: "/run/secrets/key".to_owned(),
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn logs_rotate_unless_somebody_has_decided() {
+    async fn logs_rotate_unless_configured_otherwise() {
         let folder = tempfile::tempdir().unwrap();
         let client = Client::new(folder.path().join("none.sock").to_str().unwrap());
         for (engine, limits_logs, driver, option, rotates) in [

@@ -84,7 +84,7 @@ fn told(full: bool, put: Vec<Assignment>) -> Assignments {
 }
 
 #[test]
-fn a_task_has_its_files_as_its_spec_says_until_it_ends() {
+fn task_files_match_the_spec_until_the_task_ends() {
     let host = Host::new();
     host.files.store_contents(vec![
         file("key", Kind::Secret, "hunter2", ""),
@@ -119,7 +119,7 @@ fn a_task_has_its_files_as_its_spec_says_until_it_ends() {
 }
 
 #[test]
-fn what_is_not_sent_yet_is_waited_for_and_what_is_gone_is_refused() {
+fn pending_files_are_awaited_and_removed_ones_rejected() {
     let host = Host::new();
     let Err(RuntimeError::Unavailable(why)) = host.files.write_task_files(&assignment()) else {
         panic!("placed without contents");
@@ -139,7 +139,7 @@ fn what_is_not_sent_yet_is_waited_for_and_what_is_gone_is_refused() {
 }
 
 #[test]
-fn contents_go_with_the_last_assignment() {
+fn contents_are_dropped_with_the_last_assignment() {
     let host = Host::new();
     host.files.store_contents(vec![
         file("key", Kind::Secret, "x", ""),
@@ -154,7 +154,7 @@ fn contents_go_with_the_last_assignment() {
 }
 
 #[test]
-fn a_template_that_fails_is_named_without_what_it_read() {
+fn template_error_does_not_leak_its_inputs() {
     let host = Host::new();
     host.files.store_contents(vec![
         file("key", Kind::Secret, "hunter2", ""),
@@ -173,7 +173,7 @@ fn a_template_that_fails_is_named_without_what_it_read() {
 }
 
 #[test]
-fn a_restarted_agent_removes_what_no_task_owns() {
+fn restarted_daemon_removes_orphaned_files() {
     let host = Host::new();
     let contents = || {
         vec![

@@ -243,7 +243,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_saved_is_read_back_and_only_its_owner_may_read_the_key() {
+    fn identity_round_trips_and_key_is_owner_only() {
         let dir = tempfile::tempdir().unwrap();
         assert!(CertificateFiles::load(dir.path()).unwrap().is_none());
         let (old, new) = (sample("n1"), sample("n2"));
@@ -260,7 +260,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_key_that_others_may_read_is_set_right() {
+    fn loose_key_permissions_are_fixed() {
         let dir = tempfile::tempdir().unwrap();
         sample("n1").save(dir.path()).unwrap();
         let key = directory(dir.path()).join(KEY);
@@ -273,7 +273,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_named() {
+    fn damaged_file_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let files = sample("n1");
         files.save(dir.path()).unwrap();

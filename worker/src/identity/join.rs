@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn every_address_that_fails_is_named_and_the_deadline_kept() {
+    async fn every_failed_address_is_reported_within_the_deadline() {
         // The ports were just released, so nothing listens there.
         let dead = || {
             let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

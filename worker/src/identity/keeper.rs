@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_private_key_is_wrapped_and_unwrapped_where_it_lies() {
+    fn private_key_is_wrapped_and_unwrapped_in_place() {
         let dir = tempfile::tempdir().unwrap();
         let keeper = Keeper::new(dir.path().to_owned());
         let (first, second) = (Key::generate().unwrap(), Key::generate().unwrap());

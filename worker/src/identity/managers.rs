@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_operators_addresses_come_last_until_the_list_is_old() {
+    fn configured_addresses_come_last_until_list_is_stale() {
         let peer = |addr: &str| ManagerPeer {
             addr: addr.to_owned(),
             ..ManagerPeer::default()

@@ -396,7 +396,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_renewed_between_half_and_four_fifths_of_its_life() {
+    fn certificate_renews_at_50_to_80_percent_of_its_lifetime() {
         const DAY_NS: i64 = 24 * 3600 * 1_000_000_000;
         let issued_ns = 1_000 * DAY_NS;
         let (from, until) = (issued_ns - CERT_BACKDATE_NS, issued_ns + 90 * DAY_NS);
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_seconds_is_renewed_within_them() {
+    fn very_short_certificate_is_renewed_before_expiry() {
         const SECOND_NS: i64 = 1_000_000_000;
         let issued_ns = 1_000_000 * SECOND_NS;
         let (from, until) = (issued_ns - CERT_BACKDATE_NS, issued_ns + 10 * SECOND_NS);

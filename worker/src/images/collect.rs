@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_spec_names_stays_and_the_rest_has_its_time() {
+    fn referenced_images_stay_and_others_expire() {
         let brought = |name: &str| TrackedImage {
             names: BTreeSet::from([name.to_owned()]),
             needed_at_ns: 100,

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_is_nothing_but_its_digits() {
+    fn digest_allows_only_hex_digits() {
         let hello = "sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
         let mut hasher = Hasher::default();
         hasher.update(b"hel");

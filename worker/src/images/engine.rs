@@ -462,7 +462,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_taken_apart_as_an_engine_does_it() {
+    fn image_name_is_parsed_like_the_engine() {
         for (name, parts) in [
             ("web", Some(("web", "latest"))),
             ("r:5000/team/web", Some(("r:5000/team/web", "latest"))),
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_says_what_it_has_loaded() {
+    fn engine_reports_the_loaded_image() {
         let id = format!("sha256:{}", "0a".repeat(32));
         let found = parse_loaded_id(&format!("Loaded image ID: {id}\n"));
         assert_eq!(found.unwrap().to_string(), id);
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_engine_that_takes_or_says_nothing_is_given_up() {
+    async fn stalled_engine_times_out() {
         let moment = Duration::from_millis(50);
         let (chunks, _unread) = mpsc::channel(1);
         let body = RequestBody {
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_packed_is_taken_apart_again() {
+    async fn packed_image_round_trips() {
         let folder = tempfile::tempdir().unwrap();
         let spool = Spool::open(folder.path().to_owned());
         let digest = |data: &[u8]| {

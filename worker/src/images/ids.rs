@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_goes_by_every_id_that_some_engine_has_for_it() {
+    fn image_is_known_by_every_engine_id() {
         let digest = |digit: &str| Digest::parse(&format!("sha256:{}", digit.repeat(64))).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("ids.json");

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_variants_the_newest_that_runs_is_taken() {
+    fn newest_compatible_variant_is_chosen() {
         let manifest = |variant: &str| Descriptor {
             digest: variant.to_owned(),
             size: None,
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_in_a_configuration_are_skipped_whatever_they_are() {
+    fn image_config_settings_are_skipped() {
         // A parser that kept them would refuse this many levels.
         let nested = format!("{}{}", "[".repeat(200), "]".repeat(200));
         for settings in ["null", "7", r#"{"digest": 1}"#, &nested] {

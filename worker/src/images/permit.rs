@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_permit_is_for_one_reader_and_one_image_and_ends() {
+    fn permit_is_for_one_reader_and_image_and_expires() {
         let id = |digit: &str| Digest::parse(&format!("sha256:{}", digit.repeat(64))).unwrap();
         let (permits, now) = (Permits::default(), Instant::now());
         permits.grant("a", &id("1"), now);

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_says_where_it_runs() {
+    fn image_reports_its_platforms() {
         let found = |architecture: &str, os: &str| OciPlatform {
             architecture: Some(architecture.to_owned()),
             os: Some(os.to_owned()),

@@ -321,7 +321,7 @@ mod tests {
     use crate::runtime::simulated::{Behaviour, Simulated};
 
     #[tokio::test]
-    async fn a_removed_container_is_no_gap_in_the_logs() {
+    async fn removed_container_is_not_a_log_gap() {
         let board = Arc::new(StatusBoard::default());
         let ended = TaskStatus {
             state: TaskState::Complete.into(),
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_log_that_never_ends_is_given_up() {
+    async fn log_that_never_ends_times_out() {
         let moment = Duration::from_millis(5);
         let silent = || futures_util::stream::pending().boxed();
         let (lives, hangs) = (
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_is_slowed_down() {
+    fn log_flood_is_throttled() {
         let start = Instant::now();
         let mut rate = RateLimiter::new();
         let mut now = start;

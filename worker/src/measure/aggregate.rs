@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_has_the_load_of_all_its_containers() {
+    fn task_load_sums_all_its_containers() {
         let load = |task_id: &str, cpu_ns, memory_limit_bytes| TaskLoad {
             task_id: task_id.to_owned(),
             life: 7,

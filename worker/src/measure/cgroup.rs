@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_in_a_container_sees_its_own_part() {
+    fn containerised_host_sees_its_own_cgroup_subtree() {
         let nested = "40 35 0:26 /docker/outer /sys/fs/cgroup\\040x ro - cgroup2 cgroup rw\n";
         let mounts = Mounts::parse(nested);
         let cgroup = format!("0::/docker/outer/docker/{ID}\n");
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mount_with_all_cgroups_is_taken() {
+    fn mount_with_all_cgroups_is_preferred() {
         let part = "41 35 0:26 /docker/x /var/lib/x/cgroup ro - cgroup2 cgroup rw\n";
         let all = "40 35 0:26 / /sys/fs/cgroup ro - cgroup2 cgroup rw\n";
         let found = |text: String| Mounts::parse(&text).unified.unwrap().point;
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn v2_is_read_whole() {
+    fn all_v2_stats_are_read() {
         let folder = folder(&[
             (
                 "cpu.stat",
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn v1_is_read_without_the_controllers_that_are_missing() {
+    fn v1_tolerates_missing_controllers() {
         let folder = folder(&[
             ("cpuacct.usage", "1500000\n"),
             ("memory.usage_in_bytes", "1000000\n"),

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_is_zero_in_both_versions() {
+    fn unlimited_reads_as_zero_in_v1_and_v2() {
         assert_eq!(limit("max\n"), 0);
         assert_eq!(limit("9223372036854771712\n"), 0);
         assert_eq!(limit("67108864\n"), 64 << 20);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_another_form_are_zeros() {
+    fn malformed_files_read_as_zero() {
         let mut host = HostLoad::default();
         for text in ["", "cpu", "x y z", "\n\n", "cpu a b"] {
             stat(text, &mut host);

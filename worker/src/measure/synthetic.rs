@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_go_up_at_a_rate_that_a_cpu_can_have() {
+    fn counters_rise_at_a_plausible_cpu_rate() {
         for id in ["a", "b", "c", "d"] {
             let mut last = task_load(7, id, Duration::ZERO);
             assert_eq!(last.cpu_ns, 0, "{last:?}");
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_differ_and_a_seed_repeats() {
+    fn tasks_differ_and_seed_is_reproducible() {
         let at = |seed, id| task_load(seed, id, Duration::from_secs(60)).cpu_ns;
         assert_eq!(at(1, "a"), at(1, "a"));
         assert_ne!(at(1, "a"), at(1, "b"));

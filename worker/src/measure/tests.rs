@@ -19,7 +19,7 @@ fn times(loads: &Loads, sent: u64) -> Vec<u64> {
 }
 
 #[test]
-fn what_was_sent_is_not_sent_again_and_a_new_leader_gets_all() {
+fn readings_are_sent_once_and_resent_to_a_new_leader() {
     let loads = Loads::default();
     assert!(loads.since(0).is_none());
     (1..=3).for_each(|at| loads.push_reading(reading(at, 1)));
@@ -33,7 +33,7 @@ fn what_was_sent_is_not_sent_again_and_a_new_leader_gets_all() {
 }
 
 #[test]
-fn few_readings_are_kept_and_fewer_of_many_tasks() {
+fn reading_history_is_bounded_and_shrinks_with_more_tasks() {
     let loads = Loads::default();
     (1..=100).for_each(|at| loads.push_reading(reading(at, 1)));
     assert_eq!(times(&loads, 0).len(), READINGS_MAX);

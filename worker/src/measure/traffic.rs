@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_new_once_and_its_bytes_are_added_up() {
+    fn connection_is_counted_once_and_bytes_accumulate() {
         let places = ServiceAddresses::from_tables(&tables());
         let mut tally = TrafficCounters::default();
         let count = |tally: &mut TrafficCounters, connections: &[Connection]| {
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_to_a_task_is_a_use_while_it_is_open_or_new() {
+    fn open_or_new_connection_counts_as_use() {
         let places = ServiceAddresses::from_tables(&tables());
         let mut tally = TrafficCounters::default();
         let mut is_used = |id, is_open| {
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_counts_as_forwarded_until_the_kernel_has_the_new_rules() {
+    fn service_counts_as_forwarded_until_new_rules_apply() {
         let mut traffic = TrafficMeter::default();
         assert_eq!(traffic.last_count(), None);
         let mut forwarded = |tables: &Tables, is_applied| {

@@ -82,7 +82,7 @@ fn time_single_updates(host: &Host, revision: &mut u64) -> Vec<f64> {
 
 #[test]
 #[ignore = "benchmark: run it with benches/network/run"]
-fn of_large_tables() {
+fn bench_large_tables() {
     let wire = Space::new();
     wire.ip("link add wire type bridge");
     wire.ip("link set wire up");

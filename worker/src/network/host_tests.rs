@@ -474,7 +474,7 @@ fn ipv6_reaches_everything(swarm: &Swarm) {
 }
 
 #[test]
-fn ipv6_reaches_all_that_ipv4_does() {
+fn ipv6_has_the_same_reachability_as_ipv4() {
     if let Some(swarm) = Swarm::new() {
         ipv6_reaches_everything(&swarm);
     }
@@ -497,7 +497,7 @@ fn hosts_find_each_other_by_ipv6() {
 }
 
 #[test]
-fn what_others_did_is_undone_and_a_new_agent_interrupts_nothing() {
+fn drift_is_repaired_and_daemon_restart_is_seamless() {
     let Some(mut swarm) = Swarm::new() else {
         return;
     };

@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_unheard_after_some_questions_and_heard_with_the_first_answer() {
+    fn host_is_unreachable_after_missed_probes_until_a_reply() {
         let mut known = (IpAddr::from([10, 78, 0, 12]), ProbeState::default());
         for _ in 0..=MISSES_MAX {
             assert!(known.1.is_open() && failure_report(&known).is_none());

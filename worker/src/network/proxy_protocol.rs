@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_told_who_asks_in_the_words_of_its_version() {
+    fn header_carries_client_address_in_each_version() {
         let client: SocketAddr = "192.0.2.7:50000".parse().unwrap();
         let asked: SocketAddr = "192.0.2.1:443".parse().unwrap();
         assert_eq!(encode_header(0, client, asked), b"");

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_replace_what_they_name_and_leave_the_rest() {
+    fn changes_replace_only_the_named_entries() {
         let mut tables = Tables::default();
         tables.apply_change(full()).unwrap();
         tables
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_service_only_the_tasks_that_changed_are_said() {
+    fn only_changed_tasks_of_a_service_are_reported() {
         let mut tables = Tables::default();
         tables.apply_change(full()).unwrap();
         let before = tables.clone();
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_that_goes_takes_its_tasks_along() {
+    fn removing_a_network_removes_its_tasks() {
         let mut tables = Tables::default();
         tables.apply_change(full()).unwrap();
         tables
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn full_tables_say_what_is_gone() {
+    fn full_tables_report_removed_entries() {
         let mut tables = Tables::default();
         tables.apply_change(full()).unwrap();
         let fewer = NetworkTables {
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_twice_is_there_once() {
+    fn duplicate_entries_are_stored_once() {
         let mut tables = Tables::default();
         tables.apply_change(full()).unwrap();
         let again = NetworkTables {
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_taken_changes_nothing() {
+    fn rejected_update_changes_nothing() {
         let held = Held::default();
         held.apply_change(full()).unwrap();
         let mut watch = held.watch();

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_leaves_is_not_held_up_by_a_container_that_is_never_reached() {
+    async fn disconnect_is_not_blocked_by_unreachable_container() {
         let (out, responses) = mpsc::channel(MESSAGES_MAX);
         let call = async { drop(responses) };
         let opened = open_both_ends(call, std::future::pending::<()>(), &out);

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_stand_for_this_task_on_this_node() {
+    fn placeholders_expand_to_this_task_and_node() {
         for (text, filled) in [
             ("plain", "plain"),
             ("{{.Node.Hostname}}-{{.Node.ID}}", "host-a-n1"),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hostname_that_became_too_long_is_cut_and_said_to_be() {
+    fn overlong_hostname_is_truncated_with_a_note() {
         let owner = Owner::default();
         let assignment = Assignment {
             task_id: "t".repeat(25),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_its_place() {
+    fn unknown_placeholder_error_reports_its_location() {
         for (text, word) in [
             ("{{.Task.Color}}", "Color"),
             ("{{.Node.Hostname", "unclosed"),

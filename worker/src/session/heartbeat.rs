@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_silent_and_is_there_may_be_silent_longer() {
+    fn silence_timeout_grows_after_a_false_alarm() {
         let every = Duration::from_millis(100);
         let mut patience = AdaptiveTimeout::for_leader("a:1");
         assert_eq!(patience.silence_limit(every), SILENT_MIN);

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_leader_is_asked_first_and_nobody_twice() {
+    fn last_leader_is_tried_first_and_no_manager_twice() {
         let managers = addrs(&["a:1", "b:1"]);
         let seek = LeaderSearch::new("b:1", &managers, &addrs(&["a:1"]), PERIOD);
         let first = seek.initial_attempts();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_called_once_the_listed_managers_have_had_their_time() {
+    fn dns_name_is_tried_after_the_listed_managers() {
         let seeds = addrs(&["a:1", "name:1"]);
         let mut seek = LeaderSearch::new("name:1", &addrs(&["a:1", "b:1"]), &seeds, PERIOD);
         let mut first = seek.initial_attempts();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_young_search_asks_often_and_an_old_one_rarely() {
+    fn search_backs_off_over_time() {
         let mut seek = seek(&["a:1"]);
         let young = seek.retry_delay("a:1", HOPEFUL, Duration::from_millis(100));
         assert!(young.unwrap() <= YOUNG_WAIT.1);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_that_stands_and_a_slow_answer_are_not_asked_for_often() {
+    fn lasting_rejection_and_slow_response_reduce_retries() {
         let stands = SessionRefusal::default();
         let slow = SessionRefusal {
             took: Duration::from_secs(2),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_that_says_when_is_not_asked_before() {
+    fn manager_retry_after_is_honoured() {
         let busy = |back_in| SessionRefusal {
             back_in: Some(back_in),
             ..HOPEFUL
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_swarm_asks_more_rarely() {
+    fn large_swarm_retries_less_often() {
         let managers = addrs(&["a:1"]);
         let mut large = LeaderSearch::new("", &managers, &[], PERIOD * 5);
         let wait = large
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn managers_that_name_each_other_do_not_make_a_storm() {
+    fn redirect_loop_causes_no_request_storm() {
         let mut seek = seek(&["a:1"]);
         let followed = (0..1000).filter(|_| seek.should_follow_hint("b:1")).count();
         assert_eq!(followed, HINTS_MAX as usize);

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_restored_leader_does_not_know_is_kept_until_it_ends_or_is_named() {
+    fn tasks_unknown_to_a_restored_leader_are_kept() {
         let mut known = KnownManagers::default();
         let mut reports = vec![
             report("a", TaskState::Running),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_that_a_rolled_back_state_lacks_are_kept() {
+    fn tasks_missing_from_rolled_back_state_are_kept() {
         let mut known = KnownManagers::default();
         let reports = [report("a", TaskState::Running)];
         let rolled_back = Assignments {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn only_live_tasks_have_a_place_in_a_hello() {
+    fn hello_includes_placement_only_for_live_tasks() {
         let reports = vec![
             report("a", TaskState::Running),
             report("b", TaskState::Complete),

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_is_known_again() {
+    fn journal_is_replayed_on_reopen() {
         let mut host = Host::new();
         host.tell(full());
         host.tell(change(6));
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_story_is_told_anew() {
+    fn long_journal_is_compacted() {
         let mut host = Host::new();
         host.tell(full());
         host.flush();
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_torn_is_left_out_and_mended() {
+    fn torn_record_is_skipped_and_repaired() {
         let mut host = Host::new();
         host.tell(full());
         host.tell(change(6));

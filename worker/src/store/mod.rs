@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_has_the_place_of_its_last_assignment() {
+    fn task_placement_comes_from_its_last_assignment() {
         let folder = tempfile::tempdir().unwrap();
         let (store, ..) = Store::open(folder.path()).unwrap();
         let placed = Assignment {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_come_back_without_their_credentials() {
+    fn tasks_are_reloaded_without_credentials() {
         let folder = tempfile::tempdir().unwrap();
         let (store, stored, _) = Store::open(folder.path()).unwrap();
         assert!(stored.is_empty());
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_written_is_written_later() {
+    fn failed_write_is_retried_later() {
         let folder = tempfile::tempdir().unwrap();
         let (store, ..) = Store::open(folder.path()).unwrap();
         std::fs::remove_dir(folder.path().join("tasks")).unwrap();

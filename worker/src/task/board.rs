@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_acknowledged_is_sent_again_on_a_new_session() {
+    fn unacknowledged_statuses_are_resent_on_a_new_session() {
         let board = StatusBoard::default();
         board.publish("a", &status(TaskState::Running), "c");
         board.publish("b", &status(TaskState::Running), "c");
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_of_an_older_session_settles_nothing_new() {
+    fn stale_session_ack_does_not_settle_newer_statuses() {
         let board = StatusBoard::default();
         board.publish("a", &status(TaskState::Running), "c");
         board.take_batch(1);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn steps_wait_for_company_and_news_hardly() {
+    async fn progress_is_batched_and_key_states_are_sent_promptly() {
         let board = StatusBoard::default();
         board.publish("a", &status(TaskState::Preparing), "c");
         let start = tokio::time::Instant::now();

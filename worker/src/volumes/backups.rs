@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_trial_says_what_is_wrong_and_leaves_nothing_behind() {
+    async fn destination_check_reports_errors_and_leaves_no_files() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().display().to_string();
         let tried = async |directory: &str, command: &str| {

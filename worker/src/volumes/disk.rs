@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_dead_disk_holds_up_its_own_thread_only() {
+    async fn dead_disk_blocks_only_its_own_thread() {
         static ONE: Semaphore = Semaphore::const_new(1);
         let moment = Duration::from_millis(50);
         let (revive, dead) = mpsc::channel::<()>();

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_no_longer_valid_when_the_clock_was_set() {
+    fn clock_change_invalidates_the_mark() {
         let then = Checkpoint {
             at_ns: 5_000,
             boot_s: 1_700_000_000,
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_just_written_is_not_taken_for_unchanged() {
+    fn just_written_file_is_not_treated_as_unchanged() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("new"), "x").unwrap();
         let meta = fs::metadata(folder.path().join("new")).unwrap();

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offer_is_for_one_node_and_one_reading_and_ends() {
+    fn offer_is_for_one_node_and_one_read_and_expires() {
         let (offers, now) = (Arc::new(Offers::default()), Instant::now());
         let make = || {
             let read = ReadVolume {

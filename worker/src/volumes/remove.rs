@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deep_folder_is_removed_and_nothing_beside_it() {
+    fn deep_directory_is_removed_without_touching_siblings() {
         let place = tempfile::tempdir().unwrap();
         let at = |name: &str| place.path().join(name);
         fs::create_dir(at("other")).unwrap();

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_reads_a_volume_without_an_offer() {
+    async fn reading_a_volume_requires_an_offer() {
         let service = Service {
             client: Arc::new(Client::new("/nowhere/docker.sock")),
             offers: Arc::default(),

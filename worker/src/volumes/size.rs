@@ -128,7 +128,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(20);
 
     #[tokio::test]
-    async fn a_dead_disk_is_given_up_once_and_measured_when_it_is_back() {
+    async fn dead_disk_times_out_once_and_is_measured_on_recovery() {
         let (revive, dead) = mpsc::channel::<()>();
         let stuck = move |_: &Progress| dead.recv().err().map(|_| 1);
         assert_eq!(

@@ -138,7 +138,7 @@ fn tree(root: &Path) {
 }
 
 #[test]
-fn a_volume_comes_back_as_it_was() {
+fn volume_round_trips_through_an_archive() {
     let folder = tempfile::tempdir().unwrap();
     let (from, to) = (folder.path().join("from"), folder.path().join("to"));
     fs::create_dir(&from).unwrap();
@@ -190,7 +190,7 @@ fn an_archive_that_is_torn_or_changed_is_refused() {
 }
 
 #[test]
-fn an_archive_reaches_nothing_outside_the_volume() {
+fn archive_cannot_escape_the_volume() {
     let evil = |name: &str, first: Option<&str>| {
         let mut archive = tar::Builder::new(zstd::Encoder::new(Vec::new(), 1).unwrap());
         head().write(&mut archive).unwrap();
@@ -232,7 +232,7 @@ fn an_archive_reaches_nothing_outside_the_volume() {
 }
 
 #[test]
-fn an_archive_with_a_name_that_would_fill_the_memory_is_refused() {
+fn archive_with_an_oversized_name_is_rejected() {
     let into = tempfile::tempdir().unwrap();
     let large = |kind, head: Option<ArchiveHeader>| {
         let mut archive = tar::Builder::new(zstd::Encoder::new(Vec::new(), 1).unwrap());
@@ -256,7 +256,7 @@ fn an_archive_with_a_name_that_would_fill_the_memory_is_refused() {
 }
 
 #[test]
-fn a_path_that_could_not_be_unpacked_is_named_shortly() {
+fn unpack_error_abbreviates_the_path() {
     let folder = tempfile::tempdir().unwrap();
     let (from, other) = (folder.path().join("from"), folder.path().join("other"));
     // The kernel makes no path that is so long at once.
@@ -271,7 +271,7 @@ fn a_path_that_could_not_be_unpacked_is_named_shortly() {
 }
 
 #[test]
-fn a_file_with_more_attributes_than_can_be_unpacked_is_refused() {
+fn file_with_too_many_attributes_is_rejected() {
     // Other file systems keep fewer.
     let Ok(folder) = tempfile::tempdir_in("/dev/shm") else {
         return eprintln!("NOT RUN: there is no /dev/shm");
@@ -335,7 +335,7 @@ fn a_second_pass_has_only_what_changed() {
 }
 
 #[test]
-fn a_second_pass_takes_no_file_from_behind_a_link_of_the_first() {
+fn second_pass_does_not_follow_links_from_the_first() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     // The host's file looks like the one whose data is left out.
@@ -363,7 +363,7 @@ fn a_second_pass_takes_no_file_from_behind_a_link_of_the_first() {
 }
 
 #[test]
-fn content_is_replaced_as_a_whole_or_not_at_all() {
+fn content_is_replaced_atomically() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("_data");
     fs::create_dir(&data).unwrap();

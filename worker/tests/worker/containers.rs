@@ -94,7 +94,7 @@ async fn a_task_runs_is_seen_in_logs_and_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_end_and_a_refusal_are_told_in_words() {
+async fn exits_and_rejections_have_clear_messages() {
     if !dockerd::is_possible() {
         return;
     }
@@ -172,7 +172,7 @@ async fn an_end_and_a_refusal_are_told_in_words() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_health_check_decides_when_it_runs_and_when_it_failed() {
+async fn health_check_decides_running_and_failed_states() {
     if !dockerd::is_possible() {
         return;
     }
@@ -211,7 +211,7 @@ async fn a_health_check_decides_when_it_runs_and_when_it_failed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_tasks_run_each_once() {
+async fn many_tasks_each_run_once() {
     if !dockerd::is_possible() {
         return;
     }
@@ -242,7 +242,7 @@ async fn many_tasks_run_each_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_in_host_mode_is_bound_and_told() {
+async fn host_mode_port_is_bound_and_reported() {
     if !dockerd::is_possible() {
         return;
     }

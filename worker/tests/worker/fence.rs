@@ -17,7 +17,7 @@ fn guarded(assignment: Assignment) -> Assignment {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_a_leader_stops_its_guarded_tasks_but_not_for_a_restart() {
+async fn fence_stops_tasks_on_leader_loss_but_not_on_restart() {
     let (pki, folder) = (Pki::new(), tempfile::tempdir().unwrap());
     let engine = Simulated::new(Behaviour::default());
     let lead = |addr, term| Leader::start(pki.credentials("m", PeerRole::Manager), addr, term);

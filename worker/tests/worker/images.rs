@@ -271,7 +271,7 @@ async fn nodes_that_fetch_the_same_image_do_not_wait_for_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_comes_whole_or_not_at_all_from_other_nodes() {
+async fn peer_image_transfer_is_all_or_nothing() {
     if !dockerd::is_possible() {
         return;
     }

@@ -82,7 +82,7 @@ async fn a_task_on_two_networks() {
 }
 
 #[test]
-fn a_task_is_on_its_networks_and_a_host_that_leaves_has_none() {
+fn task_joins_its_networks_and_leave_removes_them() {
     if !dockerd::is_possible() {
         return;
     }

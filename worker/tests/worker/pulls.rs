@@ -108,7 +108,7 @@ fn from(registry: &str, task_id: &str, auth: String) -> Assignment {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_image_comes_from_a_registry_to_whoever_may_have_it() {
+async fn registry_pull_succeeds_only_when_authorised() {
     if !dockerd::is_possible() || !registry::is_possible() {
         return;
     }

@@ -9,7 +9,7 @@ async fn container_id(host: &Host, name: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_agent_adopts_its_containers_with_no_manager_in_reach() {
+async fn restarted_daemon_adopts_containers_without_a_manager() {
     if !dockerd::is_possible() {
         return;
     }
@@ -49,7 +49,7 @@ async fn a_restarted_agent_adopts_its_containers_with_no_manager_in_reach() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_lost_its_disk_adopts_what_it_is_told_of_and_sweeps_the_rest() {
+async fn wiped_daemon_adopts_assigned_and_removes_the_rest() {
     if !dockerd::is_possible() {
         return;
     }
@@ -94,7 +94,7 @@ async fn an_agent_that_lost_its_disk_adopts_what_it_is_told_of_and_sweeps_the_re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_engine_ends_with_tasks_failed_and_not_doubled() {
+async fn killed_engine_fails_tasks_without_duplicates() {
     if !dockerd::is_possible() {
         return;
     }
@@ -160,7 +160,7 @@ async fn with_live_restore_an_engine_restart_touches_no_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_engine_that_hangs_is_named_and_waited_for() {
+async fn hung_engine_is_reported_and_awaited() {
     if !dockerd::is_possible() {
         return;
     }

@@ -50,7 +50,7 @@ fn peers(managers: &[&Leader]) -> Vec<ManagerPeer> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_leader_costs_some_tens_of_milliseconds_and_no_container() {
+async fn leader_failover_is_fast_and_stops_no_container() {
     let swarm = Swarm::new();
     let mut a = swarm.leader("a", "127.0.0.1:0", 1);
     let b = swarm.leader("b", "127.0.0.1:0", 1);
@@ -87,7 +87,7 @@ async fn a_killed_leader_costs_some_tens_of_milliseconds_and_no_container() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_gets_the_load_that_the_last_one_knew() {
+async fn new_leader_receives_the_load_history() {
     let swarm = Swarm::new();
     let mut a = swarm.leader("a", "127.0.0.1:0", 1);
     let b = swarm.leader("b", "127.0.0.1:0", 2);
@@ -116,7 +116,7 @@ async fn a_new_leader_gets_the_load_that_the_last_one_knew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manager_that_names_the_leader_is_followed() {
+async fn redirect_to_the_leader_is_followed() {
     let swarm = Swarm::new();
     let a = swarm.leader("a", "127.0.0.1:0", 1);
     let b = swarm.leader("b", "127.0.0.1:0", 1);
@@ -130,7 +130,7 @@ async fn a_manager_that_names_the_leader_is_followed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_of_an_older_term_is_not_listened_to() {
+async fn leader_with_an_older_term_is_ignored() {
     let swarm = Swarm::new();
     let a = swarm.leader("a", "127.0.0.1:0", 5);
     let managers = peers(&[&a]);
@@ -173,7 +173,7 @@ async fn a_leader_of_an_older_term_is_not_listened_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_not_acknowledged_reaches_the_next_leader() {
+async fn unacknowledged_statuses_reach_the_next_leader() {
     let swarm = Swarm::new();
     let mut a = swarm.leader("a", "127.0.0.1:0", 1);
     let b = swarm.leader("b", "127.0.0.1:0", 2);
@@ -204,7 +204,7 @@ async fn what_was_not_acknowledged_reaches_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn heartbeats_go_on_while_the_runtime_is_stuck() {
+async fn heartbeats_continue_while_the_runtime_is_stuck() {
     let swarm = Swarm::new();
     let a = swarm.leader("a", "127.0.0.1:0", 1);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -236,7 +236,7 @@ async fn heartbeats_go_on_while_the_runtime_is_stuck() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_engine_that_comes_late_is_welcome() {
+async fn late_starting_engine_is_picked_up() {
     let swarm = Swarm::new();
     swarm.engine.set_behaviour(|b| b.is_down = true);
     let a = swarm.leader("a", "127.0.0.1:0", 1);
@@ -264,7 +264,7 @@ async fn an_engine_that_comes_late_is_welcome() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_node_is_told_so() {
+async fn removed_node_is_notified() {
     let swarm = Swarm::new();
     let a = swarm.leader("a", "127.0.0.1:0", 1);
     let worker = swarm.worker(&[&a]).await;

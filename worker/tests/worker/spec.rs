@@ -129,7 +129,7 @@ fn everything(bind: &std::path::Path) -> Assignment {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_that_a_spec_says_is_true_of_its_container() {
+async fn container_matches_every_spec_field() {
     if !dockerd::is_possible() {
         return;
     }
@@ -236,7 +236,7 @@ fn printed(lines: &[skep_proto::v1::LogLine]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_this_host_cannot_do_is_refused_before_the_start() {
+async fn unsupported_settings_are_rejected_before_start() {
     if !dockerd::is_possible() {
         return;
     }

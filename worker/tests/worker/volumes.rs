@@ -88,7 +88,7 @@ async fn volumes_are_reported_and_never_replaced_silently() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subpath_is_created_and_shows_nothing_else() {
+async fn subpath_is_created_and_exposes_nothing_else() {
     if !dockerd::is_possible() {
         return;
     }

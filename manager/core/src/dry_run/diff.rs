@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn each_difference_is_told_by_its_path_and_in_units() {
+    fn diff_shows_field_paths_and_units() {
         let after = spec(|s, c| {
             s.mode = Some(Mode::Replicated(Replicated { replicas: 5 }));
             s.labels.insert("tier".into(), "front".into());
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_service_is_all_difference() {
+    fn new_service_diff_lists_every_field() {
         let lines = lines(None, Some(spec(|_, _| {})));
         assert!(
             lines.contains(&"name: \"\" -> \"web\"".to_owned()),

@@ -71,7 +71,7 @@ fn actions(plan: &PlanResponse) -> Vec<String> {
 }
 
 #[test]
-fn a_new_service_is_placed_on_paper_only() {
+fn dry_run_places_new_service_without_creating_it() {
     let swarm = swarm();
     let before = swarm.world.version();
     let plan = planned(
@@ -155,7 +155,7 @@ fn an_update_shows_its_fields_and_every_task_that_restarts() {
 }
 
 #[test]
-fn what_cannot_be_placed_is_told_with_the_reason() {
+fn unschedulable_tasks_are_reported_with_reason() {
     let mut swarm = swarm();
     swarm.ok(Verb::CreateService(CreateService {
         spec: Some(web(3, |s| reserve(s, 3 << 30))),
@@ -179,7 +179,7 @@ fn what_cannot_be_placed_is_told_with_the_reason() {
 }
 
 #[test]
-fn an_update_that_fits_nowhere_says_so_and_not_what_it_falls_back_to() {
+fn unschedulable_update_is_reported_not_its_rollback() {
     let mut swarm = swarm();
     swarm.ok(Verb::CreateService(CreateService {
         spec: Some(web(3, |_| {})),
@@ -216,7 +216,7 @@ fn removal_stops_every_task() {
 }
 
 #[test]
-fn an_error_of_the_verb_is_the_plan_s_too() {
+fn dry_run_returns_the_write_error() {
     let swarm = swarm();
     let ask = |verb| {
         let request = WriteRequest {

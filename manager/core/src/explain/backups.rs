@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_are_a_problem_while_they_fail_or_are_overdue() {
+    fn failing_or_overdue_backups_are_reported() {
         let now = 90_000 * SECOND;
         let well = BackupStatus {
             due_at_ns: now - 60 * SECOND,

@@ -83,7 +83,7 @@ fn every_field_has_a_level() {
 }
 
 #[test]
-fn a_field_is_above_the_levels_before_it() {
+fn fields_report_the_level_they_require() {
     let request = write(create(spec("web")));
     assert_eq!(required_level(&request, 1), None, "level 1 has all of it");
     // Below the first level, every field is newer.
@@ -141,7 +141,7 @@ fn only_newer_fields_are_left_out_of_changes() {
 }
 
 #[test]
-fn the_level_rises_once_every_manager_knows_it() {
+fn level_rises_once_all_managers_support_it() {
     let mut swarm = Swarm::founded();
     assert_eq!(
         swarm.world.level(),
@@ -162,7 +162,7 @@ fn the_level_rises_once_every_manager_knows_it() {
 }
 
 #[test]
-fn the_hosts_that_are_behind_are_named() {
+fn outdated_hosts_are_listed() {
     let mut swarm = Swarm::founded();
     let mut node = Node::clone(swarm.world.node(NODE).unwrap());
     node.manager.get_or_insert_default().raft_id = 7;

@@ -120,14 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn the_delay_stays_for_a_while_then_doubles_up_to_five_minutes() {
+    fn delay_is_constant_then_doubles_up_to_five_minutes() {
         let policy = RestartPolicy::default();
         assert_eq!(delays(&policy), [5, 5, 5, 10, 20, 40, 80, 160, 300, 300]);
         assert_eq!(delay_ns(&policy, u64::MAX), 300 * SECOND);
     }
 
     #[test]
-    fn no_delay_is_no_delay_until_it_keeps_failing() {
+    fn zero_delay_backs_off_only_after_repeated_failures() {
         let policy = RestartPolicy {
             delay_ns: Some(0),
             ..RestartPolicy::default()
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_as_long_as_the_delay_keeps_it_constant() {
+    fn max_delay_equal_to_delay_disables_backoff() {
         for ns in [0, 7 * SECOND] {
             let policy = RestartPolicy {
                 delay_ns: Some(ns),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_ran_is_tried_again_soon_but_not_without_a_pause() {
+    fn unstarted_task_is_retried_after_a_short_delay() {
         let tries = |delay_ns, max_delay_ns| {
             let policy = RestartPolicy {
                 delay_ns,
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_row_ends_with_a_task_that_ran_well_or_was_done() {
+    fn failure_streak_resets_after_stable_or_completed_task() {
         let policy = RestartPolicy::default();
         let after = |end, ran| consecutive_failures(&policy, 4, end, ran);
         assert_eq!(after(TaskState::Failed, Some(60 * SECOND)), 5);

@@ -352,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn homes_are_kept_though_others_come() {
+    fn adding_slot_homes_preserves_existing_ones() {
         let at = |homes: &[(u64, &str)]| Service {
             homes: homes
                 .iter()

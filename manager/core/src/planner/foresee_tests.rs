@@ -27,7 +27,7 @@ fn running(world: &World) -> Vec<(u64, String)> {
 }
 
 #[test]
-fn a_rolling_update_is_followed_to_its_end() {
+fn rolling_update_is_simulated_to_completion() {
     let mut lab = Lab::new(3);
     lab.add_service("web", 6, |s| {
         s.update = Some(UpdateConfig {
@@ -54,7 +54,7 @@ fn a_rolling_update_is_followed_to_its_end() {
 }
 
 #[test]
-fn what_fits_nowhere_is_left_over_with_its_verdict() {
+fn unschedulable_tasks_remain_with_their_verdict() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 2, |_| {});
     lab.run_workers();
@@ -79,7 +79,7 @@ fn what_fits_nowhere_is_left_over_with_its_verdict() {
 }
 
 #[test]
-fn no_change_comes_to_nothing() {
+fn no_change_predicts_no_actions() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 4, |_| {});
     lab.run_workers();

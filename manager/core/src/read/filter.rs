@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_compared_in_lowercase_which_values_have_already() {
+    fn name_filter_is_case_insensitive() {
         let term = FilterTerm {
             key: "name".to_owned(),
             value: "WEB".to_owned(),

@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn listed_configs_and_secrets_differ_in_their_data_alone_and_have_no_room_for_it() {
+    fn listed_configs_and_secrets_omit_and_free_their_data() {
         let mut swarm = Swarm::founded();
         for kind in [Kind::Config, Kind::Secret] {
             swarm.ok(Verb::CreateFile(CreateFile {

@@ -84,7 +84,7 @@ fn finds(kind: Kind, filters: &[(&str, &str)], expected: &[&str]) {
 }
 
 #[test]
-fn nodes_are_filtered_by_swarms_keys() {
+fn nodes_support_swarm_filter_keys() {
     finds(Kind::Node, &[], &["n2", NODE]);
     finds(Kind::Node, &[("id", "n2")], &["n2"]);
     finds(Kind::Node, &[("name", "HOST-n")], &["n2", NODE]);
@@ -100,7 +100,7 @@ fn nodes_are_filtered_by_swarms_keys() {
 }
 
 #[test]
-fn services_are_filtered_by_swarms_keys() {
+fn services_support_swarm_filter_keys() {
     finds(Kind::Service, &[("name", "W")], &["web"]);
     finds(Kind::Service, &[("mode", "global")], &["db"]);
     finds(Kind::Service, &[("mode", "replicated-job")], &[]);
@@ -120,7 +120,7 @@ fn services_are_filtered_by_swarms_keys() {
 }
 
 #[test]
-fn tasks_are_filtered_by_swarms_keys() {
+fn tasks_support_swarm_filter_keys() {
     finds(Kind::Task, &[], &["t1", "t2", "t3", "u1"]);
     finds(Kind::Task, &[("service", "web")], &["t1", "t2", "t3"]);
     finds(Kind::Task, &[("node", "host-n2")], &["t2", "u1"]);
@@ -151,7 +151,7 @@ fn tasks_are_filtered_by_swarms_keys() {
 }
 
 #[test]
-fn an_unknown_filter_names_the_known_ones() {
+fn unknown_filter_error_lists_valid_filters() {
     let error = ask(&swarm(), Kind::Task, &[("colour", "red")]).unwrap_err();
     assert_eq!(
         (error.code(), error.message.as_str()),
@@ -195,7 +195,7 @@ fn tasks_of_a_service_that_is_gone_are_found_by_its_id() {
 }
 
 #[test]
-fn a_reference_is_an_id_a_name_or_the_beginning_of_one_id() {
+fn reference_is_an_id_name_or_unique_id_prefix() {
     let swarm = swarm();
     let web = swarm.service("web").id().to_owned();
     for reference in [web.as_str(), "web", "WEB", &web[..12]] {
@@ -227,7 +227,7 @@ fn a_reference_is_an_id_a_name_or_the_beginning_of_one_id() {
 }
 
 #[test]
-fn what_is_read_has_no_secret_and_shows_who_leads() {
+fn reads_omit_secrets_and_show_the_leader() {
     let mut swarm = swarm();
     swarm.ok(Verb::SetManager(SetManager {
         node_id: NODE.to_owned(),
@@ -262,7 +262,7 @@ fn what_is_read_has_no_secret_and_shows_who_leads() {
 }
 
 #[test]
-fn a_world_of_any_age_will_do_for_a_change_from_a_version_that_it_has() {
+fn stale_state_serves_a_read_of_a_version_it_holds() {
     let swarm = swarm();
     let version = resolve::service(&swarm.world, "web")
         .unwrap()
@@ -305,7 +305,7 @@ fn attribute<'a>(event: &'a Event, key: &str) -> &'a str {
 }
 
 #[test]
-fn a_brief_list_has_what_a_row_shows_and_nothing_large() {
+fn brief_list_has_row_fields_and_omits_large_ones() {
     let mut swarm = Swarm::founded();
     let large = "x".repeat(10_000);
     let mut spec = container(|c| c.env = vec![format!("A={large}")]);
@@ -348,7 +348,7 @@ fn a_brief_list_has_what_a_row_shows_and_nothing_large() {
 }
 
 #[test]
-fn an_event_says_what_changed_from_what_to_what() {
+fn event_has_old_and_new_values() {
     let mut swarm = swarm();
     let update = Verb::UpdateService(UpdateService {
         service: "web".to_owned(),
@@ -403,7 +403,7 @@ fn an_event_says_what_changed_from_what_to_what() {
 }
 
 #[test]
-fn a_watcher_gets_what_it_asked_for_in_order() {
+fn watcher_gets_matching_events_in_order() {
     let swarm = swarm();
     let wanted = |filters: &[(&str, &str)], tasks: bool, swarm: &mut Swarm, verb: Verb| {
         let filter = EventFilter::new(&swarm.world, NODE, &terms(filters), tasks).unwrap();
@@ -436,7 +436,7 @@ fn a_watcher_gets_what_it_asked_for_in_order() {
 }
 
 #[test]
-fn events_are_made_one_by_one_and_only_of_kinds_that_are_wanted() {
+fn events_are_built_lazily_for_requested_kinds_only() {
     let mut swarm = swarm();
     let filter = |tasks| EventFilter::new(&swarm.world, NODE, &[], tasks).unwrap();
     let (all, without_tasks) = (filter(true), filter(false));
@@ -459,7 +459,7 @@ fn events_are_made_one_by_one_and_only_of_kinds_that_are_wanted() {
 }
 
 #[test]
-fn an_update_by_a_moved_tag_has_its_cause() {
+fn update_from_moved_tag_records_its_cause() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(ServiceSpec {
         follow_image_ns: 600_000_000_000,
@@ -481,7 +481,7 @@ fn an_update_by_a_moved_tag_has_its_cause() {
 }
 
 #[test]
-fn an_update_that_its_operator_takes_back_is_caused_by_no_tag() {
+fn manual_rollback_is_not_attributed_to_a_tag() {
     let mut swarm = Swarm::founded();
     let with = |digit: &str| ServiceSpec {
         follow_image_ns: 600_000_000_000,
@@ -505,7 +505,7 @@ fn an_update_that_its_operator_takes_back_is_caused_by_no_tag() {
 }
 
 #[test]
-fn another_leader_is_news_of_both_nodes() {
+fn leader_change_emits_events_for_both_nodes() {
     let swarm = swarm();
     let news: Vec<Event> = leader_events(&swarm.world, NODE, "n2", 5)
         .into_iter()
@@ -524,7 +524,7 @@ fn another_leader_is_news_of_both_nodes() {
 }
 
 #[test]
-fn objects_of_kubernetes_are_listed_by_their_label_alone() {
+fn kubernetes_objects_are_listed_only_by_label() {
     let mut swarm = swarm();
     let label = skep_proto::names::KUBE_LABEL;
     swarm.ok(Verb::CreateFile(CreateFile {

@@ -230,7 +230,7 @@ mod tests {
     use crate::verbs::put;
 
     #[test]
-    fn volumes_are_selected_as_dockers_client_does() {
+    fn volume_filters_match_the_docker_client() {
         let volume = Volume {
             name: "db-data".into(),
             driver: "local".into(),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_its_slots_even_without_a_container() {
+    fn volume_belongs_to_its_slot_without_a_container() {
         let mut swarm = Swarm::founded();
         swarm.ok(create(container(|container| {
             container.mounts = vec![Mount {

@@ -117,7 +117,7 @@ fn refused(swarm: &Swarm, verb: &Verb, words: &str) {
 }
 
 #[test]
-fn a_rollback_and_a_new_revision_are_judged_by_their_result() {
+fn rollbacks_and_revisions_are_authorised_by_result() {
     let mut swarm = Swarm::founded();
     swarm.ok(secret("shop_key", "shop"));
     swarm.ok(create(service("shop_web", "shop", |spec| {
@@ -177,7 +177,7 @@ fn a_rollback_and_a_new_revision_are_judged_by_their_result() {
 }
 
 #[test]
-fn labels_and_names_do_not_lead_into_another_stack() {
+fn labels_and_names_cannot_reach_another_stack() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(service("pay_web", "pay", |_| ())));
     refused(
@@ -255,7 +255,7 @@ fn a_volume_stays_with_its_stack_until_an_operator_transfers_it() {
 }
 
 #[test]
-fn ports_and_subnets_of_hosts_are_refused() {
+fn host_ports_and_subnets_are_denied() {
     let mut swarm = Swarm::founded();
     let mut host = node("n1");
     host.description.get_or_insert_default().host_use = Some(HostUse {
@@ -289,7 +289,7 @@ fn ports_and_subnets_of_hosts_are_refused() {
 }
 
 #[test]
-fn a_grant_limits_what_is_new() {
+fn grant_restricts_only_new_settings() {
     let mut swarm = Swarm::founded();
     swarm.ok(network("pay_default", "pay", None));
     swarm.ok(network("proxy", "edge", None));
@@ -368,7 +368,7 @@ fn a_grant_limits_what_is_new() {
 }
 
 #[test]
-fn a_quota_refuses_growth_and_stops_nothing() {
+fn quota_blocks_growth_but_stops_no_tasks() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(service("shop_web", "shop", |_| ())));
     swarm.ok(scale("shop_web", 5));
@@ -411,7 +411,7 @@ fn a_quota_refuses_growth_and_stops_nothing() {
 }
 
 #[test]
-fn an_object_from_before_owners_belongs_to_the_stack_of_its_label() {
+fn ownerless_legacy_object_belongs_to_labelled_stack() {
     let mut swarm = Swarm::founded();
     swarm.put(crate::testing::service(
         "s1",
@@ -433,7 +433,7 @@ fn an_object_from_before_owners_belongs_to_the_stack_of_its_label() {
 }
 
 #[test]
-fn the_leader_judges_a_write_again_on_its_own_state() {
+fn leader_reauthorises_writes_against_its_own_state() {
     let mut swarm = Swarm::founded();
     let context = ContextGrant {
         name: "ci".to_owned(),

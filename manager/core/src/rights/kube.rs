@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_are_in_the_scope_of_their_namespace_and_name() {
+    fn objects_are_scoped_by_namespace_and_name() {
         let swarm = Swarm::founded();
         let may = |stack: &str, prefix: &str, spec: FileSpec| {
             let all = |name| [name].into_iter().filter(|name: &&str| !name.is_empty());
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_read_by_who_may_use_them() {
+    fn secrets_are_readable_by_those_who_may_use_them() {
         let roles = [
             ContextRole::Viewer,
             ContextRole::Deployer,
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deployers_service_mounts_no_secret_of_others_as_a_config() {
+    fn deployer_cannot_mount_foreign_secret_as_config() {
         let mut swarm = Swarm::founded();
         for (name, spec) in [
             ("kubernetes.a", file("Secret", "bank", "key")),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_audit_log_names_objects_as_their_users_do() {
+    fn audit_log_uses_kubernetes_object_names() {
         let swarm = Swarm::founded();
         let deed = |spec| WriteAction::from_verb(&swarm.world, &write(spec));
         let made = deed(file("Secret", "shop", "key"));

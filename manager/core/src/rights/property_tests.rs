@@ -421,13 +421,13 @@ fn run(seed: u64, table: &FieldTable<'_>) -> std::result::Result<usize, String> 
 }
 
 #[test]
-fn deployers_stay_in_their_stacks_and_off_the_hosts() {
+fn deployers_cannot_reach_other_stacks_or_hosts() {
     let accepted: usize = (0..SEEDS).map(|seed| run(seed, &FIELDS).unwrap()).sum();
     assert!(accepted > 100, "only {accepted} writes were accepted");
 }
 
 #[test]
-fn a_loosened_row_breaks_the_property() {
+fn loosening_a_rule_fails_the_property_test() {
     let escapes = ESCAPES
         .iter()
         .map(|(message, field, _)| (*message, *field, "escaped through"));

@@ -28,7 +28,7 @@ fn reachable(message: &MessageDescriptor, fields: &mut BTreeSet<(String, String)
 }
 
 #[test]
-fn every_field_of_a_spec_has_one_row() {
+fn every_spec_field_has_one_rule() {
     let mut defined = BTreeSet::new();
     for spec in ["ServiceSpec", "NetworkSpec", "FileSpec"] {
         let pool = POOL.as_ref().unwrap();
@@ -85,7 +85,7 @@ fn manual() -> String {
 
 #[test]
 #[allow(clippy::disallowed_methods)]
-fn the_manual_shows_the_table() {
+fn manual_matches_the_rights_table() {
     const MARKS: [&str; 2] = [
         "<!-- generated from manager/core/src/rights/fields.txt -->\n\n",
         "\n<!-- end of generated text -->",

@@ -133,7 +133,7 @@ fn rows<'a>(table: &'a [(&str, [bool; 4])], names: &[&str]) -> Vec<&'a [bool; 4]
 }
 
 #[test]
-fn every_verb_has_a_row_and_obeys_it() {
+fn every_verb_has_an_enforced_rule() {
     let swarm = Swarm::founded();
     let verbs: Vec<(String, WriteRequest)> = each_of("skep.v1.WriteRequest", "verb");
     assert!(verbs.len() > 25);
@@ -150,7 +150,7 @@ fn every_verb_has_a_row_and_obeys_it() {
 }
 
 #[test]
-fn every_way_into_a_container_has_a_row_and_obeys_it() {
+fn every_container_access_has_an_enforced_rule() {
     let ways: Vec<(String, Reach)> = each_of("skep.v1.Reach", "what");
     let names: Vec<&str> = ways.iter().map(|(name, _)| name.as_str()).collect();
     for ((name, reach), expected) in ways.iter().zip(rows(WAYS, &names)) {
@@ -167,7 +167,7 @@ fn every_way_into_a_container_has_a_row_and_obeys_it() {
 }
 
 #[test]
-fn tokens_keys_and_certificates_are_an_administrators() {
+fn tokens_keys_and_certificates_require_admin() {
     let swarm = Swarm::founded();
     let present = swarm.cluster().spec.unwrap();
     let with = |edit: fn(&mut UpdateCluster)| {
@@ -216,7 +216,7 @@ pub(super) fn secret(name: &str, stack: &str) -> Verb {
 }
 
 #[test]
-fn a_deployer_writes_the_objects_of_its_scope_only() {
+fn deployer_writes_only_objects_in_scope() {
     let mut swarm = Swarm::founded();
     for (name, stack) in [("shop_web", "shop"), ("shop_eu_web", "shop_eu")] {
         swarm.ok(create(of_stack(spec(name), name, stack)));
@@ -282,7 +282,7 @@ fn a_deployer_writes_the_objects_of_its_scope_only() {
 }
 
 #[test]
-fn a_deployers_service_reaches_neither_hosts_nor_the_secrets_of_others() {
+fn deployer_service_cannot_use_hosts_or_foreign_secrets() {
     let mut swarm = Swarm::founded();
     swarm.ok(secret("bank_key", "bank"));
     swarm.ok(secret("shop_key", "shop"));
@@ -410,7 +410,7 @@ fn a_revoked_name_is_refused_until_it_is_created_again() {
 }
 
 #[test]
-fn a_context_without_sense_is_refused() {
+fn invalid_context_grant_is_rejected() {
     let scoped = |role: ContextRole, stacks: &[&str]| ContextGrant {
         name: "ann".to_owned(),
         role: role.into(),

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_from_secrets_are_shown_to_who_may_read_these() {
+    fn secret_variables_are_shown_only_to_secret_readers() {
         let service = Service {
             spec: Some(spec()),
             previous_spec: Some(spec()),
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_template_shows_only_what_the_specs_show() {
+    fn older_template_reveals_no_more_than_the_specs() {
         let mut now = container(|main| main.env = words(&["PLAIN=1"]));
         let kept = (KUBE_OBJECT_LABEL.to_owned(), "{}".to_owned());
         now.labels.extend([kept]);
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_hidden_if_the_object_is_of_an_unknown_form() {
+    fn unknown_object_format_hides_all_variables() {
         let kept = spec().labels.remove(KUBE_OBJECT_LABEL).unwrap();
         let moved = kept.replace("containers", "programs");
         for other in [moved.as_str(), "secretKeyRef: no JSON"] {

@@ -95,7 +95,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_an_ordered_map_does(
+        fn behaves_like_an_ordered_map(
             steps in prop::collection::vec(("[a-c]{0,3}|[a-b]{31}", prop::option::of(0u8..9)), 0..80),
         ) {
             let (mut here, mut there) = (ById::default(), BTreeMap::new());

@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_out_of_range_are_refused_by_their_path() {
+    fn out_of_range_error_names_the_field_path() {
         let spec = ClusterSpec::default();
         let cases = [
             (
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_canonical_spec_is_its_own_canonical_form() {
+    fn canonicalisation_is_idempotent() {
         let once = canonical(&ClusterSpec::default());
         assert_eq!(once.name, NAME);
         assert_eq!(canonical(&once), once);
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_belongs_to_its_root() {
+    fn token_is_bound_to_its_root_ca() {
         let root = RootCa {
             digest: "a".repeat(50),
             ..RootCa::default()

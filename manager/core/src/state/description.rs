@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_honest_node_says_is_refused_by_its_field() {
+    fn implausible_description_error_names_the_field() {
         let many = |n: u32| (0..n).map(|n| std::net::Ipv4Addr::from(n + 1).to_string());
         let cases = [
             refused(|d| d.hostname = "a\u{1b}[2J".to_owned()),
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn an_honest_description_is_stored_as_it_is_but_for_foreign_networks() {
+    fn valid_description_is_stored_without_foreign_networks() {
         let honest = NodeDescription {
             hostname: "web-1.example".to_owned(),
             addrs: vec!["10.0.0.1".to_owned(), "2001:db8::1".to_owned()],

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_swarms() {
+    fn name_rules_match_swarm() {
         for sound in ["a", "A.b-c_9", "0", &"x".repeat(64)] {
             assert_eq!(
                 validate(Kind::Secret, &spec(sound, b"x")),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_swarms() {
+    fn size_limits_match_swarm() {
         for (kind, max) in [(Kind::Secret, 512_000), (Kind::Config, 1_024_000)] {
             assert_eq!(validate(kind, &spec("a", &vec![0; max - 1])), Ok(()));
             for bytes in [0, max] {
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_template_is_told_with_its_place() {
+    fn template_error_reports_its_position() {
         let with = |templating: &str, data: &str| {
             let templating = templating.to_owned();
             validate(

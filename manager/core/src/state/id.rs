@@ -161,7 +161,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_the_text_and_ordered_as_said(
+        fn id_preserves_text_and_ordering(
             start in "[a\0]{0,35}",
             a in ".{0,40}",
             b in ".{0,40}",
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_are_ordered_as_they_are_made() {
+    fn task_ids_sort_in_creation_order() {
         let made = [(1, 2), (1, 35), (1, 36), (2, 0), (1 << 20, 1), (1 << 30, 0)];
         let ids = made
             .map(|(version, n)| Id::from(crate::state::Seed(n).id_of_task(version, n).as_str()));

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manager_is_at_an_address_or_a_name() {
+    fn manager_address_is_an_ip_or_hostname() {
         for (given, full) in [
             ("10.0.0.9", "10.0.0.9:99"),
             ("10.0.0.9:2377", "10.0.0.9:2377"),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_out_of_range_are_refused_by_their_path() {
+    fn out_of_range_error_names_the_field_path() {
         let cases = [
             (
                 NodeSpec {

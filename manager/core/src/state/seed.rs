@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_stable_and_apart() {
+    fn ids_are_stable_and_distinct() {
         let seed = Seed(7);
         assert_eq!(seed.id("task", "a.1"), seed.id("task", "a.1"));
         assert_ne!(seed.id("task", "a.1"), seed.id("task", "a.2"));

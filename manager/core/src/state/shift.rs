@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn times_move_together_and_what_others_set_does_not() {
+    fn shift_moves_internal_times_but_not_external_ones() {
         // 1970-01-11 00:30, by a clock that is three hours ahead.
         let (ahead, now) = (240 * HOUR + HOUR / 2, 237 * HOUR + HOUR / 2);
         let mut world = World::default();

@@ -171,7 +171,7 @@ mod tests {
     use crate::testing::{NODE, Swarm};
 
     #[test]
-    fn a_node_is_no_context() {
+    fn node_is_not_accepted_as_a_context() {
         let mut swarm = Swarm::founded();
         let revoke = |name: &str| {
             Verb::RevokeContext(RevokeContext {

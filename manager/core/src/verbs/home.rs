@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_unbound_unless_they_run_at_home() {
+    fn slots_are_unbound_unless_running_on_their_home_node() {
         let mut swarm = Swarm::founded();
         swarm.join("n2", Role::Worker);
         swarm.ok(create(container(|container| {

@@ -66,7 +66,7 @@ const DAMAGES: [Damage; 3] = [
 ];
 
 #[tokio::test]
-async fn a_torn_unflushed_tail_is_cut_off() {
+async fn torn_unflushed_tail_is_truncated() {
     for damage in DAMAGES {
         for is_watermark_torn in [false, true] {
             let (mut disk, flushed) = crashed(&[1]).await;

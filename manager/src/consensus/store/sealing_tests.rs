@@ -92,7 +92,7 @@ async fn filled(disk: &mut TestDisk) -> Store {
 }
 
 #[tokio::test]
-async fn a_store_that_was_not_sealed_is_sealed_when_it_is_opened() {
+async fn unsealed_store_is_sealed_on_open() {
     let mut disk = TestDisk::new();
     let store = filled(&mut disk).await;
     assert!(!on_disk(&disk, WORD));
@@ -122,7 +122,7 @@ async fn a_store_that_was_not_sealed_is_sealed_when_it_is_opened() {
 }
 
 #[tokio::test]
-async fn what_was_changed_is_named_with_the_remedy() {
+async fn tampering_is_reported_with_a_remedy() {
     for (family, key, said) in [
         (LOG, 0u64.to_be_bytes().to_vec(), "log entry 0"),
         (super::STATE, b"o/5/s1".to_vec(), "o/5/s1"),
@@ -148,7 +148,7 @@ async fn what_was_changed_is_named_with_the_remedy() {
 }
 
 #[tokio::test]
-async fn a_value_that_was_moved_to_another_place_is_refused() {
+async fn value_moved_to_another_key_is_rejected() {
     let mut disk = TestDisk::new();
     let mut opened = disk.open().unwrap();
     append(&mut opened.log, entries(0, 3)).await;
@@ -170,7 +170,7 @@ async fn a_value_that_was_moved_to_another_place_is_refused() {
 }
 
 #[tokio::test]
-async fn keys_of_another_store_are_told() {
+async fn keys_from_another_store_are_detected() {
     let mut disk = TestDisk::new();
     drop(filled(&mut disk).await);
     disk.wait_closed();
@@ -181,7 +181,7 @@ async fn keys_of_another_store_are_told() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_was_cut_or_changed_is_named() {
+async fn truncated_or_modified_snapshot_is_reported() {
     let mut disk = TestDisk::new();
     let store = filled(&mut disk).await;
     // Makes the snapshot large enough for several frames.

@@ -98,7 +98,7 @@ fn a_second_daemon_on_the_same_folder_is_refused() {
 }
 
 #[test]
-fn a_damaged_store_is_named_and_not_opened() {
+fn damaged_store_is_reported_and_not_opened() {
     let mut disk = TestDisk::new();
     drop(disk.open().unwrap());
     disk.wait_closed();
@@ -118,7 +118,7 @@ fn a_damaged_store_is_named_and_not_opened() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_made_is_said_plainly() {
+fn directory_creation_failure_has_a_clear_error() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, b"").unwrap();
@@ -148,7 +148,7 @@ pub(super) async fn append(log: &mut LogStore, entries: Vec<Entry>) {
 }
 
 #[tokio::test]
-async fn one_message_of_the_log_is_bounded_but_never_empty() {
+async fn log_batch_is_bounded_but_never_empty() {
     let mut disk = TestDisk::new();
     let mut opened = disk.open().unwrap();
     let large = |index| {

@@ -72,7 +72,7 @@ impl Swarm {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_copy_is_caught_up_and_then_counts_again() {
+async fn stale_copy_catches_up_and_votes_again() {
     let (mut swarm, [leader, reverted, _]) = Swarm::with_reverted_follower().await;
     swarm.start(reverted).await;
     swarm.assert_all_know(&["lost".into()]).await;
@@ -85,7 +85,7 @@ async fn an_old_copy_is_caught_up_and_then_counts_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_copy_does_not_vote_before_it_has_caught_up_even_after_a_restart() {
+async fn stale_copy_abstains_across_restarts_until_caught_up() {
     let (mut swarm, [leader, reverted, other]) = Swarm::with_reverted_follower().await;
     swarm.kill(leader);
     swarm.start(reverted).await;

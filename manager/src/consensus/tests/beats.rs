@@ -25,7 +25,7 @@ fn beat(to: RaftId, vote: Vote) -> RaftAppend {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_of_beats_lasts_as_long_as_they_are_answered() {
+async fn heartbeat_stream_stays_open_while_acknowledged() {
     let mut swarm = Swarm::of(3).await;
     let (leader, _) = swarm.leader().await;
     let to = *swarm.alive.keys().find(|id| **id != leader).unwrap();

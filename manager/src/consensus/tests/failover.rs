@@ -41,7 +41,7 @@ async fn a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_managers_survive_two_leaders_one_after_the_other() {
+async fn five_managers_survive_two_consecutive_leader_losses() {
     let mut swarm = Swarm::of(5).await;
     let mut acknowledged = Vec::new();
     for round in 0..2 {
@@ -54,7 +54,7 @@ async fn five_managers_survive_two_leaders_one_after_the_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_on_its_way_when_the_leader_died_happened_once_or_not_at_all() {
+async fn in_flight_write_applies_at_most_once_on_failover() {
     let mut swarm = Swarm::of(3).await;
     for round in 0..3 {
         let (leader, term) = swarm.leader().await;
@@ -87,7 +87,7 @@ async fn what_was_on_its_way_when_the_leader_died_happened_once_or_not_at_all() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_readers_anywhere_see_every_write_before_them() {
+async fn concurrent_reads_on_any_manager_see_prior_writes() {
     let swarm = Swarm::of(3).await;
     for n in 0..10 {
         let name = format!("n{n}");
@@ -103,7 +103,7 @@ async fn many_readers_anywhere_see_every_write_before_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stops_in_order_hands_over_first() {
+async fn leader_hands_over_on_graceful_shutdown() {
     let mut swarm = Swarm::of(3).await;
     let (old, term) = swarm.leader().await;
     swarm.write("before").await;
@@ -132,7 +132,7 @@ async fn the_leader_hands_over_when_another_manager_asks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_term_that_is_over_commits_nothing_more() {
+async fn ended_term_commits_nothing() {
     let swarm = Swarm::of(3).await;
     let (old, term) = swarm.leader().await;
     swarm.at(old).transfer_away(by()).await.unwrap();
@@ -149,7 +149,7 @@ async fn a_term_that_is_over_commits_nothing_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readers_are_answered_by_who_a_majority_follows() {
+async fn reads_are_served_by_the_majority_leader() {
     let mut swarm = Swarm::of(3).await;
     let (old, _) = swarm.leader().await;
     swarm.write("before").await;
@@ -205,7 +205,7 @@ async fn a_read_without_a_quorum_ends_at_its_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_falls_silent_is_replaced_and_joins_again() {
+async fn unresponsive_leader_is_replaced_and_rejoins() {
     let swarm = Swarm::of(3).await;
     swarm.write("before").await;
     let (old, old_term) = swarm.leader().await;
@@ -240,7 +240,7 @@ async fn a_leader_that_falls_silent_is_replaced_and_joins_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_nobody_answers_does_not_claim_to_lead() {
+async fn isolated_leader_does_not_claim_leadership() {
     let mut swarm = Swarm::of(3).await;
     let (leader, _) = swarm.leader().await;
     let others = swarm.alive.keys().copied().filter(|id| *id != leader);

@@ -61,7 +61,7 @@ async fn a_manager_that_joins_after_the_log_was_purged_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_manager_is_refused_that_cannot_be_reached() {
+async fn unreachable_manager_cannot_join() {
     let swarm = Swarm::founded().await;
     let nobody = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let member = crate::consensus::Member {
@@ -76,7 +76,7 @@ async fn a_manager_is_refused_that_cannot_be_reached() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_is_removed_by_whoever_leads() {
+async fn voter_is_removed_by_the_current_leader() {
     let swarm = Swarm::of(3).await;
     let (leader, _) = swarm.leader().await;
     let asked = swarm
@@ -92,7 +92,7 @@ async fn a_voter_is_removed_by_whoever_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_stays_whose_leave_would_lose_the_quorum() {
+async fn voter_removal_that_breaks_quorum_is_rejected() {
     let mut swarm = Swarm::of(3).await;
     let (leader, _) = swarm.leader().await;
     let others: Vec<u64> = swarm
@@ -118,7 +118,7 @@ async fn a_voter_stays_whose_leave_would_lose_the_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_managers_that_are_still_one_of_us_may_call() {
+async fn only_current_managers_may_call_raft() {
     let swarm = Swarm::founded().await;
     let addr = swarm.alive[&1].member.addr.clone();
     let options = DialOptions::default();
@@ -145,7 +145,7 @@ async fn only_managers_that_are_still_one_of_us_may_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_false_claim_of_a_hand_over_deposes_nobody() {
+async fn false_handover_claim_does_not_depose_the_leader() {
     let swarm = Swarm::of(3).await;
     let (leader, term) = swarm.leader().await;
     let voter = swarm

@@ -110,7 +110,7 @@ async fn a_failed_store_is_reported_everywhere_and_does_not_count() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_probe_finds_a_disk_that_fails_in_an_idle_swarm_and_its_leader_hands_over() {
+async fn probe_detects_idle_disk_failure_and_leader_hands_over() {
     let swarm = Swarm::of(3).await;
     swarm.until_unhealthy(&[], "").await;
     let (old, _) = swarm.leader().await;

@@ -4,7 +4,7 @@ use super::{Swarm, by};
 use crate::seam::Follow;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_acknowledged_survives_the_death_of_all_managers() {
+async fn acknowledged_writes_survive_all_managers_crashing() {
     let mut swarm = Swarm::of(3).await;
     let names: Vec<String> = (0..30).map(|n| format!("n{n}")).collect();
     for name in &names {
@@ -24,7 +24,7 @@ async fn everything_acknowledged_survives_the_death_of_all_managers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_is_founded_once() {
+async fn group_is_bootstrapped_only_once() {
     let mut swarm = Swarm::founded().await;
     let again = swarm.at(1).found(super::founding(), by()).await;
     assert!(again.unwrap_err().message.contains("part of a swarm"));
@@ -39,7 +39,7 @@ async fn a_group_is_founded_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_survivor_can_go_on_alone_and_again() {
+async fn survivor_can_force_a_new_cluster_repeatedly() {
     let mut swarm = Swarm::of(3).await;
     swarm.write("kept").await;
     swarm.assert_all_know(&["kept".into()]).await;
@@ -62,7 +62,7 @@ async fn a_survivor_can_go_on_alone_and_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_without_a_swarm_founds_none_by_force() {
+async fn force_new_cluster_requires_existing_state() {
     let swarm = Swarm::of(1).await;
     let dir = tempfile::tempdir().unwrap();
     let mut config = crate::consensus::Config::new(
@@ -80,7 +80,7 @@ async fn a_disk_without_a_swarm_founds_none_by_force() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_failed_is_told_and_the_others_go_on() {
+async fn disk_failure_is_reported_and_others_continue() {
     let swarm = Swarm::of(3).await;
     let (leader, _) = swarm.leader().await;
     let mut fatal = swarm.at(leader).fatal();
@@ -108,7 +108,7 @@ async fn a_disk_that_failed_is_told_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_given_state_is_the_beginning_of_a_new_group() {
+async fn new_group_starts_from_the_given_state() {
     let mut swarm = Swarm::of(1).await;
     swarm.write("kept").await;
     let world = swarm.at(1).fresh_world(by()).await.unwrap();

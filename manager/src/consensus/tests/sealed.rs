@@ -68,7 +68,7 @@ async fn snapshot(swarm: &Swarm, id: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_file_of_a_manager_holds_a_secret() {
+async fn manager_files_contain_no_plaintext_secrets() {
     let word = b"correct horse battery staple";
     let mut swarm = Swarm::founded().await;
     put_secret(&swarm, "s1", word).await;
@@ -88,7 +88,7 @@ async fn no_file_of_a_manager_holds_a_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_seals_everything_anew_while_the_manager_runs() {
+async fn locking_reseals_the_store_while_running() {
     let mut swarm = Swarm::founded().await;
     for n in 0..600 {
         put_secret(&swarm, &format!("s{n}"), b"x").await;

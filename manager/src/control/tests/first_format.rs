@@ -71,7 +71,7 @@ fn context(lab: &Lab, name: &str) -> Credentials {
 }
 
 #[tokio::test]
-async fn a_context_of_the_first_version_keeps_all_rights_until_it_is_revoked() {
+async fn legacy_context_keeps_all_rights_until_revoked() {
     let lab = restored().await;
     assert!(lab.memory.world().cluster().unwrap().contexts.is_empty());
     let mut ann = lab.connected(context(&lab, "ann")).await;

@@ -6,7 +6,7 @@ use super::*;
 use crate::proposer::{Propose, Proposer};
 
 #[tokio::test]
-async fn a_forwarded_write_goes_no_further() {
+async fn forwarded_write_is_not_forwarded_again() {
     let lab = lab().await;
     lab.node("manager2", Role::Manager);
     lab.memory.leadership.send_replace(leads("manager2", false));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_service_without_a_name_is_given_one_that_is_free() {
+async fn unnamed_service_gets_an_unused_name() {
     let lab = lab().await;
     let mut client = lab.local().await;
     let named = |made: WriteResponse| {

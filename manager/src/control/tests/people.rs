@@ -180,7 +180,7 @@ async fn may(routes: &Routes, path: &str, peer: &Peer) -> bool {
 }
 
 #[tokio::test]
-async fn every_method_has_a_row_and_obeys_it() {
+async fn every_method_has_an_enforced_rule() {
     let lab = lab().await;
     let credentials = lab.context("server", ContextRole::Administrator, "");
     let node_id = lab.founding.node_id.clone();
@@ -218,7 +218,7 @@ async fn every_method_has_a_row_and_obeys_it() {
 }
 
 #[tokio::test]
-async fn nobody_but_managers_has_nodes_give_volumes_to_each_other() {
+async fn only_managers_can_order_volume_transfers() {
     use skep_proto::v1::reach::What;
 
     let lab = lab().await;
@@ -241,7 +241,7 @@ async fn nobody_but_managers_has_nodes_give_volumes_to_each_other() {
 }
 
 #[tokio::test]
-async fn a_revoked_context_is_refused_at_once_and_alone() {
+async fn revocation_is_immediate_and_affects_one_context() {
     let lab = lab().await;
     let (ann, bob) = (
         lab.context("ann", ContextRole::Viewer, ""),
@@ -272,7 +272,7 @@ async fn a_revoked_context_is_refused_at_once_and_alone() {
 }
 
 #[tokio::test]
-async fn the_audit_log_tells_writes_reads_of_secrets_and_refusals_without_content() {
+async fn audit_log_has_writes_secret_reads_and_denials_no_data() {
     let lab = lab().await;
     let ann = lab.context("ann", ContextRole::Deployer, "shop");
     let mut ann = lab.connected(ann).await;
@@ -342,7 +342,7 @@ async fn the_audit_log_tells_writes_reads_of_secrets_and_refusals_without_conten
 }
 
 #[tokio::test]
-async fn the_audit_log_has_what_the_swarm_refuses_to_a_caller_with_the_right() {
+async fn audit_log_records_failed_authorised_writes() {
     let lab = lab().await;
     let ann = lab.context("ann", ContextRole::Operator, "");
     let mut ann = lab.connected(ann).await;
@@ -380,7 +380,7 @@ async fn the_audit_log_has_what_the_swarm_refuses_to_a_caller_with_the_right() {
 }
 
 #[tokio::test]
-async fn rights_are_told_without_a_try() {
+async fn rights_can_be_queried_without_an_attempt() {
     let lab = lab().await;
     let ann = lab.context("ann", ContextRole::Deployer, "shop");
     let mut ann = lab.connected(ann).await;

@@ -35,7 +35,7 @@ fn services(brief: bool) -> ListRequest {
 }
 
 #[tokio::test]
-async fn thousands_of_large_services_are_listed_here_and_from_another_machine() {
+async fn large_service_list_works_locally_and_remotely() {
     let lab = lab().await;
     lab.fill(2_000, 10_000);
     let remote = lab.as_node("ann", PeerRole::Operator).await;
@@ -51,7 +51,7 @@ async fn thousands_of_large_services_are_listed_here_and_from_another_machine() 
 }
 
 #[tokio::test]
-async fn a_list_that_fits_into_no_answer_says_what_to_do() {
+async fn oversized_list_error_has_a_hint() {
     let lab = lab().await;
     lab.fill(70, 1 << 20);
     let mut client = lab.local().await;

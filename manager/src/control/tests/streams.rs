@@ -30,7 +30,7 @@ async fn next(events: &mut tonic::Streaming<Event>) -> Event {
 }
 
 #[tokio::test]
-async fn a_watcher_sees_what_is_committed_after_its_call_in_order() {
+async fn watcher_sees_later_commits_in_order() {
     let lab = lab().await;
     let mut client = lab.local().await;
     client.write(create("before")).await.unwrap();
@@ -59,7 +59,7 @@ async fn a_watcher_sees_what_is_committed_after_its_call_in_order() {
 }
 
 #[tokio::test]
-async fn a_watcher_that_was_too_slow_is_told_so() {
+async fn slow_watcher_is_told_it_lagged() {
     let lab = lab().await;
     let watcher = watch::Watcher::new(lab.memory.clone(), "", &WatchRequest::default()).unwrap();
     for i in 0..10 {
@@ -80,7 +80,7 @@ async fn a_watcher_that_was_too_slow_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_client_that_stops_reading_keeps_nothing_in_the_feed() {
+async fn stalled_client_retains_nothing_in_the_feed() {
     let lab = lab().await;
     let watcher = watch::Watcher::new(lab.memory.clone(), "", &WatchRequest::default()).unwrap();
     let events = streamed(&lab, Caller::Local, watcher.into_stream());
@@ -105,7 +105,7 @@ async fn a_client_that_stops_reading_keeps_nothing_in_the_feed() {
 }
 
 #[tokio::test]
-async fn no_item_is_sent_to_a_caller_without_rights_even_if_it_is_there_first() {
+async fn unauthorised_caller_gets_no_item_even_if_ready() {
     let lab = lab().await;
     let stranger = Caller::Unknown(lab.addr.parse().unwrap());
     let mut items = streamed(&lab, stranger, stream::iter([Ok(())]));
@@ -115,7 +115,7 @@ async fn no_item_is_sent_to_a_caller_without_rights_even_if_it_is_there_first() 
 }
 
 #[tokio::test]
-async fn the_past_comes_first_and_once() {
+async fn past_events_are_replayed_first_and_once() {
     let lab = lab().await;
     let mut client = lab.local().await;
     for name in ["old", "older"] {
@@ -147,7 +147,7 @@ async fn the_past_comes_first_and_once() {
 }
 
 #[tokio::test]
-async fn followed_logs_break_off_when_the_manager_stops() {
+async fn followed_logs_end_when_the_manager_stops() {
     let lab = lab().await;
     let mut client = lab.local().await;
     client.write(create("web")).await.unwrap();
@@ -174,7 +174,7 @@ async fn followed_logs_break_off_when_the_manager_stops() {
 }
 
 #[tokio::test]
-async fn streams_end_for_whoever_was_removed() {
+async fn streams_end_when_the_caller_is_removed() {
     let lab = lab().await;
     lab.node("manager2", Role::Manager);
     lab.memory.commit(&create("web")).unwrap();

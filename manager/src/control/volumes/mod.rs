@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_asked_once_however_often_it_is_named() {
+    fn duplicate_nodes_are_queried_once() {
         let mut swarm = Swarm::founded();
         swarm.join("n2", Role::Worker);
         let hostname = swarm.node("n2").hostname().to_owned();

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_leader_goes_on_where_the_last_one_stopped() {
+    fn next_leader_resumes_where_the_last_one_stopped() {
         let mut resume = ResumeState::new(LogsRequest {
             follow: true,
             tail: Some(3),

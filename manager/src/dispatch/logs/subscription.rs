@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_reader_gets_the_lines_of_two_nodes_by_time() {
+    async fn lines_from_two_nodes_are_merged_by_time() {
         let (out, mut responses) = mpsc::channel(16);
         let target = LogTarget::Service("s1".to_owned());
         let subscription = Subscription::new(1, 1, LogsRequest::default(), target, out);

@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_is_asked_once_and_the_end_is_when_all_ended() {
+    fn each_node_is_queried_once_and_stream_ends_after_all() {
         let mut book = book(false);
         let tasks = wanted(&[("t1", "n1"), ("t2", "n2"), ("t3", "n1")]);
         let next = book.reconcile(&tasks, |_| Some(1), 0);
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_answer_is_a_gap() {
+    fn unresponsive_node_is_a_gap() {
         let mut book = book(true);
         let tasks = wanted(&[("t1", "n1")]);
         assert_eq!(
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_comes_back_goes_on_where_it_stopped() {
+    fn returning_node_resumes_where_it_stopped() {
         let mut book = book(true);
         let tasks = wanted(&[("t1", "n1"), ("t2", "n1")]);
         let id = book.reconcile(&tasks, |_| Some(1), 0).ask[0].2.id.clone();
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_joins_is_asked_for_and_one_that_is_removed_is_forgotten() {
+    fn new_tasks_are_subscribed_and_removed_ones_dropped() {
         let mut book = book(true);
         book.reconcile(&wanted(&[("t1", "n1")]), |_| Some(1), 0);
         let next = book.reconcile(&wanted(&[("t1", "n1"), ("t2", "n1")]), |_| Some(1), 1);
@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn a_complaint_is_a_gap_and_lines_go_on() {
+    fn node_error_is_a_gap_and_lines_continue() {
         let mut book = book(false);
         let tasks = wanted(&[("t1", "n1")]);
         let id = book.reconcile(&tasks, |_| Some(1), 0).ask[0].2.id.clone();
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_breaks_is_taken_up_again() {
+    fn broken_stream_is_resumed() {
         let mut book = book(true);
         let tasks = wanted(&[("t1", "n1")]);
         let id = book.reconcile(&tasks, |_| Some(1), 0).ask[0].2.id.clone();
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_flaps_is_not_asked_for_ever() {
+    fn flapping_node_is_not_retried_forever() {
         let mut book = book(false);
         let tasks = wanted(&[("t1", "n1")]);
         for session in 1..=u64::from(ATTEMPTS_MAX) {

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_parts_are_sent_to_a_few_hosts_at_a_time_and_to_all() {
+    async fn large_parts_reach_all_hosts_a_few_at_a_time() {
         let world = Arc::new(swarm());
         let parts = PartCache::with_limits(2, 0, LONG);
         let now = AtomicUsize::new(0);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_that_does_not_read_holds_up_others_only_for_a_while() {
+    async fn stalled_host_blocks_others_only_briefly() {
         let world = Arc::new(swarm());
         let parts = PartCache::with_limits(1, 0, Duration::from_millis(10));
         let peers = [TablePart::Peers];

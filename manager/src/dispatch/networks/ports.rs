@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_published_port_leads_to_the_target_of_the_tasks_own_template() {
+    fn published_port_uses_target_from_the_task_template() {
         let old = [port(80, 8000), port(443, 8443)];
         let changed = service(&[&old, &[port(80, 9000), port(443, 8443)]]);
         assert_eq!(to_first(&changed), Some(vec![(80, 8000), (443, 8443)]));
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_that_lead_to_all_tasks_alike_are_not_repeated() {
+    fn ports_common_to_all_tasks_are_not_repeated() {
         let ports = [port(80, 8000), udp(port(80, 53))];
         assert_eq!(to_first(&service(&[&ports])), Some(Vec::new()));
         assert_eq!(to_first(&service(&[&ports, &ports])), Some(Vec::new()));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn no_port_leads_to_tasks_that_listen_on_none_of_them() {
+    fn tasks_without_target_ports_get_no_published_port() {
         let new = [port(80, 8000)];
         assert_eq!(to_first(&service(&[&[], &new])), None);
         assert_eq!(to_first(&service(&[&[udp(port(80, 8000))], &new])), None);

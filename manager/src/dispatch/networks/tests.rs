@@ -147,7 +147,7 @@ fn told(tables: &NetworkTables) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_host_hears_of_its_networks_and_of_published_ports() {
+async fn host_receives_its_networks_and_published_ports() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (worker, _) = Worker::open(&manager, "n2").await;
     let tables = &worker.tables[0];
@@ -173,7 +173,7 @@ async fn a_host_hears_of_its_networks_and_of_published_ports() {
 }
 
 #[tokio::test]
-async fn one_task_more_or_less_is_told_to_those_on_its_network() {
+async fn task_changes_are_sent_to_hosts_on_its_network() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let swarm = &manager.swarm;
     let (mut one, _) = Worker::open(&manager, "n1").await;
@@ -201,7 +201,7 @@ async fn one_task_more_or_less_is_told_to_those_on_its_network() {
 }
 
 #[tokio::test]
-async fn a_task_whose_main_container_has_exited_gets_no_new_connections() {
+async fn task_with_exited_main_container_gets_no_connections() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (mut one, _) = Worker::open(&manager, "n1").await;
     let exited = TaskStatus {
@@ -219,7 +219,7 @@ async fn a_task_whose_main_container_has_exited_gets_no_new_connections() {
 }
 
 #[tokio::test]
-async fn a_host_hears_of_a_network_before_its_first_task_on_it() {
+async fn host_receives_network_before_its_first_task() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (mut three, _) = Worker::open(&manager, "n3").await;
     assert_eq!(ids(&three.tables[0]), ["ingress"]);
@@ -241,7 +241,7 @@ async fn a_host_hears_of_a_network_before_its_first_task_on_it() {
 }
 
 #[tokio::test]
-async fn tasks_of_a_lost_node_answer_nobody_and_other_hosts_are_found_where_they_are() {
+async fn lost_node_tasks_are_unlisted_and_host_addresses_update() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (mut two, _) = Worker::open(&manager, "n2").await;
     let mut lost = (**manager.swarm.world().node("n1").unwrap()).clone();
@@ -293,7 +293,7 @@ fn attachable(id: &str) -> Change {
 }
 
 #[tokio::test]
-async fn an_attachable_network_is_everywhere_and_its_members_where_they_matter() {
+async fn attachable_network_is_global_but_members_are_scoped() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let swarm = &manager.swarm;
     let (mut two, _) = Worker::open(&manager, "n2").await;
@@ -347,7 +347,7 @@ async fn an_attachable_network_is_everywhere_and_its_members_where_they_matter()
 }
 
 #[tokio::test]
-async fn ipv6_leads_to_hosts_that_have_it() {
+async fn ipv6_routes_only_to_hosts_with_ipv6() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (mut two, _) = Worker::open(&manager, "n2").await;
     let address = NetworkAddress {
@@ -370,7 +370,7 @@ async fn ipv6_leads_to_hosts_that_have_it() {
 }
 
 #[tokio::test]
-async fn who_is_on_an_encrypted_network_knows_all_keys_while_they_are_good() {
+async fn encrypted_network_members_get_all_valid_keys() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     manager.swarm.change([
         network("secret", "10.7.0.0/24"),
@@ -421,7 +421,7 @@ async fn who_is_on_an_encrypted_network_knows_all_keys_while_they_are_good() {
 }
 
 #[tokio::test]
-async fn while_an_update_changes_ports_each_task_has_its_own() {
+async fn each_task_keeps_its_own_ports_during_an_update() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (mut two, _) = Worker::open(&manager, "n2").await;
     let mut next = service("web", &["back", "ingress"]);
@@ -445,7 +445,7 @@ async fn while_an_update_changes_ports_each_task_has_its_own() {
 }
 
 #[tokio::test]
-async fn hosts_say_how_far_they_are() {
+async fn hosts_report_their_applied_revision() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (one, _) = Worker::open(&manager, "n1").await;
     let report = NetworkReport {

@@ -31,7 +31,7 @@ fn node(manager: &Manager) -> Node {
 }
 
 #[tokio::test]
-async fn a_second_host_is_refused_and_reported_while_the_first_answers() {
+async fn duplicate_host_is_rejected_while_the_first_is_alive() {
     let manager = manager().await;
     let (mut original, _) = admitted(&manager, process(1, 60)).await;
     let mut clone = Worker::greet(&manager, "n1", process(2, 0)).await;
@@ -77,7 +77,7 @@ async fn the_older_process_wins_the_race_to_a_new_leader() {
 }
 
 #[tokio::test]
-async fn a_node_with_a_newer_term_is_awaited_until_the_term_is_raised() {
+async fn node_with_newer_term_waits_until_term_is_raised() {
     let manager = manager().await;
     let hello = Hello {
         term: 5,

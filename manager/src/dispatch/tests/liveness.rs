@@ -16,7 +16,7 @@ async fn manager() -> Manager {
 }
 
 #[tokio::test]
-async fn a_broken_session_is_suspect_then_down_and_ready_when_it_is_back() {
+async fn broken_session_goes_suspect_then_down_then_ready() {
     let manager = manager().await;
     let (worker, _) = Worker::open(&manager, "n1").await;
     drop(worker);
@@ -36,7 +36,7 @@ async fn a_broken_session_is_suspect_then_down_and_ready_when_it_is_back() {
 }
 
 #[tokio::test]
-async fn heartbeats_keep_a_node_and_their_end_loses_it() {
+async fn node_stays_ready_until_heartbeats_stop() {
     let manager = manager().await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
     let (beats, heartbeats) = mpsc::channel(1);
@@ -61,7 +61,7 @@ async fn heartbeats_keep_a_node_and_their_end_loses_it() {
 }
 
 #[tokio::test]
-async fn a_new_leader_waits_for_the_nodes_before_it_calls_them_down() {
+async fn new_leader_waits_before_marking_nodes_down() {
     let swarm = Swarm::leading([put(cluster_beating(PERIOD)), put_node("n1")]);
     let mut ready = node("n1");
     ready.status = Some(NodeStatus {
@@ -90,7 +90,7 @@ async fn a_node_that_leaves_is_down_at_once() {
 }
 
 #[tokio::test]
-async fn a_state_that_somebody_else_got_wrong_is_put_right() {
+async fn wrong_node_state_is_corrected() {
     let manager = manager().await;
     let (_worker, _) = Worker::open(&manager, "n1").await;
     let mut down = node("n1");

@@ -29,7 +29,7 @@ fn reading(seconds: u64) -> LoadReading {
 }
 
 #[tokio::test]
-async fn any_manager_tells_what_workers_have_measured() {
+async fn any_manager_serves_worker_metrics() {
     let authority = Arc::new(Authority::new());
     let mut world = vec![
         put(cluster()),

@@ -104,7 +104,7 @@ async fn lines_come_with_their_source_and_missing_nodes_are_named() {
 }
 
 #[tokio::test]
-async fn lines_of_a_stacks_hosts_come_in_order_of_time() {
+async fn stack_logs_are_ordered_by_time_across_hosts() {
     let mut world = swarm();
     world.push(put_service("s2", "other", 1));
     world.push(put_task("t4", "s2", "n1", 1));
@@ -156,7 +156,7 @@ async fn lines_of_a_stacks_hosts_come_in_order_of_time() {
 }
 
 #[tokio::test]
-async fn tasks_join_while_logs_are_followed_and_leave_when_nobody_reads() {
+async fn followed_logs_add_new_tasks_and_stop_without_reader() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
     let logs = manager
@@ -190,7 +190,7 @@ async fn tasks_join_while_logs_are_followed_and_leave_when_nobody_reads() {
 }
 
 #[tokio::test]
-async fn a_slow_reader_stops_the_node_instead_of_filling_memory() {
+async fn slow_reader_applies_backpressure_to_the_node() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
     let mut logs = manager
@@ -236,7 +236,7 @@ async fn a_slow_reader_stops_the_node_instead_of_filling_memory() {
 }
 
 #[tokio::test]
-async fn a_follower_hears_of_a_node_that_goes_and_gets_it_back() {
+async fn follower_sees_node_loss_and_recovery() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
     let mut logs = manager
@@ -272,7 +272,7 @@ async fn a_follower_hears_of_a_node_that_goes_and_gets_it_back() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_said_at_once() {
+async fn unreadable_logs_are_reported_at_once() {
     let manager = Manager::start(Swarm::leading(swarm())).await;
     let refused = async |request| {
         manager
@@ -298,7 +298,7 @@ async fn what_cannot_be_read_is_said_at_once() {
 }
 
 #[tokio::test]
-async fn any_manager_relays_the_leaders_lines_and_goes_on_with_the_next_leader() {
+async fn any_manager_relays_logs_across_leader_changes() {
     let authority = std::sync::Arc::new(Authority::new());
     let mut world = swarm();
     world.extend(["m1", "m2"].map(|id| {

@@ -24,7 +24,7 @@ fn ids(put: &[Assignment]) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_session_begins_with_the_full_set_and_goes_on_with_what_changed() {
+async fn session_sends_full_set_then_deltas() {
     let manager = Manager::start(Swarm::leading(swarm_of_two())).await;
     let swarm = &manager.swarm;
     let (mut worker, full) = Worker::open(&manager, "n1").await;
@@ -53,7 +53,7 @@ async fn a_session_begins_with_the_full_set_and_goes_on_with_what_changed() {
 }
 
 #[tokio::test]
-async fn a_feed_that_was_missed_ends_in_a_full_set() {
+async fn missed_feed_triggers_a_full_set() {
     let manager = Manager::start(Swarm::leading(swarm_of_two())).await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
     // More changes than the feed holds, within one turn of the scheduler.
@@ -107,7 +107,7 @@ async fn a_status_is_acknowledged_once_it_is_committed() {
 }
 
 #[tokio::test]
-async fn a_hello_says_what_runs_and_what_ended() {
+async fn hello_reports_running_and_ended_tasks() {
     let mut changes = swarm_of_two();
     changes.push(put_task("t3", "s1", "n1", 1));
     let manager = Manager::start(Swarm::leading(changes)).await;
@@ -149,7 +149,7 @@ async fn a_second_session_replaces_the_first() {
 /// A node may be declared down while messages to it wait in a broken connection. After it
 /// reconnects, an order to stop would hit tasks that it is to keep.
 #[tokio::test]
-async fn a_node_that_was_given_up_is_not_told_to_stop_its_tasks() {
+async fn down_node_session_ends_before_tasks_are_stopped() {
     let manager = Manager::start(Swarm::leading(swarm_of_two())).await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
     let mut given_up = node("n1");
@@ -170,7 +170,7 @@ async fn a_node_that_was_given_up_is_not_told_to_stop_its_tasks() {
 }
 
 #[tokio::test]
-async fn a_manager_that_does_not_lead_names_the_leader() {
+async fn follower_redirects_to_the_leader() {
     let swarm = Swarm::leading(swarm_of_two());
     let manager = Manager::start(swarm.clone()).await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
@@ -205,7 +205,7 @@ async fn a_manager_that_does_not_lead_names_the_leader() {
 }
 
 #[tokio::test]
-async fn a_leader_without_a_quorum_sends_its_workers_away() {
+async fn leader_without_quorum_disconnects_its_workers() {
     let mut changes = swarm_of_two();
     changes.push(put(cluster_beating(Duration::from_millis(50))));
     let swarm = Swarm::leading(changes);
@@ -222,7 +222,7 @@ async fn a_leader_without_a_quorum_sends_its_workers_away() {
 }
 
 #[tokio::test]
-async fn a_removed_node_is_told_so_and_refused_from_then_on() {
+async fn removed_node_is_notified_and_then_rejected() {
     let manager = Manager::start(Swarm::leading(swarm_of_two())).await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
     let (_beats, heartbeats) = tokio::sync::mpsc::channel(1);
@@ -252,7 +252,7 @@ async fn a_removed_node_is_told_so_and_refused_from_then_on() {
 }
 
 #[tokio::test]
-async fn workers_hear_of_managers_and_of_certificates_to_renew() {
+async fn workers_receive_manager_list_and_renewal_requests() {
     let manager = Manager::start(Swarm::leading(swarm_of_two())).await;
     let (mut worker, _) = Worker::open(&manager, "n1").await;
     let mut other = node("n2");
@@ -282,7 +282,7 @@ async fn workers_hear_of_managers_and_of_certificates_to_renew() {
 }
 
 #[tokio::test]
-async fn a_node_that_lost_the_certificate_of_its_promotion_is_told_to_renew() {
+async fn node_that_lost_its_promotion_certificate_must_renew() {
     let manager = Manager::start(Swarm::leading(swarm_of_two())).await;
     let mut promoted = node("n1");
     promoted.spec.as_mut().unwrap().role = Role::Manager.into();
@@ -390,7 +390,7 @@ async fn files_and_assignments(worker: &mut Worker) -> (Vec<String>, Assignments
 }
 
 #[tokio::test]
-async fn contents_come_before_the_tasks_that_need_them_and_once() {
+async fn file_contents_are_sent_once_before_their_tasks() {
     let manager = Manager::start(Swarm::leading(swarm_with_files(1_000_000))).await;
     let mut worker = Worker::hello(&manager, "n1", Vec::new()).await;
     let (sent, told) = files_and_assignments(&mut worker).await;
@@ -418,7 +418,7 @@ async fn contents_come_before_the_tasks_that_need_them_and_once() {
 }
 
 #[tokio::test]
-async fn only_a_node_that_is_awaited_tells_of_tasks_that_the_state_lacks() {
+async fn only_awaited_nodes_may_report_unknown_tasks() {
     let mut awaited = node("n1");
     awaited.status = Some(NodeStatus {
         awaited: true,

@@ -46,7 +46,7 @@ fn refused(asked: &RotateRootCa) -> Error {
 }
 
 #[test]
-fn keys_of_every_kind_and_form_make_a_root_that_both_sides_accept() {
+fn every_key_type_and_encoding_yields_a_usable_root() {
     let edwards = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
     let ecdsa = KeyPair::generate().unwrap();
     let older = RootAuthority::generate(now_ns()).unwrap();
@@ -77,7 +77,7 @@ fn keys_of_every_kind_and_form_make_a_root_that_both_sides_accept() {
 }
 
 #[test]
-fn neither_means_a_new_root_and_one_alone_is_refused() {
+fn certificate_and_key_are_given_together_or_generated() {
     let good = made(|_| {});
     assert!(
         parse_custom_root(&RotateRootCa::default(), now_ns())
@@ -100,7 +100,7 @@ fn neither_means_a_new_root_and_one_alone_is_refused() {
 }
 
 #[test]
-fn what_is_no_root_is_refused_by_field_with_a_remedy() {
+fn invalid_root_error_names_field_and_remedy() {
     let at = |ns: i64| {
         date_time_ymd(1970, 1, 1)
             + std::time::Duration::from_nanos(u64::try_from(now_ns() + ns).unwrap())
@@ -177,7 +177,7 @@ fn what_is_no_root_is_refused_by_field_with_a_remedy() {
 }
 
 #[test]
-fn a_name_that_the_libraries_cannot_write_is_refused_before_they_see_it() {
+fn unencodable_subject_name_is_rejected_early() {
     let good = made(|_| {});
     let mut der = pem::parse(&good.ca_cert).unwrap().into_contents();
     let places: Vec<usize> = der
@@ -198,7 +198,7 @@ fn a_name_that_the_libraries_cannot_write_is_refused_before_they_see_it() {
 }
 
 #[test]
-fn a_name_with_a_type_that_no_numbering_has_is_refused_before_the_libraries_see_it() {
+fn subject_name_with_invalid_oid_is_rejected_early() {
     let good = made(|_| {});
     let mut der = pem::parse(&good.ca_cert).unwrap().into_contents();
     let common_name = [0x55, 4, 3];
@@ -220,7 +220,7 @@ fn a_name_with_a_type_that_no_numbering_has_is_refused_before_the_libraries_see_
 }
 
 #[test]
-fn nothing_of_a_key_is_in_a_refusal() {
+fn errors_contain_no_key_material() {
     let good = made(|_| {});
     let asked = RotateRootCa {
         ca_key: RSA_KEY.as_bytes().to_vec(),
@@ -233,7 +233,7 @@ fn nothing_of_a_key_is_in_a_refusal() {
 
 proptest::proptest! {
     #[test]
-    fn no_file_of_an_operators_brings_the_manager_down(
+    fn arbitrary_root_files_do_not_panic(
         at in 0usize..500,
         bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 1..32),
     ) {

@@ -45,7 +45,7 @@ const FOUND: &str = "HTTP/1.1 200 OK\r\ndocker-content-digest: sha256:0a0b\r\n\
                      content-length: 500\r\n\r\n";
 
 #[tokio::test]
-async fn a_token_is_fetched_with_the_credentials_and_the_digest_is_not_counted() {
+async fn token_uses_credentials_and_lookup_costs_no_pull() {
     let (addr, registries, asked) = registry(&[
         "HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\nwww-authenticate: Bearer \
          realm=\"https://HERE/token\",service=\"reg\",scope=\"repository:a/web:pull\"\r\n\r\n",
@@ -85,7 +85,7 @@ async fn basic_authentication_and_redirects_are_followed() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_apart_from_a_limit() {
+async fn denial_is_distinguished_from_rate_limit() {
     let cases: [(&'static [&'static str], LookupError); 3] = [
         (
             &["HTTP/1.1 429 Too Many Requests\r\nretry-after: 90\r\ncontent-length: 0\r\n\r\n"],
@@ -111,7 +111,7 @@ async fn a_refusal_is_told_apart_from_a_limit() {
 }
 
 #[test]
-fn images_have_their_registrys_address() {
+fn image_resolves_to_its_registry_address() {
     for (image, url) in [
         (
             "web:1",

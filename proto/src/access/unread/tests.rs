@@ -98,7 +98,7 @@ fn refusal(response: &Response<Body>) -> Error {
 }
 
 #[tokio::test]
-async fn an_answer_waits_until_earlier_ones_are_read_and_nothing_is_kept_for_it() {
+async fn response_waits_unbuffered_until_earlier_ones_are_read() {
     let lab = Lab::new(SMALL);
     let unread = lab.call("ann", "List", 70).await;
     let waiting = tokio::spawn(lab.call("ann", "Explain", 71));
@@ -121,7 +121,7 @@ async fn an_answer_waits_until_earlier_ones_are_read_and_nothing_is_kept_for_it(
 }
 
 #[tokio::test]
-async fn data_take_room_until_the_connection_has_sent_them() {
+async fn data_counts_against_the_budget_until_sent() {
     let lab = Lab::new(ResponseLimits {
         wait: SOON,
         ..SMALL
@@ -144,7 +144,7 @@ async fn data_take_room_until_the_connection_has_sent_them() {
 }
 
 #[tokio::test]
-async fn a_long_answer_that_nobody_reads_is_dropped() {
+async fn long_unread_response_is_dropped() {
     let lab = Lab::new(ResponseLimits {
         pause: SOON,
         ..SMALL
@@ -164,7 +164,7 @@ async fn a_long_answer_that_nobody_reads_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_write_has_room_before_it_begins() {
+async fn write_reserves_capacity_before_it_starts() {
     let lab = Lab::new(ResponseLimits {
         wait: SOON,
         ..SMALL
@@ -180,7 +180,7 @@ async fn a_write_has_room_before_it_begins() {
 }
 
 #[test]
-fn every_method_with_room_exists_and_one_answer_fits() {
+fn budgeted_methods_exist_and_fit_one_response() {
     assert!(READS.iter().all(|path| method(path).is_some()));
     assert!(method(WRITE).is_some());
     let limits = ResponseBudgets::default().limits;

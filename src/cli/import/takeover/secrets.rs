@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_complete_output_is_taken_for_a_secret() {
+    fn only_complete_output_is_accepted_as_a_secret() {
         let stream = b"\x01\0\0\0\0\0\0\x02a\xff\x02\0\0\0\0\0\0\x01!\x01\0\0\0\0\0\0\x01\n";
         assert_eq!(demux_stdout(stream), Some(b"a\xff\n".to_vec()));
         assert_eq!(demux_stdout(&stream[..9]), None);

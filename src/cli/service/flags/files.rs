@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_added_takes_the_place_at_its_target() {
+    fn added_file_replaces_the_one_at_its_target() {
         let file = |name: &str, target: &str| FileReference {
             name: name.into(),
             target: target.into(),

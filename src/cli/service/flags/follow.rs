@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zero_switches_it_off_and_nothing_keeps_it() {
+    fn zero_disables_following_and_no_flag_keeps_it() {
         let mut spec = ServiceSpec::default();
         for (follow_image, interval_ns) in [
             (None, 0),

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn switching_off_goes_with_no_other_flag() {
+    fn no_healthcheck_conflicts_with_other_health_flags() {
         let mut health = None;
         let off = Flags {
             no_healthcheck: true,

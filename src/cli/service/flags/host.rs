@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_given_stays() {
+    fn omitted_flags_keep_existing_values() {
         let mut container = ContainerSpec::default();
         applied(
             &mut container,

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_runs_all_its_tasks_at_once_unless_told_otherwise() {
+    fn job_runs_all_tasks_concurrently_by_default() {
         let mut spec = job();
         assert_eq!((spec.max_concurrent(), spec.total_completions()), (6, 6));
         let flags = Flags {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_is_made_changed_and_taken_away() {
+    fn schedule_can_be_added_changed_and_removed() {
         let mut spec = job();
         let flags = Flags {
             suspend: Some(true),

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_given_stays() {
+    fn omitted_flags_keep_existing_values() {
         let mut spec = ServiceSpec::default();
         applied(&mut spec, &[]);
         assert_eq!(spec, ServiceSpec::default());
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_ends_a_wait_and_none_a_limit() {
+    fn keep_clears_replace_after_and_none_clears_the_limit() {
         let mut spec = ServiceSpec::default();
         applied(
             &mut spec,

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_are_added_changed_and_left() {
+    fn networks_are_added_changed_and_removed() {
         let on = |text: &str| parse::attachment(text).unwrap();
         let mut task = TaskSpec::default();
         let create = CreateFlags {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_said_stays_as_it_is() {
+    fn omitted_network_options_are_kept() {
         let mut spec = ServiceSpec::default();
         EndpointFlags::default().apply(&mut spec);
         assert_eq!(spec.endpoint, None);

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_a_placement_has_its_flag() {
+    fn every_placement_field_has_a_flag() {
         let task = example();
         let placement = task.placement.unwrap();
         assert_eq!(
@@ -316,13 +316,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_given_changes_nothing() {
+    fn no_flags_change_nothing() {
         assert_eq!(created(&[]), TaskSpec::default());
         assert_eq!(updated(&example(), &[]), example());
     }
 
     #[test]
-    fn an_update_adds_and_removes() {
+    fn update_adds_and_removes_placement_rules() {
         let task = updated(
             &example(),
             &[
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_answered_with_an_example() {
+    fn parse_error_shows_an_example() {
         for (flag, value, example) in [
             ("--placement-pref", "zone", "spread=node.labels.zone"),
             (

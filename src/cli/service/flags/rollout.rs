@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_flag_does_not_turn_one_at_a_time_into_all_at_once() {
+    fn setting_one_flag_keeps_default_parallelism() {
         let mut config = None;
         RolloutValues::default().apply(&mut config);
         assert_eq!(config, None, "nothing given, nothing made");

@@ -25,7 +25,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_done_is_said_and_not_only_unknown() {
+    fn unsupported_flags_are_explained_not_just_unknown() {
         let error = Line::try_parse_from(["x", "--credential-spec=file://x.json"]).unwrap_err();
         assert!(error.to_string().contains("Windows"), "{error}");
     }

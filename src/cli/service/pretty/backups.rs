@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_slot_tells_its_last_backup() {
+    fn each_slot_shows_its_last_backup() {
         const HOUR: i64 = 3_600_000_000_000;
         let settings = VolumeBackup {
             volume: "db".to_owned(),

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_here_may_be_another_one() {
+    fn local_port_may_differ_from_remote_port() {
         let both = |here, there| Ok(PortMapping { here, there });
         assert_eq!(parse_port_mapping("80"), both(80, 80));
         assert_eq!(parse_port_mapping("8080:80"), both(8080, 80));

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn usage_is_shown_by_dockers_rules() {
+    fn usage_is_calculated_like_docker() {
         let json = r#"{
             "cpu_stats":{"cpu_usage":{"total_usage":3000},"system_cpu_usage":20000,"online_cpus":2},
             "precpu_stats":{"cpu_usage":{"total_usage":1000},"system_cpu_usage":10000},
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_of_the_hosts_network_has_none_of_its_own() {
+    fn host_network_container_has_no_network_stats() {
         let json = r#"{"networks":null,"blkio_stats":{"io_service_bytes_recursive":null}}"#;
         let usage: Usage = serde_json::from_str(json).unwrap();
         let shown = usage.to_row("web.1", "alpha");

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processes_stand_below_each_other_with_their_task() {
+    fn processes_are_listed_with_their_task() {
         let json = r#"{"Titles":["PID","CMD"],"Processes":[["7","sh -c x"]]}"#;
         let mut rows = Vec::new();
         for (task, node) in [("web.1", "alpha"), ("web.2", "beta")] {

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_adopted_where_the_backup_had_it_unless_the_swarm_knows_better() {
+    fn volume_is_adopted_from_backup_unless_already_known() {
         let copy = VolumeCopy {
             node_id: "n1".into(),
             hostname: "alpha".into(),

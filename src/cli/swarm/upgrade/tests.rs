@@ -73,7 +73,7 @@ fn a_swarm_that_is_well_begins_with_a_worker() {
 }
 
 #[test]
-fn the_hosts_follow_each_other_and_the_leader_is_last() {
+fn hosts_upgrade_in_turn_with_the_leader_last() {
     let mut seen = swarm();
     let mut order = Vec::new();
     for _ in 0..seen.nodes.len() {

@@ -33,7 +33,7 @@ fn task(id: &str, slot: u64, state: TaskState) -> Task {
 }
 
 #[test]
-fn a_service_is_counted_by_what_the_newest_task_of_each_slot_does() {
+fn service_counts_use_the_newest_task_of_each_slot() {
     let service = Service {
         meta: meta("s1", 1),
         spec: Some(ServiceSpec {
@@ -133,7 +133,7 @@ fn backups_are_measured_once_there_is_a_schedule() {
 }
 
 #[test]
-fn backups_of_volumes_are_measured_by_service_and_node() {
+fn volume_backups_are_measured_by_service_and_node() {
     let settings = VolumeBackup {
         volume: "db-{{.Task.Slot}}".into(),
         cron: "@daily".into(),

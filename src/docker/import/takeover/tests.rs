@@ -152,7 +152,7 @@ fn connected_stacks_move_together() {
 }
 
 #[test]
-fn a_paused_service_is_planned_as_it_was_when_it_ran() {
+fn paused_service_is_planned_from_its_running_state() {
     let mut db = service("shop_db", &["back"], volume("rows"));
     db["Spec"]["EndpointSpec"] = json!({"Ports": [{"TargetPort": 80, "Protocol": "tcp"}]});
     db["Endpoint"] =
@@ -230,7 +230,7 @@ fn jobs_and_finished_services_do_not_run_again() {
 }
 
 #[test]
-fn hosts_and_managers_have_to_be_fit() {
+fn hosts_and_managers_must_pass_preflight_checks() {
     let mut db = service(
         "db",
         &["own"],
@@ -280,7 +280,7 @@ fn slots_go_back_to_their_hosts_in_order() {
 }
 
 #[test]
-fn a_failing_service_is_given_up_only_after_the_others_have_started() {
+fn failing_service_is_abandoned_only_after_others_start() {
     let old = running(&[
         service("app", &[], json!([])),
         service("db", &[], volume("rows")),

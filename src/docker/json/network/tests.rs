@@ -33,7 +33,7 @@ fn on_backend(addr: &str) -> Vec<v1::NetworkAddress> {
 }
 
 #[test]
-fn a_network_reads_as_dockers() {
+fn network_json_matches_docker() {
     let json = serde_json::to_string(&Network::from(&backend())).unwrap();
     assert_eq!(
         json,
@@ -48,7 +48,7 @@ fn a_network_reads_as_dockers() {
 }
 
 #[test]
-fn its_members_are_listed_by_service() {
+fn network_members_are_listed_by_service() {
     let service = v1::Service {
         spec: Some(v1::ServiceSpec {
             name: "web".into(),
@@ -86,7 +86,7 @@ fn its_members_are_listed_by_service() {
 }
 
 #[test]
-fn addresses_of_services_and_tasks_have_their_networks_prefix() {
+fn addresses_include_the_network_prefix_length() {
     let known = NetworkIndex::new(vec![backend()]);
     let ips = serde_json::to_value(known.virtual_ips(&on_backend("10.0.16.2"))).unwrap();
     assert_eq!(ips[0]["Addr"], "10.0.16.2/20");
@@ -109,7 +109,7 @@ fn addresses_of_services_and_tasks_have_their_networks_prefix() {
 }
 
 #[test]
-fn the_engines_own_networks_are_named_in_services_by_their_names() {
+fn services_refer_to_engine_networks_by_name() {
     let shown = serde_json::to_value(Network::predefined("host")).unwrap();
     for (key, value) in [("Id", "host"), ("Scope", "swarm"), ("Driver", "host")] {
         assert_eq!(shown[key], value);
@@ -122,7 +122,7 @@ fn the_engines_own_networks_are_named_in_services_by_their_names() {
 }
 
 #[test]
-fn what_is_for_one_host_is_not_the_swarms() {
+fn local_networks_are_not_swarm_scoped() {
     let read = |json: serde_json::Value| serde_json::from_value::<NetworkSpec>(json).unwrap();
     let bridge = read(serde_json::json!({"Name": "a", "Driver": "bridge"}));
     assert!(!bridge.is_swarm_scoped());

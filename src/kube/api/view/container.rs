@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn each_container_is_as_ready_as_it_is() {
+    fn each_container_reports_its_own_readiness() {
         let done = || companion("prepare", TaskState::Complete, "");
         let running = companion("proxy", TaskState::Running, "");
         let pod = task(TaskState::Running, vec![done(), running]);

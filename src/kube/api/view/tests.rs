@@ -182,7 +182,7 @@ fn a_rollout_ends_when_all_tasks_are_new_and_ready() {
 }
 
 #[test]
-fn a_paused_deployment_shows_the_template_that_waits() {
+fn paused_deployment_shows_the_pending_template() {
     let mut object = deployment();
     object["spec"]["paused"] = json!(true);
     let mut waiting = object["spec"]["template"].clone();
@@ -226,7 +226,7 @@ fn pods_belong_to_the_replica_set_of_their_template() {
 }
 
 #[test]
-fn a_pod_says_why_it_does_not_run() {
+fn pod_shows_why_it_is_not_running() {
     let seen = |tasks: Vec<Task>| {
         let mut pods = objects("Pod", &state(service("web", 1), tasks), "shop");
         let pod = pods.remove(0);
@@ -293,7 +293,7 @@ fn pods_of_a_stateful_set_are_numbered_from_0() {
 }
 
 #[test]
-fn a_service_has_the_address_and_the_ports_of_its_workload() {
+fn service_has_its_workload_address_and_ports() {
     let mut web = written("web", &deployment());
     web.virtual_addresses = vec![NetworkAddress {
         network_id: "net".to_owned(),
@@ -397,7 +397,7 @@ fn a_job_completes_or_fails() {
 }
 
 #[test]
-fn a_node_that_takes_no_tasks_is_cordoned() {
+fn unschedulable_node_is_shown_as_cordoned() {
     let mut state = state(service("web", 1), Vec::new());
     let ready = objects("Node", &state, "").remove(0);
     assert_eq!(condition_of(&ready, "Ready").0, "True");

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_much_is_kept_as_there_is_room_for() {
+    fn retained_state_is_limited_by_capacity() {
         let object = |name: &str, data: &str| {
             let metadata = json!({"namespace": "shop", "name": name});
             json!({"kind": "Secret", "metadata": metadata, "data": {"a": data}})

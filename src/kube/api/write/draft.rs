@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_server_filled_in_is_not_stored() {
+    fn server_populated_fields_are_not_stored() {
         let written = json!({"spec": {"ports": [{"port": 80}], "type": "NodePort"}});
         let shown = json!({"spec": {"clusterIP": "10.0.0.1", "type": "NodePort",
             "ports": [{"port": 80, "nodePort": 30001}]}, "metadata": {"uid": "1"}});
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_names_begin_as_asked_for() {
+    fn generated_names_use_the_requested_prefix() {
         assert_eq!(
             name_or_generate(&json!({"metadata": {"name": "a", "generateName": "b-"}})),
             "a"

@@ -488,7 +488,7 @@ mod tests {
     use crate::kinds;
 
     #[test]
-    fn files_of_earlier_versions_get_their_unique_names() {
+    fn legacy_files_get_unique_names() {
         let with = |names: [&str; 2]| {
             let mut spec = ServiceSpec::default();
             let container = spec
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_that_its_label_cannot_hold_is_refused_before_its_conversion() {
+    fn object_too_large_for_its_label_is_rejected_early() {
         let with = |note: String| {
             let object = json!({
                 "metadata": {"name": "web", "annotations": {"note": note}},

@@ -140,14 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn a_read_may_miss_a_write_only_while_that_is_under_way() {
+    fn read_may_miss_only_an_in_flight_write() {
         let write = (1, Some(4), create(Outcome::Done));
         assert!(is_linearizable(&[write.clone(), (3, Some(6), read(None))]));
         assert!(!is_linearizable(&[write, (5, Some(6), read(None))]));
     }
 
     #[test]
-    fn a_refusal_from_an_old_state_is_found() {
+    fn rejection_from_stale_state_is_detected() {
         let remove = Operation::Write(Request::Remove, Outcome::NotFound);
         let calls = [(1, Some(2), create(Outcome::Done)), (3, Some(4), remove)];
         assert!(!is_linearizable(&calls));

@@ -55,7 +55,7 @@ fn words(items: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn our_labels_win_over_the_specs() {
+fn skep_labels_override_spec_labels() {
     let labels = body(&assignment(ContainerSpec {
         image: "i".into(),
         labels: [
@@ -173,7 +173,7 @@ fn every_field_of_a_container_reaches_the_engine() {
 }
 
 #[test]
-fn a_mount_that_cannot_be_is_refused_in_words() {
+fn invalid_mount_has_a_clear_rejection() {
     let bad = [
         (
             MountType::Bind,
@@ -240,7 +240,7 @@ fn only_host_mode_ports_are_bound() {
 }
 
 #[test]
-fn what_confines_a_container_reaches_the_engine() {
+fn security_options_reach_the_engine() {
     let made = body(&assignment(ContainerSpec {
         privileges: Some(Privileges {
             no_new_privileges: true,
@@ -310,7 +310,7 @@ fn swap_is_counted_with_the_memory() {
 }
 
 #[test]
-fn a_devices_cdi_name_is_for_the_engine_to_know() {
+fn cdi_device_name_is_passed_to_the_engine() {
     let task = assignment(ContainerSpec {
         devices: vec![Device {
             source: "vendor.com/net=eth1".into(),
@@ -331,7 +331,7 @@ fn a_devices_cdi_name_is_for_the_engine_to_know() {
 }
 
 #[test]
-fn a_check_from_outside_replaces_that_of_the_image() {
+fn external_health_check_replaces_the_image_check() {
     let of = |test: &[&str]| {
         let task = assignment(ContainerSpec {
             health: Some(HealthCheck {
@@ -349,7 +349,7 @@ fn a_check_from_outside_replaces_that_of_the_image() {
 }
 
 #[test]
-fn a_start_interval_that_the_engine_lacks_is_noted() {
+fn unsupported_start_interval_is_noted() {
     let task = assignment(ContainerSpec {
         health: Some(HealthCheck {
             start_interval_ns: 7,
@@ -442,7 +442,7 @@ fn each_kind_of_mount_has_its_options() {
 }
 
 #[test]
-fn a_read_only_mount_is_not_made_less_so_in_silence() {
+fn read_only_mount_is_never_silently_weakened() {
     let bind = |non_recursive, force| MountSpec {
         r#type: MountType::Bind.into(),
         source: "/srv".into(),
@@ -463,7 +463,7 @@ fn a_read_only_mount_is_not_made_less_so_in_silence() {
 }
 
 #[test]
-fn a_task_is_told_and_given_what_is_its_own() {
+fn assigned_resources_become_env_and_device_requests() {
     let mut task = assignment(ContainerSpec {
         env: words(&["A=1"]),
         ..ContainerSpec::default()

@@ -41,7 +41,7 @@ async fn a_part_is_read_while_it_is_written() {
 }
 
 #[test]
-fn a_part_is_given_out_as_one_of_its_images_only() {
+fn part_is_served_only_for_its_own_images() {
     let folder = tempfile::tempdir().unwrap();
     let spool = Spool::open(folder.path().to_owned());
     let [layer, own, other] = [b"layer", b"owner", b"other"].map(|data| digest(data));
@@ -55,7 +55,7 @@ fn a_part_is_given_out_as_one_of_its_images_only() {
 }
 
 #[tokio::test]
-async fn a_part_that_the_disk_has_no_room_for_is_not_begun() {
+async fn part_is_not_started_without_disk_space() {
     let folder = tempfile::tempdir().unwrap();
     let spool = Spool::open(folder.path().to_owned());
     let (_part, claim) = spool.claim(&digest(b"huge"));
@@ -65,7 +65,7 @@ async fn a_part_that_the_disk_has_no_room_for_is_not_begun() {
 }
 
 #[tokio::test]
-async fn what_was_given_up_is_gone_on_with() {
+async fn abandoned_download_is_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let digest = digest(b"hello world");
     let spool = Spool::open(folder.path().to_owned());
@@ -88,7 +88,7 @@ async fn what_was_given_up_is_gone_on_with() {
 }
 
 #[tokio::test]
-async fn what_nobody_goes_on_with_is_removed_while_the_agent_runs() {
+async fn stale_partial_downloads_are_removed_at_runtime() {
     let folder = tempfile::tempdir().unwrap();
     let (left, used) = (digest(b"left"), digest(b"used"));
     std::fs::write(folder.path().join(left.hex()), b"le").unwrap();
@@ -106,7 +106,7 @@ async fn what_nobody_goes_on_with_is_removed_while_the_agent_runs() {
 }
 
 #[tokio::test]
-async fn what_is_not_what_it_should_be_is_removed() {
+async fn corrupt_part_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let spool = Spool::open(folder.path().to_owned());
     let digest = digest(b"good");

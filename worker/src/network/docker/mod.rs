@@ -446,7 +446,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_engine_is_told_only_of_options_that_it_knows() {
+    fn engine_gets_only_options_it_supports() {
         let modes = |api| {
             let options = driver_options(api, "skep-a", 1450).into_iter();
             let modes = options.filter(|(name, _)| name.contains("gateway_mode"));
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_way_out_comes_first_where_names_decide() {
+    fn gateway_network_sorts_first_on_older_engines() {
         let network = |name: &str, internal, attachable| HostNetwork {
             name: name.into(),
             internal,

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_an_older_engine_made_is_made_anew() {
+    fn only_networks_from_an_older_engine_are_recreated() {
         let rules = "-N DOCKER\n-A DOCKER ! -i skep-a -o skep-a -j DROP\n\
                      -A DOCKER ! -i skep-b -o skep-b -j ACCEPT\n";
         let (old, new) = ((1, 41), (1, 51));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_comes_back_to_its_addresses() {
+    fn container_regains_its_addresses() {
         let place = reconnect_settings(EndpointSettings {
             ip_address: Some("10.0.0.5".to_owned()),
             global_ipv6_address: Some(String::new()),

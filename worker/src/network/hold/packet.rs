@@ -195,7 +195,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_packet_goes_on_with_its_checksum() {
+    fn forwarded_packet_has_a_valid_checksum() {
         for (client, server) in [
             ("192.0.2.7:50000", "192.0.2.1:8080"),
             ("[2001:db8::7]:50000", "[2001:db8::1]:8080"),
@@ -212,7 +212,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_refusal_answers_the_sequence_number_of_its_connection() {
+    fn reset_acknowledges_the_connection_sequence_number() {
         for (client, server) in [
             ("192.0.2.7:50000", "192.0.2.1:8080"),
             ("[2001:db8::7]:50000", "[2001:db8::1]:8080"),
@@ -229,7 +229,7 @@ pub mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_is_not_sent() {
+    fn truncated_packet_is_not_sent() {
         let whole = syn("192.0.2.7:50000", "192.0.2.1:8080");
         for length in 0..whole.len() {
             let packet = Packet::parse(&whole[..length]);

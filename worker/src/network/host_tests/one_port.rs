@@ -44,7 +44,7 @@ fn tracks_untranslated(host: &Host, server: SocketAddr) -> bool {
 }
 
 #[test]
-fn a_task_that_goes_leaves_nobody_waiting() {
+fn removed_task_leaves_no_client_hanging() {
     let Some(swarm) = Swarm::new() else { return };
     let server: SocketAddr = format!("{}:8080", swarm.hosts[2].addr).parse().unwrap();
     let client = Client::new(&swarm.client, server);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn each_port_of_a_range_leads_to_its_own() {
+fn each_port_in_a_range_maps_to_its_own_target() {
     let Some(swarm) = Swarm::new() else { return };
     let port = |published_port| PortConfig {
         published_port,
@@ -38,7 +38,7 @@ fn each_port_of_a_range_leads_to_its_own() {
 }
 
 #[test]
-fn a_port_of_one_address_is_reached_there_alone() {
+fn address_bound_port_is_reachable_only_there() {
     let Some(swarm) = Swarm::new() else { return };
     let (own, other) = (&swarm.hosts[2].addr, &swarm.hosts[1].addr);
     let port = |bind: String, protocol: PortProtocol, published_port| PortConfig {

@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_forgotten_by_who_answers() {
+    fn connection_is_deleted_by_its_reply_address() {
         let (client, service, task) = ([10, 0, 0, 9], [10, 0, 1, 2], [10, 0, 1, 7]);
         let connection = [
             tuple(ORIGINAL, client, service),
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_from_before_a_port_was_published_is_forgotten() {
+    fn connection_predating_a_published_port_is_deleted() {
         let mut after = Ruleset::default();
         after.add_to_map(Table::Ip, "published", "17 . 514", "goto port_17_514");
         let mut stale = StaleFilter::default();
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_is_nothing() {
+    fn truncated_message_is_ignored() {
         let whole = tuple(REPLY, [10, 0, 1, 7], [10, 0, 0, 9]);
         let gone = gone([10, 0, 1, 7]);
         for length in 0..whole.len() {

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_there_is_not_inserted_again() {
+    fn existing_rules_are_not_inserted_again() {
         let engine = "-P INPUT ACCEPT\n-P FORWARD DROP\n-N DOCKER-USER\n";
         let rules = missing_rules(engine);
         assert_eq!(rules.len(), 11, "{rules:?}");
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nothing_is_dropped_nothing_is_inserted() {
+    fn no_rules_are_inserted_if_nothing_is_dropped() {
         assert_eq!(
             missing_rules("-P INPUT ACCEPT\n-P FORWARD ACCEPT\n"),
             [""; 0]

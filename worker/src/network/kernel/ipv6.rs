@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kernel_without_it_hears_of_ipv4_alone() {
+    fn kernel_without_ipv6_gets_only_ipv4() {
         let both = || vec!["10.0.1.5".to_owned(), "fd00::5".to_owned()];
         let subnet = |subnet: &str| Subnet {
             subnet: subnet.into(),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_an_address_from_a_router_is_known() {
+    fn router_assigned_addresses_are_detected() {
         let with = |dynamic: bool| {
             json!({"ifname": "eth0", "addr_info": [
                 {"family": "inet", "scope": "global", "dynamic": true},

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_rules_reach_a_namespace_that_is_not_the_containers() {
+    fn rules_are_applied_only_in_the_container_namespace() {
         let refusal = |container: &str| {
             let process = Process {
                 container: container.to_owned(),

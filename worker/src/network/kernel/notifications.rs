@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_ours_counts() {
+    fn only_notifications_about_our_objects_count() {
         let link = |name: &str, flags: u32| {
             let header = [&[0; 8][..], &flags.to_ne_bytes(), &[0; 4]].concat();
             [header, attribute_of(3, format!("{name}\0").as_bytes())].concat()
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_is_nothing() {
+    fn truncated_message_is_ignored() {
         for kind in [16, 25, 29, 33, 80, 10 << 8 | 8] {
             for length in 0..24 {
                 assert!(!is_routing_change(kind, &vec![0; length]));

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lasting_addresses_of_the_host_itself_are_its_own() {
+    fn own_addresses_are_the_permanent_host_addresses() {
         let listed = "\
 00000000000000000000000000000001 01 80 10 80       lo
 20010db8000000000000000000000007 02 40 00 80     eth0

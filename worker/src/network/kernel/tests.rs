@@ -61,7 +61,7 @@ fn rules(ports: &[(u32, u32, &str)]) -> KernelState {
 }
 
 #[test]
-fn a_refused_rule_is_named() {
+fn rejected_rule_is_reported() {
     let error = "/dev/stdin:5:1-3: Error: Could not process rule: Operation not supported";
     let rule = format!("add rule ip skep own {}", "x".repeat(5000));
     let told = first_error(&format!("{error}\n{rule}\n^^^\n"));

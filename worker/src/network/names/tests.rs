@@ -249,7 +249,7 @@ fn question(name: &str, kind: TYPE) -> Packet<'_> {
 }
 
 #[tokio::test]
-async fn who_has_just_joined_is_answered_once_the_swarm_knows_of_him() {
+async fn new_container_is_answered_once_the_swarm_knows_it() {
     let host = Host::start(7).await;
     let tell = |backends| {
         let network = HostNetwork {
@@ -284,7 +284,7 @@ async fn who_has_just_joined_is_answered_once_the_swarm_knows_of_him() {
 }
 
 #[tokio::test]
-async fn a_service_is_found_and_what_it_lacks_is_not_somebody_elses() {
+async fn service_resolves_and_missing_types_are_not_forwarded() {
     let host = Host::start(1).await;
     let asked = question("WEB", TYPE::A);
     let answer = host.ask(&asked).await;
@@ -313,7 +313,7 @@ async fn a_service_is_found_and_what_it_lacks_is_not_somebody_elses() {
 }
 
 #[tokio::test]
-async fn what_nobody_here_has_is_asked_beyond() {
+async fn unknown_names_are_forwarded_upstream() {
     let host = Host::start(2).await;
     let asked = question("example.com", TYPE::A);
     let answer = host.ask(&asked).await;
@@ -334,7 +334,7 @@ async fn what_nobody_here_has_is_asked_beyond() {
 }
 
 #[tokio::test]
-async fn long_answers_are_cut_by_udp_and_whole_by_tcp() {
+async fn long_responses_are_truncated_on_udp_but_not_tcp() {
     let host = Host::start(3).await;
     let mut asked = question("many", TYPE::A);
     let answer = host.ask(&asked).await;
@@ -358,7 +358,7 @@ async fn long_answers_are_cut_by_udp_and_whole_by_tcp() {
 }
 
 #[tokio::test]
-async fn nonsense_is_refused_and_harms_nobody() {
+async fn malformed_queries_are_rejected_safely() {
     let host = Host::start(4).await;
     host.ask(&question("web", TYPE::A)).await;
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -385,7 +385,7 @@ async fn nonsense_is_refused_and_harms_nobody() {
 }
 
 #[tokio::test]
-async fn an_address_that_is_taken_is_said_and_tried_again() {
+async fn address_in_use_is_reported_and_retried() {
     let host = Host::start(5).await;
     host.ask_tcp(&question("web", TYPE::A)).await;
     // Another server occupies the next network's address.
@@ -413,7 +413,7 @@ async fn an_address_that_is_taken_is_said_and_tried_again() {
 }
 
 #[tokio::test]
-async fn a_task_that_names_resolvers_is_answered_by_them() {
+async fn task_with_custom_resolvers_uses_them() {
     let host = Host::start(6).await;
     let mut here = service("web", &[], 1);
     here.endpoints[0].addrs = vec!["127.0.0.1".into()];

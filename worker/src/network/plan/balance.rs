@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_go_round() {
+    fn connections_are_balanced_round_robin() {
         let mut some = targets(2);
         some[1].port = Some(8080);
         assert_eq!(
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_stays_with_its_task_while_that_is_there() {
+    fn client_sticks_to_its_task_while_it_exists() {
         let (three, four) = (homes(&targets(3)), homes(&targets(4)));
         let moved: Vec<_> = four
             .iter()

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_not_there_has_been_opened() {
+    fn only_new_entries_count_as_opened() {
         let before = rules(&[
             (Table::Ip, "published", "17 . 53"),
             (Table::Ip, "virtual", "10.0.1.2"),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_published_port_is_one_of_this_hosts_addresses() {
+    fn published_port_matches_only_local_addresses() {
         let after = rules(&[
             (Table::Ip, "published", "17 . 514"),
             (Table::Ip, "bound", "192.0.2.0/28 . 17 . 53"),

@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_moves_is_one_line() {
+    fn moved_task_needs_one_route_command() {
         let task = EntryKey::TaskRoute(addr("10.0.1.6"));
         let mut want = all();
         want.insert(task.clone(), next_hop("10.78.0.12", false));
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encrypted_network_has_no_way_but_its_tunnel() {
+    fn encrypted_network_routes_only_through_its_tunnel() {
         let subnet = "10.0.2.0/24".to_owned();
         let want = Entries::from([
             (EntryKey::UnencryptedRule(Family::V4), String::new()),
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_tools_say_is_what_they_were_told() {
+    fn tool_output_parses_back_to_the_applied_entries() {
         let listed = json!([
             {"ifindex": 2, "ifname": "skep0", "address": "02:5e:0a:4e:00:0a"},
             {"mac": "02:5e:0a:4e:00:0b", "dst": "10.78.0.11", "state": "permanent"},
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv6_has_the_same_and_answers_for_who_is_elsewhere() {
+    fn ipv6_gets_routes_and_proxy_neighbours() {
         let family = Family::V6;
         let want = Entries::from([
             (

@@ -134,7 +134,7 @@ fn tasks_of_a_former_node_at_this_hosts_address_get_no_route() {
 }
 
 #[test]
-fn a_service_leads_to_its_tasks_from_its_own_network() {
+fn service_routes_to_its_tasks_from_its_own_network() {
     let all = planner().full_state(&tables(told()));
     let script = all.rules.recreate_script();
     for rule in [
@@ -155,7 +155,7 @@ fn a_service_leads_to_its_tasks_from_its_own_network() {
 }
 
 #[test]
-fn a_port_of_a_virtual_address_may_lead_to_another_one() {
+fn virtual_ip_port_may_map_to_another_port() {
     let mut translated = web();
     translated.ports = vec![PortConfig {
         published_port: 80,
@@ -189,7 +189,7 @@ fn a_port_of_a_virtual_address_may_lead_to_another_one() {
 }
 
 #[test]
-fn one_task_more_changes_its_service_alone() {
+fn adding_a_task_changes_only_its_service() {
     let third = endpoint("c", "10.0.1.7", "there");
     let word = NetworkTables {
         revision: 2,
@@ -217,7 +217,7 @@ fn one_task_more_changes_its_service_alone() {
 }
 
 #[test]
-fn one_that_drains_gets_nothing_new_and_keeps_its_way() {
+fn draining_task_keeps_route_but_gets_no_new_connections() {
     let mut leaving = web();
     leaving.endpoints[1].ready = false;
     let word = NetworkTables {
@@ -231,7 +231,7 @@ fn one_that_drains_gets_nothing_new_and_keeps_its_way() {
 }
 
 #[test]
-fn a_service_that_goes_closes_its_port() {
+fn removed_service_closes_its_port() {
     let word = NetworkTables {
         revision: 2,
         remove_backends: vec![BackendsKey {
@@ -253,7 +253,7 @@ fn a_service_that_goes_closes_its_port() {
 }
 
 #[test]
-fn connections_are_held_while_a_service_is_to_have_no_task() {
+fn connections_are_held_while_scaled_to_zero() {
     let mut idle = told();
     for service in &mut idle.backends {
         service.hold_ns = 1;
@@ -287,7 +287,7 @@ fn connections_are_held_while_a_service_is_to_have_no_task() {
 }
 
 #[test]
-fn a_service_without_ready_tasks_says_so() {
+fn service_without_ready_tasks_keeps_vip_but_no_chain() {
     let mut none = web();
     none.endpoints.clear();
     let mut told = told();
@@ -314,7 +314,7 @@ fn old_and_new_tasks_may_listen_on_different_ports() {
 }
 
 #[test]
-fn a_port_may_be_for_some_addresses_only() {
+fn port_can_be_limited_to_some_addresses() {
     let mut bound = published();
     let port = bound.ports[0].clone();
     let with = |bind: &str| PortConfig {
@@ -380,7 +380,7 @@ fn marks_stay_with_their_hosts() {
 }
 
 #[test]
-fn what_is_encrypted_has_one_way_or_none() {
+fn encrypted_traffic_uses_the_tunnel_or_is_dropped() {
     let mut told = told();
     for network in &mut told.networks {
         network.encrypted = network.id != "other";
@@ -422,7 +422,7 @@ fn what_is_encrypted_has_one_way_or_none() {
 }
 
 #[test]
-fn what_cannot_be_carried_is_refused_in_words() {
+fn unsupported_traffic_is_rejected_with_a_reason() {
     let mut six = network("six", "fd00::/64");
     assert!(unsupported_reason(&six).unwrap().contains("IPv4"));
     six.subnets.push(Subnet {
@@ -466,7 +466,7 @@ fn told_with_ipv6() -> NetworkTables {
 }
 
 #[test]
-fn ipv6_leads_to_the_same_tasks() {
+fn ipv6_routes_to_the_same_tasks() {
     let all = planner().full_state(&tables(told_with_ipv6()));
     let script = all.rules.recreate_script();
     for rule in [
@@ -508,7 +508,7 @@ fn ipv6_leads_to_the_same_tasks() {
 }
 
 #[test]
-fn a_kernel_without_ipv6_is_told_nothing_of_it() {
+fn kernel_without_ipv6_gets_no_ipv6_rules() {
     let mut planner = Planner {
         ipv6: false,
         ..planner()
@@ -520,7 +520,7 @@ fn a_kernel_without_ipv6_is_told_nothing_of_it() {
 }
 
 #[test]
-fn hosts_may_be_found_by_ipv6() {
+fn hosts_can_be_reached_over_ipv6() {
     let (here, there) = ("2001:db8::10", "2001:db8::11");
     let mut told = told();
     for peer in &mut told.peers {

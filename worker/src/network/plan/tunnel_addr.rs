@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_told_from_its_address_whichever_family_that_has() {
+    fn tunnel_addresses_derive_from_either_address_family() {
         let host: IpAddr = "10.78.0.11".parse().unwrap();
         assert_eq!(mac_of(host), "02:5e:0a:4e:00:0b");
         assert_eq!(gateway_for(host, Family::V4), "10.78.0.11");

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_is_reached_by_the_key_it_uses_and_heard_by_both() {
+    fn peer_is_sent_to_by_active_key_and_accepted_by_both() {
         let config = config([
             peer("here", "10.78.0.10", &[1], 1),
             peer("a", "10.78.0.11", &[2, 3], 1),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_was_installed_anew_is_known_by_its_new_keys() {
+    fn reinstalled_host_is_known_by_its_new_keys() {
         for (old, new) in [("a", "b"), ("b", "a")] {
             let config = config([
                 peer(old, "10.78.0.11", &[2], 1),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_or_no_address_is_left_out() {
+    fn invalid_keys_and_addresses_are_skipped() {
         let (id, odd) = peer("a", "10.78.0.11\nPublicKey = x", &[2], 1);
         let mut short = (*peer("b", "10.78.0.12", &[], 1).1).clone();
         short.encryption.get_or_insert_default().key = vec![4; 31];

@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_wireguard_says_is_read() {
+    fn wireguard_output_is_parsed() {
         let dump = "private\tpublic\t4790\toff\n\
                     one\t(none)\t10.78.0.2:4790\tfe80::6/128\t0\t0\t0\toff\n";
         let spoken = WgDump::parse(dump).unwrap();
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tunnel_changes_its_address_and_is_made_anew_for_anything_else() {
+    fn tunnel_is_recreated_for_any_change_but_its_address() {
         let here = IpAddr::from([10, 78, 0, 10]);
         let [one, two] = ["fe80::1", "fe80::2"].map(|addr| addr.parse().unwrap());
         let found = |link: &str| DeviceState {

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_key_is_used_when_others_had_time_to_take_it() {
+    async fn next_key_is_used_after_the_propagation_delay() {
         let dir = tempfile::tempdir().unwrap();
         let credentials = sample("n1").credentials().unwrap();
         let mut keys = Keys::open(dir.path(), credentials.clone());

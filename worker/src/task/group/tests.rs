@@ -168,7 +168,7 @@ impl Group {
 }
 
 #[test]
-fn a_sidecar_joins_the_main_container_and_an_init_container_has_its_addresses() {
+fn sidecar_shares_main_network_and_init_gets_addresses() {
     let task = task(vec![
         companion("proxy", CompanionKind::Sidecar),
         companion("prepare", CompanionKind::Init),
@@ -191,7 +191,7 @@ fn a_sidecar_joins_the_main_container_and_an_init_container_has_its_addresses() 
 }
 
 #[test]
-fn init_containers_run_in_order_then_the_main_one_then_its_sidecars() {
+fn start_order_is_init_then_main_then_sidecars() {
     let mut group = Group::new(vec![
         companion("proxy", CompanionKind::Sidecar),
         companion("first", CompanionKind::Init),
@@ -226,7 +226,7 @@ fn init_containers_run_in_order_then_the_main_one_then_its_sidecars() {
 }
 
 #[test]
-fn a_failed_init_container_fails_the_task_by_name() {
+fn failed_init_container_fails_the_task_and_is_named() {
     let mut group = Group::new(vec![
         companion("prepare", CompanionKind::Init),
         companion("proxy", CompanionKind::Sidecar),
@@ -241,7 +241,7 @@ fn a_failed_init_container_fails_the_task_by_name() {
 }
 
 #[test]
-fn an_image_that_is_missing_is_told_before_anything_runs() {
+fn missing_image_is_reported_before_anything_runs() {
     let mut group = Group::new(vec![companion("proxy", CompanionKind::Sidecar)]);
     let machine = group.machine("proxy");
     assert_eq!(machine.next_step(1), NextStep::Run(Operation::Create));
@@ -258,7 +258,7 @@ fn an_image_that_is_missing_is_told_before_anything_runs() {
 }
 
 #[test]
-fn a_sidecar_starts_again_at_once_and_then_ever_later() {
+fn sidecar_restarts_at_once_then_backs_off() {
     let mut group = Group::new(vec![companion("proxy", CompanionKind::Sidecar)]);
     group.settle();
     group.exit("proxy", 1);
@@ -279,7 +279,7 @@ fn a_sidecar_starts_again_at_once_and_then_ever_later() {
 }
 
 #[test]
-fn a_sidecar_that_cannot_start_is_tried_ever_later() {
+fn sidecar_start_failures_back_off() {
     let mut group = Group::new(vec![companion("proxy", CompanionKind::Sidecar)]);
     // As the clock of a host has it: far from the beginning of time.
     group.now_ns = 1_700_000_000_000_000_000;
@@ -317,7 +317,7 @@ fn the_restart_policy_may_leave_an_ended_sidecar_alone() {
 }
 
 #[test]
-fn the_main_containers_end_ends_the_others_and_then_the_task() {
+fn main_container_exit_stops_the_others_then_the_task() {
     let mut group = Group::new(vec![companion("proxy", CompanionKind::Sidecar)]);
     group.settle();
     group.exit("", 1);
@@ -333,7 +333,7 @@ fn the_main_containers_end_ends_the_others_and_then_the_task() {
 }
 
 #[test]
-fn a_task_that_never_ran_does_not_run_while_its_containers_stop() {
+fn unstarted_task_is_not_running_while_containers_stop() {
     let mut group = Group::new(vec![
         companion("proxy", CompanionKind::Sidecar),
         companion("broken", CompanionKind::Sidecar),
@@ -348,7 +348,7 @@ fn a_task_that_never_ran_does_not_run_while_its_containers_stop() {
 }
 
 #[test]
-fn a_task_that_is_to_go_is_stopped_at_its_main_container_first() {
+fn shutdown_stops_the_main_container_first() {
     let mut group = Group::new(vec![companion("proxy", CompanionKind::Sidecar)]);
     group.settle();
     group.done.clear();

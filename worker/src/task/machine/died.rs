@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_to_be_removed_is_removed_once_it_was_cleared_up() {
+    fn task_marked_for_removal_is_removed_after_cleanup() {
         let mut machine = stopping(|a| a.set_desired(TaskState::Remove));
         machine.on_process_exit("c", 0, 5);
         assert_eq!(machine.status().state(), TaskState::Shutdown);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn other_ends_are_looked_at() {
+    fn other_exits_trigger_an_inspect() {
         let mut by_itself = running();
         by_itself.on_process_exit("c", 0, 5);
         assert_eq!(by_itself.status().state(), TaskState::Running);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_its_own_until_the_engine_is_done() {
+    fn ports_stay_reserved_until_the_engine_is_done() {
         let mut machine = stopping(|a| {
             a.endpoint = Some(EndpointSpec {
                 ports: vec![PortConfig {

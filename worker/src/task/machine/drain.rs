@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_is_to_stop_drains_first() {
+    fn task_drains_before_stopping() {
         let mut machine = leaving(1_000);
         assert_eq!(machine.next_step(10), NextStep::At(1_010));
         assert_eq!(machine.status().state(), TaskState::Running);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_put_back_holds_up_no_stop() {
+    fn backward_clock_jump_does_not_delay_stop() {
         let mut machine = leaving(1_000);
         assert_eq!(machine.next_step(5_000_000), NextStep::At(5_001_000));
         assert_eq!(machine.next_step(10), NextStep::At(1_010));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_agent_gives_a_draining_task_no_more_time() {
+    fn daemon_restart_does_not_extend_the_drain() {
         let mut before = leaving(1_000);
         before.next_step(10);
         let assignment = draining(TaskState::Shutdown, 1_000);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_served_or_is_not_well_does_not_drain() {
+    fn unhealthy_or_never_ready_task_skips_draining() {
         let mut prepared = TaskMachine::for_new_task(draining(TaskState::Running, 1_000), false);
         drive(
             &mut prepared,

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_has_not_started_never_does() {
+    fn unstarted_task_never_starts() {
         let mut new = TaskMachine::for_new_task(guarded(TaskState::Running), false);
         new.fence(7, 1);
         assert_fenced(&mut new);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_task_with_a_volume_starts_only_once_a_leader_has_assigned_it_again() {
+    fn stored_task_with_volume_waits_for_reassignment() {
         let mut stored = assignment(TaskState::Running);
         let container = stored.spec.as_mut().unwrap().container.as_mut().unwrap();
         container.mounts.push(skep_proto::v1::Mount {
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restarted_agent_goes_on_stopping() {
+    fn restarted_daemon_continues_stopping() {
         let mut before = running();
         before.fence(7, 1);
         let status = before.status().clone();

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_that_the_engine_carries_out_late_is_undone() {
+    fn late_start_by_the_engine_is_undone() {
         let mut machine = starting(0);
         assert_eq!(machine.status().state(), TaskState::Shutdown);
         machine.apply_outcome(Outcome::Interrupted, 2);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_may_start_on_a_shared_volume_is_not_given_up() {
+    fn task_that_may_start_on_shared_volume_is_not_released() {
         assert_eq!(starting(1).status().state(), TaskState::Starting);
     }
 }

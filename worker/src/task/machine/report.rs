@@ -86,7 +86,7 @@ mod tests {
     use crate::task::machine::{NextStep, Operation, Outcome};
 
     #[test]
-    fn a_bad_end_has_the_last_line_and_says_where_the_others_are() {
+    fn failure_includes_last_log_line_and_a_logs_hint() {
         let mut machine = running();
         machine.mark_touched();
         let exited = View {

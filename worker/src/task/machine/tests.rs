@@ -55,7 +55,7 @@ pub(super) fn running() -> TaskMachine {
 }
 
 #[test]
-fn what_an_engine_does_without_is_told_with_the_start() {
+fn engine_limitations_are_noted_in_the_start_status() {
     let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     let created = Created {
         id: "c".into(),
@@ -80,7 +80,7 @@ fn what_an_engine_does_without_is_told_with_the_start() {
 }
 
 #[test]
-fn what_its_engine_stopped_has_neither_finished_nor_failed() {
+fn task_stopped_with_its_engine_is_marked_shutdown() {
     for exit_code in [0, 137] {
         let seen = View {
             exit_code,
@@ -105,14 +105,14 @@ fn ended(machine: &mut TaskMachine, seen: View) -> (TaskState, String) {
 }
 
 #[test]
-fn a_task_runs_with_one_create_one_start_and_one_look() {
+fn task_needs_one_create_one_start_and_one_inspect() {
     let machine = running();
     let container = machine.status().container.clone().unwrap();
     assert_eq!((container.container_id.as_str(), container.pid), ("c", 7));
 }
 
 #[test]
-fn an_end_is_told_in_words() {
+fn exit_reason_is_described() {
     let exited = |code, oom| View {
         exit_code: code,
         oom_killed: oom,
@@ -203,7 +203,7 @@ fn a_pull_without_its_credentials_waits_for_the_leader() {
 }
 
 #[test]
-fn a_pull_is_given_up_when_the_task_is_not_wanted() {
+fn pull_is_cancelled_when_the_task_is_no_longer_wanted() {
     let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     drive(
         &mut machine,
@@ -246,7 +246,7 @@ fn a_start_error_fails_and_a_create_error_rejects() {
 }
 
 #[test]
-fn an_engine_that_does_not_answer_is_waited_for() {
+fn unresponsive_engine_is_awaited() {
     let mut machine = TaskMachine::for_new_task(assignment(TaskState::Running), false);
     drive(
         &mut machine,
@@ -263,7 +263,7 @@ fn an_engine_that_does_not_answer_is_waited_for() {
 }
 
 #[test]
-fn with_a_health_check_it_runs_at_the_first_healthy_probe() {
+fn task_is_running_after_the_first_healthy_probe() {
     let with = |health, output: &str| View {
         health,
         health_output: output.into(),
@@ -549,7 +549,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    fn whatever_happens_no_container_is_doubled_or_left(fates in fates()) {
+    fn containers_are_never_duplicated_or_leaked(fates in fates()) {
         let mut host = Host {
             machine: TaskMachine::for_new_task(assignment(TaskState::Ready), false),
             container: None,

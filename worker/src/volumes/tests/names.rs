@@ -149,7 +149,7 @@ fn round_trips(seeds: u64, line_breaks: bool, unpack: impl Fn(&[u8], &Path)) {
 }
 
 #[test]
-fn any_name_and_attribute_comes_back() {
+fn any_name_and_attribute_round_trips() {
     round_trips(40, true, |archive, to| {
         unpacked(archive, to, None).unwrap();
     });
@@ -173,7 +173,7 @@ fn gnu_tar_reads_the_same_names_and_attributes() {
 }
 
 #[test]
-fn names_in_an_archive_without_escapes_stay_as_they_are() {
+fn names_in_an_unescaped_archive_are_unchanged() {
     let mut archive = tar::Builder::new(zstd::Encoder::new(Vec::new(), 1).unwrap());
     let mut header = tar::Header::new_ustar();
     let comment = encode_record(b"comment", br#"{"skep.volume":1,"name":"data"}"#);
@@ -199,7 +199,7 @@ fn names_in_an_archive_without_escapes_stay_as_they_are() {
 }
 
 #[test]
-fn a_record_counts_the_digits_of_its_own_length() {
+fn pax_record_length_includes_its_own_digits() {
     assert_eq!(encode_record(b"a", b"b"), b"6 a=b\n");
     for size in (85..95).chain(985..995) {
         let record = String::from_utf8(encode_record(b"comment", &vec![b'x'; size])).unwrap();

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_compared_with_what_the_node_has() {
+    fn every_key_matches_its_node_attribute() {
         for text in [
             "node.id==n1id",
             "node.hostname == alpha",
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn architectures_are_compared_by_one_name() {
+    fn architecture_aliases_are_normalised() {
         assert!(met("node.platform.arch==amd64"));
         assert!(met("node.platform.arch==x86_64"));
         assert!(!met("node.platform.arch==arm64"));
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_constraint_is_refused_in_words() {
+    fn malformed_constraint_has_a_clear_error() {
         let message = |text: &str| Constraint::parse(text).unwrap_err().message;
         assert_eq!(
             message("node.id"),
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_constraint_is_written_as_it_was_read() {
+    fn constraint_round_trips() {
         let constraint = Constraint::parse(" node.labels.zone == eu ").unwrap();
         assert_eq!(constraint.to_string(), "node.labels.zone==eu");
         assert_eq!(constraint.label_to_add(), Some("zone=eu".to_owned()));

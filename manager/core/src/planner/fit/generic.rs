@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn named_ones_are_given_by_name_and_only_once() {
+    fn named_resources_are_assigned_once() {
         let node = node(&[("GPU", 0, &["b", "a", "c"])]);
         let mut taken = HeldByKind::new();
         let first = allocate_all(&count("GPU", 2), &node, &taken).unwrap();
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_may_say_which_ones_it_wants() {
+    fn task_can_request_resources_by_name() {
         let node = node(&[("FPGA", 0, &["a", "b"])]);
         let wants = GenericRequest::from_spec(&TaskSpec {
             generic_resources: vec![GenericResource {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_beside_names_asks_for_that_many_others() {
+    fn count_with_names_requests_additional_resources() {
         let wants = GenericRequest::from_spec(&TaskSpec {
             generic_resources: vec![GenericResource {
                 kind: "GPU".into(),
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn discrete_ones_are_counted() {
+    fn discrete_resources_are_counted() {
         let node = node(&[("SSD", 3, &[])]);
         let mut taken = HeldByKind::new();
         let two = allocate_all(&count("SSD", 2), &node, &taken).unwrap();
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn gpus_are_asked_for_by_number_all_or_by_id() {
+    fn gpus_are_requested_by_count_all_or_id() {
         let node = node(&[("gpu", 0, &["nvidia.com/gpu=0", "nvidia.com/gpu=1"])]);
         let ask = |count, ids: &[&str]| {
             GenericRequest::from_spec(&TaskSpec {
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_has_to_be_there_still() {
+    fn assigned_resources_must_still_exist() {
         let node = node(&[("GPU", 0, &["a"]), ("SSD", 1, &[])]);
         let held = |kind: &str, count, names: &[&str]| {
             vec![GenericResource {

@@ -147,7 +147,7 @@ mod tests {
     use crate::planner::testing::{Lab, placement};
 
     #[test]
-    fn the_swarm_is_searched_once_for_all_waiting_tasks_of_a_template() {
+    fn pending_tasks_of_a_template_share_one_node_scan() {
         let mut lab = Lab::new(1);
         lab.add_service("web", 3, |spec| placement(spec).max_replicas = 1);
         lab.run_workers();

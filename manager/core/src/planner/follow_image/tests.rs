@@ -86,7 +86,7 @@ fn told(lab: &Lab) -> String {
 }
 
 #[test]
-fn many_tags_are_looked_up_in_turns() {
+fn tag_lookups_are_staggered() {
     let mut lab = Lab::new(1);
     for number in 0..200 {
         let name = format!("s{number}");
@@ -140,7 +140,7 @@ fn services_with_the_same_tag_share_a_look_up() {
 }
 
 #[test]
-fn a_new_digest_rolls_the_service_by_its_own_settings() {
+fn new_digest_uses_the_service_update_config() {
     let mut lab = running(|spec| {
         spec.update = Some(UpdateConfig {
             parallelism: 1,
@@ -163,7 +163,7 @@ fn a_new_digest_rolls_the_service_by_its_own_settings() {
 }
 
 #[test]
-fn an_image_that_fails_is_taken_back_and_not_tried_again() {
+fn failing_image_is_rolled_back_and_not_retried() {
     // Without an operator who could resume the update, a pause is a rollback.
     for action in [FailureAction::Pause, FailureAction::Rollback] {
         let mut lab = running(|spec| {
@@ -221,7 +221,7 @@ fn set_variable(spec: &mut ServiceSpec) {
 }
 
 #[test]
-fn an_image_that_an_operator_replaced_with_an_older_one_stays_away() {
+fn manually_downgraded_image_is_not_reapplied() {
     let mut lab = running(|_| {});
     answer(&mut lab, &found(2));
     settle(&mut lab);
@@ -234,7 +234,7 @@ fn an_image_that_an_operator_replaced_with_an_older_one_stays_away() {
 }
 
 #[test]
-fn an_operator_takes_an_image_back_for_good() {
+fn manual_image_rollback_is_permanent() {
     let mut lab = running(|spec| {
         spec.update = Some(UpdateConfig {
             parallelism: 1,
@@ -265,7 +265,7 @@ fn an_operator_takes_an_image_back_for_good() {
 }
 
 #[test]
-fn an_image_that_an_operator_brought_and_took_back_is_not_followed() {
+fn manually_deployed_then_reverted_image_is_skipped() {
     // The update fails, is rolled back by its operator, or changes more than the image.
     for (fails, other) in [(true, false), (false, false), (false, true)] {
         let mut lab = running(|spec| {
@@ -314,7 +314,7 @@ fn an_image_that_an_operator_brought_and_took_back_is_not_followed() {
 }
 
 #[test]
-fn a_rollback_that_keeps_the_image_takes_none_back() {
+fn rollback_with_same_image_rejects_no_digest() {
     let mut lab = running(|_| {});
     answer(&mut lab, &found(2));
     settle(&mut lab);
@@ -336,7 +336,7 @@ fn a_rollback_that_keeps_the_image_takes_none_back() {
 }
 
 #[test]
-fn an_update_by_hand_is_paused_as_before() {
+fn failed_manual_update_still_pauses() {
     let mut lab = running(|_| {});
     answer(&mut lab, &found(2));
     settle(&mut lab);
@@ -355,7 +355,7 @@ fn an_update_by_hand_is_paused_as_before() {
 }
 
 #[test]
-fn a_registry_that_does_not_answer_is_recorded_once() {
+fn unresponsive_registry_is_recorded_once() {
     let mut lab = running(|_| {});
     let lost = |port| LookupResult::Failed(format!("127.0.0.1:{port} refused"));
     assert_eq!(answer(&mut lab, &lost(40_001)), 1);
@@ -372,7 +372,7 @@ fn a_registry_that_does_not_answer_is_recorded_once() {
 }
 
 #[test]
-fn a_rate_limit_holds_for_all_images_of_a_registry() {
+fn rate_limit_applies_to_the_whole_registry() {
     let mut lab = running(|_| {});
     let mut tags = LookupSchedule::default();
     tags.due(&lab.world, lab.now);
@@ -392,7 +392,7 @@ fn a_rate_limit_holds_for_all_images_of_a_registry() {
 }
 
 #[test]
-fn a_stopped_service_follows_nothing() {
+fn stopped_service_does_not_follow_its_tag() {
     let mut lab = running(|_| {});
     lab.set_stopped("web", true);
     assert_eq!(answer(&mut lab, &found(2)), 0);
@@ -404,7 +404,7 @@ fn a_stopped_service_follows_nothing() {
 }
 
 #[test]
-fn what_cannot_be_followed_is_refused() {
+fn unfollowable_input_is_rejected() {
     let mut lab = Lab::new(1);
     let mut refused = |edit: fn(&mut ServiceSpec)| {
         let mut spec = spec("web");

@@ -111,7 +111,7 @@ mod tests {
     use crate::planner::task_records::slot_key;
 
     #[test]
-    fn the_search_for_a_free_slot_begins_behind_those_in_use() {
+    fn free_slot_search_starts_after_used_slots() {
         let mut runs = JobRuns::default();
         let mut first = |slot: u64, standing: Option<SlotRunState>| {
             let new = standing.map(|standing| (1, standing));

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn as_few_moves_as_it_takes() {
+    fn rebalance_uses_the_fewest_moves() {
         let even = |counts: &[u32]| settle(counts.iter().map(|c| seat("", *c)).collect());
         assert_eq!(even(&[3, 3, 0]), (2, vec![2, 2, 2]));
         assert_eq!(even(&[2, 1, 1]), (0, vec![2, 1, 1]), "one more is even");
@@ -138,14 +138,14 @@ mod tests {
     }
 
     #[test]
-    fn zones_come_before_nodes() {
+    fn zones_are_balanced_before_nodes() {
         let seats = vec![seat("eu", 3), seat("eu", 0), seat("us", 1)];
         // Two tasks per zone, and in eu one on each node.
         assert_eq!(settle(seats), (2, vec![1, 1, 2]));
     }
 
     #[test]
-    fn what_cannot_move_stays_and_what_is_full_takes_none() {
+    fn pinned_tasks_stay_and_full_nodes_are_skipped() {
         let mut fixed = vec![seat("", 4), seat("", 0)];
         fixed[0].movable = 1;
         assert_eq!(settle(fixed), (1, vec![3, 1]));

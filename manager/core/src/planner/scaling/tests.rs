@@ -71,7 +71,7 @@ fn settled(service: &Service, figures: &Figures) -> Option<u64> {
 }
 
 #[test]
-fn replicas_follow_the_ratio_of_use_and_target() {
+fn replicas_follow_usage_to_target_ratio() {
     let four = service(4, cpu_rule());
     let change = at_once(&four, &figures(&[80, 80, 80, 80])).unwrap();
     assert_eq!(change.replicas, 7);
@@ -93,7 +93,7 @@ fn replicas_follow_the_ratio_of_use_and_target() {
 }
 
 #[test]
-fn missing_figures_count_against_the_change() {
+fn missing_metrics_dampen_scaling() {
     let four = service(4, cpu_rule());
     let mut some = figures(&[80, 80, 80, 80]);
     some.tasks[3].nano_cpus = None;
@@ -107,7 +107,7 @@ fn missing_figures_count_against_the_change() {
 }
 
 #[test]
-fn the_measure_that_asks_for_most_decides() {
+fn metric_needing_most_replicas_wins() {
     let rule = Scaling {
         memory_percent: 80,
         connections: 100,
@@ -125,7 +125,7 @@ fn the_measure_that_asks_for_most_decides() {
 }
 
 #[test]
-fn an_unknown_measure_keeps_replicas() {
+fn unknown_metric_keeps_replica_count() {
     let rule = Scaling {
         connections: 100,
         ..cpu_rule()
@@ -138,7 +138,7 @@ fn an_unknown_measure_keeps_replicas() {
 }
 
 #[test]
-fn tasks_without_a_node_are_not_followed_by_more() {
+fn unscheduled_tasks_block_scale_up() {
     let mut load = figures(&[100, 100, 100, 100]);
     load.tasks.push(TaskFigures {
         waits_for_node: true,
@@ -148,7 +148,7 @@ fn tasks_without_a_node_are_not_followed_by_more() {
 }
 
 #[test]
-fn replicas_stay_for_the_window_and_during_updates() {
+fn replicas_hold_during_window_and_updates() {
     let mut scaler = Scaler::default();
     let four = service(4, cpu_rule());
     let idle = figures(&[5, 5, 5, 5]);
@@ -166,7 +166,7 @@ fn replicas_stay_for_the_window_and_during_updates() {
 }
 
 #[test]
-fn limits_and_peaks_hold_whatever_the_load_is() {
+fn limits_and_peaks_apply_regardless_of_load() {
     let nothing = Figures::default();
     let change = at_once(&service(30, cpu_rule()), &nothing).unwrap();
     assert_eq!(change.replicas, 20);
@@ -200,7 +200,7 @@ fn from_zero() -> Scaling {
 }
 
 #[test]
-fn the_last_task_goes_once_nobody_has_connected_for_the_idle_time() {
+fn scales_to_zero_after_idle_timeout() {
     let mut scaler = Scaler::default();
     let three = service(3, from_zero());
     let mut load = figures(&[50, 50, 50]);
@@ -242,7 +242,7 @@ fn closes(scaler: &mut Scaler, evidence: ConnectionEvidence, second: i64) -> boo
 }
 
 #[test]
-fn a_service_is_idle_only_as_far_as_every_host_has_counted() {
+fn idle_time_requires_reports_from_every_host() {
     let mut scaler = Scaler::default();
     assert!(!closes(&mut scaler, evidence(0, 0), 10));
     assert!(!closes(&mut scaler, evidence(0, 0), 500), "never counted");
@@ -253,7 +253,7 @@ fn a_service_is_idle_only_as_far_as_every_host_has_counted() {
 }
 
 #[test]
-fn a_closed_service_sleeps_only_if_no_host_finds_a_late_visitor() {
+fn closed_service_sleeps_only_without_late_connections() {
     let web = service(1, from_zero());
     let mut scaler = Scaler::default();
     assert_eq!(
@@ -280,7 +280,7 @@ fn a_closed_service_sleeps_only_if_no_host_finds_a_late_visitor() {
 }
 
 #[test]
-fn other_measures_leave_one_task_and_start_none() {
+fn other_metrics_never_scale_to_or_from_zero() {
     let mut idle = figures(&[1, 1]);
     idle.connections = Some(4.0);
     assert_eq!(settled(&service(2, from_zero()), &idle), Some(1));
@@ -316,7 +316,7 @@ fn other_measures_leave_one_task_and_start_none() {
 }
 
 #[test]
-fn a_first_task_has_the_time_that_connections_are_held_for() {
+fn first_task_gets_the_connection_hold_timeout() {
     let mut starting = figures(&[1]);
     starting.tasks[0].is_ready = false;
     starting.connections = Some(0.0);
@@ -334,7 +334,7 @@ fn a_first_task_has_the_time_that_connections_are_held_for() {
 }
 
 #[test]
-fn a_stopped_service_stays_as_it_is() {
+fn stopped_service_is_not_scaled() {
     let mut stopped = service(2, cpu_rule());
     stopped.spec.as_mut().unwrap().stopped = true;
     assert_eq!(at_once(&stopped, &figures(&[100, 100])), None);
@@ -384,14 +384,14 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn noise_turns_at_most_once_in_ten_minutes(base in 1.0f64..4.0, noise in prop::collection::vec(0.7f64..1.3, 720)) {
+    fn noise_reverses_scaling_at_most_once_in_ten_minutes(base in 1.0f64..4.0, noise in prop::collection::vec(0.7f64..1.3, 720)) {
         let replicas = played(|step| base * noise[usize::try_from(step).unwrap()]);
         prop_assert!(turns(&replicas) <= 6, "{replicas:?}");
         prop_assert!(replicas.iter().all(|r| (2..=20).contains(r)));
     }
 
     #[test]
-    fn any_figures_stay_within_the_limits(
+    fn replicas_stay_within_limits_for_any_metrics(
         current in 0u64..200_000,
         cpus in prop::collection::vec(proptest::option::of(any::<i64>()), 0..8),
         connections in proptest::option::of(any::<f64>()),

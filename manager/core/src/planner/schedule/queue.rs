@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_that_ends_waits_no_longer() {
+    fn ended_task_leaves_the_queue() {
         let mut queue = PendingQueue::default();
         let mut world = World::default();
         let task = Task {

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn branches_become_even_whatever_was_there_before() {
+    fn branches_even_out_from_any_initial_state() {
         let zones = leaves(&[&["a"], &["b"], &["c"]]);
         assert_eq!(place(&zones, &[4, 0, 1], &[9, 9, 9], 7), [4, 4, 4]);
         assert_eq!(place(&zones, &[0, 0, 0], &[9, 1, 9], 7), [3, 1, 3]);
@@ -230,14 +230,14 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_even_one_after_the_other() {
+    fn levels_are_balanced_in_order() {
         let racks = leaves(&[&["a", "1"], &["a", "2"], &["a", "3"], &["b", "1"]]);
         assert_eq!(place(&racks, &[0; 4], &[9; 4], 6), [1, 1, 1, 3]);
     }
 
     proptest! {
         #[test]
-        fn a_branch_with_room_is_never_two_behind_another(
+        fn branch_with_capacity_lags_by_at_most_one(
             before in prop::collection::vec(0u32..6, 4),
             room in prop::collection::vec(0u32..8, 4),
             count in 0u32..30,

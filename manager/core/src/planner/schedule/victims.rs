@@ -307,7 +307,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(40))]
         #[test]
-        fn what_is_known_of_other_nodes_stays_true(
+        fn cached_results_for_other_nodes_stay_valid(
             others in prop::collection::vec((0i32..3, 1i64..8, 0u64..12, 0u64..12), 1..5),
             memory in 1i64..=16,
         ) {
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_without_victims_make_way_for_others() {
+    fn search_moves_past_nodes_without_victims() {
         let nodes = NODES_MAX + 3;
         let mut lab = Lab::new(nodes);
         lab.add_service("low", nodes as u64, with(0, 8));
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_are_too_small_make_way_for_a_larger_one() {
+    fn search_moves_past_nodes_that_are_too_small() {
         let nodes = NODES_MAX + 1;
         let mut lab = Lab::new(nodes);
         // The last one in the scheduler's order.

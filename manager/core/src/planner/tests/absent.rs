@@ -52,7 +52,7 @@ fn why(lab: &Lab, id: &str) -> String {
 }
 
 #[test]
-fn a_worker_that_is_down_for_long_is_removed_with_its_reason() {
+fn long_down_worker_is_removed_with_a_reason() {
     let mut lab = lab(3);
     lab.add_service("web", 3, |_| {});
     lab.run_workers();
@@ -75,7 +75,7 @@ fn a_worker_that_is_down_for_long_is_removed_with_its_reason() {
 }
 
 #[test]
-fn nobody_is_removed_unless_the_swarm_is_told_to() {
+fn automatic_node_removal_is_opt_in() {
     let mut lab = lab(3);
     lose(&mut lab, "n3");
     watch(&mut lab, HOUR);
@@ -86,7 +86,7 @@ fn nobody_is_removed_unless_the_swarm_is_told_to() {
 }
 
 #[test]
-fn a_worker_that_comes_back_begins_anew() {
+fn returning_worker_resets_its_removal_timer() {
     let mut lab = lab(3);
     lose(&mut lab, "n3");
     watch(&mut lab, HOUR + HOUR / 2);
@@ -138,7 +138,7 @@ fn managers_are_never_removed() {
 }
 
 #[test]
-fn the_only_volume_of_a_slot_keeps_its_node() {
+fn node_with_sole_volume_copy_is_not_removed() {
     let mut lab = lab(3);
     lab.add_service("db", 1, own_volume);
     lab.run_workers();
@@ -159,7 +159,7 @@ fn the_only_volume_of_a_slot_keeps_its_node() {
 }
 
 #[test]
-fn half_of_all_nodes_at_once_are_a_fault_and_no_departure() {
+fn losing_half_the_nodes_suspends_removal() {
     let mut lab = lab(4);
     for id in ["n3", "n4"] {
         lab.now += 30 * SECOND;
@@ -187,7 +187,7 @@ fn half_of_all_nodes_at_once_are_a_fault_and_no_departure() {
 }
 
 #[test]
-fn nodes_that_leave_one_by_one_or_say_so_are_no_fault() {
+fn gradual_or_announced_departures_are_not_an_outage() {
     let mut lab = lab(6);
     for id in ["n1", "n2"] {
         lab.now += HOUR / 2;

@@ -63,7 +63,7 @@ pub(super) fn own(lab: &Lab, service: &str) -> Vec<String> {
 }
 
 #[test]
-fn addresses_come_with_the_node_in_one_decision() {
+fn addresses_are_allocated_together_with_placement() {
     let mut lab = Lab::new(3);
     network(&mut lab, "back", "10.9.0.0/24");
     network(&mut lab, "ingress", "10.8.0.0/24");
@@ -86,7 +86,7 @@ fn addresses_come_with_the_node_in_one_decision() {
 }
 
 #[test]
-fn who_is_on_no_network_has_nothing() {
+fn service_without_networks_gets_no_addresses() {
     let mut lab = Lab::new(1);
     network(&mut lab, "ingress", "10.8.0.0/24");
     lab.add_service("web", 2, |_| {});
@@ -101,7 +101,7 @@ fn who_is_on_no_network_has_nothing() {
 }
 
 #[test]
-fn a_chosen_port_stays_when_others_come_and_go() {
+fn allocated_port_survives_other_port_changes() {
     let mut lab = Lab::new(1);
     network(&mut lab, "ingress", "10.8.0.0/24");
     fn with(targets: &'static [(u32, u32)]) -> impl Fn(&mut ServiceSpec) {
@@ -131,7 +131,7 @@ fn a_chosen_port_stays_when_others_come_and_go() {
 }
 
 #[test]
-fn an_address_is_kept_until_the_task_has_ended_and_then_rests() {
+fn address_is_held_until_task_ends_then_cools_down() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/24");
     lab.add_service("web", 1, on(&["back"]));
@@ -166,7 +166,7 @@ fn room() -> crate::state::network::AddressRange {
 }
 
 #[test]
-fn a_full_network_is_told_and_filled_up_when_somebody_leaves() {
+fn exhausted_network_is_reported_and_recovers() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/29");
     // Six addresses: the gateway's, the service's virtual one, and four for tasks.
@@ -211,7 +211,7 @@ fn a_full_network_is_told_and_filled_up_when_somebody_leaves() {
 }
 
 #[test]
-fn a_service_keeps_its_address_where_its_old_tasks_are() {
+fn service_keeps_its_address_while_old_tasks_remain() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/24");
     network(&mut lab, "front", "10.8.0.0/24");
@@ -233,7 +233,7 @@ fn a_service_keeps_its_address_where_its_old_tasks_are() {
 }
 
 #[test]
-fn a_removed_network_goes_with_the_last_task_that_ends_on_it() {
+fn removed_network_is_deleted_after_its_last_task() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/24");
     lab.add_service("web", 2, on(&["back"]));
@@ -250,7 +250,7 @@ fn a_removed_network_goes_with_the_last_task_that_ends_on_it() {
 }
 
 #[test]
-fn an_encrypted_network_is_for_nodes_that_can_encrypt() {
+fn encrypted_network_requires_encryption_support() {
     let mut lab = Lab::new(3);
     network(&mut lab, "back", "10.9.0.0/24");
     let mut secret = (**lab.world.network("back").unwrap()).clone();

@@ -14,7 +14,7 @@ fn one_down() -> (Lab, skep_proto::v1::Task) {
 }
 
 #[test]
-fn a_node_that_is_back_keeps_its_task_while_the_replacement_does_not_run() {
+fn returning_node_keeps_task_until_replacement_runs() {
     let (mut lab, old) = one_down();
     let new = lab.task("web", 1);
     lab.report(&new, TaskState::Ready);
@@ -54,7 +54,7 @@ fn a_task_of_an_older_template_is_not_adopted() {
 }
 
 #[test]
-fn a_task_of_a_node_that_is_drained_meanwhile_is_not_adopted() {
+fn task_on_since_drained_node_is_not_adopted() {
     let (mut lab, old) = one_down();
     lab.set_availability(&old.node_id, Availability::Drain);
     lab.set_node_state(&old.node_id, NodeState::Ready);
@@ -63,7 +63,7 @@ fn a_task_of_a_node_that_is_drained_meanwhile_is_not_adopted() {
 }
 
 #[test]
-fn a_global_task_outlives_its_node_s_absence() {
+fn global_task_survives_node_outage() {
     let mut lab = Lab::new(2);
     lab.add_service("agent", 0, global);
     lab.run_workers();

@@ -12,7 +12,7 @@ fn canaries(auto_promote: bool) -> UpdateConfig {
 }
 
 #[test]
-fn canaries_are_updated_and_watched_and_the_rest_waits() {
+fn canaries_update_first_while_the_rest_wait() {
     let mut lab = with_update(5, canaries(false));
     lab.update_spec("web", true, force);
     lab.run_workers();
@@ -58,7 +58,7 @@ fn canaries_are_updated_and_watched_and_the_rest_waits() {
 }
 
 #[test]
-fn healthy_canaries_are_promoted_by_themselves_where_that_is_asked_for() {
+fn healthy_canaries_are_auto_promoted_if_enabled() {
     let mut lab = with_update(5, canaries(true));
     lab.update_spec("web", true, force);
     lab.run_workers();
@@ -71,7 +71,7 @@ fn healthy_canaries_are_promoted_by_themselves_where_that_is_asked_for() {
 }
 
 #[test]
-fn a_canary_that_fails_counts_however_long_it_ran() {
+fn canary_failure_counts_regardless_of_uptime() {
     let mut lab = with_update(5, canaries(false));
     lab.update_spec("web", true, force);
     lab.run_workers();
@@ -89,7 +89,7 @@ fn a_canary_that_fails_counts_however_long_it_ran() {
 }
 
 #[test]
-fn as_many_canaries_as_tasks_hold_nothing_back() {
+fn update_is_not_held_if_all_tasks_are_canaries() {
     let mut lab = with_update(2, canaries(false));
     lab.update_spec("web", true, force);
     lab.run_workers();

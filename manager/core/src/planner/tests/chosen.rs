@@ -20,7 +20,7 @@ fn addrs(lab: &Lab, service: &str) -> Vec<String> {
 }
 
 #[test]
-fn chosen_addresses_are_the_slots_and_nobody_elses() {
+fn static_addresses_are_reserved_for_their_slots() {
     let mut lab = Lab::new(3);
     network(&mut lab, "back", "10.9.0.0/28");
     lab.add_service(
@@ -58,7 +58,7 @@ fn chosen_addresses_are_the_slots_and_nobody_elses() {
 }
 
 #[test]
-fn a_task_hands_its_address_on_when_it_has_ended() {
+fn ended_task_passes_its_address_to_its_successor() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/24");
     lab.add_service("db", 1, at("", &["10.9.0.50"]));
@@ -106,7 +106,7 @@ fn a_task_hands_its_address_on_when_it_has_ended() {
 }
 
 #[test]
-fn the_last_address_is_for_a_task() {
+fn last_free_address_is_reserved_for_a_task() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/29");
     // Of five addresses, one is the service's virtual address, and three are for tasks.
@@ -122,7 +122,7 @@ fn the_last_address_is_for_a_task() {
 }
 
 #[test]
-fn an_address_that_serves_nobody_makes_way_for_a_task() {
+fn unused_service_address_is_released_for_a_task() {
     let mut lab = Lab::new(2);
     network(&mut lab, "back", "10.9.0.0/29");
     lab.add_service("api", 0, on(&["back"]));

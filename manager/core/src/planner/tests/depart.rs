@@ -47,7 +47,7 @@ fn a_successor_runs_before_the_old_task_stops() {
 }
 
 #[test]
-fn a_successor_that_fails_is_tried_again_by_the_restart_policy_beside_the_old_task() {
+fn failed_successor_is_retried_while_old_task_runs() {
     let mut lab = one_on_n1(|s| {
         start_first(s);
         policy(s).max_attempts = 1;
@@ -66,7 +66,7 @@ fn a_successor_that_fails_is_tried_again_by_the_restart_policy_beside_the_old_ta
 }
 
 #[test]
-fn a_task_that_does_not_run_is_not_waited_for() {
+fn drain_does_not_wait_for_non_running_task() {
     let mut lab = one_on_n1(start_first);
     let old = lab.task("web", 1);
     lab.report(&old, TaskState::Failed);
@@ -78,7 +78,7 @@ fn a_task_that_does_not_run_is_not_waited_for() {
 }
 
 #[test]
-fn a_task_runs_on_while_its_successor_is_made_and_stops_before_that_one_starts() {
+fn old_task_stops_after_successor_is_prepared() {
     let mut lab = one_on_n1(|_| {});
     lab.set_availability("n1", Availability::Drain);
     lab.decide();
@@ -110,7 +110,7 @@ fn a_task_runs_on_while_its_successor_is_made_and_stops_before_that_one_starts()
 }
 
 #[test]
-fn a_successor_that_cannot_be_made_is_not_waited_for() {
+fn drain_does_not_wait_for_unpreparable_successor() {
     for end in [TaskState::Rejected, TaskState::Preparing] {
         let mut lab = one_on_n1(|_| {});
         let old = lab.task("web", 1);
@@ -137,7 +137,7 @@ fn a_successor_that_cannot_be_made_is_not_waited_for() {
 }
 
 #[test]
-fn a_task_that_has_nowhere_to_go_stops_with_the_drain() {
+fn drain_stops_task_with_no_eligible_node() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 1, |_| {});
     lab.run_workers();
@@ -150,7 +150,7 @@ fn a_task_that_has_nowhere_to_go_stops_with_the_drain() {
 }
 
 #[test]
-fn a_task_that_nobody_follows_stops_with_the_drain() {
+fn drain_stops_task_without_successor() {
     let mut lab = one_on_n1(|s| policy(s).set_condition(RestartCondition::None));
     lab.set_availability("n1", Availability::Drain);
     lab.decide();
@@ -158,7 +158,7 @@ fn a_task_that_nobody_follows_stops_with_the_drain() {
 }
 
 #[test]
-fn a_drain_that_is_taken_back_leaves_the_task_where_it_is() {
+fn cancelled_drain_leaves_task_in_place() {
     let mut lab = one_on_n1(|_| {});
     let old = lab.task("web", 1);
     lab.set_availability("n1", Availability::Drain);
@@ -169,7 +169,7 @@ fn a_drain_that_is_taken_back_leaves_the_task_where_it_is() {
 }
 
 #[test]
-fn a_successor_that_loses_its_own_node_is_followed_while_the_task_runs_on() {
+fn lost_successor_is_replaced_while_old_task_runs() {
     let mut lab = one_on_n1(|_| {});
     lab.put(crate::planner::testing::node("n3"));
     lab.decide();
@@ -188,7 +188,7 @@ fn a_successor_that_loses_its_own_node_is_followed_while_the_task_runs_on() {
 }
 
 #[test]
-fn a_drained_node_that_falls_silent_is_left_at_once() {
+fn unresponsive_draining_node_is_evacuated_at_once() {
     let mut lab = one_on_n1(|s| s.max_unavailable = Some(1));
     lab.scale("web", 2);
     lab.run_workers();
@@ -202,7 +202,7 @@ fn a_drained_node_that_falls_silent_is_left_at_once() {
 }
 
 #[test]
-fn global_tasks_end_with_the_drain() {
+fn drain_stops_global_tasks() {
     let mut lab = Lab::new(2);
     lab.add_service("agent", 0, |s| {
         global(s);
@@ -218,7 +218,7 @@ fn global_tasks_end_with_the_drain() {
 }
 
 #[test]
-fn never_more_replicas_are_missing_than_the_budget() {
+fn unavailable_replicas_never_exceed_the_budget() {
     for most in 1..4u64 {
         let mut lab = Lab::new(3);
         lab.add_service("web", 9, |s| s.max_unavailable = Some(most));

@@ -28,7 +28,7 @@ fn pending_tasks_are_explained_with_a_remedy() {
 }
 
 #[test]
-fn a_slot_that_waits_for_its_volume_is_explained_as_the_scheduler_does() {
+fn volume_wait_explanation_matches_the_scheduler() {
     let mut lab = Lab::new(3);
     lab.add_service("db", 3, own_volume);
     lab.run_workers();
@@ -60,7 +60,7 @@ fn a_failed_sidecar_is_named_while_its_task_runs() {
 }
 
 #[test]
-fn a_restart_that_is_waited_for_is_named_with_its_time() {
+fn pending_restart_is_shown_with_its_time() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 1, |_| {});
     lab.run_workers();
@@ -78,7 +78,7 @@ fn a_restart_that_is_waited_for_is_named_with_its_time() {
 }
 
 #[test]
-fn tasks_that_are_over_and_nodes_that_are_silent_are_told() {
+fn ended_tasks_and_unresponsive_nodes_are_explained() {
     let mut lab = Lab::new(2);
     lab.add_service("job", 2, |s| {
         policy(s).condition = RestartCondition::None.into()
@@ -103,7 +103,7 @@ fn tasks_that_are_over_and_nodes_that_are_silent_are_told() {
 }
 
 #[test]
-fn what_is_neither_service_nor_task_is_not_found() {
+fn unknown_reference_is_not_found() {
     let lab = Lab::new(0);
     assert!(
         explain(&lab.world, "x", 0)
@@ -114,7 +114,7 @@ fn what_is_neither_service_nor_task_is_not_found() {
 }
 
 #[test]
-fn all_that_is_wrong_is_found_with_its_cause() {
+fn all_problems_are_listed_with_their_cause() {
     let mut lab = Lab::new(2);
     lab.add_service("well", 2, |_| {});
     lab.add_service("db", 1, |s| {
@@ -156,7 +156,7 @@ fn all_that_is_wrong_is_found_with_its_cause() {
 }
 
 #[test]
-fn a_crash_loop_is_a_problem_also_while_its_task_runs() {
+fn crash_loop_is_reported_while_task_is_running() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 1, |s| policy(s).delay_ns = Some(0));
     lab.run_workers();

@@ -25,7 +25,7 @@ fn updated() -> (Lab, Vec<Task>) {
 }
 
 #[test]
-fn tasks_that_fail_together_all_count() {
+fn simultaneous_failures_are_all_counted() {
     let (mut lab, tasks) = updated();
     for task in &tasks {
         lab.report(task, TaskState::Failed);

@@ -26,7 +26,7 @@ fn hold(lab: &mut Lab, seconds: i64) {
 }
 
 #[test]
-fn a_held_slot_is_empty_until_its_holder_is_done_or_gone() {
+fn held_slot_stays_empty_until_released_or_expired() {
     let mut lab = Lab::new(3);
     lab.add_service("db", 2, |spec| {
         own_volume(spec);
@@ -103,7 +103,7 @@ fn a_slot_leaves_a_drained_node_with_its_volume() {
 }
 
 #[test]
-fn a_slot_goes_on_beside_the_volume_that_was_copied() {
+fn slot_resumes_on_the_node_with_the_copied_volume() {
     let mut lab = Lab::new(3);
     let mut cluster = lab.cluster();
     cluster.spec.get_or_insert_default().task_history_limit = Some(1);

@@ -26,7 +26,7 @@ fn homes(lab: &Lab) -> Vec<(u64, String)> {
 }
 
 #[test]
-fn a_slot_is_at_home_where_it_first_starts() {
+fn slot_home_is_the_first_node_it_starts_on() {
     let mut lab = Lab::new(3);
     lab.add_service("db", 2, own_volume);
     lab.decide();
@@ -42,7 +42,7 @@ fn a_slot_is_at_home_where_it_first_starts() {
 }
 
 #[test]
-fn a_slot_waits_for_its_home_and_homes_end_with_slots_and_nodes() {
+fn slot_waits_for_home_until_slot_or_node_is_removed() {
     let mut lab = Lab::new(3);
     lab.add_service("db", 3, own_volume);
     lab.run_workers();
@@ -80,7 +80,7 @@ fn a_slot_waits_for_its_home_and_homes_end_with_slots_and_nodes() {
 }
 
 #[test]
-fn a_drain_empties_a_node_whose_slots_have_nowhere_else_to_go() {
+fn drain_empties_node_even_if_slots_cannot_move() {
     let mut lab = Lab::new(2);
     lab.add_service("db", 2, own_volume);
     lab.run_workers();
@@ -99,7 +99,7 @@ fn a_drain_empties_a_node_whose_slots_have_nowhere_else_to_go() {
 }
 
 #[test]
-fn a_slot_is_tried_at_its_home_again_when_its_service_asks_for_less() {
+fn slot_retries_home_after_requirements_shrink() {
     let mut lab = Lab::new(2);
     lab.add_service("db", 1, own_volume);
     lab.run_workers();
@@ -117,7 +117,7 @@ fn a_slot_is_tried_at_its_home_again_when_its_service_asks_for_less() {
 }
 
 #[test]
-fn a_slot_whose_home_is_lost_begins_with_another_copy_of_its_volume_where_it_is_told_to() {
+fn slot_with_lost_home_can_use_another_volume_copy() {
     let mut lab = Lab::new(3);
     lab.add_service("db", 1, own_volume);
     lab.run_workers();

@@ -52,7 +52,7 @@ fn notes(lab: &Lab, name: &str) -> String {
 }
 
 #[test]
-fn so_many_tasks_run_at_once_until_so_many_have_completed() {
+fn job_honours_max_concurrent_and_total_completions() {
     let mut lab = Lab::new(2);
     lab.add_service("mail", 0, replicated(2, 3));
     lab.run_workers();
@@ -93,7 +93,7 @@ fn a_slot_without_a_record_runs_before_those_that_never_ran() {
 }
 
 #[test]
-fn a_task_that_fails_is_tried_again_in_its_slot_and_one_that_completes_is_not() {
+fn failed_task_is_retried_and_completed_task_is_not() {
     let mut lab = Lab::new(1);
     lab.add_service("mail", 0, |s| {
         replicated(1, 1)(s);
@@ -124,7 +124,7 @@ fn a_task_that_fails_is_tried_again_in_its_slot_and_one_that_completes_is_not() 
 }
 
 #[test]
-fn a_task_that_keeps_failing_is_tried_again_ever_later() {
+fn repeatedly_failing_job_task_backs_off() {
     let mut lab = Lab::new(1);
     lab.add_service("mail", 0, replicated(1, 1));
     let mut waits = Vec::new();
@@ -143,7 +143,7 @@ fn a_task_that_keeps_failing_is_tried_again_ever_later() {
 }
 
 #[test]
-fn a_job_whose_tasks_keep_being_rejected_is_a_problem() {
+fn repeatedly_rejected_job_is_reported() {
     let mut lab = Lab::new(1);
     lab.add_service("job", 0, replicated(1, 1));
     let problems = |lab: &Lab| explain(&lab.world, "", lab.now).unwrap().problems;
@@ -157,7 +157,7 @@ fn a_job_whose_tasks_keep_being_rejected_is_a_problem() {
 }
 
 #[test]
-fn a_task_that_is_lost_with_its_node_is_made_again_elsewhere() {
+fn task_on_lost_node_is_recreated_elsewhere() {
     let mut lab = Lab::new(2);
     lab.add_service("mail", 0, |s| {
         replicated(1, 1)(s);
@@ -198,7 +198,7 @@ fn a_global_job_runs_once_on_each_node_and_on_those_that_join() {
 }
 
 #[test]
-fn an_update_runs_a_job_anew_and_removes_what_runs_of_the_run_before() {
+fn update_reruns_job_and_removes_previous_run() {
     let mut lab = Lab::new(1);
     lab.add_service("mail", 0, replicated(2, 2));
     lab.run_workers();
@@ -217,7 +217,7 @@ fn an_update_runs_a_job_anew_and_removes_what_runs_of_the_run_before() {
 }
 
 #[test]
-fn a_schedule_runs_in_time_and_keeps_so_many_finished_runs() {
+fn schedule_runs_on_time_and_limits_run_history() {
     let mut lab = Lab::new(1);
     lab.add_service("backup", 0, |s| schedule(s).history_limit = Some(2));
     lab.decide();
@@ -273,7 +273,7 @@ fn runs_that_would_overlap_are_skipped_replaced_or_allowed() {
 }
 
 #[test]
-fn what_an_outage_missed_runs_once_or_not_at_all() {
+fn missed_runs_are_caught_up_at_most_once() {
     for (missed, runs_after, count) in [(MissedRuns::Once, 1, 359), (MissedRuns::Skip, 0, 360)] {
         let mut lab = Lab::new(1);
         lab.add_service("backup", 0, |s| {
@@ -301,7 +301,7 @@ fn what_an_outage_missed_runs_once_or_not_at_all() {
 }
 
 #[test]
-fn a_run_is_in_time_if_a_leader_was_elected_meanwhile() {
+fn run_delayed_by_an_election_is_not_missed() {
     let mut lab = Lab::new(1);
     lab.add_service("backup", 0, |s| schedule(s).set_missed(MissedRuns::Skip));
     lab.decide();
@@ -312,7 +312,7 @@ fn a_run_is_in_time_if_a_leader_was_elected_meanwhile() {
 }
 
 #[test]
-fn a_suspended_schedule_starts_nothing_and_is_planned_anew_afterwards() {
+fn suspended_schedule_skips_runs_until_resumed() {
     let mut lab = Lab::new(1);
     lab.add_service("backup", 0, |s| schedule(s).suspended = true);
     lab.decide();
@@ -336,7 +336,7 @@ fn a_suspended_schedule_starts_nothing_and_is_planned_anew_afterwards() {
 }
 
 #[test]
-fn a_stopped_job_ends_its_run_and_starts_with_another() {
+fn stopped_job_ends_its_run_and_restarts_with_a_new_one() {
     let mut lab = Lab::new(1);
     lab.add_service("mail", 0, replicated(1, 1));
     lab.run_workers();
@@ -358,7 +358,7 @@ fn a_stopped_job_ends_its_run_and_starts_with_another() {
 /// The planner follows the schedule as operators see it, so
 /// a job planned in a time zone runs by that zone's clock.
 #[test]
-fn a_schedule_goes_by_the_clock_of_its_zone() {
+fn schedule_uses_its_time_zone() {
     let at = |text: &str| -> Nanos {
         let at: Timestamp = text.parse().unwrap();
         i64::try_from(at.as_nanosecond()).unwrap()

@@ -18,7 +18,7 @@ fn start_first(lab: &mut Lab, with: impl FnOnce(&mut ServiceSpec)) {
 }
 
 #[test]
-fn where_no_node_takes_two_the_old_task_stops_first() {
+fn old_task_stops_first_if_no_node_fits_both() {
     let mut lab = Lab::new(1);
     start_first(&mut lab, |s| placement(s).max_replicas = 1);
     assert_eq!(
@@ -33,7 +33,7 @@ fn where_no_node_takes_two_the_old_task_stops_first() {
 }
 
 #[test]
-fn where_another_node_is_free_the_new_task_starts_first() {
+fn new_task_starts_first_if_another_node_is_free() {
     let mut lab = Lab::new(2);
     start_first(&mut lab, |s| placement(s).max_replicas = 1);
     let live = lab.live_tasks("web");
@@ -42,7 +42,7 @@ fn where_another_node_is_free_the_new_task_starts_first() {
 }
 
 #[test]
-fn the_old_task_stays_where_stopping_it_would_help_nothing() {
+fn old_task_keeps_running_if_stopping_would_not_help() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 1, |s| {
         s.update = Some(UpdateConfig {

@@ -33,7 +33,7 @@ fn scaling_up_fills_the_lowest_free_slots() {
 }
 
 #[test]
-fn scaling_down_takes_from_the_fullest_nodes_and_keeps_no_record() {
+fn scale_down_picks_fullest_nodes_and_keeps_no_history() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 4, |_| {});
     lab.run_workers();
@@ -45,7 +45,7 @@ fn scaling_down_takes_from_the_fullest_nodes_and_keeps_no_record() {
 }
 
 #[test]
-fn scaling_down_gives_up_what_does_not_run_first() {
+fn scale_down_removes_non_running_tasks_first() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 2, |_| {});
     lab.run_workers();
@@ -58,7 +58,7 @@ fn scaling_down_gives_up_what_does_not_run_first() {
 }
 
 #[test]
-fn scaling_down_gives_up_what_has_just_failed_before_what_is_well() {
+fn scale_down_removes_recently_failed_tasks_first() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 2, |s| policy(s).delay_ns = Some(0));
     lab.run_workers();
@@ -98,7 +98,7 @@ fn tasks_of_a_removed_service_are_forgotten_once_they_stopped() {
 }
 
 #[test]
-fn a_global_service_has_a_task_on_each_node_that_may_have_one() {
+fn global_service_runs_on_every_eligible_node() {
     let mut lab = Lab::new(3);
     lab.edit_node_spec("n3", |s| drop(s.labels.insert("zone".into(), "eu".into())));
     lab.set_availability("n2", Availability::Pause);
@@ -123,7 +123,7 @@ fn a_global_service_has_a_task_on_each_node_that_may_have_one() {
 }
 
 #[test]
-fn a_global_task_of_a_drained_node_stops_and_comes_back_with_it() {
+fn global_task_stops_on_drain_and_returns_after() {
     let mut lab = Lab::new(1);
     lab.add_service("agent", 0, global);
     lab.run_workers();
@@ -139,7 +139,7 @@ fn a_global_task_of_a_drained_node_stops_and_comes_back_with_it() {
 }
 
 #[test]
-fn records_of_a_global_service_go_with_their_node() {
+fn global_task_records_are_removed_with_their_node() {
     let mut lab = Lab::new(2);
     lab.add_service("agent", 0, global);
     lab.run_workers();
@@ -149,7 +149,7 @@ fn records_of_a_global_service_go_with_their_node() {
 }
 
 #[test]
-fn nothing_on_a_suspect_node_is_touched_and_nothing_new_comes_to_it() {
+fn suspect_node_keeps_its_tasks_and_gets_no_new_ones() {
     for state in [NodeState::Suspect, NodeState::Unknown] {
         let mut lab = Lab::new(2);
         lab.add_service("web", 2, |_| {});

@@ -21,7 +21,7 @@ fn message(lab: &Lab, service: &str) -> String {
 }
 
 #[test]
-fn tasks_wait_until_as_many_as_wanted_of_the_other_are_healthy() {
+fn tasks_wait_for_enough_healthy_dependency_replicas() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 2, after("db", Condition::Healthy));
     lab.decide();
@@ -51,7 +51,7 @@ fn tasks_wait_until_as_many_as_wanted_of_the_other_are_healthy() {
 }
 
 #[test]
-fn what_has_started_is_not_held_up_again_until_it_was_stopped() {
+fn started_service_ignores_dependencies_until_stopped() {
     let mut lab = Lab::new(1);
     lab.add_service("db", 1, |_| {});
     lab.add_service("web", 1, |s| {
@@ -77,7 +77,7 @@ fn what_has_started_is_not_held_up_again_until_it_was_stopped() {
 }
 
 #[test]
-fn a_started_service_need_not_be_healthy_and_a_job_has_to_complete() {
+fn started_ignores_health_and_jobs_must_complete() {
     let mut lab = Lab::new(1);
     lab.add_service("db", 1, |_| {});
     lab.add_service("web", 1, after("db", Condition::Started));
@@ -100,7 +100,7 @@ fn a_started_service_need_not_be_healthy_and_a_job_has_to_complete() {
 }
 
 #[test]
-fn a_task_that_waited_for_too_long_fails_and_is_tried_again() {
+fn dependency_timeout_fails_and_retries_the_task() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 1, |s| {
         after("db", Condition::Healthy)(s);
@@ -122,7 +122,7 @@ fn a_task_that_waited_for_too_long_fails_and_is_tried_again() {
 }
 
 #[test]
-fn a_long_wait_for_a_dependency_does_not_put_off_the_start() {
+fn long_dependency_wait_adds_no_start_delay() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 1, |s| {
         after("db", Condition::Healthy)(s);
@@ -139,7 +139,7 @@ fn a_long_wait_for_a_dependency_does_not_put_off_the_start() {
 }
 
 #[test]
-fn taking_the_dependency_away_lets_the_tasks_start() {
+fn removing_the_dependency_unblocks_tasks() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 1, after("db", Condition::Healthy));
     lab.decide();
@@ -150,7 +150,7 @@ fn taking_the_dependency_away_lets_the_tasks_start() {
 }
 
 #[test]
-fn a_stopped_service_keeps_its_number_and_comes_back() {
+fn stopped_service_keeps_replica_count_and_restarts() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 3, |_| {});
     lab.add_service("agent", 0, crate::planner::testing::global);
@@ -177,7 +177,7 @@ fn a_stopped_service_keeps_its_number_and_comes_back() {
 }
 
 #[test]
-fn what_a_stopped_service_ran_is_still_told_and_takes_no_slot() {
+fn stopped_service_keeps_history_without_using_slots() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 3, |s| {
         policy(s).condition = RestartCondition::None.into();
@@ -219,7 +219,7 @@ fn what_a_stopped_service_ran_is_still_told_and_takes_no_slot() {
 }
 
 #[test]
-fn a_look_costs_as_much_as_changed_and_not_as_much_as_waits() {
+fn check_cost_scales_with_changes_not_waiting_tasks() {
     const WAITING: usize = 200;
     let mut lab = Lab::new(2);
     lab.add_service("db", 50, |_| {});
@@ -287,7 +287,7 @@ proptest::proptest! {
     /// [`Lab::decide`] compares every result with that of a new leader, which
     /// evaluates everything. So tasks that were skipped needed no new message.
     #[test]
-    fn what_is_not_looked_at_again_has_nothing_to_hear(
+    fn incremental_check_misses_no_waiting_task(
         events in proptest::collection::vec(event(), 1..25),
     ) {
         let mut lab = Lab::new(2);

@@ -92,7 +92,7 @@ fn remedy(lab: &Lab, service: &str) -> String {
 }
 
 #[test]
-fn branches_of_a_preference_are_kept_even() {
+fn spread_preference_balances_branches() {
     let mut lab = Lab::new(4);
     zones(
         &mut lab,
@@ -107,7 +107,7 @@ fn branches_of_a_preference_are_kept_even() {
 }
 
 #[test]
-fn a_branch_without_room_is_left_out() {
+fn full_branch_is_skipped() {
     let mut lab = Lab::new(3);
     zones(&mut lab, &[("n1", "a"), ("n2", "b"), ("n3", "c")]);
     lab.add_service("web", 9, |s| {
@@ -134,7 +134,7 @@ fn a_node_without_the_label_is_a_branch_of_its_own() {
 }
 
 #[test]
-fn discrete_and_named_resources_are_given_exactly() {
+fn discrete_and_named_resources_are_assigned_exactly() {
     let mut lab = Lab::new(2);
     generic(&mut lab, "n1", "GPU", 0, &["a", "b", "c"]);
     generic(&mut lab, "n2", "SSD", 3, &[]);
@@ -176,7 +176,7 @@ fn a_task_whose_named_resource_is_gone_moves() {
 }
 
 #[test]
-fn gpus_need_the_nodes_permission_and_are_given_by_name() {
+fn gpus_need_node_permission_and_are_assigned_by_name() {
     let mut lab = Lab::new(1);
     generic(
         &mut lab,
@@ -208,7 +208,7 @@ fn gpus_need_the_nodes_permission_and_are_given_by_name() {
 }
 
 #[test]
-fn what_a_node_no_longer_allows_leaves_it() {
+fn revoked_node_permission_evicts_tasks() {
     let mut lab = Lab::new(2);
     let allow = |privileged| {
         Some(NodePermissions {
@@ -234,7 +234,7 @@ fn what_a_node_no_longer_allows_leaves_it() {
 }
 
 #[test]
-fn a_volumes_driver_has_to_be_there() {
+fn node_must_have_the_volume_driver() {
     let mut lab = Lab::new(1);
     let mut node = (**lab.world.node("n1").unwrap()).clone();
     let engine = node
@@ -264,7 +264,7 @@ fn a_volumes_driver_has_to_be_there() {
 }
 
 #[test]
-fn near_waits_for_the_other_and_follows_it() {
+fn affinity_waits_for_and_follows_its_target() {
     let mut lab = Lab::new(3);
     lab.add_service("cache", 1, |s| affinity(s, "db", false, ""));
     lab.decide();
@@ -278,7 +278,7 @@ fn near_waits_for_the_other_and_follows_it() {
 }
 
 #[test]
-fn away_holds_for_both_services() {
+fn anti_affinity_is_symmetric() {
     let mut lab = Lab::new(2);
     lab.add_service("noisy", 2, |s| {
         placement(s).constraints = vec!["node.hostname==n1".into()];
@@ -311,7 +311,7 @@ fn away_holds_for_both_services() {
 }
 
 #[test]
-fn whoever_was_kept_away_is_looked_at_when_the_rule_ends() {
+fn removing_anti_affinity_reschedules_blocked_tasks() {
     for removed in [false, true] {
         let mut lab = Lab::new(2);
         zones(&mut lab, &[("n1", "a"), ("n2", "a")]);
@@ -344,7 +344,7 @@ fn whoever_was_kept_away_is_looked_at_when_the_rule_ends() {
 }
 
 #[test]
-fn away_from_its_like_by_rack() {
+fn self_anti_affinity_spreads_by_label() {
     let mut lab = Lab::new(4);
     zones(
         &mut lab,
@@ -362,7 +362,7 @@ fn away_from_its_like_by_rack() {
 }
 
 #[test]
-fn near_its_like_starts_anywhere() {
+fn self_affinity_places_first_task_anywhere() {
     let mut lab = Lab::new(3);
     lab.add_service("db", 3, |s| affinity(s, "db", false, ""));
     lab.decide();
@@ -370,7 +370,7 @@ fn near_its_like_starts_anywhere() {
 }
 
 #[test]
-fn a_wish_is_followed_where_it_can_be() {
+fn soft_affinity_is_honoured_when_possible() {
     let mut lab = Lab::new(2);
     lab.add_service("db", 1, |s| {
         placement(s).constraints = vec!["node.hostname==n1".into()];
@@ -449,7 +449,7 @@ fn without_preemption_a_higher_priority_waits() {
 }
 
 #[test]
-fn preemption_pushes_out_the_fewest_and_lowest() {
+fn preemption_evicts_fewest_lowest_priority_tasks() {
     let mut lab = crowded();
     cluster(&mut lab, |c| c.preemption = true);
     lab.add_service("high", 1, |s| {
@@ -485,7 +485,7 @@ fn preemption_pushes_out_the_fewest_and_lowest() {
 }
 
 #[test]
-fn room_that_is_being_made_is_not_taken_by_others() {
+fn preempted_capacity_is_reserved_for_the_preemptor() {
     let mut lab = crowded();
     cluster(&mut lab, |c| c.preemption = true);
     lab.add_service("high", 1, |s| {
@@ -509,7 +509,7 @@ fn room_that_is_being_made_is_not_taken_by_others() {
 }
 
 #[test]
-fn a_task_that_waits_pushes_others_out_once_that_is_enough() {
+fn pending_task_preempts_once_eviction_would_suffice() {
     let mut lab = Lab::new(1);
     cluster(&mut lab, |c| c.preemption = true);
     let with = |priority, gib: i64| {
@@ -536,7 +536,7 @@ fn a_task_that_waits_pushes_others_out_once_that_is_enough() {
 }
 
 #[test]
-fn a_task_of_a_global_service_makes_room_on_its_node() {
+fn global_task_preempts_on_its_own_node() {
     let mut lab = crowded();
     cluster(&mut lab, |c| c.preemption = true);
     lab.add_service("agent", 0, |s| {
@@ -549,7 +549,7 @@ fn a_task_of_a_global_service_makes_room_on_its_node() {
 }
 
 #[test]
-fn the_best_among_hundreds_of_nodes_is_found_without_ranking_them_all() {
+fn best_node_is_found_without_ranking_all_nodes() {
     let mut lab = Lab::new(300);
     zones(&mut lab, &[("n7", "a"), ("n8", "b")]);
     lab.add_service("web", 300, |_| {});

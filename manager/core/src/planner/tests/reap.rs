@@ -23,7 +23,7 @@ fn records_after_ten_failures(limit: Option<i64>) -> usize {
 }
 
 #[test]
-fn a_slot_keeps_as_many_records_as_the_cluster_says() {
+fn slot_history_respects_the_retention_limit() {
     assert_eq!(records_after_ten_failures(None), 5);
     assert_eq!(records_after_ten_failures(Some(2)), 2);
     assert_eq!(records_after_ten_failures(Some(0)), 1);
@@ -53,7 +53,7 @@ fn a_lower_limit_applies_at_once() {
 }
 
 #[test]
-fn templates_that_no_record_has_are_dropped() {
+fn unreferenced_templates_are_dropped() {
     let mut lab = Lab::new(1);
     lab.put(Cluster {
         meta: Some(meta("cluster")),

@@ -23,7 +23,7 @@ fn turned_on(lab: &mut Lab, max_moves: u64) {
 }
 
 #[test]
-fn a_node_that_joins_gets_its_share_a_few_at_a_time() {
+fn new_node_receives_its_share_in_batches() {
     let mut lab = Lab::new(2);
     turned_on(&mut lab, 1);
     lab.add_service("web", 9, |_| {});
@@ -42,7 +42,7 @@ fn a_node_that_joins_gets_its_share_a_few_at_a_time() {
 }
 
 #[test]
-fn nothing_is_moved_unasked() {
+fn rebalancing_is_opt_in() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 4, |_| {});
     lab.run_workers();
@@ -53,7 +53,7 @@ fn nothing_is_moved_unasked() {
 }
 
 #[test]
-fn what_fits_nowhere_waits_for_room_and_moves_then() {
+fn blocked_move_proceeds_once_capacity_is_free() {
     let mut lab = Lab::new(1);
     turned_on(&mut lab, 9);
     lab.add_service("web", 2, |s| {
@@ -77,7 +77,7 @@ fn what_fits_nowhere_waits_for_room_and_moves_then() {
 }
 
 #[test]
-fn a_move_that_fails_leaves_the_task_where_it_was() {
+fn failed_move_leaves_task_in_place() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 2, |_| {});
     lab.run_workers();

@@ -11,7 +11,7 @@ fn running(nodes: usize, with: impl FnOnce(&mut skep_proto::v1::ServiceSpec)) ->
 }
 
 #[test]
-fn a_task_that_fails_is_followed_by_one_that_starts_after_the_delay() {
+fn failed_task_restarts_after_the_delay() {
     let mut lab = running(1, |_| {});
     lab.report(&lab.task("web", 1), TaskState::Failed);
     lab.decide();
@@ -60,7 +60,7 @@ fn a_task_rejected_while_it_waits_does_not_shorten_the_wait() {
 }
 
 #[test]
-fn a_condition_says_which_ends_are_followed() {
+fn restart_condition_decides_which_exits_restart() {
     for (condition, end, follows) in [
         (RestartCondition::Any, TaskState::Complete, true),
         (RestartCondition::OnFailure, TaskState::Complete, false),
@@ -129,7 +129,7 @@ fn attempts_out_of_the_window_are_forgotten() {
 }
 
 #[test]
-fn a_down_node_s_tasks_are_replaced_elsewhere_without_waiting_for_them() {
+fn down_node_tasks_are_replaced_without_waiting() {
     let mut lab = running(2, |s| policy(s).delay_ns = Some(0));
     let home = lab.task("web", 1).node_id;
     lab.set_node_state(&home, NodeState::Down);
@@ -160,7 +160,7 @@ fn prepared_elsewhere(lab: &mut Lab) -> Task {
 }
 
 #[test]
-fn a_drained_node_s_tasks_move_without_delay_once_they_stopped() {
+fn drained_tasks_move_without_restart_delay() {
     let mut lab = running(2, |_| {});
     let old = prepared_elsewhere(&mut lab);
     let new = lab.task("web", 1);
@@ -172,7 +172,7 @@ fn a_drained_node_s_tasks_move_without_delay_once_they_stopped() {
 }
 
 #[test]
-fn a_task_that_does_not_stop_holds_up_its_successor_for_a_minute() {
+fn stuck_task_delays_its_successor_for_a_minute() {
     let mut lab = running(2, |_| {});
     prepared_elsewhere(&mut lab);
     lab.advance_time(60 * SECOND - 1);
@@ -211,7 +211,7 @@ fn a_node_that_is_down_for_a_day_loses_its_tasks() {
 }
 
 #[test]
-fn a_node_that_no_longer_meets_the_constraints_is_left() {
+fn tasks_leave_node_that_violates_constraints() {
     let mut lab = Lab::new(2);
     for id in ["n1", "n2"] {
         lab.edit_node_spec(id, |s| drop(s.labels.insert("zone".into(), "eu".into())));
@@ -238,7 +238,7 @@ fn a_node_that_no_longer_meets_the_constraints_is_left() {
 }
 
 #[test]
-fn a_paused_node_keeps_what_it_has() {
+fn paused_node_keeps_its_tasks() {
     let mut lab = running(2, |_| {});
     let old = lab.task("web", 1);
     lab.set_availability(&old.node_id, Availability::Pause);
@@ -246,7 +246,7 @@ fn a_paused_node_keeps_what_it_has() {
 }
 
 #[test]
-fn a_task_that_keeps_failing_is_started_ever_later() {
+fn repeatedly_failing_task_backs_off() {
     let mut lab = running(1, |_| {});
     let mut waits = Vec::new();
     for _ in 0..9 {
@@ -268,7 +268,7 @@ fn a_task_that_keeps_failing_is_started_ever_later() {
 }
 
 #[test]
-fn a_task_that_is_done_again_and_again_is_not_failing() {
+fn repeated_completion_is_not_a_failure() {
     let mut lab = running(1, |_| {});
     for _ in 0..9 {
         lab.report(&lab.task("web", 1), TaskState::Complete);
@@ -297,7 +297,7 @@ fn a_lost_node_does_not_count_as_a_failure_of_the_task() {
 }
 
 #[test]
-fn a_task_that_drains_holds_up_its_successor_for_that_time_too() {
+fn drain_period_extends_the_wait_for_a_stopping_task() {
     let mut lab = running(2, |s| {
         let task = s.task.get_or_insert_default();
         task.container.get_or_insert_default().drain_period_ns = 30 * SECOND;

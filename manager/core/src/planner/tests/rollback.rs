@@ -39,7 +39,7 @@ fn fail_one(lab: &mut Lab) {
 }
 
 #[test]
-fn so_many_go_back_at_a_time_with_a_delay_between() {
+fn rollback_honours_parallelism_and_delay() {
     let mut lab = taken_back(
         6,
         UpdateConfig {
@@ -57,7 +57,7 @@ fn so_many_go_back_at_a_time_with_a_delay_between() {
 }
 
 #[test]
-fn which_one_goes_first_is_said_for_the_way_back_too() {
+fn rollback_honours_its_order_setting() {
     for (order, live) in [(UpdateOrder::StopFirst, 3), (UpdateOrder::StartFirst, 4)] {
         let mut lab = taken_back(
             3,
@@ -81,7 +81,7 @@ fn which_one_goes_first_is_said_for_the_way_back_too() {
 }
 
 #[test]
-fn a_rollback_that_fails_is_paused_or_goes_on() {
+fn failed_rollback_pauses_or_continues() {
     for (action, state) in [
         (FailureAction::Pause, State::RollbackPaused),
         (FailureAction::Continue, State::RollbackStarted),
@@ -100,7 +100,7 @@ fn a_rollback_that_fails_is_paused_or_goes_on() {
 }
 
 #[test]
-fn failures_on_the_way_back_within_the_ratio_are_borne() {
+fn rollback_tolerates_failures_within_the_ratio() {
     let mut lab = taken_back(
         4,
         UpdateConfig {
@@ -133,7 +133,7 @@ fn a_rollback_is_watched_for_its_own_monitor_period() {
 }
 
 #[test]
-fn without_a_monitor_period_a_task_is_watched_until_its_health_check_could_fail() {
+fn default_monitor_period_covers_the_health_check() {
     for (fails_after, expected) in [(31, State::Paused), (36, State::Completed)] {
         let mut lab = Lab::new(1);
         lab.add_service("web", 1, |_| {});

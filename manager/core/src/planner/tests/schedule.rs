@@ -45,7 +45,7 @@ fn verdict(lab: &Lab, service: &str) -> Verdict {
 }
 
 #[test]
-fn a_verdict_counts_nodes_by_what_is_in_the_way() {
+fn verdict_counts_nodes_by_rejection_reason() {
     let mut lab = Lab::new(6);
     for id in ["n1", "n2", "n3"] {
         lab.edit_node_spec(id, |s| drop(s.labels.insert("zone".into(), "us".into())));
@@ -88,7 +88,7 @@ fn a_verdict_counts_nodes_by_what_is_in_the_way() {
 }
 
 #[test]
-fn a_waiting_task_keeps_the_most_frequent_reasons_and_an_explanation_has_them_all() {
+fn pending_task_keeps_top_reasons_and_explain_shows_all() {
     const NODES: usize = 13;
     for (value, told) in [("yes", 10), (&*"x".repeat(400), 3)] {
         let mut lab = Lab::new(NODES);
@@ -118,7 +118,7 @@ fn a_waiting_task_keeps_the_most_frequent_reasons_and_an_explanation_has_them_al
 }
 
 #[test]
-fn a_waiting_task_is_placed_the_moment_something_helps() {
+fn pending_task_is_placed_as_soon_as_it_fits() {
     type Help = (&'static str, fn(&mut Lab));
     let helps: [Help; 4] = [
         ("a label", |lab| {
@@ -160,7 +160,7 @@ fn a_waiting_task_is_placed_the_moment_something_helps() {
 }
 
 #[test]
-fn reserved_memory_is_kept_free_until_the_task_has_ended() {
+fn memory_stays_reserved_until_the_task_ends() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 5, |s| reserve_memory(s, 1 << 30));
     lab.decide();
@@ -172,7 +172,7 @@ fn reserved_memory_is_kept_free_until_the_task_has_ended() {
 }
 
 #[test]
-fn reserved_cpus_are_kept_free_until_the_task_has_ended() {
+fn cpus_stay_reserved_until_the_task_ends() {
     let mut lab = Lab::new(1);
     lab.add_service("web", 3, |s| {
         let cpus = Resources {
@@ -190,7 +190,7 @@ fn reserved_cpus_are_kept_free_until_the_task_has_ended() {
 }
 
 #[test]
-fn a_host_port_is_given_once_per_node() {
+fn host_port_is_allocated_once_per_node() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 3, |s| host_port(s, 80));
     lab.decide();
@@ -205,7 +205,7 @@ fn a_host_port_is_given_once_per_node() {
 }
 
 #[test]
-fn a_node_has_no_more_replicas_than_allowed() {
+fn max_replicas_per_node_is_enforced() {
     let mut lab = Lab::new(2);
     lab.add_service("web", 5, |s| placement(s).max_replicas = 2);
     lab.decide();
@@ -238,7 +238,7 @@ fn a_platform_is_matched_by_any_of_its_names() {
 }
 
 #[test]
-fn a_log_driver_counts_where_the_node_lists_any() {
+fn log_driver_is_checked_if_node_lists_drivers() {
     let mut lab = Lab::new(1);
     let driver = |s: &mut ServiceSpec| {
         s.task.as_mut().unwrap().log_driver = Some(LogDriver {
@@ -269,7 +269,7 @@ fn a_log_driver_counts_where_the_node_lists_any() {
 }
 
 #[test]
-fn an_empty_swarm_is_said_to_be_empty() {
+fn empty_swarm_is_reported() {
     let mut lab = Lab::new(0);
     lab.add_service("web", 1, |_| {});
     lab.decide();
@@ -280,7 +280,7 @@ fn an_empty_swarm_is_said_to_be_empty() {
 }
 
 #[test]
-fn a_global_task_is_judged_by_its_own_node() {
+fn global_task_is_checked_against_its_own_node() {
     let mut lab = Lab::new(2);
     lab.add_service("filler", 1, |s| {
         reserve_memory(s, 4 << 30);
@@ -327,7 +327,7 @@ fn a_node_where_tasks_keep_failing_is_avoided() {
 }
 
 #[test]
-fn thousands_of_tasks_are_decided_in_several_entries() {
+fn large_decision_is_split_across_log_entries() {
     let mut lab = Lab::new(50);
     lab.add_service("web", 5_000, |_| {});
     let mut entries = 0;
@@ -340,7 +340,7 @@ fn thousands_of_tasks_are_decided_in_several_entries() {
 }
 
 #[test]
-fn a_host_port_is_kept_until_the_task_of_a_removed_service_has_stopped() {
+fn removed_service_holds_host_port_until_task_stops() {
     let mut lab = Lab::new(1);
     lab.add_service("old", 1, |s| host_port(s, 80));
     lab.run_workers();

@@ -6,7 +6,7 @@ use crate::planner::testing::Lab;
 use crate::state::TRANSACTION_BYTES_MAX;
 
 #[test]
-fn a_service_that_would_fit_into_no_log_entry_stays_as_it_is() {
+fn service_too_large_for_a_log_entry_is_left_unchanged() {
     let mut lab = Lab::new(1);
     for (name, bytes) in [("small", 1), ("large", TRANSACTION_BYTES_MAX)] {
         lab.add_service(name, 1, |spec| {

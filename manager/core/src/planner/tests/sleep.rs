@@ -62,7 +62,7 @@ fn problems(lab: &Lab) -> String {
 }
 
 #[test]
-fn a_closed_service_keeps_its_task_and_does_not_sleep_once_reopened() {
+fn reopened_service_keeps_its_task_and_stays_awake() {
     let mut lab = Lab::new(1);
     create(&mut lab, "web", |_| {});
     let task = lab.task("web", 1);
@@ -145,7 +145,7 @@ fn a_failed_start_is_reported_until_the_next_one() {
 }
 
 #[test]
-fn a_task_that_found_no_node_is_a_failed_start() {
+fn unschedulable_task_counts_as_a_failed_start() {
     let mut lab = Lab::new(1);
     let nowhere = |spec: &mut ServiceSpec| {
         placement(spec).constraints = vec!["node.labels.a==b".to_owned()];
@@ -201,7 +201,7 @@ fn outcome(lab: &mut Lab) -> (State, bool) {
 }
 
 #[test]
-fn a_release_wakes_the_service_and_is_rolled_back_if_it_fails() {
+fn release_wakes_service_and_rolls_back_on_failure() {
     for replicas in [0, 1] {
         assert_eq!(outcome(&mut released(replicas)), (State::Completed, true));
         let mut lab = released(replicas);

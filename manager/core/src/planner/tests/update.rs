@@ -39,7 +39,7 @@ pub(super) fn status(lab: &Lab) -> (State, String) {
 }
 
 #[test]
-fn a_change_of_nothing_that_tasks_have_restarts_nothing() {
+fn non_template_change_restarts_nothing() {
     let mut lab = with_update(3, UpdateConfig::default());
     let before = lab.format_records("web");
     lab.update_spec("web", false, |s| {
@@ -51,7 +51,7 @@ fn a_change_of_nothing_that_tasks_have_restarts_nothing() {
 }
 
 #[test]
-fn slots_are_replaced_so_many_at_a_time() {
+fn update_honours_parallelism() {
     let mut lab = with_update(
         5,
         UpdateConfig {
@@ -72,7 +72,7 @@ fn slots_are_replaced_so_many_at_a_time() {
 }
 
 #[test]
-fn stop_first_starts_the_new_task_when_the_old_one_has_stopped() {
+fn stop_first_waits_for_old_task_to_stop() {
     let mut lab = with_update(
         1,
         UpdateConfig {
@@ -94,7 +94,7 @@ fn stop_first_starts_the_new_task_when_the_old_one_has_stopped() {
 }
 
 #[test]
-fn start_first_stops_the_old_task_when_the_new_one_runs() {
+fn start_first_waits_for_new_task_to_run() {
     let config = UpdateConfig {
         parallelism: 1,
         order: UpdateOrder::StartFirst.into(),
@@ -113,7 +113,7 @@ fn start_first_stops_the_old_task_when_the_new_one_runs() {
 }
 
 #[test]
-fn the_delay_passes_between_slots() {
+fn update_delay_applies_between_slots() {
     let config = UpdateConfig {
         parallelism: 1,
         delay_ns: 10 * SECOND,
@@ -175,7 +175,7 @@ fn a_failing_task_pauses_the_update() {
 }
 
 #[test]
-fn a_task_that_ends_while_the_update_is_paused_is_followed_by_its_like() {
+fn restart_during_paused_update_keeps_old_template() {
     let mut lab = with_update(
         2,
         UpdateConfig {
@@ -202,7 +202,7 @@ fn a_task_that_ends_while_the_update_is_paused_is_followed_by_its_like() {
 }
 
 #[test]
-fn an_update_that_fails_leaves_no_slot_to_tasks_that_do_not_run() {
+fn failed_update_leaves_no_slot_with_a_broken_task() {
     let config = UpdateConfig {
         parallelism: 1,
         ..UpdateConfig::default()
@@ -250,7 +250,7 @@ fn an_update_that_fails_leaves_no_slot_to_tasks_that_do_not_run() {
 }
 
 #[test]
-fn a_new_task_that_fails_after_the_update_has_failed_is_followed_by_what_was_before() {
+fn new_task_failing_after_failed_update_is_reverted() {
     let mut lab = with_update(3, UpdateConfig::default());
     lab.update_spec("web", true, force);
     lab.run_workers();
@@ -291,7 +291,7 @@ fn a_failure_after_the_monitor_period_does_not_count() {
 }
 
 #[test]
-fn failures_within_the_ratio_are_borne() {
+fn update_tolerates_failures_within_the_ratio() {
     let config = UpdateConfig {
         parallelism: 4,
         max_failure_ratio: 0.25,
@@ -308,7 +308,7 @@ fn failures_within_the_ratio_are_borne() {
 }
 
 #[test]
-fn a_failed_update_is_rolled_back_where_that_is_asked_for() {
+fn failed_update_rolls_back_if_configured() {
     let config = UpdateConfig {
         parallelism: 1,
         failure_action: FailureAction::Rollback.into(),
@@ -350,7 +350,7 @@ fn a_failed_update_is_rolled_back_where_that_is_asked_for() {
 }
 
 #[test]
-fn an_update_whose_way_back_was_removed_is_paused_in_words() {
+fn update_pauses_with_reason_if_rollback_is_impossible() {
     let config = UpdateConfig {
         parallelism: 1,
         failure_action: FailureAction::Rollback.into(),
@@ -394,7 +394,7 @@ fn an_update_whose_way_back_was_removed_is_paused_in_words() {
 }
 
 #[test]
-fn a_placement_that_rules_out_a_node_moves_tasks_slot_by_slot() {
+fn placement_change_moves_tasks_slot_by_slot() {
     let mut lab = with_update(
         3,
         UpdateConfig {
@@ -447,7 +447,7 @@ fn scaling_does_not_count_as_an_update() {
 }
 
 #[test]
-fn an_update_waits_for_a_node_that_is_not_heard_of() {
+fn update_waits_for_an_unresponsive_node() {
     let mut lab = with_update(3, UpdateConfig::default());
     let silent = lab.task("web", 1).node_id;
     lab.set_node_state(&silent, skep_proto::v1::NodeState::Suspect);
@@ -481,7 +481,7 @@ pub(super) fn counts(lab: &Lab) -> (u64, u64, u64) {
 }
 
 #[test]
-fn an_update_that_finds_no_node_ends_as_its_failure_action_says() {
+fn unschedulable_update_follows_its_failure_action() {
     for (action, end) in [
         (FailureAction::Pause, State::Paused),
         (FailureAction::Rollback, State::RollbackCompleted),
@@ -536,7 +536,7 @@ fn without_a_progress_deadline_an_update_waits_for_ever() {
 }
 
 #[test]
-fn a_task_that_fails_again_after_its_restart_is_one_failure() {
+fn repeated_failure_after_restart_counts_once() {
     let config = UpdateConfig {
         parallelism: 1,
         max_failure_ratio: 0.5,
@@ -562,7 +562,7 @@ fn a_task_that_fails_again_after_its_restart_is_one_failure() {
 }
 
 #[test]
-fn progress_is_told_as_slots_get_through_their_monitor_period() {
+fn progress_advances_as_slots_pass_monitoring() {
     let mut lab = with_update(
         3,
         UpdateConfig {

@@ -85,7 +85,7 @@ fn record(lab: &mut Lab, slot: u64, error: &str) {
 }
 
 #[test]
-fn each_slot_is_backed_up_in_turn_and_a_missed_time_is_made_up_for() {
+fn slots_are_backed_up_in_turn_and_missed_runs_catch_up() {
     let mut lab = start(2, OWN);
     assert_eq!(due(&lab), Some((1, "db-1".to_owned())));
     // Nobody led for hours.
@@ -108,7 +108,7 @@ fn each_slot_is_backed_up_in_turn_and_a_missed_time_is_made_up_for() {
 }
 
 #[test]
-fn one_that_fails_holds_up_no_other_and_new_settings_are_tried_at_once() {
+fn failure_blocks_no_other_backup_and_new_settings_retry() {
     let mut lab = start(2, OWN);
     lab.advance_time(HOUR);
     record(&mut lab, 1, "the disk is full");
@@ -131,7 +131,7 @@ fn one_that_fails_holds_up_no_other_and_new_settings_are_tried_at_once() {
 }
 
 #[test]
-fn nothing_is_due_while_the_service_stands_still_or_there_is_no_place() {
+fn no_backup_is_due_if_stopped_or_without_destination() {
     let mut lab = start(1, OWN);
     lab.set_stopped("db", true);
     lab.decide();
@@ -169,7 +169,7 @@ fn a_volume_that_slots_share_is_backed_up_once() {
 }
 
 #[test]
-fn failures_with_one_reason_are_one_problem() {
+fn failures_with_the_same_reason_are_grouped() {
     let mut lab = start(2, OWN);
     lab.advance_time(HOUR);
     record(&mut lab, 1, "there is no directory /srv");
@@ -184,7 +184,7 @@ fn failures_with_one_reason_are_one_problem() {
 }
 
 #[test]
-fn slots_beyond_the_limit_have_backups_only_if_they_had_them() {
+fn slots_over_the_limit_keep_only_existing_backups() {
     fn having<'a>(slots: &[u64], status: &'a SlotBackup) -> StatusBySlot<'a> {
         slots.iter().map(|slot| ((*slot, ""), status)).collect()
     }
@@ -206,7 +206,7 @@ fn slots_beyond_the_limit_have_backups_only_if_they_had_them() {
 }
 
 #[test]
-fn new_nodes_of_a_global_service_get_its_task_though_it_has_all_backups_it_may_have() {
+fn backup_limit_does_not_block_new_global_tasks() {
     let mut lab = Lab::new(20);
     has_place(&mut lab, Some("/srv"));
     lab.add_service("agent", 0, |spec| {
@@ -255,7 +255,7 @@ fn new_nodes_of_a_global_service_get_its_task_though_it_has_all_backups_it_may_h
 }
 
 #[test]
-fn a_service_with_all_backups_that_it_may_have_fits_into_the_log() {
+fn service_at_the_backup_limit_fits_in_the_log() {
     let outcome = |error: usize, name: usize| BackupOutcome {
         at_ns: Nanos::MAX,
         host: "h".repeat(30),
@@ -301,7 +301,7 @@ fn run_now(lab: &mut Lab, volume: &str) -> Result<(), String> {
 }
 
 #[test]
-fn a_requested_backup_is_made_once_also_of_a_stopped_or_idle_service() {
+fn requested_backup_runs_once_even_if_stopped_or_idle() {
     let rests: [fn(&mut Lab); 3] = [
         |lab| lab.set_stopped("db", true),
         |lab| lab.scale("db", 0),
@@ -364,7 +364,7 @@ fn only_the_current_copy_is_backed_up_and_its_file_is_recorded() {
 }
 
 #[test]
-fn volumes_whose_files_would_be_named_alike_prune_only_their_own() {
+fn similarly_named_volumes_prune_only_their_own_backups() {
     let mut lab = start_recorded("main-data");
     lab.add_service("db-main", 1, |spec| hourly(spec, "data"));
     lab.run_workers();

@@ -133,7 +133,7 @@ impl Lab {
 }
 
 #[test]
-fn a_service_comes_back_to_its_data() {
+fn service_returns_to_the_node_with_its_data() {
     let mut lab = with_db();
     let steps: [fn(&mut Lab); 4] = [
         |lab| lab.update_spec("db", true, |_| {}),
@@ -163,7 +163,7 @@ fn a_service_comes_back_to_its_data() {
 }
 
 #[test]
-fn all_tasks_that_mount_a_single_copy_run_where_it_is() {
+fn tasks_sharing_a_single_copy_run_on_its_node() {
     let mut lab = lab();
     lab.add_service("db", 1, mount("data"));
     lab.add_service("dump", 2, mount("data"));
@@ -181,7 +181,7 @@ fn all_tasks_that_mount_a_single_copy_run_where_it_is() {
 }
 
 #[test]
-fn a_global_service_that_gains_a_single_volume_leaves_the_other_nodes() {
+fn single_volume_confines_global_service_to_one_node() {
     let mut lab = with_db();
     lab.add_service("agent", 0, global);
     lab.run_workers();
@@ -192,7 +192,7 @@ fn a_global_service_that_gains_a_single_volume_leaves_the_other_nodes() {
 }
 
 #[test]
-fn scaling_up_keeps_a_single_copy_and_says_so() {
+fn scale_up_keeps_single_copy_and_warns() {
     let mut lab = with_db();
     let said = lab.ok(Verb::ScaleService(ScaleService {
         service: "db".into(),
@@ -207,7 +207,7 @@ fn scaling_up_keeps_a_single_copy_and_says_so() {
 }
 
 #[test]
-fn replicas_with_a_copy_each_return_to_the_nodes_that_have_one() {
+fn replicas_return_to_nodes_that_hold_a_copy() {
     let mut lab = lab();
     lab.has("n1", "copy1");
     lab.has("n3", "copy3");
@@ -239,7 +239,7 @@ fn the_swarm_can_ignore_volumes() {
 }
 
 #[test]
-fn a_drain_takes_the_data_along() {
+fn drain_moves_the_volume() {
     let mut lab = with_db();
     lab.set_availability("n1", Availability::Drain);
     lab.run_workers();
@@ -260,7 +260,7 @@ fn a_drain_takes_the_data_along() {
 }
 
 #[test]
-fn a_move_that_fails_leaves_the_task_on_its_copy() {
+fn failed_move_keeps_task_on_its_current_copy() {
     let mut lab = with_db();
     lab.set_availability("n1", Availability::Drain);
     lab.run_workers();
@@ -286,7 +286,7 @@ fn a_move_that_fails_leaves_the_task_on_its_copy() {
 }
 
 #[test]
-fn a_task_that_may_run_nowhere_else_stops_for_a_drain() {
+fn drain_stops_task_that_cannot_run_elsewhere() {
     let mut lab = with_db();
     lab.update_spec("db", false, on("n1"));
     lab.set_availability("n1", Availability::Drain);
@@ -421,7 +421,7 @@ fn a_host_that_joins_again_is_recognised_by_its_copy() {
 }
 
 #[test]
-fn a_volume_that_the_engine_lost_is_not_created_again_unasked() {
+fn lost_volume_is_not_silently_recreated() {
     let mut lab = with_db();
     lab.scale("db", 0);
     lab.run_workers();

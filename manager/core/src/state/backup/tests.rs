@@ -39,7 +39,7 @@ fn outcome(at_ns: Nanos, error: &str) -> BackupOutcome {
 }
 
 #[test]
-fn one_backup_makes_up_for_all_missed_times() {
+fn one_backup_catches_up_all_missed_runs() {
     let mut cluster = of(daily());
     assert_eq!(begins_at(&cluster), Some(DAY + 3 * HOUR));
     let now = DAY + 75 * HOUR + HOUR / 2;
@@ -49,7 +49,7 @@ fn one_backup_makes_up_for_all_missed_times() {
 }
 
 #[test]
-fn a_host_whose_clock_is_ahead_does_not_write_two() {
+fn fast_host_clock_causes_no_duplicate_backup() {
     let mut cluster = of(daily());
     let due = DAY + 3 * HOUR;
     record(&mut cluster, due, outcome(due, ""), due - SECOND_NS);
@@ -57,7 +57,7 @@ fn a_host_whose_clock_is_ahead_does_not_write_two() {
 }
 
 #[test]
-fn a_failure_is_tried_again_after_growing_pauses_until_it_works() {
+fn failed_backup_is_retried_with_backoff() {
     let mut cluster = of(daily());
     let due = DAY + 3 * HOUR;
     let (mut now, mut pauses) = (due, Vec::new());
@@ -82,7 +82,7 @@ fn a_failure_is_tried_again_after_growing_pauses_until_it_works() {
 }
 
 #[test]
-fn new_settings_are_tried_at_once_if_a_backup_is_owed() {
+fn new_settings_retry_an_overdue_backup_at_once() {
     let mut cluster = of(daily());
     let due = DAY + 3 * HOUR;
     record(&mut cluster, due, outcome(due, "no such directory"), due);
@@ -105,7 +105,7 @@ fn new_settings_are_tried_at_once_if_a_backup_is_owed() {
 }
 
 #[test]
-fn an_outcome_that_comes_too_late_changes_no_plan() {
+fn late_outcome_does_not_change_the_schedule() {
     let mut cluster = of(daily());
     let due = DAY + 3 * HOUR;
     record(&mut cluster, due, outcome(due, ""), due);
@@ -126,7 +126,7 @@ fn an_outcome_that_comes_too_late_changes_no_plan() {
 }
 
 #[test]
-fn a_corrected_clock_keeps_the_time_of_day_and_what_is_owed() {
+fn clock_correction_keeps_schedule_and_overdue_backup() {
     let mut cluster = of(daily());
     // The clock was 2 hours ahead: it is the evening before.
     shift_schedule(&mut cluster, -2 * HOUR, DAY - 2 * HOUR);
@@ -170,7 +170,7 @@ fn only_old_files_of_the_same_schedule_are_removed() {
 }
 
 #[test]
-fn a_schedule_that_cannot_work_is_refused_by_its_field() {
+fn invalid_schedule_error_names_the_field() {
     type Break = fn(&mut BackupSchedule);
     let private = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX";
     assert_eq!(validate("backup", &daily()), Ok(()));
@@ -224,7 +224,7 @@ fn a_schedule_is_stored_with_its_defaults() {
 }
 
 #[test]
-fn files_under_earlier_names_count_towards_those_to_keep() {
+fn files_with_earlier_names_count_towards_retention() {
     let name =
         |owner: &str, day: i64| volume_file_name("c1", owner, "data", day * 86_400 * SECOND_NS);
     let names = [

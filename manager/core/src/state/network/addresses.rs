@@ -126,7 +126,7 @@ mod tests {
     proptest! {
         /// Compares the bitmap with a plain set.
         #[test]
-        fn it_is_a_set(
+        fn behaves_like_a_set(
             first in 100_u32..400,
             len in 6_u32..300,
             kept in prop::collection::btree_set(100_u32..700, 0..5),

@@ -84,7 +84,7 @@ fn make(world: &mut World, spec: &NetworkSpec) -> Result<String> {
 }
 
 #[test]
-fn what_a_network_cannot_be_is_refused_by_its_field() {
+fn invalid_network_error_names_the_field() {
     let spec = named("back");
     for (spec, field) in [
         (named(""), "spec.name"),
@@ -125,7 +125,7 @@ fn what_a_network_cannot_be_is_refused_by_its_field() {
 }
 
 #[test]
-fn a_subnet_is_completed_and_its_parts_lie_within() {
+fn subnet_gets_defaults_and_contains_its_ranges() {
     let wanted = Subnet {
         subnet: "10.9.0.0/24".into(),
         range: "10.9.0.128/25".into(),
@@ -185,7 +185,7 @@ fn subnets_come_from_the_pool_until_it_is_empty() {
 }
 
 #[test]
-fn a_subnet_that_is_somebodys_is_refused_by_name() {
+fn subnet_conflict_error_names_the_owner() {
     let mut world = pool_of(&[], 0);
     assert_eq!(make(&mut world, &named("web")).unwrap(), "10.0.0.0/20");
     put(&mut world, node("a", "192.168.3.4"));
@@ -204,7 +204,7 @@ fn a_subnet_that_is_somebodys_is_refused_by_name() {
 }
 
 #[test]
-fn pools_are_checked_when_the_swarm_is_founded() {
+fn pools_are_validated_at_swarm_init() {
     let spec = |pools: &[&str], subnet_bits, data_path_port| ClusterSpec {
         address_pools: pools.iter().map(|&p| p.to_owned()).collect(),
         subnet_bits,

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_are_replaced_for_another_address_and_not_for_more_of_them() {
+    fn changing_an_address_replaces_tasks_but_adding_does_not() {
         let task = |addrs: &[&str]| spec(1, "", addrs).task.unwrap();
         let one = task(&["10.9.0.5"]);
         assert!(!task_addrs_differ(&one, &task(&["10.9.0.5", "10.9.0.6"])));

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn each_has_a_name_and_a_container_of_its_own() {
+    fn each_companion_needs_a_name_and_a_container() {
         assert_eq!(refusal(vec![companion("a"), companion("b")]), None);
         let field = |i: usize, rest: &str| Some(format!("task.companions[{i}].{rest}"));
         let twice = vec![companion("a"), companion("a")];
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_all_containers_share_is_set_at_the_main_one() {
+    fn shared_settings_belong_on_the_main_container() {
         let field = |rest: &str| Some(format!("task.companions[0].container.{rest}"));
         let refused = refusal(with(|_, c| c.hostname = "proxy".to_owned()));
         assert_eq!(refused, field("hostname"));

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn two_files_are_not_at_one_place() {
+    fn duplicate_file_targets_are_rejected() {
         assert_eq!(
             check(&[file("a", ""), file("b", "x/y")], &[file("a", "")]),
             Ok(())
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_has_its_range() {
+    fn every_field_is_range_checked() {
         let with = |change: fn(&mut FileReference)| {
             let mut reference = file("a", "");
             change(&mut reference);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_canonical_form_says_everything_and_stays() {
+    fn canonical_form_fills_defaults_and_is_idempotent() {
         let mut spec = ContainerSpec {
             secrets: vec![file("b", ""), file("a", "")],
             ..ContainerSpec::default()

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_engine_can_pull_is_valid() {
+    fn pullable_references_are_valid() {
         let digest = format!("alpine@sha256:{}", "0a".repeat(32));
         for image in [
             "alpine",
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_engine_can_pull_is_refused() {
+    fn unpullable_references_are_rejected() {
         let id = "ab".repeat(32);
         for image in [
             "",
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_a_whole_digest() {
+    fn image_id_must_be_a_full_digest() {
         let id = format!("sha256:{}", "0a".repeat(32));
         assert_eq!(validate_id("image_id", &id), Ok(()));
         assert_eq!(validate_id("image_id", ""), Ok(()));

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn attachments_do_not_contradict_each_other() {
+    fn conflicting_attachments_are_rejected() {
         assert_eq!(
             validate("n", &[on("a", &["db", "db.internal"]), on("b", &[])]),
             Ok(())

@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_placeholders_are_taken_with_or_without_blanks() {
+    fn known_placeholders_allow_optional_spaces() {
         for text in [
             "",
             "plain }} text",
@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_or_unclosed_placeholder_names_the_known_ones() {
+    fn bad_placeholder_error_lists_valid_ones() {
         for text in [
             "{{.Node.Hostname",
             "{{}}",

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_of_a_placement_has_its_range() {
+    fn placement_fields_are_range_checked() {
         let with = |change: &dyn Fn(&mut Placement)| {
             let mut wanted = Placement::default();
             change(&mut wanted);
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn preferences_that_do_nothing_are_taken_with_a_warning() {
+    fn ineffective_preferences_produce_a_warning() {
         let warnings = |descriptors: &[&str]| {
             let wanted = Placement {
                 spread_over: descriptors.iter().map(|d| (*d).to_owned()).collect(),
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn gpus_are_a_number_or_ids() {
+    fn gpus_are_a_count_or_ids() {
         let with = |count, ids: &[&str]| {
             validate_generic(&TaskSpec {
                 gpus: Some(GpuRequest {

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_of_a_volume_that_stays() {
+    fn backup_requires_a_persistent_volume() {
         let refused = |spec: ServiceSpec| validate(&spec).map_err(|error| error.field);
         let at = |field: &str| Err(format!("volume_backups[{field}"));
         assert_eq!(refused(spec(&["db"], "db")), Ok(()));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_are_counted_in_all_slots() {
+    fn backup_count_covers_all_slots() {
         let with = |volumes: usize, mode: Mode| {
             let mut spec = spec(&["db"], "db");
             spec.volume_backups = vec![spec.volume_backups[0].clone(); volumes];
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_schedules_are_stored_alike() {
+    fn equivalent_schedules_are_stored_identically() {
         let mut spec = spec(&["db"], "db");
         canonical(&mut spec);
         let stored = &spec.volume_backups[0];

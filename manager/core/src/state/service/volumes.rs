@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_named_after_its_slot_is_its_own() {
+    fn volume_named_after_its_slot_is_per_slot() {
         assert!(has_volume_per_slot(&volume("data-{{.Task.Slot}}", "")));
         assert!(has_volume_per_slot(&volume("d{{ .Task.Slot }}", "local")));
         assert!(has_volume_per_slot(&volume("data-{{.Task.Index}}", "")));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn local_data_is_whatever_does_not_move_along() {
+    fn local_volumes_and_binds_count_as_local_data() {
         assert!(has_local_data(&volume("data", "")));
         assert!(!has_local_data(&volume("data", "nfs")));
         let mut scratch = volume("scratch-{{.Task.ID}}", "");

@@ -39,7 +39,7 @@ fn recorded(due_at_ns: i64, error: &str) -> Verb {
 }
 
 #[test]
-fn a_schedule_is_set_followed_and_switched_off() {
+fn schedule_can_be_set_run_and_disabled() {
     let mut swarm = Swarm::founded();
     let refused = swarm.err(set(&swarm, Some(BackupSchedule::default())));
     assert_eq!(
@@ -71,7 +71,7 @@ fn a_schedule_is_set_followed_and_switched_off() {
 }
 
 #[test]
-fn a_swarm_can_be_founded_with_a_schedule() {
+fn swarm_init_accepts_a_backup_schedule() {
     let mut init = init_cluster();
     init.cluster.as_mut().unwrap().spec = Some(ClusterSpec {
         backup: Some(schedule()),

@@ -12,7 +12,7 @@ fn update(swarm: &Swarm, edit: impl FnOnce(&mut UpdateCluster)) -> Verb {
 }
 
 #[test]
-fn a_swarm_is_founded_once_with_its_first_manager() {
+fn swarm_is_initialised_once_with_its_first_manager() {
     let mut swarm = Swarm::founded();
     let node = swarm.node(NODE);
     assert_eq!(node.role(), Role::Manager);
@@ -25,7 +25,7 @@ fn a_swarm_is_founded_once_with_its_first_manager() {
 }
 
 #[test]
-fn a_swarm_is_not_founded_without_a_root_its_tokens_and_sound_ids() {
+fn swarm_init_requires_root_ca_tokens_and_valid_ids() {
     type Break = fn(&mut InitCluster);
     let broken: [(&str, Break); 6] = [
         ("cluster", |v| v.cluster = None),
@@ -57,7 +57,7 @@ fn a_swarm_is_not_founded_without_a_root_its_tokens_and_sound_ids() {
 }
 
 #[test]
-fn the_key_of_the_root_is_never_in_an_answer() {
+fn root_ca_key_is_never_in_a_response() {
     let mut swarm = Swarm::default();
     let shown = swarm.ok(Verb::InitCluster(init_cluster()));
     let Some(object::Object::Cluster(cluster)) = shown.object.unwrap().object else {
@@ -68,7 +68,7 @@ fn the_key_of_the_root_is_never_in_an_answer() {
 }
 
 #[test]
-fn a_token_rotates_to_the_secret_that_the_edge_prepared() {
+fn token_rotation_uses_the_prepared_secret() {
     let mut swarm = Swarm::founded();
     let before = swarm.cluster().join_tokens.unwrap();
     let error = swarm.err(update(&swarm, |v| v.rotate_worker_token = true));
@@ -91,7 +91,7 @@ fn a_token_rotates_to_the_secret_that_the_edge_prepared() {
 }
 
 #[test]
-fn a_spec_is_guarded_by_its_version() {
+fn spec_update_checks_the_version() {
     let mut swarm = Swarm::founded();
     let change = update(&swarm, |v| {
         v.spec = Some(ClusterSpec {
@@ -120,7 +120,7 @@ fn rotate(root_ca: RootCa, join_tokens: Option<JoinTokens>) -> Verb {
 }
 
 #[test]
-fn a_root_is_exchanged_in_two_steps_that_part_nobody() {
+fn two_phase_root_rotation_disconnects_no_node() {
     let mut swarm = Swarm::founded();
     let one = swarm.cluster().root_ca.unwrap();
     let two = RootCa {
@@ -176,7 +176,7 @@ fn spec_with(autolock: bool) -> ClusterSpec {
 }
 
 #[test]
-fn an_unlock_key_comes_and_goes_with_the_lock_and_changes_when_it_is_to() {
+fn unlock_key_follows_autolock_and_rotates_on_request() {
     let mut swarm = Swarm::founded();
     let key = |byte: u8| vec![byte; 32];
     let refused = swarm.err(update(&swarm, |v| v.rotate_unlock_key = true));

@@ -83,7 +83,7 @@ fn revisions(swarm: &Swarm) -> Vec<String> {
 }
 
 #[test]
-fn a_name_is_taken_in_whatever_case_and_per_kind() {
+fn names_are_unique_per_kind_ignoring_case() {
     let mut swarm = Swarm::founded();
     swarm.ok(secret("Key", "x"));
     let error = swarm.err(secret("kEY", "y"));
@@ -94,7 +94,7 @@ fn a_name_is_taken_in_whatever_case_and_per_kind() {
 }
 
 #[test]
-fn nobody_is_shown_what_a_secret_holds() {
+fn secret_data_is_never_returned() {
     let mut swarm = Swarm::founded();
     for verb in [
         secret("key", "hunter2"),
@@ -108,7 +108,7 @@ fn nobody_is_shown_what_a_secret_holds() {
 }
 
 #[test]
-fn a_reference_is_completed_or_refused() {
+fn file_reference_is_resolved_or_rejected() {
     let mut swarm = Swarm::founded();
     let key = swarm.ok(secret("Key", "x")).id;
     swarm.ok(create(using("web", &["kEy"])));
@@ -149,7 +149,7 @@ fn a_reference_is_completed_or_refused() {
 }
 
 #[test]
-fn another_content_rolls_the_services_and_is_rolled_back() {
+fn new_content_updates_services_and_can_roll_back() {
     let mut swarm = Swarm::founded();
     let old = swarm.ok(secret("key", "one")).id;
     swarm.ok(create(using("web", &["key"])));
@@ -189,7 +189,7 @@ fn another_content_rolls_the_services_and_is_rolled_back() {
 }
 
 #[test]
-fn services_may_stay_and_labels_roll_nobody() {
+fn service_update_is_optional_and_labels_trigger_none() {
     let mut swarm = Swarm::founded();
     let old = swarm.ok(secret("key", "one")).id;
     swarm.ok(create(using("web", &["key"])));
@@ -226,7 +226,7 @@ fn services_may_stay_and_labels_roll_nobody() {
 }
 
 #[test]
-fn an_old_revision_goes_with_its_last_user() {
+fn old_revision_is_removed_with_its_last_user() {
     let mut swarm = Swarm::founded();
     swarm.ok(secret("key", "one"));
     swarm.ok(Verb::UpdateFile(update(&swarm, "key", "two")));
@@ -276,7 +276,7 @@ fn a_revision_is_kept_while_a_task_has_it() {
 }
 
 #[test]
-fn what_is_in_use_is_not_removed() {
+fn file_in_use_cannot_be_removed() {
     let mut swarm = Swarm::founded();
     swarm.ok(secret("key", "one"));
     swarm.ok(create(using("web", &["key"])));
@@ -308,7 +308,7 @@ fn what_is_in_use_is_not_removed() {
 }
 
 #[test]
-fn what_an_update_may_go_back_to_is_kept_until_it_is_through() {
+fn rollback_revision_is_kept_until_update_completes() {
     use update_status::State;
     let mut swarm = Swarm::founded();
     swarm.ok(secret("key", "one"));
@@ -339,7 +339,7 @@ fn what_an_update_may_go_back_to_is_kept_until_it_is_through() {
 }
 
 #[test]
-fn the_largest_of_each_kind_fits_into_an_entry() {
+fn largest_secret_and_config_fit_in_a_log_entry() {
     let mut swarm = Swarm::founded();
     for (kind, bytes) in [
         (Kind::Secret, file::SECRET_BYTES_MAX),
@@ -372,7 +372,7 @@ fn the_largest_of_each_kind_fits_into_an_entry() {
 }
 
 #[test]
-fn objects_of_kubernetes_are_not_pruned() {
+fn kubernetes_objects_are_not_pruned() {
     let mut swarm = Swarm::founded();
     let mut kept = file_spec("kept", b"{}");
     let label = skep_proto::names::KUBE_LABEL.to_owned();

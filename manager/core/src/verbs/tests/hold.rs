@@ -40,7 +40,7 @@ fn moved(holder: &str) -> Verb {
 }
 
 #[test]
-fn a_slot_has_one_holder_who_has_to_renew_in_time() {
+fn slot_hold_is_exclusive_and_expires_unless_renewed() {
     let mut swarm = swarm();
     assert!(
         swarm

@@ -137,7 +137,7 @@ fn a_scheduled_job_waits_for_its_time_and_an_update_does_not_run_it() {
 }
 
 #[test]
-fn runs_asked_for_by_hand_keep_the_concurrency_policy() {
+fn manual_runs_honour_the_concurrency_policy() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(job("mail")));
     let error = swarm.err(run("mail"));
@@ -198,7 +198,7 @@ fn only_jobs_are_run_and_only_services_restarted() {
 }
 
 #[test]
-fn a_stopped_service_keeps_its_spec_and_stays_stopped_until_it_is_started() {
+fn stopped_service_keeps_its_spec_until_started() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(ServiceSpec {
         mode: Some(service_spec::Mode::Replicated(Replicated { replicas: 3 })),
@@ -232,7 +232,7 @@ fn a_stopped_service_keeps_its_spec_and_stays_stopped_until_it_is_started() {
 }
 
 #[test]
-fn a_stopped_job_is_not_run_and_starts_with_another_run() {
+fn stopped_job_cannot_run_and_restarts_with_a_new_run() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(job("mail")));
     swarm.ok(stop("mail", true));
@@ -266,7 +266,7 @@ fn after(name: &str, services: &[&str]) -> ServiceSpec {
 }
 
 #[test]
-fn a_service_may_wait_for_one_that_is_not_there_yet_but_not_for_itself() {
+fn service_may_depend_on_missing_service_but_not_itself() {
     let mut swarm = Swarm::founded();
     let response = swarm.ok(create(after("web", &["api"])));
     assert!(response.warnings[0].contains("api does not exist yet"));

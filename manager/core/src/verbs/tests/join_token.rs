@@ -26,7 +26,7 @@ fn ends_with(token: &LabelledToken, secret: char) -> bool {
 }
 
 #[test]
-fn a_role_and_its_labels_have_one_token() {
+fn one_token_per_role_and_label_set() {
     let mut swarm = Swarm::founded();
     let eu = [("zone", "eu")];
     let id = swarm.ok(create(&eu, false, 'a')).related;
@@ -46,7 +46,7 @@ fn a_role_and_its_labels_have_one_token() {
 }
 
 #[test]
-fn tokens_without_labels_or_secret_and_too_many_are_refused() {
+fn incomplete_or_excess_tokens_are_rejected() {
     let mut swarm = Swarm::founded();
     assert_eq!(swarm.err(create(&[], false, 'a')).field, "labels");
     assert_eq!(swarm.err(create(&[("", "x")], false, 'a')).field, "labels");
@@ -59,7 +59,7 @@ fn tokens_without_labels_or_secret_and_too_many_are_refused() {
 }
 
 #[test]
-fn another_root_gives_the_tokens_other_secrets() {
+fn root_rotation_changes_token_secrets() {
     let mut swarm = Swarm::founded();
     for zone in ["eu", "us"] {
         swarm.ok(create(&[("zone", zone)], false, 'a'));

@@ -176,7 +176,7 @@ const CASES: &[Case] = &[
 ];
 
 #[test]
-fn a_service_has_up_to_the_limit_of_each() {
+fn per_service_limits_are_enforced() {
     for (field, most, with) in CASES {
         let mut swarm = Swarm::founded();
         let error = swarm.err(create(with(most + 1)));
@@ -190,7 +190,7 @@ fn a_service_has_up_to_the_limit_of_each() {
 }
 
 #[test]
-fn a_service_beyond_a_limit_can_be_changed_but_gets_no_more() {
+fn service_over_a_limit_can_change_but_not_grow() {
     let mut swarm = Swarm::founded();
     let version = swarm.world.version() + 1;
     swarm.put(crate::testing::service("w", constrained(600), version));
@@ -227,7 +227,7 @@ fn a_service_beyond_a_limit_can_be_changed_but_gets_no_more() {
 }
 
 #[test]
-fn load_may_not_ask_for_more_slots_with_volumes_either() {
+fn autoscaling_cannot_exceed_the_volume_slot_limit() {
     let mut spec = with_volumes(1);
     spec.scaling = Some(Scaling {
         min: 1,
@@ -240,7 +240,7 @@ fn load_may_not_ask_for_more_slots_with_volumes_either() {
 }
 
 #[test]
-fn the_homes_of_a_service_do_not_keep_it_from_being_changed() {
+fn slot_homes_do_not_block_service_updates() {
     let mut swarm = Swarm::founded();
     let mut large = crate::testing::service("w", with_volumes(3), swarm.world.version() + 1);
     // Three long names take as much room as the homes of 50,000 slots.
@@ -264,7 +264,7 @@ fn the_homes_of_a_service_do_not_keep_it_from_being_changed() {
 }
 
 #[test]
-fn a_large_service_leaves_room_for_the_homes_of_its_slots() {
+fn service_size_limit_reserves_space_for_slot_homes() {
     let with = |letter: &str| {
         container(|c| {
             c.args = vec![letter.repeat(130 << 10); 3];
@@ -284,7 +284,7 @@ fn a_large_service_leaves_room_for_the_homes_of_its_slots() {
 }
 
 #[test]
-fn a_service_has_a_maximum_of_ports_that_fit_five_times() {
+fn port_limit_fits_five_times_in_the_size_limit() {
     let port = PortConfig {
         protocol: PortProtocol::Udp.into(),
         target_port: 65_535,
@@ -329,7 +329,7 @@ fn restart() -> Verb {
 }
 
 #[test]
-fn a_large_service_is_changed_and_rolled_back_while_older_tasks_run() {
+fn large_service_updates_and_rolls_back_with_old_tasks() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(large("a", 150)));
     swarm.place("t1", "web", 1, NODE, TaskState::Running);
@@ -346,7 +346,7 @@ fn a_large_service_is_changed_and_rolled_back_while_older_tasks_run() {
 }
 
 #[test]
-fn a_service_that_fills_the_log_entry_is_changed_without_its_previous_spec() {
+fn update_drops_previous_spec_if_log_entry_is_full() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(large("a", 255)));
     swarm.place("t1", "web", 1, NODE, TaskState::Running);

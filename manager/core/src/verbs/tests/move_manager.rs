@@ -22,7 +22,7 @@ fn enter(swarm: &mut Swarm, id: &str, raft_id: u64, addr: &str) {
 }
 
 #[test]
-fn a_manager_moves_to_an_address_that_no_other_one_has() {
+fn manager_moves_only_to_an_unused_address() {
     let mut swarm = Swarm::founded();
     enter(&mut swarm, "n2", 2, "10.0.0.2:2400");
     enter(&mut swarm, "n3", 3, "10.0.0.3:2400");

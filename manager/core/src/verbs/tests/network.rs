@@ -59,7 +59,7 @@ fn names(swarm: &Swarm, filters: Vec<FilterTerm>) -> Vec<String> {
 }
 
 #[test]
-fn a_swarm_has_an_ingress_network_from_the_start_and_one_only() {
+fn swarm_starts_with_exactly_one_ingress_network() {
     let mut swarm = Swarm::founded();
     let ingress = swarm.world.ingress().unwrap().clone();
     assert_eq!(ingress.name(), INGRESS);
@@ -81,7 +81,7 @@ fn a_swarm_has_an_ingress_network_from_the_start_and_one_only() {
 }
 
 #[test]
-fn a_network_is_found_by_name_and_by_the_beginning_of_its_id() {
+fn network_is_found_by_name_or_id_prefix() {
     let mut swarm = Swarm::founded();
     let made = swarm.ok(make("back"));
     assert_eq!(swarm.err(make("Back")).code(), Code::Exists);
@@ -99,7 +99,7 @@ fn a_network_is_found_by_name_and_by_the_beginning_of_its_id() {
 }
 
 #[test]
-fn services_are_on_networks_that_there_are() {
+fn service_networks_must_exist() {
     let mut swarm = Swarm::founded();
     let error = swarm.err(create(on("web", &["back"])));
     assert_eq!(error.field, "task.networks[0].network");
@@ -110,7 +110,7 @@ fn services_are_on_networks_that_there_are() {
 }
 
 #[test]
-fn a_network_in_use_stays_and_says_who_uses_it() {
+fn removing_a_network_in_use_fails_and_names_its_users() {
     let mut swarm = Swarm::founded();
     swarm.ok(make("back"));
     swarm.ok(create(on("web", &["back"])));
@@ -128,7 +128,7 @@ fn a_network_in_use_stays_and_says_who_uses_it() {
 }
 
 #[test]
-fn a_network_with_containers_that_are_no_tasks_stays_and_says_which() {
+fn standalone_containers_block_network_removal() {
     let mut swarm = Swarm::founded();
     let made = swarm.ok(Verb::CreateNetwork(CreateNetwork {
         spec: Some(NetworkSpec {
@@ -169,7 +169,7 @@ fn a_network_with_containers_that_are_no_tasks_stays_and_says_which() {
 }
 
 #[test]
-fn nobody_goes_back_to_a_network_that_was_removed() {
+fn rollback_to_a_removed_network_is_rejected() {
     let mut swarm = Swarm::founded();
     swarm.ok(make("back"));
     swarm.ok(create(on("web", &["back"])));
@@ -190,7 +190,7 @@ fn nobody_goes_back_to_a_network_that_was_removed() {
 }
 
 #[test]
-fn networks_are_listed_and_tidied_away_by_what_fits() {
+fn networks_are_listed_and_pruned_by_filter() {
     let mut swarm = Swarm::founded();
     for name in ["back", "front", "store_back"] {
         swarm.ok(make(name));
@@ -212,7 +212,7 @@ fn networks_are_listed_and_tidied_away_by_what_fits() {
 }
 
 #[test]
-fn what_networks_are_made_of_is_fixed_with_the_swarm() {
+fn network_settings_are_fixed_at_swarm_init() {
     let mut swarm = Swarm::founded();
     let with = |swarm: &Swarm, spec: ClusterSpec| {
         Verb::UpdateCluster(UpdateCluster {
@@ -233,7 +233,7 @@ fn what_networks_are_made_of_is_fixed_with_the_swarm() {
 }
 
 #[test]
-fn a_chosen_address_is_of_the_network_and_nobody_elses() {
+fn static_address_must_be_in_subnet_and_unused() {
     let mut swarm = Swarm::founded();
     swarm.ok(Verb::CreateNetwork(CreateNetwork {
         spec: Some(NetworkSpec {

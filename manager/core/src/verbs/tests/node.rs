@@ -71,7 +71,7 @@ fn seen(id: &str) -> Verb {
 }
 
 #[test]
-fn a_node_registers_once_and_keeps_what_the_operator_wants_when_it_asks_again() {
+fn repeated_registration_keeps_operator_settings() {
     let mut swarm = Swarm::founded();
     swarm.join("n2", Role::Worker);
     assert_eq!(swarm.node("n2").state(), NodeState::Unknown);
@@ -93,7 +93,7 @@ fn a_node_registers_once_and_keeps_what_the_operator_wants_when_it_asks_again() 
 }
 
 #[test]
-fn a_nodes_spec_is_guarded_by_its_version_and_not_by_its_status() {
+fn node_spec_version_check_ignores_status_changes() {
     let mut swarm = Swarm::founded();
     swarm.join("n2", Role::Worker);
     let drain = update(&swarm, "n2", |s| {
@@ -107,7 +107,7 @@ fn a_nodes_spec_is_guarded_by_its_version_and_not_by_its_status() {
 }
 
 #[test]
-fn a_nodes_name_belongs_to_one_node() {
+fn node_names_are_unique() {
     let mut swarm = Swarm::founded();
     swarm.join("n2", Role::Worker);
     let taken = update(&swarm, "n2", |s| s.name = format!("HOST-{NODE}"));
@@ -134,7 +134,7 @@ fn the_last_manager_is_not_demoted() {
 }
 
 #[test]
-fn a_role_is_what_the_newest_certificate_says() {
+fn role_follows_the_newest_certificate() {
     let mut swarm = Swarm::founded();
     swarm.join("n2", Role::Worker);
     let early = issued(&swarm, "n2", Role::Manager, NOW + 1);
@@ -169,7 +169,7 @@ fn a_role_is_what_the_newest_certificate_says() {
 }
 
 #[test]
-fn a_certificate_for_roots_of_yesterday_is_not_handed_out() {
+fn certificate_for_outdated_roots_is_not_issued() {
     let mut swarm = Swarm::founded();
     let Verb::CertificateIssued(mut verb) = issued(&swarm, NODE, Role::Manager, NOW + 1) else {
         panic!()
@@ -194,7 +194,7 @@ fn a_manager_is_demoted_before_it_is_removed() {
 }
 
 #[test]
-fn a_node_that_lives_is_removed_by_force_only() {
+fn removing_a_live_node_requires_force() {
     let mut swarm = Swarm::founded();
     swarm.join("n2", Role::Worker);
     swarm.ok(seen("n2"));
@@ -207,7 +207,7 @@ fn a_node_that_lives_is_removed_by_force_only() {
 }
 
 #[test]
-fn a_removed_nodes_tasks_are_orphans_and_its_certificate_is_refused() {
+fn node_removal_orphans_tasks_and_revokes_certificate() {
     let mut swarm = Swarm::founded();
     swarm.join("n2", Role::Worker);
     swarm.ok(issued(&swarm, "n2", Role::Worker, NOW + 500));
@@ -237,7 +237,7 @@ fn a_removed_nodes_tasks_are_orphans_and_its_certificate_is_refused() {
 }
 
 #[test]
-fn refusals_are_forgotten_once_the_certificate_cannot_be_shown() {
+fn revocations_are_dropped_once_certificate_is_unusable() {
     let mut swarm = Swarm::founded();
     swarm.join("n2", Role::Worker);
     swarm.join("n3", Role::Worker);
@@ -258,14 +258,14 @@ fn refusals_are_forgotten_once_the_certificate_cannot_be_shown() {
 }
 
 #[test]
-fn a_manager_that_is_gone_has_left_already() {
+fn missing_manager_can_leave_but_not_join() {
     let mut swarm = Swarm::founded();
     swarm.ok(manager("nobody", false));
     assert_eq!(swarm.err(manager("nobody", true)).code(), Code::NotFound);
 }
 
 #[test]
-fn a_joining_node_is_on_no_network_and_has_few_addresses() {
+fn joining_node_has_no_networks_and_limited_addresses() {
     let mut swarm = Swarm::founded();
     let joining = |description| {
         let mut node = joiner("n2", Role::Worker);

@@ -20,7 +20,7 @@ fn renew(swarm: &mut Swarm, verb: Verb) -> WriteResponse {
 }
 
 #[test]
-fn an_update_that_changes_nothing_gives_a_new_version_if_that_is_asked_for() {
+fn no_op_update_bumps_the_version_on_request() {
     let mut swarm = Swarm::founded();
     swarm.ok(Verb::CreateService(CreateService {
         spec: Some(spec("web")),
@@ -87,7 +87,7 @@ fn update_to(swarm: &Swarm, spec: ServiceSpec) -> UpdateService {
 }
 
 #[test]
-fn an_update_that_changes_nothing_sets_the_previous_spec_if_it_is_renewed() {
+fn renewed_no_op_update_sets_the_previous_spec() {
     let mut swarm = Swarm::founded();
     let spec = spec("web");
     swarm.ok(Verb::CreateService(CreateService {
@@ -113,7 +113,7 @@ fn an_update_that_changes_nothing_sets_the_previous_spec_if_it_is_renewed() {
 }
 
 #[test]
-fn other_clients_keep_the_wording_of_what_they_do_not_change() {
+fn other_clients_preserve_wording_of_unchanged_fields() {
     let mut swarm = Swarm::founded();
     let mut written = spec("web");
     written.endpoint = Some(EndpointSpec::default());

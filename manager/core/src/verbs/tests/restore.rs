@@ -57,7 +57,7 @@ fn runs(swarm: &Swarm, id: &str, slot: u64) -> TaskReport {
 }
 
 #[test]
-fn objects_and_identities_are_those_of_the_backup() {
+fn restore_preserves_objects_and_identities() {
     let before = swarm();
     let after = restore(&before, SECOND);
     assert_eq!(after.service("web"), before.service("web"));
@@ -72,7 +72,7 @@ fn objects_and_identities_are_those_of_the_backup() {
 }
 
 #[test]
-fn versions_never_repeat_however_often_one_backup_is_restored() {
+fn versions_stay_unique_across_repeated_restores() {
     let before = swarm();
     let first = restore(&before, 0);
     assert!(first.world.version() > before.world.version() + 10_000);

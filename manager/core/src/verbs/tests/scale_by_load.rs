@@ -43,7 +43,7 @@ fn from_zero() -> ServiceSpec {
 }
 
 #[test]
-fn a_service_goes_to_zero_and_says_who_brought_it_back() {
+fn service_scales_to_zero_and_records_what_woke_it() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(from_zero()));
     let web = swarm.service("web");
@@ -67,7 +67,7 @@ fn a_service_goes_to_zero_and_says_who_brought_it_back() {
 }
 
 #[test]
-fn what_no_connection_could_start_is_refused() {
+fn scale_to_zero_is_rejected_if_nothing_can_wake_it() {
     let mut swarm = Swarm::founded();
     let mut refused = |edit: fn(&mut ServiceSpec), field: &str| {
         let mut spec = from_zero();
@@ -86,7 +86,7 @@ fn what_no_connection_could_start_is_refused() {
 }
 
 #[test]
-fn load_changes_the_number_and_says_why() {
+fn load_changes_replica_count_and_records_why() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(scaled(2)));
     swarm.ok(by_load(&swarm, 2, 5));
@@ -101,7 +101,7 @@ fn load_changes_the_number_and_says_why() {
 }
 
 #[test]
-fn a_spec_without_a_number_keeps_what_load_has_asked_for() {
+fn spec_without_replicas_keeps_the_autoscaled_count() {
     let mut swarm = Swarm::founded();
     let unset = ServiceSpec {
         mode: None,
@@ -121,7 +121,7 @@ fn a_spec_without_a_number_keeps_what_load_has_asked_for() {
 }
 
 #[test]
-fn a_rollback_keeps_the_number() {
+fn rollback_keeps_the_replica_count() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(scaled(2)));
     let mut newer = scaled(2);
@@ -186,7 +186,7 @@ fn rules_that_could_never_work_are_refused() {
 }
 
 #[test]
-fn a_prometheus_server_is_told_who_asks_by_a_secret_that_exists() {
+fn prometheus_credentials_need_an_existing_secret() {
     let mut swarm = Swarm::founded();
     let measured = |edit: fn(&mut PrometheusMeasure)| {
         let mut spec = scaled(2);

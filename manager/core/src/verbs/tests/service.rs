@@ -64,13 +64,13 @@ fn a_new_service_has_one_template_of_its_own_version() {
 }
 
 #[test]
-fn nothing_but_its_founding_can_be_asked_of_an_unfounded_swarm() {
+fn uninitialised_swarm_accepts_only_init() {
     let mut swarm = Swarm::default();
     assert_eq!(swarm.err(create(spec("web"))).code(), Code::Precondition);
 }
 
 #[test]
-fn names_are_taken_in_whatever_case() {
+fn names_are_unique_ignoring_case() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(spec("web")));
     let error = swarm.err(create(spec("WEB")));
@@ -81,7 +81,7 @@ fn names_are_taken_in_whatever_case() {
 }
 
 #[test]
-fn a_bad_constraint_is_refused_with_its_place() {
+fn invalid_constraint_error_names_the_field() {
     let mut swarm = Swarm::founded();
     for constraint in [
         "node.role=manager",
@@ -120,7 +120,7 @@ fn an_update_from_an_old_version_is_out_of_sequence() {
 }
 
 #[test]
-fn an_update_that_says_the_same_changes_nothing() {
+fn identical_update_is_a_no_op() {
     let mut swarm = Swarm::founded();
     let one = container(|c| c.env = vec!["B=1".to_owned(), "A=1".to_owned()]);
     let other = container(|c| c.env = vec!["A=1".to_owned(), "B=1".to_owned()]);
@@ -135,7 +135,7 @@ fn an_update_that_says_the_same_changes_nothing() {
 }
 
 #[test]
-fn a_new_image_is_a_new_template_and_keeps_the_one_that_tasks_have() {
+fn new_image_adds_a_template_and_keeps_the_one_in_use() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(spec("web")));
     let old = swarm.service("web").template_version;
@@ -161,7 +161,7 @@ fn a_new_image_is_a_new_template_and_keeps_the_one_that_tasks_have() {
 }
 
 #[test]
-fn what_restarts_nothing_still_reaches_the_template() {
+fn non_restarting_change_still_updates_the_template() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(spec("web")));
     let version = swarm.service("web").template_version;
@@ -179,7 +179,7 @@ fn what_restarts_nothing_still_reaches_the_template() {
 }
 
 #[test]
-fn a_rollback_swaps_and_takes_up_the_template_that_tasks_still_have() {
+fn rollback_swaps_specs_and_reuses_the_running_template() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(spec("web")));
     let error = swarm.err(rollback(&swarm, "web"));
@@ -221,7 +221,7 @@ fn a_rollback_swaps_and_takes_up_the_template_that_tasks_still_have() {
 }
 
 #[test]
-fn a_rollback_brings_back_the_words_too_and_has_an_end_where_no_task_is_another() {
+fn rollback_restores_wording_and_ends_without_task_changes() {
     let mut swarm = Swarm::founded();
     let written = |env: [&str; 2]| container(|c| c.env = env.map(str::to_owned).into());
     let env = |spec: Option<&ServiceSpec>| spec.unwrap().container().unwrap().env.clone();
@@ -242,7 +242,7 @@ fn a_rollback_brings_back_the_words_too_and_has_an_end_where_no_task_is_another(
 }
 
 #[test]
-fn name_and_mode_stay_as_they_are() {
+fn name_and_mode_are_immutable() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(spec("web")));
     let error = swarm.err(update(&swarm, "web", spec("site")));
@@ -305,7 +305,7 @@ fn credentials_are_never_shown_and_stay_with_their_registry() {
 }
 
 #[test]
-fn scaling_names_a_number_and_nothing_else() {
+fn scaling_changes_only_the_replica_count() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(spec("web")));
     let template = swarm.service("web").template_version;
@@ -325,7 +325,7 @@ fn scaling_names_a_number_and_nothing_else() {
 }
 
 #[test]
-fn scaling_neither_resumes_a_paused_update_nor_spoils_its_rollback() {
+fn scaling_preserves_paused_update_and_its_rollback() {
     let mut swarm = Swarm::founded();
     swarm.ok(create(spec("web")));
     swarm.ok(update(&swarm, "web", image("broken:1")));

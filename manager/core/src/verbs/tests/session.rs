@@ -50,7 +50,7 @@ fn with_task(state: TaskState) -> Swarm {
 }
 
 #[test]
-fn a_node_that_is_seen_is_ready_and_seeing_it_again_says_nothing_new() {
+fn seen_node_becomes_ready_idempotently() {
     let mut swarm = Swarm::founded();
     swarm.ok(seen(NODE, "alpha", vec![]));
     let node = swarm.node(NODE);
@@ -64,7 +64,7 @@ fn a_node_that_is_seen_is_ready_and_seeing_it_again_says_nothing_new() {
 }
 
 #[test]
-fn a_node_goes_from_suspect_to_down_and_stays_down_until_it_is_seen() {
+fn node_goes_from_suspect_to_down_until_seen_again() {
     let mut swarm = Swarm::founded();
     swarm.ok(seen(NODE, "alpha", vec![]));
     swarm.ok(lost(NODE, NodeState::Suspect.into()));
@@ -86,7 +86,7 @@ fn a_node_goes_from_suspect_to_down_and_stays_down_until_it_is_seen() {
 }
 
 #[test]
-fn what_a_returning_node_runs_is_taken_as_a_report() {
+fn returning_node_task_list_counts_as_a_report() {
     let mut swarm = with_task(TaskState::Assigned);
     swarm.ok(seen(
         NODE,
@@ -97,7 +97,7 @@ fn what_a_returning_node_runs_is_taken_as_a_report() {
 }
 
 #[test]
-fn observed_states_move_only_forward_and_an_end_is_an_end() {
+fn observed_state_only_advances_and_terminal_is_final() {
     use TaskState::{
         Assigned, Complete, Failed, New, Orphaned, Pending, Preparing, Rejected, Remove, Running,
         Shutdown,
@@ -124,7 +124,7 @@ fn observed_states_move_only_forward_and_an_end_is_an_end() {
 }
 
 #[test]
-fn a_report_is_stamped_by_the_leader_and_repeated_ones_change_nothing() {
+fn reports_are_timestamped_by_leader_and_idempotent() {
     let mut swarm = with_task(TaskState::Assigned);
     swarm.ok(reports(
         NODE,
@@ -145,7 +145,7 @@ fn a_report_is_stamped_by_the_leader_and_repeated_ones_change_nothing() {
 }
 
 #[test]
-fn of_a_batch_the_furthest_state_counts_and_makes_one_patch() {
+fn batch_yields_one_patch_with_the_latest_state() {
     let mut swarm = with_task(TaskState::Assigned);
     let request = WriteRequest {
         verb: Some(reports(
@@ -166,7 +166,7 @@ fn of_a_batch_the_furthest_state_counts_and_makes_one_patch() {
 }
 
 #[test]
-fn a_node_speaks_of_its_own_tasks_only() {
+fn node_can_report_only_its_own_tasks() {
     let mut swarm = with_task(TaskState::Running);
     swarm.join("n2", Role::Worker);
     let response = swarm.ok(reports("n2", vec![report("t1", TaskState::Failed, "")]));
@@ -185,7 +185,7 @@ fn a_status_is_bounded() {
 }
 
 #[test]
-fn a_status_that_is_too_large_is_left_aside() {
+fn oversized_status_is_ignored() {
     let mut swarm = with_task(TaskState::Assigned);
     let mut large = report("t1", TaskState::Running, "");
     let container = large
@@ -205,7 +205,7 @@ fn a_status_that_is_too_large_is_left_aside() {
 }
 
 #[test]
-fn a_status_has_room_for_all_host_ports_of_a_service() {
+fn status_fits_all_host_ports_of_a_service() {
     let mut swarm = with_task(TaskState::Starting);
     let port = PortConfig {
         protocol: PortProtocol::Udp.into(),

@@ -51,7 +51,7 @@ fn status(swarm: &Swarm) -> UpdateStatus {
 }
 
 #[test]
-fn each_action_has_its_states() {
+fn each_action_is_valid_only_in_certain_states() {
     use Action::{Abort, Pause, Promote, Resume};
     let states = [
         State::Updating,
@@ -128,7 +128,7 @@ fn each_action_has_its_states() {
 }
 
 #[test]
-fn a_pause_by_hand_forgives_nothing_and_one_for_failures_does() {
+fn resume_resets_failures_only_after_a_failure_pause() {
     let mut swarm = updating(State::Updating);
     steer(&mut swarm, Action::Pause).unwrap();
     assert!(status(&swarm).by_operator);
@@ -142,7 +142,7 @@ fn a_pause_by_hand_forgives_nothing_and_one_for_failures_does() {
 }
 
 #[test]
-fn abort_goes_back_to_what_was_there_before_the_update() {
+fn abort_restores_the_previous_spec() {
     let mut swarm = updating(State::Canary);
     // Makes a change during the update that replaces no task.
     let mut spec = image("alpine:4");
@@ -159,7 +159,7 @@ fn abort_goes_back_to_what_was_there_before_the_update() {
 }
 
 #[test]
-fn any_update_resumes_a_paused_one_and_none_changes_one_under_way() {
+fn identical_update_resumes_paused_but_not_active_update() {
     let mut swarm = updating(State::Paused);
     update(&mut swarm, image("alpine:4"));
     assert_eq!(status(&swarm).state(), State::Updating);
@@ -172,7 +172,7 @@ fn any_update_resumes_a_paused_one_and_none_changes_one_under_way() {
 }
 
 #[test]
-fn what_has_no_update_cannot_be_steered() {
+fn steering_requires_an_update_in_progress() {
     let mut swarm = Swarm::founded();
     swarm.ok(Verb::CreateService(CreateService {
         spec: Some(image("alpine:3")),

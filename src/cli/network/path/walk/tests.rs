@@ -120,7 +120,7 @@ fn an_address_may_have_a_port() {
 }
 
 #[test]
-fn the_deepest_break_is_told_with_what_to_do() {
+fn deepest_failure_is_reported_with_a_remedy() {
     assert_eq!(found("db:5432", &[]), None);
     let all_but_the_node = ["Task(", "Service", "Whole", "Port"];
     let link = found("db", &all_but_the_node).unwrap();
@@ -148,7 +148,7 @@ fn the_deepest_break_is_told_with_what_to_do() {
 }
 
 #[test]
-fn a_name_means_what_the_task_finds_by_it() {
+fn name_resolves_as_the_task_would_resolve_it() {
     let mut scene = scene();
     // Another stack has a service with this name, out of reach.
     let named = |service: &mut Service, name: &str, network: &str, alias: &str| {
@@ -177,7 +177,7 @@ fn a_name_means_what_the_task_finds_by_it() {
 }
 
 #[test]
-fn where_there_can_be_no_way_it_is_said() {
+fn impossible_path_is_reported() {
     let scene = scene();
     let ask = |name| {
         scene

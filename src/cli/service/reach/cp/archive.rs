@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_copy_goes_into_a_folder_or_takes_the_name_that_it_is_given() {
+    async fn copy_goes_into_a_directory_or_takes_the_given_name() {
         let dir = tempfile::tempdir().unwrap();
         let from = dir.path().join("from");
         std::fs::create_dir_all(from.join("deep")).unwrap();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_archive_reaches_nothing_outside() {
+    async fn archive_cannot_escape_the_destination() {
         let dir = tempfile::tempdir().unwrap();
         let mut archive = tar::Builder::new(Vec::new());
         let mut header = tar::Header::new_gnu();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_path_without_end_takes_no_time() {
+    async fn very_long_path_is_handled_quickly() {
         let dir = tempfile::tempdir().unwrap();
         let mut archive = tar::Builder::new(Vec::new());
         let mut header = tar::Header::new_gnu();
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_that_would_fill_the_memory_is_refused() {
+    async fn oversized_name_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let mut archive = tar::Builder::new(Vec::new());
         let mut header = tar::Header::new_gnu();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_runs_as_its_owner_does_so_no_more() {
+    async fn setuid_and_setgid_bits_are_stripped() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let mut archive = tar::Builder::new(Vec::new());

@@ -293,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_path_with_a_name_before_it_is_the_containers() {
+    fn name_prefix_marks_the_container_path() {
         let there = |reference: &str, path: &str| {
             Ok(CopyPath::Container {
                 reference: reference.into(),
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_has_a_folder_and_a_name() {
+    fn path_splits_into_directory_and_name() {
         let halves = |path: &str| split_path(path).map(|(a, b)| (a, b.into_string().unwrap()));
         assert_eq!(halves("/a/b"), Ok(("/a".into(), "b".into())));
         assert_eq!(halves("/a/"), Ok(("/".into(), "a".into())));

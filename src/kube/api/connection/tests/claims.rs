@@ -115,7 +115,7 @@ async fn remaining<const N: usize>(swarm: &Swarm, names: [&str; N]) -> [bool; N]
 }
 
 #[tokio::test]
-async fn claims_of_a_stateful_set_outlive_its_pods_and_itself() {
+async fn claims_outlive_their_stateful_set_and_its_pods() {
     let swarm = shop().await;
     create(&swarm, SETS, &set("db", "data", "")).await;
     let both = [
@@ -141,7 +141,7 @@ async fn claims_of_a_stateful_set_outlive_its_pods_and_itself() {
 }
 
 #[tokio::test]
-async fn a_stateful_set_takes_over_a_claim_that_was_filled_before() {
+async fn stateful_set_adopts_a_prefilled_claim() {
     let swarm = shop().await;
     create(&swarm, CLAIMS, &claim("data-db-1")).await;
     create(&swarm, DEPLOYMENTS, &user("fill", "data-db-1", "")).await;
@@ -180,7 +180,7 @@ async fn names_that_look_alike_get_different_volumes() {
 }
 
 #[tokio::test]
-async fn a_folder_that_was_a_volume_stays_one_until_its_claim_is_deleted() {
+async fn legacy_subpath_volume_is_kept_until_claim_is_deleted() {
     let swarm = shop().await;
     let db = user("db", "data", "pg");
     earlier(&swarm, &claim("data"), "").await;
@@ -208,7 +208,7 @@ async fn a_folder_that_was_a_volume_stays_one_until_its_claim_is_deleted() {
 }
 
 #[tokio::test]
-async fn a_workload_that_other_clients_removed_finds_its_earlier_volumes() {
+async fn externally_removed_workload_finds_its_old_volumes() {
     let swarm = shop().await;
     let long = "x".repeat(50);
     let short = format!("shop_{}", "x".repeat(40));
@@ -235,7 +235,7 @@ async fn a_workload_that_other_clients_removed_finds_its_earlier_volumes() {
 }
 
 #[tokio::test]
-async fn a_set_of_the_first_versions_keeps_volumes_without_the_namespace() {
+async fn legacy_stateful_set_keeps_unprefixed_volume_names() {
     let swarm = shop().await;
     let db = set("db", "data", "");
     earlier(&swarm, &db, "db-data-{{.Task.Slot}}").await;
@@ -246,7 +246,7 @@ async fn a_set_of_the_first_versions_keeps_volumes_without_the_namespace() {
 }
 
 #[tokio::test]
-async fn a_volume_that_two_earlier_claims_share_goes_with_the_last() {
+async fn shared_legacy_volume_is_deleted_with_its_last_claim() {
     let swarm = shop().await;
     earlier(&swarm, &claim("a.b"), "").await;
     earlier(&swarm, &claim("a-b"), "").await;
@@ -261,7 +261,7 @@ async fn a_volume_that_two_earlier_claims_share_goes_with_the_last() {
 }
 
 #[tokio::test]
-async fn data_goes_with_its_namespace_or_by_the_policy_of_its_set() {
+async fn data_is_deleted_with_namespace_or_by_retention_policy() {
     let swarm = shop().await;
     let mut cache = set("cache", "data", "");
     cache["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenDeleted": "Delete"});
@@ -281,7 +281,7 @@ async fn data_goes_with_its_namespace_or_by_the_policy_of_its_set() {
 }
 
 #[tokio::test]
-async fn data_that_no_task_has_mounted_since_the_upgrade_is_deleted_too() {
+async fn data_not_mounted_since_the_upgrade_is_deleted_too() {
     let swarm = shop().await;
     earlier(&swarm, &claim("data"), "").await;
     swarm.report_volume("shop_data");

@@ -6,7 +6,7 @@ use super::swarm::Swarm;
 use super::{CONFIG_MAPS, DEPLOYMENTS, config_map, deployment};
 
 #[tokio::test]
-async fn a_write_on_top_of_an_older_version_is_a_conflict() {
+async fn write_with_a_stale_version_conflicts() {
     let swarm = Swarm::start();
     for (path, object, field) in [
         (DEPLOYMENTS, deployment("web"), "/spec/replicas"),
@@ -72,7 +72,7 @@ async fn a_write_on_top_of_an_older_version_is_a_conflict() {
 }
 
 #[tokio::test]
-async fn a_scale_on_top_of_an_older_version_is_a_conflict() {
+async fn scale_with_a_stale_version_conflicts() {
     let swarm = Swarm::start();
     swarm
         .ok(&format!("POST {DEPLOYMENTS}"), &deployment("web"))
@@ -88,7 +88,7 @@ async fn a_scale_on_top_of_an_older_version_is_a_conflict() {
 }
 
 #[tokio::test]
-async fn objects_that_nobody_wrote_are_replaced_and_deleted() {
+async fn derived_objects_can_be_replaced_and_deleted() {
     let swarm = Swarm::start();
     let namespace = "/api/v1/namespaces/default";
     let seen = swarm.ok(&format!("GET {namespace}"), &Value::Null).await;

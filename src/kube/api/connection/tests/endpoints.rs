@@ -6,7 +6,7 @@ use super::swarm::Swarm;
 use super::{DEPLOYMENTS, deployment};
 
 #[tokio::test]
-async fn endpoints_are_the_addresses_of_the_slices() {
+async fn endpoints_match_endpoint_slices() {
     let swarm = Swarm::start();
     swarm
         .ok(&format!("POST {DEPLOYMENTS}"), &deployment("web"))
@@ -66,7 +66,7 @@ async fn endpoints_are_the_addresses_of_the_slices() {
 }
 
 #[tokio::test]
-async fn each_namespace_has_an_account() {
+async fn each_namespace_has_a_service_account() {
     let swarm = Swarm::start();
     let spaces = "POST /api/v1/namespaces";
     swarm

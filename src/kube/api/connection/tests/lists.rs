@@ -20,7 +20,7 @@ fn names(list: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_list_comes_in_pages_of_one_version() {
+async fn list_pages_share_one_version() {
     let swarm = Swarm::start();
     for name in ["e", "b", "d", "a", "c"] {
         let mut object = deployment(name);
@@ -80,7 +80,7 @@ async fn a_list_comes_in_pages_of_one_version() {
 }
 
 #[tokio::test]
-async fn a_further_page_is_not_for_a_client_that_the_managers_refuse() {
+async fn next_page_is_denied_to_an_unauthorised_client() {
     let swarm = Swarm::start();
     for name in ["a", "b"] {
         swarm

@@ -9,7 +9,7 @@ use super::swarm::{DEADLINE, Swarm};
 use super::{DEPLOYMENTS, config_map, deployment};
 
 #[tokio::test]
-async fn a_wrong_object_is_refused_and_changes_nothing() {
+async fn invalid_object_is_rejected_without_changes() {
     let swarm = Swarm::start();
     let create = format!("POST {DEPLOYMENTS}");
     let with = |pointer: &str, name: &str, value: Value| {
@@ -130,7 +130,7 @@ async fn a_misspelt_dry_run_writes_nothing() {
 }
 
 #[tokio::test]
-async fn an_immutable_object_stays_as_it_is() {
+async fn immutable_object_cannot_be_changed() {
     let swarm = Swarm::start();
     let mut map = config_map("a");
     map["immutable"] = json!(true);
@@ -147,7 +147,7 @@ async fn an_immutable_object_stays_as_it_is() {
 }
 
 #[tokio::test]
-async fn what_is_not_served_has_the_usual_errors() {
+async fn unserved_requests_get_standard_errors() {
     let swarm = Swarm::start();
     for (request, code, reason) in [
         ("GET /apis/apps/v2/deployments", 404, "NotFound"),

@@ -62,7 +62,7 @@ async fn services(client: &Client) -> Vec<Service> {
 }
 
 #[tokio::test]
-async fn a_viewer_sees_no_value_of_a_secret_in_any_workload() {
+async fn viewer_sees_no_secret_values_in_workloads() {
     let swarm = Swarm::start();
     let secret = json!({"metadata": {"name": "door"}, "stringData": {"word": VALUE}});
     let secrets = "POST /api/v1/namespaces/default/secrets";

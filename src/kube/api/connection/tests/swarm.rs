@@ -222,7 +222,7 @@ impl Swarm {
             loads: memory.clone(),
             reach: memory.clone(),
             ender: memory.clone(),
-            explain: planner::explain,
+            explain: skep_core::explain::explain,
             foresee: planner::foresee,
             audit: AuditLog::open(None, credentials.unwrap()),
             shutdown: shutdown.clone(),

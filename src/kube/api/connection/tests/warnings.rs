@@ -21,7 +21,7 @@ async fn warned(swarm: &Swarm, request: &str, body: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_difference_is_told_once_whichever_object_comes_first() {
+async fn difference_is_warned_about_once_in_any_object_order() {
     let swarm = Swarm::start();
     let front = json!({
         "metadata": {"name": "front"},

@@ -58,7 +58,7 @@ impl Events {
 }
 
 #[tokio::test]
-async fn a_watch_that_is_too_old_is_told_to_list_again() {
+async fn expired_watch_must_relist() {
     let swarm = Swarm::start();
     let mut events = Events::of(&swarm, "&resourceVersion=1").await;
     let (kind, status) = events.next().await;
@@ -78,7 +78,7 @@ async fn a_watch_that_is_too_old_is_told_to_list_again() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_the_last_state_of_what_is_removed() {
+async fn watch_reports_final_state_of_deleted_objects() {
     let swarm = Swarm::start();
     let mut events = Events::of(&swarm, "").await;
     let create = format!("POST {CONFIG_MAPS}");
@@ -95,7 +95,7 @@ async fn a_watch_tells_the_last_state_of_what_is_removed() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_when_pods_have_been_ready_for_long_enough() {
+async fn watch_reports_when_pods_become_available() {
     let swarm = Swarm::start();
     let mut object = deployment("web");
     object["spec"]["minReadySeconds"] = json!(1);
@@ -106,7 +106,7 @@ async fn a_watch_tells_when_pods_have_been_ready_for_long_enough() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_if_there_is_no_room_for_what_it_knows() {
+async fn watch_ends_when_its_state_exceeds_capacity() {
     let swarm = Swarm::start();
     let mut others = swarm.router.new_reservation(&swarm.router.limits().known);
     let all = others.resize_up_to(usize::MAX);
@@ -156,7 +156,7 @@ async fn a_watch_beyond_the_limit_is_refused_until_others_end() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_is_left_and_others_do_not_notice() {
+async fn stalled_client_is_dropped_without_affecting_others() {
     let swarm = Swarm::start();
     let mut all = swarm.router.new_reservation(&swarm.router.limits().watches);
     let free = all.resize_up_to(usize::MAX);

@@ -62,7 +62,7 @@ fn a_claim_names_its_volume() {
 }
 
 #[test]
-fn a_claim_is_lost_with_the_copy_that_has_its_data() {
+fn claim_is_lost_when_its_data_copy_is_lost() {
     let kind = "PersistentVolumeClaim";
     let shown = |node_id: &str, missing: bool| {
         let mut state = with(kind, json!({}));
@@ -87,7 +87,7 @@ fn a_claim_is_lost_with_the_copy_that_has_its_data() {
 }
 
 #[test]
-fn a_budget_counts_what_may_still_be_disrupted() {
+fn disruption_budget_counts_allowed_disruptions() {
     let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}});
     let kind = "PodDisruptionBudget";
     let budget = one(kind, &with(kind, spec));
@@ -97,7 +97,7 @@ fn a_budget_counts_what_may_still_be_disrupted() {
 }
 
 #[test]
-fn an_autoscaler_shows_the_load_that_decides() {
+fn autoscaler_shows_the_deciding_metric() {
     let target = json!({"kind": "Deployment", "name": "web"});
     let spec = json!({"scaleTargetRef": target, "maxReplicas": 4});
     let kind = "HorizontalPodAutoscaler";

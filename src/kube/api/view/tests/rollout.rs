@@ -28,7 +28,7 @@ fn updated(kind: &str, now: Update, message: &str, first_failure: &str) -> Servi
 }
 
 #[test]
-fn a_rollout_that_failed_says_so_and_why() {
+fn failed_rollout_reports_its_reason() {
     let fine = [1, 2].map(|slot| task(slot, 2, TaskState::Running));
     let failure = "web.1 is failed: task: non-zero exit (1)";
     for (now, message) in [
@@ -63,7 +63,7 @@ fn a_rollout_that_failed_says_so_and_why() {
 }
 
 #[test]
-fn a_rollout_that_waits_for_somebody_is_paused() {
+fn rollout_awaiting_an_operator_is_paused() {
     let half = [
         task(1, 2, TaskState::Running),
         task(2, 1, TaskState::Running),
@@ -142,7 +142,7 @@ fn outcome(object: &Value) -> &'static str {
 const KINDS: [&str; 3] = ["Deployment", "StatefulSet", "DaemonSet"];
 
 #[test]
-fn a_rollout_succeeds_when_the_update_is_through() {
+fn rollout_succeeds_when_the_update_completes() {
     let tasks = [1, 2].map(|slot| task(slot, 2, TaskState::Running));
     let seen = |kind: &str, now: Update, change: &dyn Fn(&mut UpdateStatus)| {
         let mut service = updated(kind, now, "", "");
@@ -182,7 +182,7 @@ fn a_rollout_succeeds_when_the_update_is_through() {
 }
 
 #[test]
-fn a_rollout_waits_for_new_pods_to_stay_ready_and_not_for_their_probes() {
+fn rollout_waits_for_min_ready_time_not_for_probes() {
     const SECOND: i64 = 1_000_000_000;
     for kind in KINDS {
         let mut service = updated(kind, Update::Updating, "", "");
@@ -243,7 +243,7 @@ fn a_pod_is_available_when_it_has_been_ready_for_long_enough() {
 }
 
 #[test]
-fn a_manifest_that_came_back_is_applied_again() {
+fn rolled_back_manifest_can_be_reapplied() {
     let mut object = deployment();
     let name = "kubectl.kubernetes.io/last-applied-configuration";
     object["metadata"]["annotations"] = json!({name: "{}\n"});

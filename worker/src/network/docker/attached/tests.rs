@@ -21,7 +21,7 @@ fn event(typ: EventMessageTypeEnum, action: &str, attributes: &[(&str, &str)]) -
 }
 
 #[test]
-fn tasks_are_told_from_other_containers() {
+fn tasks_are_distinguished_from_other_containers() {
     use EventMessageTypeEnum::{CONTAINER, NETWORK};
     let id = || "id".to_owned();
     for (event, meant) in [
@@ -96,7 +96,7 @@ fn inspected(running: bool, label: Option<&str>) -> ContainerInspectResponse {
 }
 
 #[test]
-fn a_container_is_where_it_has_an_address_on_a_network_of_ours() {
+fn container_is_attached_where_it_has_a_swarm_address() {
     let networks = HashMap::from([
         ("e1".to_owned(), Some("n1".to_owned())),
         ("e2".to_owned(), None),
@@ -118,7 +118,7 @@ fn a_container_is_where_it_has_an_address_on_a_network_of_ours() {
 }
 
 #[test]
-fn who_has_an_address_that_is_not_this_hosts_may_not_stay() {
+fn container_with_a_foreign_address_is_disconnected() {
     let network = |id: &str, containers: &str| HostNetwork {
         id: id.to_owned(),
         containers: vec![containers.to_owned()],

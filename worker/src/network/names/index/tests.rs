@@ -114,7 +114,7 @@ fn ask(book: &NameIndex, asker: QuerySource<'_>, name: &str) -> String {
 }
 
 #[test]
-fn every_name_leads_where_it_should() {
+fn every_name_resolves_correctly() {
     let book = book_of(&[tables()]);
     let asker = from(BACK, "10.0.2.99");
     for (name, leads_to) in [
@@ -141,7 +141,7 @@ fn every_name_leads_where_it_should() {
 }
 
 #[test]
-fn names_of_kubernetes_lead_to_the_services_of_a_stack() {
+fn kubernetes_names_resolve_to_stack_services() {
     let mut tables = tables();
     tables.networks[0].name = "shop_default".into();
     for backends in &mut tables.backends {
@@ -176,7 +176,7 @@ fn names_of_kubernetes_lead_to_the_services_of_a_stack() {
 }
 
 #[test]
-fn an_alias_may_lead_to_the_tasks_of_a_service_with_an_address() {
+fn alias_may_resolve_to_tasks_of_a_vip_service() {
     let mut tables = tables();
     let web = &mut tables.backends[0];
     web.endpoints[0].aliases = vec!["front".into(), "tasks.peers".into()];
@@ -206,7 +206,7 @@ fn a_task_finds_the_names_of_all_its_networks() {
 }
 
 #[test]
-fn addresses_have_names_within_the_askers_networks() {
+fn reverse_lookups_are_limited_to_the_client_networks() {
     let book = book_of(&[tables()]);
     let asker = from(FRONT, "10.0.1.4");
     let whose = |addr: &str| book.reverse_lookup(asker, addr.parse().unwrap());
@@ -219,7 +219,7 @@ fn addresses_have_names_within_the_askers_networks() {
 }
 
 #[test]
-fn names_go_with_who_had_them() {
+fn names_are_removed_with_their_owner() {
     let gone = NetworkTables {
         remove_backends: vec![BackendsKey {
             network_id: BACK.into(),
@@ -267,7 +267,7 @@ fn an_alias_lasts_as_long_as_one_task_has_it() {
 }
 
 #[test]
-fn what_was_kept_step_by_step_is_what_the_last_tables_make() {
+fn incremental_updates_match_a_full_rebuild() {
     let mut without = tables();
     without.networks.pop();
     without.backends.pop();
@@ -286,7 +286,7 @@ fn what_was_kept_step_by_step_is_what_the_last_tables_make() {
 }
 
 #[test]
-fn a_container_that_is_no_task_has_its_own_names() {
+fn standalone_container_has_its_own_names() {
     let tool = Endpoint {
         task_id: "c1".into(),
         name: "tool".into(),

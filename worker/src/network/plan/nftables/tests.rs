@@ -24,13 +24,13 @@ fn some() -> Ruleset {
 }
 
 #[test]
-fn equal_ones_need_no_script() {
+fn equal_rulesets_need_no_script() {
     assert_eq!(some().diff_script(&some()), "");
     assert_eq!(some().count_differences(&some()), 0);
 }
 
 #[test]
-fn one_chain_more_or_less_touches_nothing_else() {
+fn adding_or_removing_a_chain_touches_nothing_else() {
     let mut more = some();
     more.add_to_map(Table::Ip, "published", "17 . 53", "goto port_17_53");
     more.add_chain(Table::Ip, "port_17_53", Chain::new(vec!["accept".into()]));
@@ -55,7 +55,7 @@ fn one_chain_more_or_less_touches_nothing_else() {
 }
 
 #[test]
-fn a_chain_changes_as_a_whole() {
+fn changed_chain_is_replaced_whole() {
     let mut other = some();
     other.add_chain(Table::Ip, "port_6_8080", Chain::new(vec!["drop".into()]));
     let script = some().diff_script(&other);
@@ -92,7 +92,7 @@ fn listed(comments: &[&str]) -> Value {
 }
 
 #[test]
-fn what_is_listed_is_what_was_written() {
+fn listed_ruleset_matches_the_written_one() {
     let print = &some().chains[&(Table::Ip, "port_6_8080".to_owned())].print;
     let found = Ruleset::parse(Table::Ip, &listed(&[print, print])).unwrap();
     assert_eq!(some().diff_script(&found), "");
@@ -100,7 +100,7 @@ fn what_is_listed_is_what_was_written() {
 }
 
 #[test]
-fn a_chain_that_somebody_touched_is_made_anew() {
+fn externally_modified_chain_is_recreated() {
     let print = some().chains[&(Table::Ip, "port_6_8080".to_owned())]
         .print
         .clone();
@@ -121,7 +121,7 @@ fn a_chain_that_somebody_touched_is_made_anew() {
 }
 
 #[test]
-fn tables_of_another_version_are_none() {
+fn tables_from_another_version_are_ignored() {
     let mut listed = listed(&[]);
     let objects = listed["nftables"].as_array_mut().unwrap();
     objects.retain(|object| object.pointer("/chain/name") != Some(&json!(LAYOUT)));

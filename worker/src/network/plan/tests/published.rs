@@ -49,7 +49,7 @@ fn range(ports: u32, tasks: u8) -> Backends {
 }
 
 #[test]
-fn rules_grow_with_the_ports_plus_the_tasks() {
+fn rule_count_is_linear_in_ports_plus_tasks() {
     let elements = |ports, tasks| {
         let script = planner()
             .full_state(&tables(with(range(ports, tasks))))
@@ -77,7 +77,7 @@ fn rules_grow_with_the_ports_plus_the_tasks() {
 }
 
 #[test]
-fn ports_that_lead_to_the_same_port_share_a_chain() {
+fn ports_with_the_same_target_share_a_chain() {
     let udp = port(PortProtocol::Udp, 9000, 9000);
     let to_80 = (8080..8084).map(|number| tcp(number, 80));
     let same = (9000..9004).map(|number| tcp(number, number));
@@ -109,7 +109,7 @@ fn ports_that_lead_to_the_same_port_share_a_chain() {
 }
 
 #[test]
-fn a_range_under_other_numbers_shares_a_chain() {
+fn remapped_port_range_shares_a_chain() {
     let elements = |ports, tasks| {
         let mut service = range(ports, tasks);
         let shifted = service.ports.iter_mut();
@@ -140,7 +140,7 @@ fn a_range_under_other_numbers_shares_a_chain() {
 }
 
 #[test]
-fn a_few_ports_take_the_tasks_in_turn_each() {
+fn small_port_sets_get_one_chain_per_port() {
     let ports = [tcp(80, 80), tcp(443, 443)];
     let rules = planner().full_state(&tables(with_ports(&ports))).rules;
     let apart = ["6 . 443: port_6_443", "6 . 80: port_6_80"];
@@ -148,7 +148,7 @@ fn a_few_ports_take_the_tasks_in_turn_each() {
 }
 
 #[test]
-fn ports_lead_only_to_tasks_that_publish_them() {
+fn ports_route_only_to_tasks_that_publish_them() {
     let mut updated = published();
     updated.ports = vec![tcp(9000, 9000), tcp(9001, 9001), tcp(9002, 9002)];
     updated.endpoints[1].ports = vec![tcp(9001, 9001), tcp(9002, 80)];
@@ -167,7 +167,7 @@ fn ports_lead_only_to_tasks_that_publish_them() {
 }
 
 #[test]
-fn ports_of_an_address_have_a_lasting_chain_each() {
+fn address_bound_ports_each_have_a_stable_chain() {
     let bound = |number| PortConfig {
         bind: "192.0.2.7".into(),
         ..tcp(number, number)
@@ -198,7 +198,7 @@ fn ports_of_an_address_have_a_lasting_chain_each() {
 }
 
 #[test]
-fn the_proxy_knows_the_tasks_of_its_own_ports_alone() {
+fn proxy_knows_only_the_tasks_of_its_own_ports() {
     let announced = |port: PortConfig| PortConfig {
         proxy_protocol: 2,
         ..port

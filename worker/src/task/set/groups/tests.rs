@@ -125,7 +125,7 @@ fn task(desired: TaskState, generation: u64) -> Assignment {
 }
 
 #[tokio::test]
-async fn a_task_of_several_containers_lives_its_life() {
+async fn multi_container_task_completes_its_lifecycle() {
     let engine = Simulated::new(Behaviour::default());
     let host = Host::new(tempfile::tempdir().unwrap(), engine);
     host.put(TaskState::Running, 1).await;
@@ -215,7 +215,7 @@ async fn containers_that_no_task_claims_are_removed_one_by_one() {
 }
 
 #[tokio::test]
-async fn a_task_whose_containers_ended_with_the_engine_ends_without_it() {
+async fn task_ends_if_its_containers_died_with_the_engine() {
     let engine = Simulated::new(Behaviour::default());
     let host = Host::new(tempfile::tempdir().unwrap(), engine);
     host.put(TaskState::Running, 1).await;

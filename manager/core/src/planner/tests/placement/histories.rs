@@ -9,7 +9,7 @@ proptest! {
     /// No node has more tasks than its resources allow, no named
     /// resource belongs to two tasks, and waiting tasks fit on no node.
     #[test]
-    fn nothing_is_given_twice(
+    fn no_resource_is_allocated_twice(
         steps in prop::collection::vec((0usize..5, 0u64..6, 0i64..4, 0i32..3, any::<bool>()), 1..12),
     ) {
         let mut lab = Lab::new(4);

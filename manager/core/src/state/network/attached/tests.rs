@@ -68,7 +68,7 @@ fn node(id: &str, number: u32, containers: Vec<AttachedContainer>) -> Node {
 }
 
 #[test]
-fn each_node_has_a_part_of_what_tasks_do_not_get() {
+fn each_node_gets_a_share_of_the_container_range() {
     let back = subnet("10.9.0.0/24", "");
     assert_eq!(back.containers, "10.9.0.128/25");
     let of = |number| node_range(&back, number).map(|part| part.to_string());
@@ -96,7 +96,7 @@ fn each_node_has_a_part_of_what_tasks_do_not_get() {
 }
 
 #[test]
-fn a_node_is_believed_about_its_own_addresses_on_attachable_networks() {
+fn node_reports_only_its_own_attachable_addresses() {
     let mut world = World::default();
     put(&mut world, network("back", true));
     put(&mut world, network("closed", false));
@@ -118,7 +118,7 @@ fn a_node_is_believed_about_its_own_addresses_on_attachable_networks() {
 }
 
 #[test]
-fn it_is_known_where_containers_are_and_which_numbers_are_free() {
+fn index_tracks_containers_and_free_node_numbers() {
     let mut world = World::default();
     put(&mut world, network("back", true));
     put(&mut world, network("closed", false));
@@ -149,7 +149,7 @@ proptest! {
     /// In any subnet, a node's part overlaps neither with other nodes' parts nor with the
     /// tasks' range, and stays inside the subnet.
     #[test]
-    fn parts_are_apart(bits in 8_u8..=29, range_bits in 0_u8..8, one in 1_u32..3_000, other in 1_u32..3_000) {
+    fn node_ranges_do_not_overlap(bits in 8_u8..=29, range_bits in 0_u8..8, one in 1_u32..3_000, other in 1_u32..3_000) {
         let net = Ipv4Net::new(Ipv4Addr::new(10, 0, 0, 0), bits).unwrap();
         let range = Ipv4Net::new(net.network(), (bits + range_bits).min(29)).unwrap();
         let range = if range_bits == 0 { String::new() } else { range.to_string() };

@@ -63,7 +63,7 @@ fn given(world: &World, spec: &NetworkSpec) -> Result<Vec<String>> {
 }
 
 #[test]
-fn a_network_has_ipv6_when_it_is_asked_for_and_published_ports_always() {
+fn ipv6_is_opt_in_except_for_published_ports() {
     let world = swarm("c");
     assert_eq!(given(&world, &spec(&[])).unwrap().len(), 1);
     let asked = NetworkSpec {
@@ -87,7 +87,7 @@ fn a_network_has_ipv6_when_it_is_asked_for_and_published_ports_always() {
 }
 
 #[test]
-fn what_a_subnet_cannot_be_is_refused_by_its_field() {
+fn invalid_subnet_error_names_the_field() {
     let world = swarm("c");
     for (subnets, field) in [
         (&["fd00::5/64"][..], "spec.subnets[0].subnet"),
@@ -115,7 +115,7 @@ fn what_a_subnet_cannot_be_is_refused_by_its_field() {
 }
 
 #[test]
-fn every_swarm_has_subnets_of_its_own_and_none_twice() {
+fn ipv6_subnets_are_unique_per_swarm_and_network() {
     let mut world = swarm("c");
     let wanted = NetworkSpec {
         ipv6: true,
@@ -146,7 +146,7 @@ fn every_swarm_has_subnets_of_its_own_and_none_twice() {
 proptest! {
     /// Every address has its counterpart in the other family, and no two owners share one.
     #[test]
-    fn addresses_come_in_pairs(
+    fn addresses_are_allocated_in_dual_stack_pairs(
         first in 0_u32..250, second in 0_u32..250,
         gateway in 1_u32..250, range in any::<bool>(),
     ) {

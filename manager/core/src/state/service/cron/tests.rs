@@ -23,7 +23,7 @@ fn due(cron: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn five_fields_and_words() {
+fn parses_five_fields_and_keywords() {
     let from = "2026-01-30T10:07:30Z";
     assert_eq!(
         due("*/20 * * * *", "", from, 3),
@@ -51,7 +51,7 @@ fn five_fields_and_words() {
 }
 
 #[test]
-fn several_expressions_are_due_in_turn_and_once_where_they_meet() {
+fn multiple_expressions_interleave_without_duplicates() {
     assert_eq!(
         due(
             "30 3 * * *; 0 0 * * sun;@monthly",
@@ -71,7 +71,7 @@ fn several_expressions_are_due_in_turn_and_once_where_they_meet() {
 }
 
 #[test]
-fn six_fields_begin_with_the_second() {
+fn six_field_form_starts_with_seconds() {
     assert_eq!(
         due("*/30 * * * * *", "", "2026-01-30T10:07:30Z", 2),
         ["01-30 10:08:00 UTC", "01-30 10:08:30 UTC"]
@@ -79,7 +79,7 @@ fn six_fields_begin_with_the_second() {
 }
 
 #[test]
-fn either_day_will_do_where_both_are_given() {
+fn day_of_month_or_day_of_week_matches() {
     // The schedule is due on the 13th and on every Friday.
     assert_eq!(
         due("0 0 13 * 5", "", "2026-01-08T00:00:00Z", 3),
@@ -92,7 +92,7 @@ fn either_day_will_do_where_both_are_given() {
 }
 
 #[test]
-fn an_hour_that_is_left_out_is_made_up_for_once() {
+fn skipped_dst_hour_runs_once() {
     // In Berlin, clocks go from 02:00 to 03:00 on 29 March 2026.
     let from = "2026-03-28T12:00:00Z";
     assert_eq!(
@@ -115,7 +115,7 @@ fn an_hour_that_is_left_out_is_made_up_for_once() {
 }
 
 #[test]
-fn an_hour_that_comes_twice_counts_once_unless_every_hour_does() {
+fn repeated_dst_hour_runs_once_unless_hourly() {
     // In Berlin, clocks go from 03:00 back to 02:00 on 25 October 2026.
     let from = "2026-10-24T12:00:00Z";
     assert_eq!(
@@ -135,7 +135,7 @@ fn an_hour_that_comes_twice_counts_once_unless_every_hour_does() {
 }
 
 #[test]
-fn zones_with_odd_offsets_and_names_in_any_case() {
+fn zones_allow_odd_offsets_and_any_case() {
     assert_eq!(
         due("0 9 * * *", "asia/kathmandu", "2026-01-30T10:00:00Z", 1),
         ["01-31 09:00:00 +0545"]
@@ -145,7 +145,7 @@ fn zones_with_odd_offsets_and_names_in_any_case() {
 }
 
 #[test]
-fn what_cannot_be_read_says_why() {
+fn parse_errors_give_a_reason() {
     let why = |cron: &str| match Timetable::parse(cron, "") {
         Err(ScheduleError::Cron(why)) => why,
         other => panic!("{cron}: {other:?}"),
@@ -169,7 +169,7 @@ proptest! {
 
     /// Any expression is either refused or has a due time after the given one.
     #[test]
-    fn any_expression_is_refused_or_goes_on(
+    fn any_expression_is_rejected_or_advances(
         text in "[0-9*/,?-]{1,5}( [0-9*/,?-]{1,5}){4,5}|\\PC{0,12}",
         zone in prop::sample::select(vec!["", "Europe/Berlin", "America/Sao_Paulo", "Australia/Lord_Howe"]),
         after in 0i64..4_000_000_000_000_000_000,

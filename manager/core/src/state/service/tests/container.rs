@@ -44,7 +44,7 @@ fn a_service_has_a_name_an_image_and_a_bounded_size() {
 }
 
 #[test]
-fn a_containers_fields_are_refused_by_their_path() {
+fn container_errors_name_the_field_path() {
     refused(
         container(|c| c.args = strings(&["a", "b\0"])),
         "task.container.args[1]",
@@ -168,7 +168,7 @@ fn a_containers_fields_are_refused_by_their_path() {
 }
 
 #[test]
-fn a_health_check_is_a_known_kind_with_sane_times() {
+fn health_check_needs_known_kind_and_valid_durations() {
     refused(health(&["PING"], 0, 0), "task.container.health.test[0]");
     refused(health(&["NONE", "x"], 0, 0), "task.container.health.test");
     refused(health(&["CMD"], 0, 0), "task.container.health.test");
@@ -203,7 +203,7 @@ fn a_health_check_is_a_known_kind_with_sane_times() {
 }
 
 #[test]
-fn mounts_have_one_sound_source_per_target() {
+fn mounts_need_one_valid_source_per_target() {
     refused(
         mounts(vec![mount(9, "/a", "/b")]),
         "task.container.mounts[0].type",
@@ -422,7 +422,7 @@ fn each_kind_of_mount_has_options_of_its_own() {
 }
 
 #[test]
-fn shared_memory_has_one_size() {
+fn conflicting_shm_sizes_are_rejected() {
     for size in [-1, i64::MAX] {
         refused(
             container(|c| c.shm_size_bytes = Some(size)),

@@ -38,7 +38,7 @@ fn after(services: &[&str]) -> ServiceSpec {
 }
 
 #[test]
-fn numbers_of_a_job_are_in_range() {
+fn job_counts_are_range_checked() {
     for ok in [
         job(None, None),
         job(Some(1), Some(0)),
@@ -76,7 +76,7 @@ fn a_job_has_no_update_config() {
 }
 
 #[test]
-fn a_schedule_is_for_jobs_and_can_be_read() {
+fn schedule_requires_a_job_and_valid_syntax() {
     validate(&scheduled(|_| {})).unwrap();
     let mut web = scheduled(|_| {});
     web.mode = spec("web").mode;
@@ -112,7 +112,7 @@ fn schedules_that_mean_the_same_are_equal() {
 }
 
 #[test]
-fn services_to_wait_for_are_named_once_and_are_others() {
+fn dependencies_exclude_duplicates_and_self() {
     validate(&after(&["db", "cache"])).unwrap();
     refused(after(&["no name"]), "depends_on[0].service");
     refused(after(&["db", "DB"]), "depends_on[1].service");

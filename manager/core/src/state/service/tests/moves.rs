@@ -22,7 +22,7 @@ fn policy(policy: DisconnectPolicy) -> ServiceSpec {
 }
 
 #[test]
-fn the_budget_has_a_range_and_needs_replicas() {
+fn budget_is_range_checked_and_needs_replicas() {
     let most = REPLICAS_MAX + 1;
     refused(with(|s| s.max_unavailable = Some(most)), "max_unavailable");
     let global = with(|s| {
@@ -48,7 +48,7 @@ fn the_budget_has_a_range_and_needs_replicas() {
 }
 
 #[test]
-fn the_two_fields_of_a_conflict_are_told() {
+fn conflict_error_names_both_fields() {
     let error = validate(&with(|s| s.max_unavailable = Some(0))).unwrap_err();
     assert!(error.message.contains("update.order"), "{error:?}");
     let error = validate(&policy(DisconnectPolicy {
@@ -62,7 +62,7 @@ fn the_two_fields_of_a_conflict_are_told() {
 }
 
 #[test]
-fn a_disconnect_policy_has_ranges_and_needs_replicas() {
+fn disconnect_policy_is_validated_and_needs_replicas() {
     let none = DisconnectPolicy::default();
     for after in [-1, i64::MAX] {
         let spec = policy(DisconnectPolicy {

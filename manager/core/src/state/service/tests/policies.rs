@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn resources_have_swarms_minima_and_a_finite_maximum() {
+fn resources_have_swarm_minimums_and_a_maximum() {
     let (l, r) = (ResourceLimits::default(), Resources::default());
     for cpus in [1, 999_999, -1, i64::MAX] {
         refused(
@@ -158,7 +158,7 @@ fn policies_are_in_range() {
 }
 
 #[test]
-fn placement_that_no_node_can_meet_is_told_as_a_pair() {
+fn contradictory_constraints_are_reported_as_a_pair() {
     let error = validate(&constraints(&[
         "node.role==manager",
         "node.labels.a==b",
@@ -190,7 +190,7 @@ fn placement_that_no_node_can_meet_is_told_as_a_pair() {
 }
 
 #[test]
-fn order_and_repetition_carry_no_meaning() {
+fn order_and_duplicates_are_ignored() {
     let one = container(|c| {
         c.env = strings(&["B=2", "A=0", "A=1"]);
         c.hosts = strings(&["10.0.0.2  b", "10.0.0.1 a"]);
@@ -231,7 +231,7 @@ fn order_and_repetition_carry_no_meaning() {
 }
 
 #[test]
-fn only_what_a_container_is_made_of_replaces_tasks() {
+fn only_container_changes_replace_tasks() {
     let replaces = |a: &ServiceSpec, b: &ServiceSpec| {
         let (a, b) = (canonical(a), canonical(b));
         replaces_tasks(

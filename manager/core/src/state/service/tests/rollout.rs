@@ -48,7 +48,7 @@ fn deadlines_and_delays_are_in_range() {
 }
 
 #[test]
-fn a_limit_below_the_delay_names_both() {
+fn max_delay_below_delay_error_names_both() {
     for delay_ns in [None, Some(2 * SECOND)] {
         let spec = restart(RestartPolicy {
             delay_ns,
@@ -88,7 +88,7 @@ fn a_rollback_has_no_canaries() {
 }
 
 #[test]
-fn a_monitor_shorter_than_the_health_check_needs_is_warned_of() {
+fn monitor_shorter_than_health_check_warns() {
     let with = |monitor: i64| ServiceSpec {
         update: Some(UpdateConfig {
             monitor_ns: Some(monitor),
@@ -113,7 +113,7 @@ fn a_monitor_shorter_than_the_health_check_needs_is_warned_of() {
 }
 
 #[test]
-fn start_first_without_room_for_two_is_warned_of() {
+fn start_first_without_capacity_for_two_warns() {
     let mode = PortMode::Host.into();
     for (published, expected) in [(80, 1), (0, 0)] {
         let spec = ServiceSpec {

@@ -28,7 +28,7 @@ fn device(source: &str, target: &str, permissions: &str) -> Device {
 }
 
 #[test]
-fn profiles_are_whole_and_of_a_known_kind() {
+fn profiles_must_be_complete_and_of_a_known_kind() {
     let at = |name: &str| format!("task.container.privileges.{name}");
     refused(privileges(seccomp(9, b"")), &at("seccomp.mode"));
     refused(privileges(seccomp(0, b"{}")), &at("seccomp.profile"));
@@ -63,7 +63,7 @@ fn profiles_are_whole_and_of_a_known_kind() {
 type Edit<'a> = &'a dyn Fn(&mut ContainerSpec);
 
 #[test]
-fn a_privileged_container_is_not_confined_as_well() {
+fn privileged_conflicts_with_confinement_options() {
     let privileged = |edit: Edit<'_>| {
         container(|c| {
             c.privileged = true;
@@ -98,7 +98,7 @@ fn a_privileged_container_is_not_confined_as_well() {
 }
 
 #[test]
-fn devices_are_paths_or_cdi_names_and_each_is_there_once() {
+fn devices_are_unique_paths_or_cdi_names() {
     let devices = |devices: Vec<Device>| container(|c| c.devices = devices);
     let at = |name: &str| format!("task.container.devices[0].{name}");
     for source in [
@@ -147,7 +147,7 @@ fn devices_are_paths_or_cdi_names_and_each_is_there_once() {
 }
 
 #[test]
-fn settings_of_the_kernel_are_the_containers_own() {
+fn sysctls_are_validated_and_host_wide_ones_warn() {
     let sysctl = |key: &str| container(|c| c.sysctls = [(key.to_owned(), "1".to_owned())].into());
     for key in ["a", "net..x", "net.core somaxconn", "kernel.hostname"] {
         refused(sysctl(key), &format!("task.container.sysctls[{key:?}]"));
@@ -165,7 +165,7 @@ fn settings_of_the_kernel_are_the_containers_own() {
 }
 
 #[test]
-fn numbers_and_words_have_their_range() {
+fn numeric_and_keyword_options_are_validated() {
     for score in [-1_001, 1_001] {
         refused(
             container(|c| c.oom_score_adj = score),
@@ -184,7 +184,7 @@ fn numbers_and_words_have_their_range() {
 }
 
 #[test]
-fn swap_is_beside_a_limited_memory() {
+fn swap_requires_a_memory_limit() {
     let limits = |memory_bytes, swap_bytes, swappiness| {
         resources(
             ResourceLimits {
@@ -212,7 +212,7 @@ fn swap_is_beside_a_limited_memory() {
 }
 
 #[test]
-fn what_would_hold_anyway_is_not_stored() {
+fn default_values_are_not_stored() {
     let said = container(|c| {
         c.isolation = "default".to_owned();
         c.shm_size_bytes = Some(0);

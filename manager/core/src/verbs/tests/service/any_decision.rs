@@ -59,7 +59,7 @@ fn events() -> impl Strategy<Value = Vec<Step>> {
 }
 
 #[test]
-fn the_engine_can_live_with_every_spec_that_is_accepted() {
+fn every_accepted_spec_is_safe_for_the_engine() {
     let accepted = Cell::new(0);
     let config = Config {
         cases: 200,

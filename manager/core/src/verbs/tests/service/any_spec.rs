@@ -426,7 +426,7 @@ fn check(one: ServiceSpec, two: ServiceSpec) -> Result<bool, TestCaseError> {
 }
 
 #[test]
-fn any_spec_is_refused_or_stored_in_a_form_that_stays() {
+fn any_spec_is_rejected_or_stored_in_stable_form() {
     let accepted = Cell::new(0);
     let config = Config {
         cases: 600,

@@ -156,7 +156,7 @@ fn without_places(path: &str) -> String {
 }
 
 #[test]
-fn every_field_has_its_range_and_its_error() {
+fn every_field_has_a_range_check_and_error() {
     let mut swarm = Swarm::founded();
     for verb in files() {
         swarm.ok(verb);

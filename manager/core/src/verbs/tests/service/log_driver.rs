@@ -37,7 +37,7 @@ fn used(swarm: &Swarm) -> (u64, String) {
 }
 
 #[test]
-fn a_service_without_one_gets_the_swarms_and_keeps_its_spec_as_it_was_written() {
+fn default_log_driver_applies_without_changing_the_spec() {
     let mut swarm = Swarm::founded();
     set_default(&mut swarm, "local");
     swarm.ok(create(spec("web")));
@@ -47,7 +47,7 @@ fn a_service_without_one_gets_the_swarms_and_keeps_its_spec_as_it_was_written() 
 }
 
 #[test]
-fn another_default_restarts_nothing_and_comes_with_the_next_replacement() {
+fn new_default_log_driver_applies_on_next_replacement() {
     let mut swarm = Swarm::founded();
     set_default(&mut swarm, "local");
     swarm.ok(create(spec("web")));
@@ -67,7 +67,7 @@ fn another_default_restarts_nothing_and_comes_with_the_next_replacement() {
 }
 
 #[test]
-fn one_of_its_own_wins_and_giving_it_up_goes_back_to_the_swarms() {
+fn service_log_driver_overrides_default_until_removed() {
     let mut swarm = Swarm::founded();
     set_default(&mut swarm, "local");
     swarm.ok(create(with_driver("syslog")));
