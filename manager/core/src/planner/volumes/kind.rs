@@ -12,8 +12,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Mount, Service, SwarmVolume, Task, VolumeKind, volume_copy::State};
 use skep_proto::volumes::is_shared;
 
-use super::record::set_stack;
 use crate::planner::settings::ignores_plain_volumes;
+use crate::state::owner::is_named_after;
 use crate::state::service::{current_volumes, is_singleton, named_volumes, varies_by_slot};
 use crate::state::volume::{current_node_id, has_started};
 use crate::state::{SlotKey, World};
@@ -197,5 +197,15 @@ pub(super) fn set_owner(volume: &mut SwarmVolume, service: &Service) {
     if volume.service_name != service.name() {
         service.name().clone_into(&mut volume.service_name);
         volume.service_id.clear();
+    }
+}
+
+/// Gives the volume to a stack that mounts it. The first one keeps it, unless another turns out to
+/// have named it; so does one that an operator has chosen.
+pub(super) fn set_stack(volume: &mut SwarmVolume, stack: &str) {
+    let is_namesake =
+        is_named_after(&volume.name, stack) && !is_named_after(&volume.name, &volume.stack);
+    if volume.meta().owner.is_none() && (volume.stack.is_empty() || is_namesake) {
+        stack.clone_into(&mut volume.stack);
     }
 }

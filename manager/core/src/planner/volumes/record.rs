@@ -12,7 +12,7 @@ use skep_proto::v1::{
 };
 use skep_proto::volumes::UNLABELLED_PREFIX;
 
-use super::kind::{self, VolumeUser, set_owner};
+use super::kind::{self, VolumeUser, set_owner, set_stack};
 use crate::planner::home;
 use crate::planner::task_records::slot_key;
 use crate::resolve::node_name;
@@ -64,16 +64,6 @@ pub(super) fn desired_record(world: &World, name: &str, now: Nanos) -> Option<Sw
 /// Whether the task has used its volumes, or is about to.
 fn has_used_volumes(task: &Task) -> bool {
     task.state() == TaskState::Starting || has_started(task)
-}
-
-/// Gives the volume to a stack that mounts it. The first one keeps it, unless another turns out to
-/// have named it; so does one that an operator has chosen.
-pub(super) fn set_stack(volume: &mut SwarmVolume, stack: &str) {
-    let is_namesake =
-        is_named_after(&volume.name, stack) && !is_named_after(&volume.name, &volume.stack);
-    if volume.meta().owner.is_none() && (volume.stack.is_empty() || is_namesake) {
-        stack.clone_into(&mut volume.stack);
-    }
 }
 
 fn update_owner(
