@@ -4,8 +4,7 @@ pub mod level {
     use crate::level::NewerField;
     use crate::state::World;
     use skep_proto::Error;
-    use skep_proto::v1::Change;
-    use skep_proto::v1::WriteRequest;
+    use skep_proto::v1::{Change, WriteRequest};
     use std::collections::BTreeMap;
 
     #[deprecated = "use `NewerField`"]
@@ -33,8 +32,7 @@ pub mod level {
 }
 
 pub mod planner {
-    use crate::state::Nanos;
-    use crate::state::World;
+    use crate::state::{Nanos, World};
     use skep_proto::Result;
     use skep_proto::v1::{Explanation, Service, Task};
 
@@ -66,13 +64,9 @@ pub mod planner {
 }
 
 pub mod planner_follow_image {
-    use crate::planner::follow_image::LookupResult;
-    use crate::planner::follow_image::LookupSchedule;
-    use crate::planner::follow_image::Tag;
-    use crate::state::Nanos;
-    use crate::state::World;
-    use skep_proto::v1::FollowImage;
-    use skep_proto::v1::Service;
+    use crate::planner::follow_image::{LookupResult, LookupSchedule, Tag};
+    use crate::state::{Nanos, World};
+    use skep_proto::v1::{FollowImage, Service};
 
     #[deprecated = "use `TagLookup`"]
     pub type Inquiry = crate::planner::follow_image::TagLookup;
@@ -105,9 +99,8 @@ pub mod planner_follow_image {
 pub mod planner_volume_backups {
     use crate::planner::volume_backups::SlotVolume;
     use crate::state::World;
-    use skep_proto::v1::Service;
-    use skep_proto::v1::ServiceSpec;
     use skep_proto::v1::SlotVolume as Place;
+    use skep_proto::v1::{Service, ServiceSpec};
 
     #[deprecated = "use `scheduled_on_node`"]
     pub fn on<'a>(world: &'a World, node: Option<&'a str>) -> impl Iterator<Item = SlotVolume<'a>> {
@@ -145,8 +138,7 @@ pub mod planner_volume_backups {
 pub mod read {
     use crate::read::View;
     use crate::state::World;
-    use skep_proto::v1::GetRequest;
-    use skep_proto::v1::Object;
+    use skep_proto::v1::{GetRequest, Object};
 
     #[deprecated = "use `FilterableEvent`"]
     pub type Happened = crate::read::FilterableEvent;
@@ -166,9 +158,7 @@ pub mod read {
 
 pub mod read_volumes {
     use crate::state::World;
-    use skep_proto::v1::Node;
-    use skep_proto::v1::Service;
-    use skep_proto::v1::VolumeUse;
+    use skep_proto::v1::{Node, Service, VolumeUse};
     use std::collections::BTreeMap;
 
     #[deprecated = "use `slot_volumes_on`"]
@@ -192,18 +182,12 @@ pub mod redact {
 }
 
 pub mod rights {
-    use crate::rights::AuditedRead;
-    use crate::rights::ContextIdentity;
-    use crate::rights::Rights;
-    use crate::rights::WriteAction;
+    use crate::rights::{AuditedRead, ContextIdentity, Rights, WriteAction};
     use crate::state::World;
     use skep_proto::Result;
-    use skep_proto::v1::Cluster;
-    use skep_proto::v1::ContextRole;
-    use skep_proto::v1::Object;
-    use skep_proto::v1::Service;
     use skep_proto::v1::reach::What;
     use skep_proto::v1::write_request::Verb;
+    use skep_proto::v1::{Cluster, ContextRole, Object, Service};
 
     #[deprecated = "use `WriteAction`"]
     pub type Deed = crate::rights::WriteAction;
@@ -267,10 +251,8 @@ pub mod rights {
 }
 
 mod state {
-    use crate::state::SlotKey;
-    use crate::state::World;
-    use skep_proto::v1::Service;
-    use skep_proto::v1::Task;
+    use crate::state::{SlotKey, World};
+    use skep_proto::v1::{Service, Task};
     use std::net::Ipv4Addr;
     use std::sync::Arc;
 
@@ -291,8 +273,7 @@ mod state {
 
 pub mod state_backup {
     use crate::state::Nanos;
-    use skep_proto::v1::BackupSchedule;
-    use skep_proto::v1::Cluster;
+    use skep_proto::v1::{BackupSchedule, Cluster};
 
     #[deprecated = "use `reschedule`"]
     pub fn updated(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: Nanos) {
@@ -307,8 +288,7 @@ pub mod state_backup {
 
 pub mod state_cluster {
     use skep_proto::Result;
-    use skep_proto::v1::Cluster;
-    use skep_proto::v1::ClusterSpec;
+    use skep_proto::v1::{Cluster, ClusterSpec};
 
     #[deprecated = "use `keep_immutable_fields`"]
     pub fn keep_founded(old: &ClusterSpec, new: &mut ClusterSpec) -> Result<()> {
@@ -335,9 +315,7 @@ pub mod state_description {
 pub mod state_file {
     use crate::state::World;
     use skep_proto::Result;
-    use skep_proto::v1::FileReference;
-    use skep_proto::v1::Kind;
-    use skep_proto::v1::ServiceSpec;
+    use skep_proto::v1::{FileReference, Kind, ServiceSpec};
     use std::collections::BTreeSet;
 
     #[deprecated = "use `parse_kind`"]
@@ -358,15 +336,11 @@ pub mod state_file {
 
 pub mod state_network {
     use crate::state::World;
-    use crate::state::network::AddressRange;
-    use crate::state::network::Addresses;
-    use crate::state::network::NetworkUsers;
     #[deprecated = "use `static_addresses`"]
     pub use crate::state::network::static_addresses as chosen;
+    use crate::state::network::{AddressRange, Addresses, NetworkUsers};
     use skep_proto::Result;
-    use skep_proto::v1::Network;
-    use skep_proto::v1::ServiceSpec;
-    use skep_proto::v1::Subnet;
+    use skep_proto::v1::{Network, ServiceSpec, Subnet};
 
     #[deprecated = "use `dual_stack_addrs`"]
     pub fn pair(network: &Network, addr: u32) -> Vec<String> {
@@ -443,13 +417,8 @@ pub mod state_network {
 
 pub mod state_network_attached {
     use crate::state::World;
-    use ipnet::IpNet;
-    use ipnet::Ipv4Net;
-    use skep_proto::v1::AttachedContainer;
-    use skep_proto::v1::AttachedContainers;
-    use skep_proto::v1::Network;
-    use skep_proto::v1::Node;
-    use skep_proto::v1::Subnet;
+    use ipnet::{IpNet, Ipv4Net};
+    use skep_proto::v1::{AttachedContainer, AttachedContainers, Network, Node, Subnet};
     use std::sync::Arc;
 
     #[deprecated = "use `node_range`"]
@@ -498,12 +467,7 @@ pub mod state_network_chosen {
 pub mod state_service {
     use crate::state::World;
     use skep_proto::Result;
-    use skep_proto::v1::EndpointSpec;
-    use skep_proto::v1::LogDriver;
-    use skep_proto::v1::Node;
-    use skep_proto::v1::PortConfig;
-    use skep_proto::v1::Service;
-    use skep_proto::v1::ServiceSpec;
+    use skep_proto::v1::{EndpointSpec, LogDriver, Node, PortConfig, Service, ServiceSpec};
 
     #[deprecated = "use `original_spec`"]
     pub fn wording(written: ServiceSpec, canonical: &ServiceSpec) -> Option<Box<ServiceSpec>> {
@@ -558,8 +522,7 @@ pub mod state_service_cron {
 
 pub mod state_service_job {
     use crate::state::Nanos;
-    use skep_proto::v1::Schedule;
-    use skep_proto::v1::Service;
+    use skep_proto::v1::{Schedule, Service};
     use std::collections::BTreeSet;
 
     #[deprecated = "use `active_runs`"]
@@ -597,8 +560,7 @@ pub mod state_service_job {
 }
 
 mod testing {
-    use crate::state::Nanos;
-    use crate::state::World;
+    use crate::state::{Nanos, World};
     use crate::testing::Swarm;
 
     impl Swarm {
@@ -610,10 +572,8 @@ mod testing {
 }
 
 pub mod verbs {
-    use crate::state::Nanos;
-    use crate::state::World;
-    use skep_proto::v1::Node;
-    use skep_proto::v1::Object;
+    use crate::state::{Nanos, World};
+    use skep_proto::v1::{Node, Object};
 
     #[deprecated = "use `replayed_object`"]
     pub fn shown_again(world: &World, id: &str) -> Option<Object> {
