@@ -182,7 +182,7 @@ mod tests {
     async fn daemon_lost_after_connecting_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let endpoint = Endpoint::local(&dir.path().join("gone.sock"));
-        let mut control = ControlClient::new(endpoint.transport());
+        let mut control = ControlClient::new(endpoint.transport);
         let status = control.get(GetRequest::default()).await.unwrap_err();
         assert!(status.message().contains("gone.sock"), "{status}");
     }

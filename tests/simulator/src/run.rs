@@ -10,11 +10,11 @@ use tracing_subscriber::filter::Targets;
 use crate::check::{Checkers, convergence};
 use crate::dice::Dice;
 use crate::faults::Faults;
+use crate::outline;
 use crate::shared_state::Phase;
 use crate::story::{self, FAULT, PHASE, Violation};
 use crate::swarm::Swarm;
 use crate::system::{self, Millis, SECOND, now};
-use crate::{lock, outline};
 
 /// Interval at which faults begin and end, and at which the whole swarm is checked.
 const FAULT_INTERVAL: Millis = 10;

@@ -15,7 +15,7 @@ use crate::shared_state::SharedHandle;
 use crate::system::network::Network;
 use crate::system::sockets::Platform;
 use crate::system::{self, Clock, Millis, SECOND, disk, now};
-use crate::{lock, story, workload};
+use crate::{story, workload};
 
 /// Interval at which managers and clients look at their timers. Workers do so half as often.
 const TIMER_INTERVAL: Millis = 10;

@@ -4,7 +4,7 @@
 use std::ops::{Deref, DerefMut};
 
 use skep_core::planner::Planner;
-use skep_core::state::{Nanos, Seed, World};
+use skep_core::state::{Nanos, World};
 use skep_core::testing::{self, SECOND, cluster};
 use skep_proto::v1::{
     Boundary, Change, Cluster, ClusterSpec, Rebalance, Transaction, change, write_request::Verb,

@@ -95,7 +95,7 @@ impl Faults {
             Kind::Reinstall => {
                 swarm.power_off(host, checkers)?;
                 fs::remove_dir_all(swarm.hosts[host].data_dir())?;
-                *lock(&swarm.hosts[host].node) = Node::default();
+                *swarm.hosts[host].node.lock() = Node::default();
                 engine.state().containers.clear();
             }
             Kind::EngineStop | Kind::EngineHang | Kind::EngineFull if !has_power => {
@@ -148,7 +148,7 @@ impl Faults {
         fault: &mut Fault,
         host: usize,
     ) -> io::Result<Option<String>> {
-        let node = lock(&swarm.hosts[host].node).clone();
+        let node = swarm.hosts[host].node.lock().clone();
         let (store, copy) = (
             swarm.hosts[host].data_dir().join("raft"),
             PathBuf::from("copy"),
@@ -193,7 +193,7 @@ impl Faults {
     ) -> io::Result<Option<String>> {
         // Cut back to when it was the only manager, the first one rightly refuses to start.
         if host == 1
-            || !lock(&swarm.hosts[host].node).is_member
+            || !swarm.hosts[host].node.lock().is_member
             || !self.are_managers_fault_free(swarm)
         {
             return Ok(None);
@@ -214,7 +214,7 @@ impl Faults {
     }
 
     fn are_managers_fault_free(&self, swarm: &Swarm) -> bool {
-        let is_member = |host: &usize| lock(&swarm.hosts[*host].node).is_member;
+        let is_member = |host: &usize| swarm.hosts[*host].node.lock().is_member;
         let managers = swarm.managers();
         self.managers_disturbed_at + WITNESS_TIME <= now()
             && managers.len() >= 3

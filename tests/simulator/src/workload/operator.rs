@@ -14,7 +14,7 @@ use skep_proto::v1::{
 use super::{Client, features, requests, volumes};
 use crate::engine::Engine;
 use crate::shared_state::Phase;
-use crate::{lock, outline, story};
+use crate::{outline, story};
 
 pub(super) async fn run(mut client: Client, heals: bool) {
     // Some histories are quiet enough for services to settle between the requests.

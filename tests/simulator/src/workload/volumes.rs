@@ -89,7 +89,7 @@ pub fn continue_recovery(board: &SharedHandle, begun: &Verb, chosen: &[String]) 
         return None;
     };
     let node = chosen.first()?.clone();
-    let engine = lock(board).engines.get(&node)?.clone();
+    let engine = board.lock().engines.get(&node)?.clone();
     let is_written = engine.state().restore(name);
     is_written.then(|| volume_request(name, Action::UseCopy(UseCopy { node })))
 }
