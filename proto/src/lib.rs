@@ -66,6 +66,7 @@ pub mod host;
 #[cfg(feature = "transport")]
 pub mod http1;
 pub mod human;
+pub mod id;
 pub mod image;
 pub mod kube;
 pub mod names;
