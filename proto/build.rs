@@ -74,7 +74,7 @@ fn with_stubs(code: &str) -> String {
     stubbed
 }
 
-/// Returns three tables for `src/access/nested.rs`: for each type of message its fields that contain
+/// Returns three tables for `src/access/memory_estimate.rs`: for each type of message its fields that contain
 /// messages, with the types of these; its size in memory; and for each gRPC method the type of its
 /// requests.
 fn nested(pool: &DescriptorPool) -> String {

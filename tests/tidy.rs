@@ -257,6 +257,11 @@ fn modules_are_where_their_names_say() {
 }
 
 #[test]
+fn the_map_fits_on_three_screens() {
+    assert!(read("ARCHITECTURE.md").lines().count() <= 120);
+}
+
+#[test]
 fn the_top_level_stays_small() {
     let folders: BTreeSet<String> = files()
         .iter()
@@ -405,7 +410,13 @@ fn paths_of(document: &str) -> BTreeSet<String> {
 #[test]
 fn every_path_in_the_architecture_doc_exists() {
     let mut lost = Vec::new();
-    for document in ["ARCHITECTURE.md", "README.md"] {
+    for document in [
+        "ARCHITECTURE.md",
+        "README.md",
+        "docs/development.md",
+        "docs/fields.md",
+        "docs/glossary.md",
+    ] {
         for path in paths_of(document) {
             let first = path.split('/').next().unwrap();
             // Names like `skep/web` are images, not files.

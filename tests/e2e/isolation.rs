@@ -4,7 +4,7 @@ use crate::lab::Lab;
 use crate::view::{CONVERGE, Container};
 use crate::wait::eventually;
 
-/// VXLAN network identifier of all tunnels (`worker/src/network/policy.rs`).
+/// VXLAN network identifier of all tunnels (`worker/src/network/plan/chains.rs`).
 const TUNNEL_ID: &str = "0x736b65";
 
 impl Lab {

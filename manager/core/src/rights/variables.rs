@@ -12,7 +12,7 @@ use skep_proto::v1::{ContainerSpec, Service, ServiceSpec, TaskSpec};
 /// Stands for a value, or for a word of a command, that has a secret in it.
 const HIDDEN: &str = "(secret)";
 
-/// Places of the pod's spec in the kept objects of all kinds of workloads, which `src/kube/kept.rs` writes.
+/// Places of the pod's spec in the kept objects of all kinds of workloads, which `src/kube/api/stored.rs` writes.
 const PODS: [&str; 3] = [
     "/object/spec/template/spec",
     "/object/spec/jobTemplate/spec/template/spec",
