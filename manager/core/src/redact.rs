@@ -2,7 +2,7 @@
 
 pub use crate::compat::redact::*;
 use skep_proto::kube::label_form;
-use skep_proto::v1::{Cluster, FileSpec, Object, Service, ServiceSpec, TaskSpec, object};
+use skep_proto::v1::{Cluster, FileSpec, Object, Service, TaskSpec, object};
 
 /// Removes the secrets that no caller may see: registry credentials, contents of secrets, the
 /// root certificate's key and the unlock key.
@@ -53,23 +53,10 @@ pub fn without_data(spec: &FileSpec) -> FileSpec {
 /// Removes registry credentials from all specs of a service, and converts them to the form of responses.
 pub fn service(service: &mut Service) {
     label_form::service_to_labels(service);
-    for spec in [&mut service.spec, &mut service.previous_spec] {
-        if let Some(ServiceSpec {
-            task: Some(task), ..
-        }) = spec
-        {
-            self::task(task);
-        }
-    }
-    for template in &mut service.templates {
-        if let Some(task) = &mut template.task {
-            self::task(task);
-        }
-    }
-}
-
-fn task(task: &mut TaskSpec) {
-    for container in task.containers_mut() {
+    let specs = service.spec.iter_mut().chain(&mut service.previous_spec);
+    let templates = service.templates.iter_mut().flat_map(|t| &mut t.task);
+    let tasks = specs.flat_map(|spec| &mut spec.task).chain(templates);
+    for container in tasks.flat_map(TaskSpec::containers_mut) {
         container.registry_auth.clear();
     }
 }

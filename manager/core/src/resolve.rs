@@ -17,39 +17,21 @@ const MATCHES_SHOWN_MAX: usize = 5;
 /// Returns the service that `reference` refers to.
 pub fn service<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Service>> {
     require_reference("service", reference)?;
-    if let Some(service) = world
-        .service(reference)
-        .or_else(|| world.service_named(reference))
-    {
-        return Ok(service);
+    let by_id = world.service(reference);
+    match by_id.or_else(|| world.service_named(reference)) {
+        Some(service) => Ok(service),
+        None => by_prefix("service", reference, || world.services(), Service::name),
     }
-    let matches = world.services().filter(|s| s.id().starts_with(reference));
-    only_match("service", reference, matches.collect(), |s| {
-        s.name().to_owned()
-    })
-    .map_err(with_suggestions(
-        reference,
-        world.services().map(|s| s.name()),
-    ))
 }
 
 /// Returns the secret that `reference` refers to; by name, the newest revision.
 pub fn secret<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Secret>> {
     require_reference("secret", reference)?;
-    if let Some(secret) = world
-        .secret(reference)
-        .or_else(|| world.secret_named(reference))
-    {
-        return Ok(secret);
+    let by_id = world.secret(reference);
+    match by_id.or_else(|| world.secret_named(reference)) {
+        Some(secret) => Ok(secret),
+        None => by_prefix("secret", reference, || world.secrets(), Secret::name),
     }
-    let matches = world.secrets().filter(|s| s.id().starts_with(reference));
-    only_match("secret", reference, matches.collect(), |s| {
-        s.name().to_owned()
-    })
-    .map_err(with_suggestions(
-        reference,
-        world.secrets().map(|s| s.name()),
-    ))
 }
 
 /// Returns the config that `reference` refers to; by name, the newest revision.
@@ -61,21 +43,16 @@ pub fn config<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Config>> 
 /// Like [`config`], but also finds the configs that stand for Kubernetes objects.
 pub(crate) fn any_config(world: &World, reference: &str) -> Result<Arc<Config>> {
     require_reference("config", reference)?;
-    if let Some(config) = world
-        .any_config(reference)
-        .or_else(|| world.any_config_named(reference))
-    {
+    let by_id = world.any_config(reference);
+    if let Some(config) = by_id.or_else(|| world.any_config_named(reference)) {
         return Ok(config);
     }
     let matches = world.any_configs(|id, _| id.starts_with(reference));
-    only_match("config", reference, matches.iter().collect(), |c| {
+    let found = only_match("config", reference, matches.iter().collect(), |c| {
         c.name().to_owned()
-    })
-    .cloned()
-    .map_err(with_suggestions(
-        reference,
-        world.configs().map(|c| c.name()),
-    ))
+    });
+    let names = world.configs().map(|c| c.name());
+    found.cloned().map_err(with_suggestions(reference, names))
 }
 
 /// Returns the volume with exactly this name, as engines know no other way to refer to one.
@@ -90,22 +67,12 @@ pub fn volume<'a>(world: &'a World, name: &str) -> Result<&'a Arc<SwarmVolume>> 
 /// last tasks is found by its full id only.
 pub fn network<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Network>> {
     require_reference("network", reference)?;
-    if let Some(network) = world
-        .network(reference)
-        .or_else(|| world.network_named(reference))
-    {
+    let by_id = world.network(reference);
+    if let Some(network) = by_id.or_else(|| world.network_named(reference)) {
         return Ok(network);
     }
-    let matches = world
-        .networks()
-        .filter(|n| !n.removed && n.id().starts_with(reference));
-    only_match("network", reference, matches.collect(), |n| {
-        n.name().to_owned()
-    })
-    .map_err(with_suggestions(
-        reference,
-        world.networks().filter(|n| !n.removed).map(|n| n.name()),
-    ))
+    let present = || world.networks().filter(|n| !n.removed);
+    by_prefix("network", reference, present, Network::name)
 }
 
 /// Returns the node that `reference` refers to, also by its hostname or the name that an
@@ -125,14 +92,7 @@ pub fn node<'a>(world: &'a World, reference: &str) -> Result<&'a Arc<Node>> {
     if !named.is_empty() {
         return only_node(reference, named);
     }
-    let matches = world.nodes().filter(|n| n.id().starts_with(reference));
-    only_match("node", reference, matches.collect(), |n| {
-        node_name(n).to_owned()
-    })
-    .map_err(with_suggestions(
-        reference,
-        world.nodes().map(|n| node_name(n)),
-    ))
+    by_prefix("node", reference, || world.nodes(), node_name)
 }
 
 /// Returns the only node of a name. Several have it after a host has left and joined again, so the
@@ -202,6 +162,19 @@ pub fn no_such_service_or_task(world: &World, reference: &str) -> Error {
         format!("no such task or service: {reference}"),
     )
     .hint(similar_services_hint(world, reference).unwrap_or_else(|| lists.to_owned()))
+}
+
+/// Returns the only one of `all` objects whose id begins with `reference`.
+fn by_prefix<'a, T: Identified + 'a, I: Iterator<Item = &'a Arc<T>>>(
+    kind: &str,
+    reference: &str,
+    all: impl Fn() -> I,
+    name: fn(&T) -> &str,
+) -> Result<&'a Arc<T>> {
+    let matches = all().filter(|o| o.id().starts_with(reference));
+    let names = all().map(|object| name(object));
+    only_match(kind, reference, matches.collect(), |o| name(o).to_owned())
+        .map_err(with_suggestions(reference, names))
 }
 
 /// Returns a function that adds similar names to the error about an unknown object.

@@ -4,6 +4,7 @@ use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Task};
 
+use crate::resolve::node_name;
 use crate::state::Nanos;
 
 pub(crate) fn count<T>(of: impl Iterator<Item = T>) -> u64 {
@@ -38,13 +39,10 @@ pub(crate) fn pluralise(number: u64, what: &str) -> String {
 
 /// Returns the display name of a node: its given name, else its hostname, else its id.
 pub(crate) fn display_name(node: &Node) -> String {
-    let name = node.spec.as_ref().map_or("", |s| s.name.as_str());
-    let names = [name, node.hostname(), node.id()];
-    names
-        .into_iter()
-        .find(|n| !n.is_empty())
-        .unwrap_or_default()
-        .to_owned()
+    match node_name(node) {
+        "" => node.id().to_owned(),
+        name => name.to_owned(),
+    }
 }
 
 pub(crate) fn restart_engine_hint(node: &str) -> String {

@@ -169,17 +169,13 @@ fn remove_newer_fields(
         match message.get_field_mut(&field) {
             Value::Message(inner) => remove_newer_fields(inner, above, &path, newer),
             Value::List(values) => {
-                for value in values {
-                    if let Value::Message(inner) = value {
-                        remove_newer_fields(inner, above, &path, newer);
-                    }
+                for inner in values.iter_mut().filter_map(Value::as_message_mut) {
+                    remove_newer_fields(inner, above, &path, newer);
                 }
             }
             Value::Map(values) => {
-                for value in values.values_mut() {
-                    if let Value::Message(inner) = value {
-                        remove_newer_fields(inner, above, &path, newer);
-                    }
+                for inner in values.values_mut().filter_map(Value::as_message_mut) {
+                    remove_newer_fields(inner, above, &path, newer);
                 }
             }
             _ => {}

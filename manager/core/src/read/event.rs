@@ -8,8 +8,7 @@ use skep_proto::kube::label_form;
 use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
-    Cluster, Event, FilterTerm, Kind, Network, Node, NodeSpec, Role, Service, Task, UpdateStatus,
-    event::Action,
+    Cluster, Event, FilterTerm, Kind, Network, Node, NodeSpec, Role, Service, Task, event::Action,
 };
 
 use super::filter::FilterTerms;
@@ -17,7 +16,7 @@ use crate::planner::follow_image::has_caused_update;
 use crate::resolve;
 use crate::state::service::job;
 use crate::state::volume::same_except_volumes;
-use crate::state::{Applied, Changed, Nanos, World};
+use crate::state::{Applied, Changed, Nanos, World, update_phase};
 
 type Attributes = BTreeMap<String, String>;
 
@@ -49,23 +48,16 @@ impl EventFilter {
         terms: &[FilterTerm],
         tasks: bool,
     ) -> Result<Self> {
-        let terms = FilterTerms::new(
-            terms,
-            &["type", "event", "node", "service", "label", "scope"],
-        )?;
-        terms.check_allowed_values(
-            "type",
-            &[
-                "swarm", "node", "service", "task", "secret", "config", "network",
-            ],
-        )?;
+        let keys = ["type", "event", "node", "service", "label", "scope"];
+        let terms = FilterTerms::new(terms, &keys)?;
+        let kinds = [
+            "swarm", "node", "service", "task", "secret", "config", "network",
+        ];
+        terms.check_allowed_values("type", &kinds)?;
         terms.check_allowed_values("event", &["create", "update", "remove"])?;
         terms.check_allowed_values("scope", &["swarm"])?;
-        let tasks = tasks
-            || terms
-                .values("type")
-                .iter()
-                .any(|t| t.eq_ignore_ascii_case("task"));
+        let mut types = terms.values("type").iter();
+        let tasks = tasks || types.any(|t| t.eq_ignore_ascii_case("task"));
         let node = |reference: &String| {
             let reference = if reference == "self" {
                 self_node_id
@@ -109,10 +101,8 @@ impl EventFilter {
     }
 
     fn matches_kind(&self, kind: Kind) -> bool {
-        (self.tasks || kind != Kind::Task)
-            && self
-                .terms
-                .matches_any("type", |wanted| kind.word().eq_ignore_ascii_case(wanted))
+        let is_wanted = |wanted: &str| kind.word().eq_ignore_ascii_case(wanted);
+        (self.tasks || kind != Kind::Task) && self.terms.matches_any("type", is_wanted)
     }
 
     /// Whether the event passes the filter.
@@ -126,13 +116,10 @@ impl EventFilter {
                         && name.is_some_and(|n| n.eq_ignore_ascii_case(wanted)))
             })
         };
+        let (terms, action) = (&self.terms, action_name(event.action()));
         self.matches_kind(event.kind())
-            && self.terms.matches_any("event", |a| {
-                action_name(event.action()).eq_ignore_ascii_case(a)
-            })
-            && self
-                .terms
-                .matches_all_labels("label", Some(&happened.labels))
+            && terms.matches_any("event", |wanted| action.eq_ignore_ascii_case(wanted))
+            && terms.matches_all_labels("label", Some(&happened.labels))
             && (self.nodes.is_empty() || is(&self.nodes, &happened.node_id, Kind::Node))
             && (self.services.is_empty() || is(&self.services, &happened.service_id, Kind::Service))
     }
@@ -192,12 +179,7 @@ pub fn leader_events(world: &World, old: &str, new: &str, at_ns: Nanos) -> Vec<F
     let one = |id: &str, leads: bool| {
         let node = world.node(id)?;
         let mut attributes = Attributes::new();
-        add_change_attributes(
-            &mut attributes,
-            "leader",
-            (!leads).to_string(),
-            leads.to_string(),
-        );
+        add_change(&mut attributes, "leader", !leads, leads);
         let mut happened = new_node_event(node, Action::Update, attributes);
         happened.event.id = id.to_owned();
         happened.event.kind = Kind::Node.into();
@@ -220,13 +202,9 @@ fn action_name(action: Action) -> &'static str {
     }
 }
 
-fn add_change_attributes(
-    attributes: &mut Attributes,
-    what: &str,
-    old: impl Into<String>,
-    new: impl Into<String>,
-) {
-    let (old, new) = (old.into(), new.into());
+/// Adds the old and the new value of `what`, if they differ.
+fn add_change<T: ToString>(attributes: &mut Attributes, what: &str, old: T, new: T) {
+    let (old, new) = (old.to_string(), new.to_string());
     if old != new {
         attributes.insert(format!("{what}.old"), old);
         attributes.insert(format!("{what}.new"), new);
@@ -284,19 +262,11 @@ fn node_event(before: Option<&Node>, after: Option<&Node>) -> Option<FilterableE
     let mut attributes = Attributes::new();
     if let Some(old) = old {
         let role = |n: &Node| n.spec.as_ref().map_or(Role::Worker, NodeSpec::role).word();
-        add_change_attributes(
-            &mut attributes,
-            "availability",
-            old.availability().word(),
-            node.availability().word(),
-        );
-        add_change_attributes(&mut attributes, "role", role(old), role(node));
-        add_change_attributes(
-            &mut attributes,
-            "state",
-            old.state().word(),
-            node.state().word(),
-        );
+        let (before, after) = (old.availability().word(), node.availability().word());
+        add_change(&mut attributes, "availability", before, after);
+        add_change(&mut attributes, "role", role(old), role(node));
+        let (before, after) = (old.state().word(), node.state().word());
+        add_change(&mut attributes, "state", before, after);
         let same = old.spec == node.spec
             && same_except_volumes(old, node)
             && old.manager == node.manager
@@ -310,14 +280,10 @@ fn node_event(before: Option<&Node>, after: Option<&Node>) -> Option<FilterableE
 
 fn new_node_event(node: &Node, action: Action, mut attributes: Attributes) -> FilterableEvent {
     attributes.insert("name".to_owned(), resolve::node_name(node).to_owned());
-    let labels = node
-        .spec
-        .as_ref()
-        .map(|s| s.labels.clone())
-        .unwrap_or_default();
+    let labels = node.spec.as_ref().map(|s| s.labels.clone());
     FilterableEvent {
         node_id: node.id().to_owned(),
-        ..new_event(action, attributes, labels)
+        ..new_event(action, attributes, labels.unwrap_or_default())
     }
 }
 
@@ -353,24 +319,16 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
             let container = s.spec.as_ref().and_then(|spec| spec.container());
             container.map_or("", |c| c.image.as_str()).to_owned()
         };
-        let update = |s: &Service| {
-            s.update_status
-                .as_ref()
-                .map(UpdateStatus::state)
-                .map_or("", Words::word)
-        };
-        add_change_attributes(&mut attributes, "image", image(old), image(service));
-        add_change_attributes(
+        let update = |s: &Service| update_phase::state(s).map_or("", Words::word);
+        add_change(&mut attributes, "image", image(old), image(service));
+        add_change(
             &mut attributes,
             "replicas",
-            old.replicas().to_string(),
-            service.replicas().to_string(),
+            old.replicas(),
+            service.replicas(),
         );
-        if let Some(scaled) = service
-            .scaled
-            .as_ref()
-            .filter(|_| old.scaled != service.scaled)
-        {
+        let scaled = service.scaled.as_ref();
+        if let Some(scaled) = scaled.filter(|_| old.scaled != service.scaled) {
             attributes.insert("scalecause".to_owned(), scaled.cause.clone());
             if scaled.waited_ns > 0 {
                 let waited_ms = scaled.waited_ns / 1_000_000;
@@ -387,9 +345,9 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
             let cause = format!("its tag moved to {digest}");
             attributes.insert("updatecause".to_owned(), cause);
         }
-        add_change_attributes(&mut attributes, "updatestate", update(old), update(service));
-        let run = |s: &Service| s.job_status.map_or(0, |j| j.iteration).to_string();
-        add_change_attributes(&mut attributes, "run", run(old), run(service));
+        add_change(&mut attributes, "updatestate", update(old), update(service));
+        let run = |s: &Service| s.job_status.map_or(0, |j| j.iteration);
+        add_change(&mut attributes, "run", run(old), run(service));
         let outcome = |s: &Service| match job::last_run(s) {
             Some(run) if run.ended_at_ns == 0 => "running",
             Some(run) if run.succeeded => "succeeded",
@@ -397,12 +355,7 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
             None => "",
         };
         let (before, after) = (outcome(old), outcome(service));
-        add_change_attributes(
-            &mut attributes,
-            "runstate",
-            before.to_owned(),
-            after.to_owned(),
-        );
+        add_change(&mut attributes, "runstate", before, after);
         // The removal of unused task templates alone makes no event.
         let same_run = old.job_status == service.job_status && before == after;
         let waited = |s: &Service| s.scaled.as_ref().map_or(0, |last| last.waited_ns);
@@ -426,23 +379,15 @@ fn task_event(before: Option<&Task>, after: Option<&Task>) -> Option<FilterableE
         let error = |t: &Task| {
             t.status
                 .as_ref()
-                .map(|s| s.error.clone())
-                .unwrap_or_default()
+                .map_or("", |s| s.error.as_str())
+                .to_owned()
         };
-        add_change_attributes(
-            &mut attributes,
-            "state",
-            old.state().word(),
-            task.state().word(),
-        );
-        add_change_attributes(
-            &mut attributes,
-            "desired",
-            old.desired().word(),
-            task.desired().word(),
-        );
-        add_change_attributes(&mut attributes, "node", &*old.node_id, &*task.node_id);
-        add_change_attributes(&mut attributes, "error", error(old), error(task));
+        let (before, after) = (old.state().word(), task.state().word());
+        add_change(&mut attributes, "state", before, after);
+        let (before, after) = (old.desired().word(), task.desired().word());
+        add_change(&mut attributes, "desired", before, after);
+        add_change(&mut attributes, "node", &old.node_id, &task.node_id);
+        add_change(&mut attributes, "error", error(old), error(task));
         if attributes.is_empty() && old.status == task.status && old.verdict == task.verdict {
             return None;
         }

@@ -26,11 +26,8 @@ impl FilterTerms {
         let mut by_key: BTreeMap<String, FilterValues> = BTreeMap::new();
         for (i, term) in terms.iter().enumerate() {
             if !known.contains(&term.key.as_str()) {
-                let shown: Vec<&str> = known
-                    .iter()
-                    .copied()
-                    .filter(|k| !k.starts_with('_'))
-                    .collect();
+                let mut shown = known.to_vec();
+                shown.retain(|key| !key.starts_with('_'));
                 return Err(Error::invalid(
                     format!("filters[{i}]"),
                     format!("invalid filter '{}'", term.key),

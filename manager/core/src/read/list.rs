@@ -133,10 +133,8 @@ fn filter_nodes<'a>(
     world: &'a World,
     request: &ListRequest,
 ) -> Result<impl Iterator<Item = &'a Arc<Node>>> {
-    let terms = FilterTerms::new(
-        &request.filters,
-        &["id", "name", "label", "node.label", "role", "membership"],
-    )?;
+    let keys = ["id", "name", "label", "node.label", "role", "membership"];
+    let terms = FilterTerms::new(&request.filters, &keys)?;
     terms.check_allowed_values("role", &[Role::Worker.word(), Role::Manager.word()])?;
     terms.check_allowed_values("membership", &["accepted", "pending"])?;
     Ok(world.nodes().filter(move |node| {
@@ -187,10 +185,8 @@ fn list_configs(world: &World, request: &ListRequest) -> Result<Vec<Object>> {
 
 /// Filters networks. Removed ones that wait for their last tasks are not listed.
 fn filter_networks<'a>(world: &'a World, request: &ListRequest) -> Result<Vec<&'a Arc<Network>>> {
-    let terms = FilterTerms::new(
-        &request.filters,
-        &["id", "name", "label", "driver", "scope", "type", "dangling"],
-    )?;
+    let keys = ["id", "name", "label", "driver", "scope", "type", "dangling"];
+    let terms = FilterTerms::new(&request.filters, &keys)?;
     terms.check_allowed_values("type", &["custom", "builtin"])?;
     terms.check_allowed_values("dangling", &["true", "false", "1", "0"])?;
     let used = match terms.values("dangling") {
@@ -217,14 +213,10 @@ fn filter_services<'a>(
     world: &'a World,
     request: &ListRequest,
 ) -> Result<impl Iterator<Item = &'a Arc<Service>>> {
-    let terms = FilterTerms::new(
-        &request.filters,
-        &["id", "name", "label", "mode", "runtime"],
-    )?;
-    terms.check_allowed_values(
-        "mode",
-        &["replicated", "global", "replicated-job", "global-job"],
-    )?;
+    let keys = ["id", "name", "label", "mode", "runtime"];
+    let terms = FilterTerms::new(&request.filters, &keys)?;
+    let modes = ["replicated", "global", "replicated-job", "global-job"];
+    terms.check_allowed_values("mode", &modes)?;
     terms.check_allowed_values("runtime", RUNTIMES)?;
     Ok(world.services().filter(move |service| {
         let mode = service.spec.as_ref().map_or("", |s| s.mode_word());
@@ -271,15 +263,11 @@ fn filter_tasks<'a>(
     }
     // Uses the most selective index, because a service or a node has few tasks.
     let candidates: Vec<&Arc<Task>> = if !terms.values("service").is_empty() {
-        of_services
-            .iter()
-            .flat_map(|id| world.tasks_of_service(id))
-            .collect()
+        let services = of_services.iter();
+        services.flat_map(|id| world.tasks_of_service(id)).collect()
     } else if !on_nodes.is_empty() {
-        on_nodes
-            .iter()
-            .flat_map(|id| world.tasks_on_node(id))
-            .collect()
+        let nodes = on_nodes.iter();
+        nodes.flat_map(|id| world.tasks_on_node(id)).collect()
     } else {
         world.tasks().collect()
     };

@@ -68,19 +68,14 @@ impl VolumeFilter {
 
 /// Whether the volume belongs to a service, or has data that the swarm keeps for one.
 fn is_retained(volume: &Volume) -> bool {
-    let has_copy = volume
-        .record
-        .as_ref()
-        .is_some_and(|record| record.current().is_some());
+    let record = volume.record.as_ref();
+    let has_copy = record.is_some_and(|record| record.current().is_some());
     has_copy || !matches!(volume.owner(), VolumeOwner::None | VolumeOwner::Removed)
 }
 
 /// Returns the state of the service that a volume belongs to.
 fn owner_state(world: &World, volume: &SwarmVolume) -> VolumeOwner {
-    if world
-        .tasks_mounting(&volume.name)
-        .any(|task| task.is_live())
-    {
+    if world.tasks_mounting(&volume.name).any(|t| t.is_live()) {
         return VolumeOwner::Active;
     }
     match owner(world, volume) {
@@ -195,10 +190,8 @@ fn mount_usage(
 /// Adds the services and slots, the records and the scheduled backups to the volumes that a node reports.
 pub fn annotate(world: &World, node: &Node, volumes: &mut [Volume]) {
     let mut expected: BTreeMap<String, Vec<VolumeUse>> = BTreeMap::new();
-    for (name, used) in slot_volumes_on(world, node)
-        .into_iter()
-        .chain(task_volumes(world, node))
-    {
+    let of_slots = slot_volumes_on(world, node).into_iter();
+    for (name, used) in of_slots.chain(task_volumes(world, node)) {
         expected.entry(name).or_default().push(used);
     }
     let here = volume_backups::scheduled_on_node(world, Some(node.id()));

@@ -12,7 +12,7 @@ use skep_proto::{Error, Result};
 use super::Rights;
 use super::rules::{self, ProposedSpec};
 use super::table::{FIELDS, FieldTable, NEEDS_OPERATOR};
-use crate::state::file::{self, used_by};
+use crate::state::file;
 use crate::state::{Changed, World};
 
 /// The states before and after a write, and who makes it.
@@ -222,12 +222,7 @@ impl WriteOutcome<'_> {
         }
         // New content reaches the services that use the file, now or with their next update.
         for service in world.services_keeping(old.id()) {
-            if service
-                .spec
-                .iter()
-                .flat_map(used_by)
-                .any(|id| id == old.id())
-            {
+            if file::refers_to(service.spec.as_ref(), old.id()) {
                 rights.check_service_scope(service)?;
                 let about = format!("service {}", service.name());
                 self.check_spec(Some(service), service)
@@ -286,11 +281,8 @@ fn spec_without_scaling(service: &Service) -> ServiceSpec {
 /// Says what a service has to do for a quota to bound it; `None` if it does.
 fn unmet_quota_requirement(quota: Quota, service: &Service) -> Option<String> {
     let spec = service.spec.as_ref()?;
-    if spec
-        .schedule
-        .iter()
-        .any(|s| s.concurrency() == Concurrency::Allow)
-    {
+    let schedule = spec.schedule.as_ref();
+    if schedule.is_some_and(|s| s.concurrency() == Concurrency::Allow) {
         return Some("job runs do not overlap".to_owned());
     }
     let is_unset = quota != Quota::Replicas && quota.per_container(spec).any(|amount| amount == 0);

@@ -20,7 +20,7 @@ use super::table::{NEEDS_OPERATOR, host_access_error};
 use super::{Rights, variables};
 use crate::resolve::node_name;
 use crate::state::World;
-use crate::state::network::{DATA_PATH_PORT_DEFAULT, is_predefined};
+use crate::state::network::is_predefined;
 use crate::state::node::is_listening_on;
 
 /// Capabilities that Docker Engine gives every container, so that adding them adds nothing.
@@ -172,16 +172,11 @@ impl ProposedSpec<'_> {
         let Some(driver) = log_driver(self.spec) else {
             return Ok(());
         };
-        let same: Vec<&LogDriver> = known
-            .into_iter()
-            .flatten()
-            .filter(|k| k.name == driver.name)
-            .collect();
+        let mut same: Vec<&LogDriver> = known.into_iter().flatten().collect();
+        same.retain(|known| known.name == driver.name);
         if same.is_empty() && !LOG_DRIVERS.contains(&driver.name.as_str()) {
-            return Err(host_access_error(&format!(
-                "uses the log driver {}",
-                driver.name
-            )));
+            let what = format!("uses the log driver {}", driver.name);
+            return Err(host_access_error(&what));
         }
         for (key, value) in &driver.options {
             let is_known = same
@@ -253,27 +248,14 @@ impl ProposedSpec<'_> {
         if known.any(|known| known.trim_end_matches('/') == url.trim_end_matches('/')) {
             return Ok(());
         }
-        Err(self.not_granted_error(
-            &format!("queries to {url}"),
-            &format!("--prometheus-add {url}"),
-        ))
+        let what = format!("queries to {url}");
+        Err(self.not_granted_error(&what, &format!("--prometheus-add {url}")))
     }
 
     fn check_ports(&self) -> Result<()> {
-        let key = |port: &PortConfig| {
-            (
-                port.protocol,
-                port.published_port,
-                port.mode,
-                port.bind.clone(),
-            )
-        };
-        let old: BTreeSet<_> = self
-            .old
-            .into_iter()
-            .flat_map(published_ports)
-            .map(key)
-            .collect();
+        let key = |p: &PortConfig| (p.protocol, p.published_port, p.mode, p.bind.clone());
+        let old = self.old.into_iter().flat_map(published_ports);
+        let old: BTreeSet<_> = old.map(key).collect();
         // A number that is chosen automatically takes nothing from anybody.
         let new =
             published_ports(self.spec).filter(|p| p.published_port != 0 && !old.contains(&key(p)));
@@ -287,12 +269,8 @@ impl ProposedSpec<'_> {
                 .hint(format!("publish another port; otherwise {NEEDS_OPERATOR}")));
             }
             let granted = self.grant.ports.as_ref();
-            if granted.is_some_and(|list| {
-                !list
-                    .ranges
-                    .iter()
-                    .any(|r| (r.first..=r.last).contains(&number))
-            }) {
+            let mut ranges = granted.into_iter().flat_map(|list| &list.ranges);
+            if granted.is_some() && !ranges.any(|r| (r.first..=r.last).contains(&number)) {
                 let what = format!("publishing port {number}");
                 return Err(self.not_granted_error(&what, &format!("--port-add {number}")));
             }
@@ -312,11 +290,8 @@ impl ProposedSpec<'_> {
         if self.rights.is_in_scope(name, network.owner_stack()) {
             return Ok(());
         }
-        let old = self
-            .old
-            .into_iter()
-            .flat_map(attachments)
-            .find(|on| on.network == attachment.network);
+        let mut old = self.old.into_iter().flat_map(attachments);
+        let old = old.find(|on| on.network == attachment.network);
         let granted = self.grant.networks.as_ref();
         if old.is_none()
             && granted.is_some_and(|list| !list.names.iter().any(|n| n.eq_ignore_ascii_case(name)))
@@ -371,9 +346,7 @@ impl ProposedSpec<'_> {
 
 /// Says who needs a port of the hosts; `None` if nobody is known to.
 fn host_port_conflict(world: &World, protocol: PortProtocol, number: u32) -> Option<String> {
-    let settings = world.cluster().and_then(|c| c.spec.as_ref());
-    let tunnel = settings.map(|s| s.data_path_port).filter(|port| *port != 0);
-    let tunnel = tunnel.unwrap_or(DATA_PATH_PORT_DEFAULT);
+    let tunnel = world.data_path_port();
     let is_own = match protocol {
         PortProtocol::Tcp if number == SSH_PORT => {
             return Some("it is the hosts' SSH port".to_owned());
@@ -403,19 +376,12 @@ pub(super) fn apply_to_network(rule: &str, world: &World, spec: &NetworkSpec) ->
         .flat_map(|settings| &settings.address_pools)
         .map(String::as_str);
     let private: Vec<IpNet> = pools.chain(PRIVATE).filter_map(parse).collect();
-    for net in spec
-        .subnets
-        .iter()
-        .filter_map(|subnet| parse(&subnet.subnet))
-    {
+    for net in spec.subnets.iter().filter_map(|s| parse(&s.subnet)) {
         let refused = |why: String| {
-            Err(
-                Error::permission(format!("a deployer cannot use the subnet {net}: {why}")).hint(
-                    format!(
-                        "omit the subnet to have a free one allocated; otherwise {NEEDS_OPERATOR}"
-                    ),
-                ),
-            )
+            let message = format!("a deployer cannot use the subnet {net}: {why}");
+            let hint =
+                format!("omit the subnet to have a free one allocated; otherwise {NEEDS_OPERATOR}");
+            Err(Error::permission(message).hint(hint))
         };
         if !private.iter().any(|range| range.contains(&net)) {
             return refused(

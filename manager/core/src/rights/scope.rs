@@ -167,13 +167,8 @@ impl Rights {
             return self.check_scope("volume", source, owner);
         }
         let name = start.unwrap_or(source);
-        let own = self
-            .stacks
-            .iter()
-            .filter(|stack| is_named_after(name, stack));
-        let own = own
-            .max_by_key(|stack| stack.len())
-            .map_or("", String::as_str);
+        let own = self.stacks.iter().filter(|s| is_named_after(name, s));
+        let own = own.max_by_key(|s| s.len()).map_or("", String::as_str);
         let foreign = self.foreign_stack_for_name(world, name, own).or_else(|| {
             let start = start?;
             let volumes = world.volumes().filter(|v| v.name.starts_with(start));

@@ -31,11 +31,8 @@ pub(super) fn redact_secret_env(service: &mut Service) {
     }
     // Nothing tells where an older template has its variables from: of these, only what the specs
     // show as well is known to be no secret.
-    let specs = [&service.spec, &service.previous_spec];
-    let containers = specs
-        .into_iter()
-        .flatten()
-        .flat_map(ServiceSpec::containers);
+    let specs = service.spec.iter().chain(&service.previous_spec);
+    let containers = specs.flat_map(ServiceSpec::containers);
     let shown = containers.flat_map(|c| c.env.iter().chain(&c.command).chain(&c.args));
     let shown: BTreeSet<String> = shown.cloned().collect();
     let tasks = service.templates.iter_mut().filter_map(|t| t.task.as_mut());

@@ -33,10 +33,9 @@ impl WriteAction {
         };
         let node = |reference: &String| {
             let found = resolve::node(world, reference);
-            found.map_or_else(
-                |_| reference.clone(),
-                |node| resolve::node_name(node).to_owned(),
-            )
+            found
+                .map_or(reference.as_str(), |node| resolve::node_name(node))
+                .to_owned()
         };
         let file = |kind: Kind, reference: &String| {
             let name = match kind {
@@ -53,11 +52,10 @@ impl WriteAction {
         };
         let named = |name: Option<&String>| name.cloned().unwrap_or_default();
         let (least, action, object) = match verb {
-            Verb::CreateService(verb) => (
-                Deployer,
-                "service create",
-                named(verb.spec.as_ref().map(|spec| &spec.name)),
-            ),
+            Verb::CreateService(verb) => {
+                let name = verb.spec.as_ref().map(|spec| &spec.name);
+                (Deployer, "service create", named(name))
+            }
             Verb::UpdateService(verb) if verb.rollback => {
                 (Deployer, "service rollback", service(&verb.service))
             }
@@ -97,22 +95,16 @@ impl WriteAction {
                 (Administrator, "swarm backup --now", String::new())
             }
             Verb::RunBackup(verb) => (Operator, "volume backup --now", verb.volume.clone()),
-            Verb::CreateFile(verb) if verb.spec.as_ref().is_some_and(is_quota) => (
-                Administrator,
-                "stack grant",
-                verb.spec
-                    .as_ref()
-                    .map(kube::display_name)
-                    .unwrap_or_default(),
-            ),
-            Verb::CreateFile(verb) => (
-                Deployer,
-                file_action(verb.kind(), ["secret create", "config create"]),
-                verb.spec
-                    .as_ref()
-                    .map(kube::display_name)
-                    .unwrap_or_default(),
-            ),
+            Verb::CreateFile(verb) => {
+                let spec = verb.spec.as_ref();
+                let name = spec.map(kube::display_name).unwrap_or_default();
+                if spec.is_some_and(is_quota) {
+                    (Administrator, "stack grant", name)
+                } else {
+                    let action = file_action(verb.kind(), ["secret create", "config create"]);
+                    (Deployer, action, name)
+                }
+            }
             Verb::UpdateFile(verb) => (
                 Deployer,
                 file_action(verb.kind(), ["secret update", "config update"]),
@@ -128,21 +120,17 @@ impl WriteAction {
                 file_action(verb.kind(), ["secret prune", "config prune"]),
                 String::new(),
             ),
-            Verb::CreateNetwork(verb) => (
-                Deployer,
-                "network create",
-                named(verb.spec.as_ref().map(|spec| &spec.name)),
-            ),
+            Verb::CreateNetwork(verb) => {
+                let name = verb.spec.as_ref().map(|spec| &spec.name);
+                (Deployer, "network create", named(name))
+            }
             Verb::RemoveNetwork(verb) => (Deployer, "network rm", network(&verb.network)),
             Verb::PruneNetworks(_) => (Operator, "network prune", String::new()),
             Verb::UpdateNode(verb) => (Operator, "node update", node(&verb.node)),
             Verb::RemoveNode(verb) => (Operator, "node rm", node(&verb.node)),
             Verb::MoveManager(verb) => (Operator, "node update --addr", node(&verb.node)),
             Verb::CreateJoinToken(verb) => {
-                let labels = verb
-                    .labels
-                    .iter()
-                    .map(|(key, value)| format!("{key}={value}"));
+                let labels = verb.labels.iter().map(|(k, v)| format!("{k}={v}"));
                 let labels = labels.collect::<Vec<_>>().join(",");
                 (Administrator, "swarm join-token --label", labels)
             }
@@ -158,17 +146,15 @@ impl WriteAction {
             Verb::RotateRootCa(_) => (Administrator, "swarm ca --rotate", String::new()),
             Verb::RaiseLevel(_) => (Operator, "swarm upgrade --finish", String::new()),
             Verb::SetOwner(verb) => (Operator, "stack adopt", verb.reference.clone()),
-            Verb::SetGrant(verb) => (
-                Administrator,
-                "stack grant",
-                named(verb.grant.as_ref().map(|grant| &grant.stack)),
-            ),
+            Verb::SetGrant(verb) => {
+                let stack = verb.grant.as_ref().map(|grant| &grant.stack);
+                (Administrator, "stack grant", named(stack))
+            }
             Verb::RevokeContext(verb) => (Administrator, "context revoke", verb.name.clone()),
-            Verb::RecordContext(verb) => (
-                Unspecified,
-                "context create",
-                named(verb.grant.as_ref().map(|grant| &grant.name)),
-            ),
+            Verb::RecordContext(verb) => {
+                let name = verb.grant.as_ref().map(|grant| &grant.name);
+                (Unspecified, "context create", named(name))
+            }
             Verb::InitCluster(_) => (Unspecified, "swarm init", String::new()),
             Verb::RegisterNode(_)
             | Verb::NodeSeen(_)

@@ -98,9 +98,8 @@ impl World {
         }
         for outcome in &transaction.outcomes {
             applied.remembered.push(outcome.request_id.clone());
-            applied
-                .forgotten
-                .extend(self.remember_outcome(self.version, outcome.clone()));
+            let forgotten = self.remember_outcome(self.version, outcome.clone());
+            applied.forgotten.extend(forgotten);
         }
         applied.version = self.version;
         applied
@@ -141,9 +140,8 @@ impl World {
 
     fn apply_and_record(&mut self, change: &Change, applied: &mut Applied) {
         if let Some(change::Change::Shift(shift)) = &change.change {
-            applied
-                .changed
-                .extend(self.shift_timestamps(shift.by_ns, applied.at_ns));
+            let shifted = self.shift_timestamps(shift.by_ns, applied.at_ns);
+            applied.changed.extend(shifted);
             return;
         }
         let superseded = self.supersede(change, applied.at_ns);
@@ -162,7 +160,7 @@ impl World {
                 self.version += 1;
                 None
             }
-            // `apply_to` handles the shift of timestamps, because it changes many objects.
+            // `apply_and_record` handles the shift of timestamps, because it changes many objects.
             change::Change::Shift(_) => None,
         }
     }
@@ -276,42 +274,18 @@ impl World {
         let place = self.tasks.get_mut(&Id::from(patch.id.as_str()))?;
         let mut task = Task::clone(place);
         touch_meta(&mut task.meta, version, at_ns);
-        if let Some(status) = &patch.status {
-            task.status = Some(status.clone());
-        }
-        if let Some(desired) = patch.desired {
-            task.desired = desired;
-        }
-        if let Some(node_id) = &patch.node_id {
-            task.node_id = node_id.clone();
-        }
-        if let Some(start_at_ns) = patch.start_at_ns {
-            task.start_at_ns = start_at_ns;
-        }
-        if let Some(reservations) = &patch.reservations {
-            task.reservations = Some(*reservations);
-        }
-        if !patch.host_ports.is_empty() {
-            task.host_ports = patch.host_ports.clone();
-        }
-        if !patch.generic.is_empty() {
-            task.generic = patch.generic.clone();
-        }
-        if let Some(priority) = patch.priority {
-            task.priority = priority;
-        }
-        if !patch.addresses.is_empty() {
-            task.addresses = patch.addresses.clone();
-        }
-        if !patch.volumes.is_empty() {
-            task.volumes = patch.volumes.clone();
-        }
-        if let Some(after_ns) = patch.fence_after_ns {
-            task.fence_after_ns = after_ns;
-        }
-        if let Some(verdict) = &patch.verdict {
-            task.verdict = Some(verdict.clone());
-        }
+        assign(&mut task.desired, patch.desired);
+        assign(&mut task.node_id, patch.node_id.clone());
+        assign(&mut task.start_at_ns, patch.start_at_ns);
+        assign(&mut task.priority, patch.priority);
+        assign(&mut task.fence_after_ns, patch.fence_after_ns);
+        assign_unless_empty(&mut task.host_ports, &patch.host_ports);
+        assign_unless_empty(&mut task.generic, &patch.generic);
+        assign_unless_empty(&mut task.addresses, &patch.addresses);
+        assign_unless_empty(&mut task.volumes, &patch.volumes);
+        task.status = patch.status.clone().or(task.status);
+        task.reservations = patch.reservations.or(task.reservations);
+        task.verdict = patch.verdict.clone().or(task.verdict);
         if patch.clear_verdict {
             task.verdict = None;
         }
@@ -326,34 +300,32 @@ impl World {
     fn patch_node(&mut self, patch: &NodePatch, at_ns: i64) -> Option<Changed> {
         let mut node = (**self.nodes.get(&Id::from(patch.id.as_str()))?).clone();
         touch_meta(&mut node.meta, self.version, at_ns);
-        if let Some(status) = &patch.status {
-            node.status = Some(status.clone());
-        }
-        if let Some(description) = &patch.description {
-            node.description = Some(description.clone());
-        }
-        if let Some(role) = patch.role {
-            node.role = role;
-        }
-        if let Some(manager) = &patch.manager {
-            node.manager = Some(manager.clone());
-        }
+        assign(&mut node.role, patch.role);
+        assign(&mut node.cert_not_after_ns, patch.cert_not_after_ns);
+        assign(&mut node.cert_trust, patch.cert_trust.clone());
+        assign(&mut node.newest_cert_at_ns, patch.newest_cert_at_ns);
+        assign(&mut node.number, patch.number);
+        node.status = patch.status.clone().or(node.status);
+        node.description = patch.description.clone().or(node.description);
+        node.manager = patch.manager.clone().or(node.manager);
         if patch.clear_manager {
             node.manager = None;
         }
-        if let Some(not_after) = patch.cert_not_after_ns {
-            node.cert_not_after_ns = not_after;
-        }
-        if let Some(trust) = &patch.cert_trust {
-            node.cert_trust = trust.clone();
-        }
-        if let Some(at_ns) = patch.newest_cert_at_ns {
-            node.newest_cert_at_ns = at_ns;
-        }
-        if let Some(number) = patch.number {
-            node.number = number;
-        }
         Some(self.replace(node))
+    }
+}
+
+/// Sets a field, if a patch has a value for it.
+fn assign<T>(field: &mut T, value: Option<T>) {
+    if let Some(value) = value {
+        *field = value;
+    }
+}
+
+/// Sets a repeated field, if a patch has values for it.
+fn assign_unless_empty<T: Clone>(field: &mut Vec<T>, values: &[T]) {
+    if !values.is_empty() {
+        *field = values.to_vec();
     }
 }
 

@@ -91,15 +91,7 @@ fn validate_recipients(field: &str, keys: &[String]) -> Result<()> {
             Error::invalid(field, "is empty: backups need a public key to encrypt to").hint(hint),
         );
     }
-    if keys.len() > RECIPIENTS_MAX {
-        return Err(Error::invalid(
-            field,
-            format!(
-                "has {} keys; at most {RECIPIENTS_MAX} are allowed",
-                keys.len()
-            ),
-        ));
-    }
+    check::count(field, "keys", keys.len(), RECIPIENTS_MAX)?;
     let is_key = |text: &String| {
         let bytes = bech32::decode("age", text.trim());
         bytes.is_some_and(|bytes| bytes.len() == KEY_BYTES)
@@ -162,7 +154,7 @@ pub fn reschedule(cluster: &mut Cluster, before: Option<&BackupSchedule>, now: N
     }
 }
 
-/// Computes the next due time anew after a correction of the clock, unless a backup is owed.
+/// Computes the next due time again after a correction of the clock, unless a backup is owed.
 /// `now` is the corrected time, `by` the correction.
 pub(super) fn shift_schedule(cluster: &mut Cluster, by: Nanos, now: Nanos) {
     let Some(schedule) = schedule(cluster).cloned() else {
@@ -244,11 +236,8 @@ pub fn record_in(
         status.failures = 0;
         status.failed = None;
     }
-    if status
-        .last
-        .as_ref()
-        .is_none_or(|last| last.at_ns <= outcome.at_ns)
-    {
+    let last = status.last.as_ref();
+    if last.is_none_or(|last| last.at_ns <= outcome.at_ns) {
         status.last = Some(outcome);
     }
 }
@@ -296,11 +285,8 @@ pub fn obsolete_with_aliases(
     };
     let aliases = aliases.iter().filter_map(|alias| split_time(alias));
     let series: BTreeSet<&str> = aliases.map(|(of, _)| of).chain([own]).collect();
-    let time_of = |name| {
-        split_time(name)
-            .filter(|(of, _)| series.contains(of))
-            .map(|(_, time)| time)
-    };
+    let time_of =
+        |name| split_time(name).and_then(|(of, time)| series.contains(of).then_some(time));
     let earlier = names.iter().filter(|name| name.as_str() != written);
     let mut complete: Vec<(&str, &String)> = earlier
         .filter_map(|name| Some((time_of(name.as_str())?, name)))

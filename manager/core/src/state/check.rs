@@ -30,6 +30,29 @@ pub(super) fn contradiction(field: &str, other: &str, what: &str) -> Error {
         .hint(format!("change or remove either {other} or {field}"))
 }
 
+/// Returns the value of a field that must be set.
+pub(crate) fn required<T>(field: &str, value: Option<T>) -> Result<T> {
+    value.ok_or_else(|| Error::invalid(field, "is missing"))
+}
+
+/// Checks how many entries, bytes or other `units` a field has.
+pub(crate) fn count(field: &str, units: &str, has: usize, max: usize) -> Result<()> {
+    if has > max {
+        let message = format!("has {has} {units}; at most {max} are allowed");
+        return Err(Error::invalid(field, message));
+    }
+    Ok(())
+}
+
+/// Checks a number against its maximum.
+pub(crate) fn at_most(field: &str, value: u64, max: u64) -> Result<()> {
+    if value > max {
+        let message = format!("is {value}; at most {max} are allowed");
+        return Err(Error::invalid(field, message));
+    }
+    Ok(())
+}
+
 /// Parses an enum value from a request.
 pub(super) fn parse_enum<E: Words + TryFrom<i32>>(field: &str, value: i32) -> Result<E> {
     E::try_from(value).map_err(|_| {
@@ -95,15 +118,7 @@ pub(super) fn duration_at_least(field: &str, value: Nanos, least_ns: Nanos) -> R
 
 /// Checks labels, whose keys must fit the form `key=value`.
 pub(super) fn labels(field: &str, labels: &BTreeMap<String, String>) -> Result<()> {
-    if labels.len() > LABELS_MAX {
-        return Err(Error::invalid(
-            field,
-            format!(
-                "has {} labels; at most {LABELS_MAX} are allowed",
-                labels.len()
-            ),
-        ));
-    }
+    count(field, "labels", labels.len(), LABELS_MAX)?;
     for (key, value) in labels {
         let at = format!("{field}[{key:?}]");
         if key.is_empty() {
@@ -174,9 +189,7 @@ pub(super) fn absolute_path(field: &str, value: &str) -> Result<()> {
 /// Normalizes a path for comparison: removes repeated and trailing slashes and `.`
 /// components.
 pub(super) fn clean_path(path: &str) -> String {
-    let parts: Vec<&str> = path
-        .split('/')
-        .filter(|part| !part.is_empty() && *part != ".")
-        .collect();
+    let mut parts: Vec<&str> = path.split('/').collect();
+    parts.retain(|part| !part.is_empty() && *part != ".");
     format!("/{}", parts.join("/"))
 }

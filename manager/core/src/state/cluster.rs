@@ -42,10 +42,8 @@ pub const TASK_HISTORY_LIMIT_MAX: i64 = 1_000;
 /// Returns the value that `Node.cert_trust` has when a node trusts exactly the current roots; empty
 /// before there is a root.
 pub fn trust_digest(cluster: &Cluster) -> String {
-    cluster
-        .root_ca
-        .as_ref()
-        .map_or_else(String::new, RootCa::trust_digest)
+    let root = cluster.root_ca.as_ref();
+    root.map_or_else(String::new, RootCa::trust_digest)
 }
 
 /// Validates a cluster's spec.
@@ -136,33 +134,22 @@ fn validate_rebalance(rebalance: &Rebalance) -> Result<()> {
 /// Returns the spec as it is stored: named, and with all defaults filled in, so that other
 /// defaults in later versions change nothing for a running swarm.
 pub fn canonical(spec: &ClusterSpec) -> ClusterSpec {
-    ClusterSpec {
-        name: NAME.to_owned(),
-        labels: spec.labels.clone(),
-        task_history_limit: spec.task_history_limit.or(Some(TASK_HISTORY_LIMIT_DEFAULT)),
-        heartbeat_period_ns: spec
-            .heartbeat_period_ns
-            .or(Some(HEARTBEAT_PERIOD_NS_DEFAULT)),
-        node_cert_expiry_ns: spec
-            .node_cert_expiry_ns
-            .or(Some(NODE_CERT_EXPIRY_NS_DEFAULT)),
-        log_driver: spec.log_driver.clone().filter(|d| !d.name.is_empty()),
-        strategy: spec.strategy,
-        preemption: spec.preemption,
-        ignore_volumes: spec.ignore_volumes,
-        rebalance: spec.rebalance,
-        autolock: spec.autolock,
-        address_pools: match spec.address_pools.as_slice() {
-            [] => vec![network::ADDRESS_POOL_DEFAULT.to_owned()],
-            pools => pools.to_vec(),
-        },
-        subnet_bits: nonzero_or(spec.subnet_bits, network::SUBNET_BITS_DEFAULT),
-        data_path_port: nonzero_or(spec.data_path_port, network::DATA_PATH_PORT_DEFAULT),
-        forced_rotation: spec.forced_rotation,
-        raft: spec.raft,
-        forget_nodes_after_ns: spec.forget_nodes_after_ns,
-        backup: spec.backup.as_ref().map(backup::canonical),
+    let mut spec = spec.clone();
+    NAME.clone_into(&mut spec.name);
+    spec.task_history_limit
+        .get_or_insert(TASK_HISTORY_LIMIT_DEFAULT);
+    spec.heartbeat_period_ns
+        .get_or_insert(HEARTBEAT_PERIOD_NS_DEFAULT);
+    spec.node_cert_expiry_ns
+        .get_or_insert(NODE_CERT_EXPIRY_NS_DEFAULT);
+    spec.log_driver.take_if(|driver| driver.name.is_empty());
+    if spec.address_pools.is_empty() {
+        spec.address_pools = vec![network::ADDRESS_POOL_DEFAULT.to_owned()];
     }
+    spec.subnet_bits = nonzero_or(spec.subnet_bits, network::SUBNET_BITS_DEFAULT);
+    spec.data_path_port = nonzero_or(spec.data_path_port, network::DATA_PATH_PORT_DEFAULT);
+    spec.backup = spec.backup.as_ref().map(backup::canonical);
+    spec
 }
 
 fn nonzero_or(value: u32, default: u32) -> u32 {

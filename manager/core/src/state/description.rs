@@ -4,13 +4,11 @@
 use std::net::IpAddr;
 
 use prost::Message;
-use skep_proto::v1::{
-    Encryption, EngineDescription, GenericResource, NodeDescription, ReportedVolumes, Resources,
-};
+use skep_proto::v1::{EngineDescription, GenericResource, NodeDescription, ReportedVolumes};
 use skep_proto::{Error, Result, volumes};
 
-use super::World;
 use super::network::attached;
+use super::{World, check};
 pub use crate::compat::state_description::*;
 
 /// Maximum size of a description, in bytes.
@@ -36,7 +34,7 @@ const KEY_BYTES: usize = 32;
 /// a network; any other value that a working node cannot report is an error.
 pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<NodeDescription> {
     let at = |field: &str| format!("description.{field}");
-    check_count("description", "bytes", said.encoded_len(), BYTES_MAX)?;
+    check::count("description", "bytes", said.encoded_len(), BYTES_MAX)?;
     check_name(&at("hostname"), &said.hostname, HOSTNAME_LEN_MAX)?;
     check_name(&at("skep_version"), &said.skep_version, NAME_LEN_MAX)?;
     if let Some(platform) = &said.platform {
@@ -44,17 +42,14 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
         let architecture = &platform.architecture;
         check_name(&at("platform.architecture"), architecture, NAME_LEN_MAX)?;
     }
-    let Resources {
-        nano_cpus,
-        memory_bytes,
-    } = said.resources.unwrap_or_default();
-    check_amount(&at("resources.nano_cpus"), nano_cpus)?;
-    check_amount(&at("resources.memory_bytes"), memory_bytes)?;
+    let resources = said.resources.unwrap_or_default();
+    check_amount(&at("resources.nano_cpus"), resources.nano_cpus)?;
+    check_amount(&at("resources.memory_bytes"), resources.memory_bytes)?;
     check_generic_resources(&at("generic"), &said.generic)?;
     if let Some(engine) = &said.engine {
         check_engine(&at("engine"), engine)?;
     }
-    check_count(&at("addrs"), "addresses", said.addrs.len(), ADDRS_MAX)?;
+    check::count(&at("addrs"), "addresses", said.addrs.len(), ADDRS_MAX)?;
     for addr in &said.addrs {
         check_host_addr(&at("addrs"), addr)?;
     }
@@ -65,24 +60,15 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
         let text = format!("{} is not a valid port", said.peer_port);
         return Err(Error::invalid(at("peer_port"), text));
     }
-    if let Some(Encryption {
-        key,
-        next_key,
-        error,
-    }) = &said.encryption
-    {
-        for key in [key, next_key] {
+    if let Some(encryption) = &said.encryption {
+        for key in [&encryption.key, &encryption.next_key] {
             if !key.is_empty() && key.len() != KEY_BYTES {
                 let text = format!("a key must be {KEY_BYTES} bytes long, got {}", key.len());
                 return Err(Error::invalid(at("encryption"), text));
             }
         }
-        check_count(
-            &at("encryption.error"),
-            "bytes",
-            error.len(),
-            REASON_LEN_MAX,
-        )?;
+        let bytes = encryption.error.len();
+        check::count(&at("encryption.error"), "bytes", bytes, REASON_LEN_MAX)?;
     }
     let mut accepted = said.clone();
     if !world.supports_volumes() {
@@ -92,17 +78,13 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
         accepted.host_use = None;
     }
     if let Some(used) = &mut accepted.host_use {
-        check_count(
-            &at("host_use.routes"),
-            "routes",
-            used.routes.len(),
-            ENTRIES_MAX,
-        )?;
+        let routes = at("host_use.routes");
+        check::count(&routes, "routes", used.routes.len(), ENTRIES_MAX)?;
         for route in &used.routes {
-            check_name(&at("host_use.routes"), route, NAME_LEN_MAX)?;
+            check_name(&routes, route, NAME_LEN_MAX)?;
         }
         for ports in [&mut used.tcp_ports, &mut used.udp_ports] {
-            check_count(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
+            check::count(&at("host_use"), "ports", ports.len(), ENTRIES_MAX)?;
             ports.sort_unstable();
         }
     }
@@ -118,7 +100,7 @@ pub fn sanitize(world: &World, number: u32, said: &NodeDescription) -> Result<No
 }
 
 fn check_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
-    check_count(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
+    check::count(at, "volumes", reported.volumes.len(), volumes::REPORTED_MAX)?;
     for volume in &reported.volumes {
         check_name(at, &volume.name, volumes::NAME_BYTES_MAX)?;
         check_name(at, &volume.id, NAME_LEN_MAX)?;
@@ -129,21 +111,17 @@ fn check_volumes(at: &str, reported: &ReportedVolumes) -> Result<()> {
 fn check_engine(at: &str, engine: &EngineDescription) -> Result<()> {
     check_name(&format!("{at}.version"), &engine.version, NAME_LEN_MAX)?;
     let error = &engine.error;
-    check_count(&format!("{at}.error"), "bytes", error.len(), REASON_LEN_MAX)?;
-    check_count(
-        &format!("{at}.labels"),
-        "labels",
-        engine.labels.len(),
-        ENTRIES_MAX,
-    )?;
+    check::count(&format!("{at}.error"), "bytes", error.len(), REASON_LEN_MAX)?;
+    let labels = format!("{at}.labels");
+    check::count(&labels, "labels", engine.labels.len(), ENTRIES_MAX)?;
     let plugins = format!("{at}.plugins");
-    check_count(&plugins, "plugins", engine.plugins.len(), ENTRIES_MAX)?;
+    check::count(&plugins, "plugins", engine.plugins.len(), ENTRIES_MAX)?;
     for plugin in &engine.plugins {
         check_name(&plugins, &plugin.r#type, NAME_LEN_MAX)?;
         check_name(&plugins, &plugin.name, NAME_LEN_MAX)?;
     }
     let devices = format!("{at}.cdi_devices");
-    check_count(&devices, "devices", engine.cdi_devices.len(), ENTRIES_MAX)?;
+    check::count(&devices, "devices", engine.cdi_devices.len(), ENTRIES_MAX)?;
     for device in &engine.cdi_devices {
         check_name(&devices, device, NAME_LEN_MAX)?;
     }
@@ -153,7 +131,7 @@ fn check_engine(at: &str, engine: &EngineDescription) -> Result<()> {
 fn check_generic_resources(at: &str, resources: &[GenericResource]) -> Result<()> {
     let names = resources.iter().map(|resource| resource.names.len());
     let entries = resources.len() + names.sum::<usize>();
-    check_count(at, "entries", entries, ENTRIES_MAX)?;
+    check::count(at, "entries", entries, ENTRIES_MAX)?;
     for resource in resources {
         check_name(at, &resource.kind, NAME_LEN_MAX)?;
         check_amount(at, resource.count)?;
@@ -164,16 +142,8 @@ fn check_generic_resources(at: &str, resources: &[GenericResource]) -> Result<()
     Ok(())
 }
 
-fn check_count(field: &str, what: &str, has: usize, max: usize) -> Result<()> {
-    if has > max {
-        let text = format!("has {has} {what}; at most {max} are allowed");
-        return Err(Error::invalid(field, text));
-    }
-    Ok(())
-}
-
 fn check_name(field: &str, value: &str, max: usize) -> Result<()> {
-    check_count(field, "bytes", value.len(), max)?;
+    check::count(field, "bytes", value.len(), max)?;
     if value.chars().any(char::is_control) {
         return Err(Error::invalid(field, "contains a control character"));
     }
@@ -205,7 +175,7 @@ fn check_host_addr(field: &str, value: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::{AttachedContainer, AttachedContainers, Plugin};
+    use skep_proto::v1::{AttachedContainer, AttachedContainers, Plugin, Resources};
 
     use super::*;
 

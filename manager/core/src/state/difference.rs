@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use skep_proto::v1::KubeObject;
 
 use super::kube::config_view;
 use super::{Changed, Id, World};
@@ -33,13 +34,10 @@ impl World {
         changed.extend(diff_table(&before.nodes, nodes, Changed::Node));
         changed.extend(diff_table(&before.secrets, secrets, Changed::Secret));
         changed.extend(diff_table(&before.configs, configs, Changed::Config));
-        changed.extend(diff_table(
-            &before.kube_objects,
-            kube_objects,
-            |old, new| {
-                Changed::Config(old.as_ref().map(config_view), new.as_ref().map(config_view))
-            },
-        ));
+        let as_configs = |old: Option<Arc<KubeObject>>, new: Option<Arc<KubeObject>>| {
+            Changed::Config(old.as_ref().map(config_view), new.as_ref().map(config_view))
+        };
+        changed.extend(diff_table(&before.kube_objects, kube_objects, as_configs));
         changed.extend(diff_table(&before.networks, networks, Changed::Network));
         changed.extend(diff_table(&before.volumes, volumes, Changed::Volume));
         changed.extend(diff_table(&before.services, services, Changed::Service));

@@ -8,10 +8,10 @@ use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
 use skep_proto::v1::{
     ContainerSpec, FileReference, FileSpec, Kind, Removal, Service, ServiceSpec, TaskSpec,
-    UpdateStatus,
 };
 use skep_proto::{Error, Result, template};
 
+use super::update_phase::may_roll_back;
 use super::{World, check};
 pub use crate::compat::state_file::*;
 
@@ -113,6 +113,11 @@ pub fn used_by(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
         .map(|file| file.id.as_str())
 }
 
+/// Whether `spec` refers to the secret or config with this id.
+pub(crate) fn refers_to(spec: Option<&ServiceSpec>, id: &str) -> bool {
+    spec.is_some_and(|spec| used_by(spec).any(|used| used == id))
+}
+
 /// Returns the ids of all secrets and configs that a service may still need: for its spec,
 /// for a rollback to the previous one, and for tasks of older templates.
 pub fn kept_by(service: &Service) -> BTreeSet<&str> {
@@ -135,17 +140,9 @@ pub fn first_missing<'a>(world: &World, spec: &'a ServiceSpec) -> Option<&'a Fil
 /// Returns the names of services that would need the secret or
 /// config again if their update in progress failed and rolled back.
 pub fn rollback_users(world: &World, id: &str) -> BTreeSet<String> {
-    use skep_proto::v1::update_status::State;
     world
         .services_keeping(id)
-        .filter(|service| {
-            let state = service.update_status.as_ref().map(UpdateStatus::state);
-            matches!(state, Some(State::Updating | State::Paused | State::Canary))
-        })
-        .filter(|service| {
-            let previous = service.previous_spec.as_ref();
-            previous.is_some_and(|spec| used_by(spec).any(|used| used == id))
-        })
+        .filter(|service| may_roll_back(service) && refers_to(service.previous_spec.as_ref(), id))
         .map(|service| service.name().to_owned())
         .collect()
 }
@@ -154,10 +151,7 @@ pub fn rollback_users(world: &World, id: &str) -> BTreeSet<String> {
 pub fn users(world: &World, id: &str) -> BTreeSet<String> {
     world
         .services_keeping(id)
-        .filter(|service| {
-            let spec = service.spec.as_ref();
-            spec.is_some_and(|spec| used_by(spec).any(|used| used == id))
-        })
+        .filter(|service| refers_to(service.spec.as_ref(), id))
         .map(|service| service.name().to_owned())
         .collect()
 }

@@ -93,11 +93,11 @@ impl SlotKey {
         Self {
             service_id: task.service_id.as_str().into(),
             slot: task.slot,
-            node_id: if task.slot == 0 {
-                task.node_id.as_str().into()
+            node_id: Id::from(if task.slot == 0 {
+                task.node_id.as_str()
             } else {
-                "".into()
-            },
+                ""
+            }),
         }
     }
 }
@@ -194,12 +194,9 @@ impl Index {
         for port in new.difference(&old) {
             insert(&mut self.publishers, *port, &id);
         }
-        let old = before
-            .map(|s| static_addresses::reserved_addresses(s))
-            .unwrap_or_default();
-        let new = after
-            .map(|s| static_addresses::reserved_addresses(s))
-            .unwrap_or_default();
+        let reserved = |service: &Arc<Service>| static_addresses::reserved_addresses(service);
+        let old = before.map(reserved).unwrap_or_default();
+        let new = after.map(reserved).unwrap_or_default();
         for addr in old.difference(&new) {
             self.addresses.set_reserved(*addr, false);
             self.chosen.remove(addr);
@@ -227,12 +224,8 @@ impl Index {
         }
         for (addresses, given) in [(old, false), (new, true)] {
             for address in addresses {
-                for addr in address
-                    .addrs
-                    .iter()
-                    .filter_map(|a| a.parse::<Ipv4Addr>().ok())
-                {
-                    let addr = u32::from(addr);
+                let parsed = address.addrs.iter().map(|a| a.parse::<Ipv4Addr>());
+                for addr in parsed.flatten().map(u32::from) {
                     self.addresses.toggle_allocated(addr);
                     if given {
                         self.holders.insert(addr, holder.clone());
@@ -302,11 +295,8 @@ impl Index {
         if let Some(old) = before {
             let id = Id::from(old.id());
             for copy in &old.copies {
-                remove(
-                    &mut self.volumes_by_node,
-                    &copy.node_id.as_str().into(),
-                    &id,
-                );
+                let node = copy.node_id.as_str().into();
+                remove(&mut self.volumes_by_node, &node, &id);
             }
             let owner = old.service_id.as_str().into();
             remove(&mut self.volumes_by_service, &owner, &id);
@@ -336,32 +326,24 @@ impl Index {
         self.attached
             .update_node(before.map(AsRef::as_ref), after.map(AsRef::as_ref));
         if let Some(node) = before {
-            remove(
-                &mut self.nodes_by_hostname,
-                &node.hostname().to_lowercase(),
-                &node.id().into(),
-            );
+            let hostname = node.hostname().to_lowercase();
+            remove(&mut self.nodes_by_hostname, &hostname, &id);
             if node.manager.is_some() {
-                self.managers.remove(&Id::from(node.id()));
+                self.managers.remove(&id);
             }
         }
         if let Some(node) = after {
-            insert(
-                &mut self.nodes_by_hostname,
-                node.hostname().to_lowercase(),
-                &node.id().into(),
-            );
+            let hostname = node.hostname().to_lowercase();
+            insert(&mut self.nodes_by_hostname, hostname, &id);
             if node.manager.is_some() {
-                self.managers.insert(node.id().into());
+                self.managers.insert(id);
             }
         }
     }
 
     pub fn task(&mut self, before: Option<&Arc<Task>>, after: Option<&Arc<Task>>) {
-        let (old, new) = (
-            before.map_or(&[][..], |t| t.held_addresses()),
-            after.map_or(&[][..], |t| t.held_addresses()),
-        );
+        let old = before.map_or(&[][..], |t| t.held_addresses());
+        let new = after.map_or(&[][..], |t| t.held_addresses());
         if let Some(task) = after.or(before)
             && old != new
         {
@@ -370,11 +352,8 @@ impl Index {
         }
         let holds = |task: &&Arc<Task>| task.is_placed() && !task.is_terminal();
         index_mounts(&mut self.tasks_by_volume, before, after);
-        index_mounts(
-            &mut self.holders_by_volume,
-            before.filter(holds),
-            after.filter(holds),
-        );
+        let (held, holding) = (before.filter(holds), after.filter(holds));
+        index_mounts(&mut self.holders_by_volume, held, holding);
         let same_slot = matches!((before, after), (Some(b), Some(a))
             if b.service_id == a.service_id && b.slot == a.slot
                 && (b.slot != 0 || b.node_id == a.node_id));

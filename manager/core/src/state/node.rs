@@ -36,16 +36,14 @@ pub fn validate(spec: &NodeSpec) -> Result<()> {
 /// Returns the role for the next certificate of `node`. A manager that is being demoted
 /// keeps its role until it has left the Raft group, because it could not leave without it.
 pub fn wanted_role(node: &Node) -> Role {
-    let spec = node.spec.as_ref().map_or(Role::Worker, |spec| spec.role());
     if node.manager.is_some() {
-        Role::Manager
-    } else {
-        spec
+        return Role::Manager;
     }
+    node.spec.as_ref().map_or(Role::Worker, NodeSpec::role)
 }
 
 /// Parses the address of a manager, `HOST[:PORT]`, and returns it as `host:port`. Without a port, that
-/// of `present` stays. The host may be a name, which each connection resolves anew.
+/// of `present` stays. The host may be a name, which each connection resolves again.
 pub fn manager_addr(text: &str, present: &str) -> Result<String> {
     let wrong = |why: &str| {
         Error::invalid("addr", format!("{text:?} {why}")).hint(
@@ -95,11 +93,8 @@ fn is_host_name(text: &str) -> bool {
 
 /// Checks the format of a node id: 1 to 64 lower-case letters and digits.
 pub fn validate_id(field: &str, id: &str) -> Result<()> {
-    let fits = (1..=64).contains(&id.len())
-        && id
-            .bytes()
-            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-    if fits {
+    let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    if (1..=64).contains(&id.len()) && id.bytes().all(is_allowed) {
         return Ok(());
     }
     Err(Error::invalid(

@@ -1,6 +1,6 @@
 //! Phase of a service's rolling update, as stored in its update status.
 
-use skep_proto::v1::{Service, UpdateConfig, UpdateStatus, update_status::State};
+use skep_proto::v1::{Service, ServiceSpec, UpdateConfig, UpdateStatus, update_status::State};
 
 use super::Nanos;
 
@@ -64,7 +64,16 @@ pub(crate) fn is_updating(service: &Service) -> bool {
 /// Whether a failing update may roll back to the previous spec.
 pub(crate) fn may_roll_back(service: &Service) -> bool {
     matches!(
-        service.update_status.as_ref().map(UpdateStatus::state),
+        state(service),
         Some(State::Updating | State::Paused | State::Canary)
     )
+}
+
+/// Iterates over the service's spec and, if a failing update may roll back to it, the previous one.
+pub(crate) fn possible_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    let previous = service.previous_spec.as_ref();
+    service
+        .spec
+        .iter()
+        .chain(previous.filter(|_| may_roll_back(service)))
 }

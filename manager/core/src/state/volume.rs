@@ -107,12 +107,9 @@ pub(crate) fn has_started(task: &Task) -> bool {
         return false;
     };
     let companions = status.companions.iter().flat_map(|c| &c.container);
+    let mut containers = status.container.iter().chain(companions);
     matches!(task.state(), TaskState::Running | TaskState::Complete)
-        || status
-            .container
-            .iter()
-            .chain(companions)
-            .any(container_started)
+        || containers.any(container_started)
 }
 
 /// Whether the volume has an unfinished move or a discarded copy.

@@ -70,11 +70,8 @@ impl Move {
 
     /// Whether all current copies are on this node.
     pub fn is_on(&self, node_id: &str) -> bool {
-        self.volumes.len() == self.state.volumes.len()
-            && self
-                .volumes
-                .iter()
-                .all(|v| current_node_id(v) == Some(node_id))
+        let is_there = |volume: &SwarmVolume| current_node_id(volume) == Some(node_id);
+        self.volumes.len() == self.state.volumes.len() && self.volumes.iter().all(is_there)
     }
 
     /// Whether the node has a copy of every volume in this state.

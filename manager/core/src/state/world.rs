@@ -12,8 +12,8 @@ use skep_proto::v1::{
 use super::apply::Changed;
 use super::id::Id;
 use super::index::{Index, SlotKey, SlotRecords};
-use super::network::Addresses;
 use super::network::attached::AttachmentIndex;
+use super::network::{Addresses, DATA_PATH_PORT_DEFAULT};
 use super::service::PublishedPort;
 
 /// Maximum remembered responses, which make retries idempotent. At 2,000
@@ -52,6 +52,13 @@ impl World {
     /// Returns the cluster object, once the swarm has been founded.
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.as_ref()
+    }
+
+    /// Returns the UDP port for overlay traffic between hosts.
+    pub(crate) fn data_path_port(&self) -> u32 {
+        let spec = self.cluster().and_then(|c| c.spec.as_ref());
+        let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
+        port.unwrap_or(DATA_PATH_PORT_DEFAULT)
     }
 
     /// Returns the node with this id.
@@ -217,10 +224,8 @@ impl World {
 
     /// Iterates over the services that publish a port, in either mode.
     pub fn publishers(&self, port: PublishedPort) -> impl Iterator<Item = &Arc<Service>> {
-        let ids = self.index.publishers.get(&port);
-        ids.into_iter()
-            .flat_map(|ids| ids.iter())
-            .filter_map(|id| self.services.get(id))
+        let ids = self.index.publishers.get(&port).into_iter().flatten();
+        ids.filter_map(|id| self.services.get(id))
     }
 
     /// Iterates over the services that refer to this secret or config in their spec, their
@@ -231,7 +236,7 @@ impl World {
     ) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
         let ids = self.index.services_by_file.get(file_id);
         ids.into_iter()
-            .flat_map(|ids| ids.iter())
+            .flatten()
             .filter_map(|id| self.services.get(id))
     }
 
@@ -241,9 +246,8 @@ impl World {
         hostname: &str,
     ) -> impl Iterator<Item = &'a Arc<Node>> + use<'a> {
         let ids = self.index.nodes_by_hostname.get(&hostname.to_lowercase());
-        ids.into_iter()
-            .flat_map(|ids| ids.iter())
-            .filter_map(|id| self.nodes.get(id))
+        let ids = ids.into_iter().flatten();
+        ids.filter_map(|id| self.nodes.get(id))
     }
 
     /// Iterates over the slots of a service and their task records.
@@ -277,9 +281,8 @@ impl World {
         node_id: &str,
     ) -> impl Iterator<Item = &'a Arc<Task>> + use<'a> {
         let ids = self.index.tasks_by_node.get(&Id::from(node_id));
-        ids.into_iter()
-            .flat_map(|ids| ids.iter())
-            .filter_map(|id| self.tasks.get(id))
+        let ids = ids.into_iter().flatten();
+        ids.filter_map(|id| self.tasks.get(id))
     }
 
     /// Iterates over all task records of one slot.
@@ -308,27 +311,21 @@ impl World {
 
     /// Iterates over all objects in their [stored form](Self::stored_form), ordered by table and id.
     pub fn objects(&self) -> impl Iterator<Item = Object> + '_ {
+        fn copies<T: Clone + Into<Object>>(
+            table: &OrdMap<Id, Arc<T>>,
+        ) -> impl Iterator<Item = Object> {
+            table.values().map(|row| T::clone(row).into())
+        }
         let cluster = self.cluster.iter().map(|c| Object::from((**c).clone()));
-        let nodes = self.nodes.values().map(|n| Object::from((**n).clone()));
-        let services = self.services.values().map(|s| Object::from((**s).clone()));
-        let tasks = self.tasks.values().map(|t| Object::from((**t).clone()));
-        let secrets = self.secrets.values().map(|s| Object::from((**s).clone()));
-        let configs = self.configs.values().map(|c| Object::from((**c).clone()));
-        let kube = self
-            .kube_objects
-            .values()
-            .map(|k| Object::from((**k).clone()));
-        let networks = self.networks.values().map(|n| Object::from((**n).clone()));
-        let volumes = self.volumes.values().map(|v| Object::from((**v).clone()));
         cluster
-            .chain(nodes)
-            .chain(services)
-            .chain(tasks)
-            .chain(secrets)
-            .chain(configs)
-            .chain(kube)
-            .chain(networks)
-            .chain(volumes)
+            .chain(copies(&self.nodes))
+            .chain(copies(&self.services))
+            .chain(copies(&self.tasks))
+            .chain(copies(&self.secrets))
+            .chain(copies(&self.configs))
+            .chain(copies(&self.kube_objects))
+            .chain(copies(&self.networks))
+            .chain(copies(&self.volumes))
             .map(|object| self.stored_form(object))
     }
 
@@ -353,10 +350,8 @@ impl World {
 
     pub(super) fn remember_outcome(&mut self, version: u64, outcome: Outcome) -> Option<String> {
         let id = outcome.request_id.clone();
-        if let Some((old, _)) = self
-            .outcomes
-            .insert(id.clone(), (version, Arc::new(outcome)))
-        {
+        let remembered = (version, Arc::new(outcome));
+        if let Some((old, _)) = self.outcomes.insert(id.clone(), remembered) {
             self.outcome_ages.remove(&(old, id.clone()));
         }
         self.outcome_ages.insert((version, id), ());

@@ -10,7 +10,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::volume_copy::State;
 use skep_proto::v1::{
     Change, Meta, NetworkAddress, SwarmVolume, Task, TaskPatch, TaskPlace, TaskReport, TaskState,
-    TaskStatus, Transaction,
+    TaskStatus,
 };
 
 use super::session::sanitize_status;
@@ -42,11 +42,11 @@ pub(super) fn adopt_tasks(
         if after.task(&report.task_id).is_some() {
             continue;
         }
-        let mut step = Vec::new();
         // The node has replaced this task since the backup.
         if before.node_id == node_id && !ids.contains(before.id()) {
-            step.push(patch_task(replaced_task_patch(context, &before)));
-            apply_changes(context, &mut after, &step);
+            let replaced = patch_task(replaced_task_patch(context, &before));
+            after.apply_change(&replaced, context.now);
+            changes.push(replaced);
         }
         let task = put(Task {
             meta: Some(Meta {
@@ -64,8 +64,7 @@ pub(super) fn adopt_tasks(
             verdict: None,
             ..Task::clone(&before)
         });
-        apply_changes(context, &mut after, std::slice::from_ref(&task));
-        changes.extend(step);
+        after.apply_change(&task, context.now);
         changes.push(task);
         // The task has its data with it, wherever that was when the backup was made.
         for found in after.clone().volumes_of_task(&before) {
@@ -74,7 +73,7 @@ pub(super) fn adopt_tasks(
                 let mut volume = SwarmVolume::clone(found);
                 make_current(&mut volume, node, State::Outdated);
                 let change = put(volume);
-                apply_changes(context, &mut after, std::slice::from_ref(&change));
+                after.apply_change(&change, context.now);
                 changes.push(change);
             }
         }
@@ -120,12 +119,4 @@ fn free_addresses(world: &World, addresses: &[NetworkAddress]) -> Vec<NetworkAdd
         world.network(&on.network_id).is_some() && on.addrs.iter().all(is_free)
     };
     addresses.iter().filter(usable).cloned().collect()
-}
-
-fn apply_changes(context: &Context<'_>, world: &mut World, changes: &[Change]) {
-    world.apply(&Transaction {
-        at_ns: context.now,
-        changes: changes.to_vec(),
-        outcomes: Vec::new(),
-    });
 }

@@ -11,11 +11,11 @@ use skep_proto::v1::{
 use skep_proto::{Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, Execution, put};
+use super::{Context, Execution, put, put_if_changed};
 use crate::explain::volume_backups::REMEDY;
 use crate::planner::volume_backups;
 use crate::resolve;
-use crate::state::{Nanos, SECOND_NS, backup};
+use crate::state::{Nanos, SECOND_NS, backup, check};
 
 /// Minimum pause after a failed backup for which tasks stop, because each try costs a standstill.
 const RETRY_STOPPED_NS_MIN: Nanos = 600 * SECOND_NS;
@@ -45,25 +45,14 @@ pub(super) fn run(context: &Context<'_>, verb: &RunBackup) -> Result<Execution> 
 /// Records an outcome. That of a volume names its file with the directory, if it is in one.
 pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execution> {
     let found = require_cluster(context)?;
-    let outcome = verb
-        .outcome
-        .clone()
-        .ok_or_else(|| Error::invalid("outcome", "is missing"))?;
-    let host = context.world.node(&verb.node_id);
-    let outcome = BackupOutcome {
-        host: host.map_or_else(
-            || verb.node_id.clone(),
-            |node| resolve::node_name(node).to_owned(),
-        ),
-        ..outcome
-    };
+    let mut outcome = check::required("outcome", verb.outcome.clone())?;
+    let node = context.world.node(&verb.node_id);
+    let host = node.map_or(verb.node_id.as_str(), |node| resolve::node_name(node));
+    host.clone_into(&mut outcome.host);
     if let Some(volume) = &verb.volume {
         let noted = with_latest_backup(context, verb, volume, &outcome);
         let name = outcome.name.rsplit('/').next().unwrap_or_default();
-        let outcome = BackupOutcome {
-            name: name.to_owned(),
-            ..outcome
-        };
+        outcome.name = name.to_owned();
         let mut services = BTreeMap::new();
         for one in volume_backups::slots_sharing_volume(context.world, volume) {
             if let Some(found) = context.world.service(&one.service_id) {
@@ -83,11 +72,7 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execu
     }
     let mut next = Arc::unwrap_or_clone(found.clone());
     backup::record(&mut next, verb.due_at_ns, outcome, context.now);
-    let changes = if next == **found {
-        Vec::new()
-    } else {
-        vec![put(next)]
-    };
+    let changes = put_if_changed(Some(found), next);
     Ok(context.acknowledge(found.id(), changes, Vec::new()))
 }
 

@@ -9,10 +9,10 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, LEVEL, Result};
 
-use super::{Context, Execution, check_version, join_token, network, put};
+use super::{Context, Execution, check_version, join_token, network, put, put_if_changed};
 use crate::planner::volume_backups;
 use crate::state::cluster::trust_digest;
-use crate::state::{backup, cluster, node};
+use crate::state::{backup, check, cluster, node};
 
 const OBJECT: &str = "swarm default";
 
@@ -29,10 +29,7 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
         .on(OBJECT)
         .hint("to create a new swarm, leave this one first: skep swarm leave --force"));
     }
-    let asked = verb
-        .cluster
-        .as_ref()
-        .ok_or_else(|| Error::invalid("cluster", "is missing"))?;
+    let asked = check::required("cluster", verb.cluster.as_ref())?;
     node::validate_id("cluster.meta.id", asked.id())?;
     let spec = asked.spec.clone().unwrap_or_default();
     cluster::validate(&spec).map_err(|e| e.on(OBJECT))?;
@@ -46,31 +43,19 @@ pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Executio
     node_spec.role = Role::Manager.into();
     node::validate(&node_spec)?;
     let mut founded = Cluster {
-        grants: Vec::new(),
         meta: asked.meta.clone(),
         spec: Some(cluster::canonical(&spec)),
         root_ca: Some(root.clone()),
         join_tokens: Some(tokens.clone()),
-        removed_nodes: Vec::new(),
-        unlock_key: Vec::new(),
-        restored_at_ns: 0,
-        contexts: Vec::new(),
-        watch: None,
-        labelled_tokens: Vec::new(),
-        backup: None,
         level: LEVEL,
+        ..Cluster::default()
     };
     backup::reschedule(&mut founded, None, context.now);
     cluster::update_unlock_key(&mut founded, false, &asked.unlock_key)?;
     let manager = first_manager(context, first, node_spec);
-    let id = asked.id().to_owned();
     let ingress = network::initial_ingress(context, &founded, &manager)?;
-    Ok(context.respond(
-        Kind::Cluster,
-        &id,
-        vec![put(founded), put(manager), put(ingress)],
-        Vec::new(),
-    ))
+    let changes = vec![put(founded), put(manager), put(ingress)];
+    Ok(context.respond(Kind::Cluster, asked.id(), changes, Vec::new()))
 }
 
 fn first_manager(context: &Context<'_>, first: &Node, spec: NodeSpec) -> Node {
@@ -97,12 +82,8 @@ fn first_manager(context: &Context<'_>, first: &Node, spec: NodeSpec) -> Node {
 /// Changes the spec, join tokens and unlock key, each if the request says so.
 pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Execution> {
     let found = require_cluster(context)?;
-    check_version(
-        OBJECT,
-        "skep swarm inspect",
-        found.meta().version,
-        verb.version,
-    )?;
+    let stored = found.meta().version;
+    check_version(OBJECT, "skep swarm inspect", stored, verb.version)?;
     let mut next = Arc::unwrap_or_clone(found.clone());
     if let Some(spec) = &verb.spec {
         let mut spec = spec.clone();
@@ -114,37 +95,22 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
     }
     cluster::update_unlock_key(&mut next, verb.rotate_unlock_key, &verb.unlock_key_secret)
         .map_err(|e| e.on(OBJECT))?;
-    let digest = next
-        .root_ca
-        .as_ref()
-        .map(|r| r.digest.clone())
-        .unwrap_or_default();
-    let tokens = next.join_tokens.get_or_insert_with(JoinTokens::default);
-    for (rotate, field, secret, token) in [
-        (
-            verb.rotate_worker_token,
-            "worker_token_secret",
-            &verb.worker_token_secret,
-            &mut tokens.worker,
-        ),
-        (
-            verb.rotate_manager_token,
-            "manager_token_secret",
-            &verb.manager_token_secret,
-            &mut tokens.manager,
-        ),
-    ] {
-        if rotate {
-            *token = cluster::join_token(field, &digest, secret)?;
-        }
+    let root = found.root_ca.as_ref();
+    let digest = root.map_or("", |root| root.digest.as_str());
+    let tokens = next.join_tokens.get_or_insert_default();
+    if verb.rotate_worker_token {
+        let secret = &verb.worker_token_secret;
+        tokens.worker = cluster::join_token("worker_token_secret", digest, secret)?;
+    }
+    if verb.rotate_manager_token {
+        let secret = &verb.manager_token_secret;
+        tokens.manager = cluster::join_token("manager_token_secret", digest, secret)?;
     }
     let mut changes = Vec::new();
     if backup::schedule(&next) != backup::schedule(found) {
         changes.extend(volume_backups::reschedule_failed(context.world).map(put));
     }
-    if next != **found {
-        changes.push(put(next));
-    }
+    changes.extend(put_if_changed(Some(found), next));
     Ok(context.respond(Kind::Cluster, found.id(), changes, Vec::new()))
 }
 
@@ -154,32 +120,23 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateCluster) -> Result<Exec
 pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Result<Execution> {
     let found = require_cluster(context)?;
     let present = found.root_ca.clone().unwrap_or_default();
-    let root = verb
-        .root_ca
-        .as_ref()
-        .ok_or_else(|| Error::invalid("root_ca", "is missing"))?;
+    let root = check::required("root_ca", verb.root_ca.as_ref())?;
     if *root == present {
         // The new root is already in place, so a repeated request changes nothing.
         return Ok(context.respond(Kind::Cluster, found.id(), Vec::new(), Vec::new()));
     }
     let tokens = verb.join_tokens.as_ref().or(found.join_tokens.as_ref());
     let (root, tokens) = require_root_and_tokens(Some(root), tokens)?;
-    let begins = root.digest != present.digest;
-    if begins {
-        check_rotation_start(&present, root)?;
-    } else {
+    let mut next = Cluster::clone(found);
+    if root.digest == present.digest {
         check_rotation_end(context, found, root)?;
+    } else {
+        check_rotation_start(&present, root)?;
+        let secrets = &verb.labelled_secrets;
+        next.labelled_tokens = join_token::regenerate_for_root(found, root, secrets)?;
     }
-    let next = Cluster {
-        labelled_tokens: if begins {
-            join_token::regenerate_for_root(found, root, &verb.labelled_secrets)?
-        } else {
-            found.labelled_tokens.clone()
-        },
-        root_ca: Some(root.clone()),
-        join_tokens: Some(tokens.clone()),
-        ..(**found).clone()
-    };
+    next.root_ca = Some(root.clone());
+    next.join_tokens = Some(tokens.clone());
     Ok(context.respond(Kind::Cluster, found.id(), vec![put(next)], Vec::new()))
 }
 
@@ -192,14 +149,11 @@ pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Ex
             format!("is {}; this version supports up to {LEVEL}", verb.level),
         ));
     }
-    let changes = if verb.level > context.world.level() {
-        vec![put(Cluster {
-            level: verb.level,
-            ..(**found).clone()
-        })]
-    } else {
-        Vec::new()
-    };
+    let mut next = Cluster::clone(found);
+    if verb.level > context.world.level() {
+        next.level = verb.level;
+    }
+    let changes = put_if_changed(Some(found), next);
     Ok(context.respond(Kind::Cluster, found.id(), changes, Vec::new()))
 }
 
@@ -229,11 +183,8 @@ fn check_rotation_end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> 
         );
     }
     let trust = trust_digest(found);
-    let behind = context
-        .world
-        .nodes()
-        .filter(|n| n.cert_trust != trust)
-        .count();
+    let nodes = context.world.nodes();
+    let behind = nodes.filter(|n| n.cert_trust != trust).count();
     if behind > 0 {
         return Err(Error::precondition(format!(
             "{behind} nodes do not trust the new root CA yet: the old one is still needed"
@@ -246,18 +197,16 @@ fn check_rotation_end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> 
 
 /// Returns the cluster object.
 pub(super) fn require_cluster<'a>(context: &Context<'a>) -> Result<&'a Arc<Cluster>> {
-    context
-        .world
-        .cluster()
-        .ok_or_else(|| Error::precondition("this swarm has not been initialised yet"))
+    let cluster = context.world.cluster();
+    cluster.ok_or_else(|| Error::precondition("this swarm has not been initialised yet"))
 }
 
 fn require_root_and_tokens<'a>(
     root: Option<&'a RootCa>,
     tokens: Option<&'a JoinTokens>,
 ) -> Result<(&'a RootCa, &'a JoinTokens)> {
-    let root = root.ok_or_else(|| Error::invalid("root_ca", "is missing"))?;
-    let tokens = tokens.ok_or_else(|| Error::invalid("join_tokens", "is missing"))?;
+    let root = check::required("root_ca", root)?;
+    let tokens = check::required("join_tokens", tokens)?;
     cluster::validate_root(root)?;
     cluster::validate_tokens(root, tokens)?;
     Ok((root, tokens))

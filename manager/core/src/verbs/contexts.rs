@@ -9,7 +9,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
 use super::{Context, Execution, put};
-use crate::state::{Nanos, SECOND_NS};
+use crate::state::{Nanos, SECOND_NS, check};
 
 /// Maximum length of a context's name, in characters.
 pub const NAME_LEN_MAX: usize = 64;
@@ -52,15 +52,7 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
         _ => {}
     }
     for (field, names) in [("stacks", &grant.stacks), ("prefixes", &grant.prefixes)] {
-        if names.len() > SCOPE_MAX {
-            return Err(Error::invalid(
-                field,
-                format!(
-                    "has {} entries; at most {SCOPE_MAX} are allowed",
-                    names.len()
-                ),
-            ));
-        }
+        check::count(field, "entries", names.len(), SCOPE_MAX)?;
         let is_bad = |name: &&String| {
             name.is_empty() || name.len() > SCOPE_NAME_LEN_MAX || !name.chars().all(allowed)
         };
@@ -78,10 +70,7 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
 }
 
 pub(super) fn record(context: &Context<'_>, verb: &RecordContext) -> Result<Execution> {
-    let grant = verb
-        .grant
-        .as_ref()
-        .ok_or_else(|| Error::invalid("grant", "is missing"))?;
+    let grant = check::required("grant", verb.grant.as_ref())?;
     validate(grant)?;
     let about = format!("context {}", grant.name);
     let mut next = without_expired_contexts(context)?;

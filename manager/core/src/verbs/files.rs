@@ -4,7 +4,7 @@
 //! the name; the services that use it are updated in the same transaction and thereby roll by
 //! their update config. An old revision is removed with its last reference.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::grants::{config_stack, grant_name, labelled_stack};
@@ -19,28 +19,24 @@ use skep_proto::{Code, Error, Result};
 use super::update_service::replace_spec;
 use super::{Context, Execution, check_version, put, references, remove as removal};
 use crate::resolve;
+use crate::state::check;
 use crate::state::file::{self, File};
 use crate::state::service::canonical;
 
 pub(super) fn create(context: &Context<'_>, verb: &CreateFile) -> Result<Execution> {
     let kind = file::parse_kind(verb.kind)?;
-    let spec = verb
-        .spec
-        .as_ref()
-        .ok_or_else(|| Error::invalid("spec", "is missing"))?;
+    let spec = check::required("spec", verb.spec.as_ref())?;
     let word = kind.word();
     file::validate(kind, spec).map_err(|e| e.on(format!("{word} {}", spec.name)))?;
     if let Some(other) = file::by_name(context.world, kind, &spec.name) {
-        return Err(Error::new(
-            Code::Exists,
-            format!("{word} {} already exists", other.name()),
-        )
-        .at("spec.name")
-        .on(format!("{word} {}", other.name()))
-        .hint(format!(
-            "skep {word} update {} FILE replaces its content and updates the services that use it",
-            other.name()
-        )));
+        let name = other.name();
+        return Err(Error::new(Code::Exists, format!("{word} {name} already exists"))
+            .at("spec.name")
+            .on(format!("{word} {name}"))
+            .hint(format!(
+                "skep {word} update {name} FILE replaces its content and updates the services that \
+                 use it"
+            )));
     }
     let id = new_id(context, kind, &spec.name)?;
     let changes = vec![put(to_object(kind, &id, spec.clone(), 1))];
@@ -62,10 +58,7 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
         .on(about)
         .hint("refer to it by name to change the latest revision"));
     }
-    let given = verb
-        .spec
-        .as_ref()
-        .ok_or_else(|| Error::invalid("spec", "is missing").on(about.as_str()))?;
+    let given = check::required("spec", verb.spec.as_ref()).map_err(|e| e.on(&about))?;
     if !given.name.is_empty() && given.name != found.name() {
         return Err(
             Error::invalid("spec.name", format!("{word}s cannot be renamed"))
@@ -103,10 +96,8 @@ fn check_same_stack(kind: Kind, old: &FileSpec, new: &FileSpec) -> Result<()> {
     } else {
         config_stack
     };
-    let (owner, writer) = (
-        grant_name(stack(&old.labels)),
-        grant_name(stack(&new.labels)),
-    );
+    let owner = grant_name(stack(&old.labels));
+    let writer = grant_name(stack(&new.labels));
     if owner == writer {
         return Ok(());
     }
@@ -121,17 +112,12 @@ fn check_same_stack(kind: Kind, old: &FileSpec, new: &FileSpec) -> Result<()> {
 
 /// Merges the given spec into the old one: without data, the old data is kept.
 fn next_spec(old: &FileSpec, given: &FileSpec) -> FileSpec {
-    let same_data = given.data.is_empty();
+    let content = if given.data.is_empty() { old } else { given };
     FileSpec {
         name: old.name.clone(),
         labels: given.labels.clone(),
-        data: if same_data { &old.data } else { &given.data }.clone(),
-        templating: if same_data {
-            &old.templating
-        } else {
-            &given.templating
-        }
-        .clone(),
+        data: content.data.clone(),
+        templating: content.templating.clone(),
     }
 }
 
@@ -145,11 +131,8 @@ fn update_services(
 ) -> Execution {
     let kind = found.kind();
     let revisions = file::revisions(context.world, kind, found.name());
-    let old: Vec<&str> = revisions
-        .iter()
-        .map(|r| r.id())
-        .filter(|id| *id != new)
-        .collect();
+    let ids = revisions.iter().map(|r| r.id());
+    let old: Vec<&str> = ids.filter(|id| *id != new).collect();
     let mut moved: Vec<(Arc<Service>, Service)> = Vec::new();
     if !verb.keep_services {
         for service in services_using(context, &old) {
@@ -168,28 +151,21 @@ fn update_services(
     names.sort();
     changes.extend(moved.into_iter().map(|(_, after)| put(after)));
     changes.extend(unused);
-    let mut execution = context.respond(kind, new, changes, Vec::new());
-    execution.response.related = names;
-    execution
+    let execution = context.respond(kind, new, changes, Vec::new());
+    execution.with_related(names)
 }
 
 /// Returns the services whose spec refers to one of the secrets or configs `ids`, in that order.
 fn services_using(context: &Context<'_>, ids: &[&str]) -> Vec<Arc<Service>> {
-    let mut seen = BTreeSet::new();
-    let mut services = Vec::new();
+    let mut services = BTreeMap::new();
     for id in ids {
         for service in context.world.services_keeping(id) {
-            let uses = service
-                .spec
-                .as_ref()
-                .is_some_and(|spec| file::used_by(spec).any(|used| used == *id));
-            if uses && seen.insert(service.id().to_owned()) {
-                services.push(service.clone());
+            if file::refers_to(service.spec.as_ref(), id) {
+                services.insert(service.id(), service.clone());
             }
         }
     }
-    services.sort_by(|a, b| a.id().cmp(b.id()));
-    services
+    services.into_values().collect()
 }
 
 /// Removes a secret or config with all its revisions, or one superseded revision by its id.
@@ -197,6 +173,8 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
     let kind = file::parse_kind(verb.kind)?;
     let word = kind.word();
     let found = resolve_file(context, kind, &verb.reference)?;
+    let name = found.name();
+    let about = format!("{word} {name}");
     let going = if found.superseded_by().is_empty() {
         file::revisions(context.world, kind, found.name())
     } else {
@@ -218,27 +196,23 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
             "services"
         };
         let names: Vec<String> = users.into_iter().collect();
-        return Err(Error::precondition(format!(
-            "{word} '{}' is in use by the following {services}: {}",
-            found.name(),
-            names.join(", ")
-        ))
-        .on(format!("{word} {}", found.name()))
-        .hint(format!(
-            "remove it from them first: skep service update --{word}-rm {} {}",
-            found.name(),
-            names.first().map_or("SERVICE", String::as_str)
-        )));
+        let (all, first) = (
+            names.join(", "),
+            names.first().map_or("SERVICE", String::as_str),
+        );
+        let message = format!("{word} '{name}' is in use by the following {services}: {all}");
+        let hint =
+            format!("remove it from them first: skep service update --{word}-rm {name} {first}");
+        return Err(Error::precondition(message).on(about).hint(hint));
     }
     let mut services = context.world.services();
-    let measured = services.find(|s| references::is_used_for_scaling(s, kind, found.name()));
+    let measured = services.find(|s| references::is_used_for_scaling(s, kind, name));
     if let Some(service) = measured.filter(|_| found.superseded_by().is_empty()) {
-        let name = service.name();
+        let service = service.name();
         return Err(Error::precondition(format!(
-            "{word} '{}' is in use for autoscaling {name}",
-            found.name()
+            "{word} '{name}' is in use for autoscaling {service}"
         ))
-        .on(format!("{word} {}", found.name()))
+        .on(about)
         .hint(
             "switch to another metric first, or disable autoscaling: skep service update \
              --no-scale",
@@ -247,25 +221,19 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
     if let Some(service) = fallen_back_on.first() {
         let names: Vec<&str> = fallen_back_on.iter().map(String::as_str).collect();
         return Err(Error::precondition(format!(
-            "{word} '{}' is needed to roll back the update in progress if it fails, by: {}",
-            found.name(),
+            "{word} '{name}' is needed to roll back the update in progress if it fails, by: {}",
             names.join(", ")
         ))
-        .on(format!("{word} {}", found.name()))
+        .on(about)
         .hint(format!(
             "wait for the update to finish: skep service ps {service} shows its progress; if it \
              is paused, use skep service resume {service} or skep service abort {service}"
         )));
     }
-    let warnings = keepers
-        .iter()
-        .map(|service| {
-            format!(
-                "service {service} used {word} {} before its last update: it cannot be rolled back",
-                found.name()
-            )
-        })
-        .collect();
+    let warning = |service: &String| {
+        format!("service {service} used {about} before its last update: it cannot be rolled back")
+    };
+    let warnings = keepers.iter().map(warning).collect();
     let changes = going.iter().map(|r| removal(kind, r.id())).collect();
     Ok(context.acknowledge(found.id(), changes, warnings))
 }
@@ -285,11 +253,8 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executio
         configs.into_iter().map(|c| c as File).collect()
     };
     let is_kept = |file: &File| context.world.services_keeping(file.id()).next().is_some();
-    let kept_names: BTreeSet<String> = all
-        .iter()
-        .filter(|f| is_kept(f))
-        .map(|f| f.name().to_lowercase())
-        .collect();
+    let kept = all.iter().filter(|f| is_kept(f));
+    let kept_names: BTreeSet<String> = kept.map(|f| f.name().to_lowercase()).collect();
     let going: Vec<&str> = all
         .iter()
         .filter(|file| {
@@ -302,9 +267,8 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneFiles) -> Result<Executio
         .map(|file| file.id())
         .collect();
     let changes = going.iter().map(|id| removal(kind, id)).collect();
-    let mut execution = context.acknowledge("", changes, Vec::new());
-    execution.response.related = going.into_iter().map(str::to_owned).collect();
-    Ok(execution)
+    let execution = context.acknowledge("", changes, Vec::new());
+    Ok(execution.with_related(going.into_iter().map(str::to_owned).collect()))
 }
 
 fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<File> {

@@ -27,12 +27,7 @@ pub(super) fn follow(context: &Context<'_>, verb: &FollowImage) -> Result<Execut
         Some(image) => with_new_image(context, found, spec, image)?,
         None => with_lookup_error(context, found, &verb.error),
     };
-    Ok(update_service::build_response(
-        context,
-        found,
-        service,
-        Vec::new(),
-    ))
+    Ok(update_service::build_response(context, found, service))
 }
 
 /// Records why the tag cannot be looked up; with an empty error, that it can be again.

@@ -2,11 +2,11 @@
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    HoldSlot, Service, SlotHold, SwarmVolume, TaskPatch, TaskState, volume_copy::State,
+    HoldSlot, Kind, Service, SlotHold, SwarmVolume, TaskPatch, TaskState, volume_copy::State,
 };
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
-use super::{Context, Execution, home, patch_task, put};
+use super::{Context, Execution, home, patch_task, put, put_if_changed};
 use crate::planner::fit::probe::unfit_reason;
 use crate::planner::home::with_slot_home;
 use crate::resolve;
@@ -37,10 +37,7 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
     let place = |h: &SlotHold| h.slot == verb.slot && h.node_id == verb.node_id;
     let held = service.holds.iter().position(place);
     let current = held.map(|at| service.holds.remove(at));
-    let active = current
-        .as_ref()
-        .filter(|hold| hold.until_ns > context.now)
-        .cloned();
+    let active = current.clone().filter(|hold| hold.until_ns > context.now);
     if let Some(other) = active.as_ref().filter(|h| h.holder != verb.holder) {
         return Err(slot.already_held_error(other, context.now));
     }
@@ -87,23 +84,12 @@ pub(super) fn hold(context: &Context<'_>, verb: &HoldSlot) -> Result<Execution> 
     } else {
         service.holds.extend(current);
     }
-    service
-        .holds
-        .retain(|hold| is_needed(context, found.id(), hold));
-    service
-        .holds
-        .sort_by(|a, b| (a.slot, &a.node_id).cmp(&(b.slot, &b.node_id)));
-    let mut changes = Vec::new();
-    if service != **found {
-        changes.push(put(service));
-    }
+    let holds = &mut service.holds;
+    holds.retain(|hold| is_needed(context, found.id(), hold));
+    holds.sort_by(|a, b| (a.slot, &a.node_id).cmp(&(b.slot, &b.node_id)));
+    let mut changes = put_if_changed(Some(found), service);
     changes.extend(patches);
-    Ok(context.respond(
-        skep_proto::v1::Kind::Service,
-        found.id(),
-        changes,
-        Vec::new(),
-    ))
+    Ok(context.respond(Kind::Service, found.id(), changes, Vec::new()))
 }
 
 /// Whether a hold still keeps its slot empty, or tells which records are history only.
@@ -113,11 +99,8 @@ fn is_needed(context: &Context<'_>, service_id: &str, hold: &SlotHold) -> bool {
         slot: hold.slot,
         node_id: hold.node_id.as_str().into(),
     };
-    hold.until_ns >= context.now
-        || context
-            .world
-            .tasks_in_slot(&key)
-            .any(|task| task.meta().created_at_ns < hold.since_ns)
+    let mut tasks = context.world.tasks_in_slot(&key);
+    hold.until_ns >= context.now || tasks.any(|task| task.meta().created_at_ns < hold.since_ns)
 }
 
 struct HeldSlot {
@@ -149,13 +132,10 @@ impl HeldSlot {
 
     fn already_held_error(&self, hold: &SlotHold, now: Nanos) -> Error {
         let seconds = hold.until_ns.saturating_sub(now) / SECOND_NS + 1;
-        Error::new(
-            Code::Precondition,
-            format!(
-                "the volumes of {} are already being copied by another client",
-                self.name
-            ),
-        )
+        let name = &self.name;
+        Error::precondition(format!(
+            "the volumes of {name} are already being copied by another client"
+        ))
         .hint(format!(
             "wait for that copy to finish; if it was abandoned, the hold expires in {seconds} s"
         ))

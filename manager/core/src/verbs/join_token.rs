@@ -8,8 +8,9 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, Execution, put};
-use crate::state::{cluster, node};
+use super::{Context, Execution, put_if_changed};
+use crate::state::cluster::{self, LABELLED_TOKENS_MAX};
+use crate::state::node;
 
 const OBJECT: &str = "swarm default";
 
@@ -43,16 +44,11 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Ex
             }
             present.id.clone()
         }
-        None if count >= cluster::LABELLED_TOKENS_MAX => {
-            return Err(Error::new(
-                Code::Exhausted,
-                format!(
-                    "there are already {} labelled join tokens",
-                    cluster::LABELLED_TOKENS_MAX
-                ),
-            )
-            .on(OBJECT)
-            .hint("skep swarm join-token ls lists them, skep swarm join-token rm removes one"));
+        None if count >= LABELLED_TOKENS_MAX => {
+            let message = format!("there are already {LABELLED_TOKENS_MAX} labelled join tokens");
+            return Err(Error::new(Code::Exhausted, message).on(OBJECT).hint(
+                "skep swarm join-token ls lists them, skep swarm join-token rm removes one",
+            ));
         }
         None => {
             let id = context.seed.id("join token", "");
@@ -113,9 +109,7 @@ pub(super) fn regenerate_for_root(
 /// Returns the execution that stores the cluster object; its response names the token.
 fn store_cluster(context: &Context<'_>, next: Cluster, token_id: &str) -> Execution {
     let id = next.id().to_owned();
-    let is_same = context.world.cluster().is_some_and(|found| **found == next);
-    let changes = if is_same { Vec::new() } else { vec![put(next)] };
-    let mut execution = context.respond(Kind::Cluster, &id, changes, Vec::new());
-    execution.response.related = vec![token_id.to_owned()];
-    execution
+    let changes = put_if_changed(context.world.cluster(), next);
+    let execution = context.respond(Kind::Cluster, &id, changes, Vec::new());
+    execution.with_related(vec![token_id.to_owned()])
 }

@@ -57,12 +57,10 @@ const LIMITS: &[Limit] = &[
         100,
         "servers, domains and options",
         |s| {
-            sum_over_containers(s, |c| {
-                let dns = c.dns.as_ref();
-                dns.map_or(0, |d| {
-                    d.nameservers.len() + d.search.len() + d.options.len()
-                })
-            })
+            let configs = s.containers().flat_map(|c| &c.dns);
+            configs
+                .map(|d| d.nameservers.len() + d.search.len() + d.options.len())
+                .sum()
         },
     ),
     // These texts are repeated in each task: in the ports that it holds, or in the reasons why it
@@ -78,11 +76,8 @@ const LIMITS: &[Limit] = &[
         500,
         "bytes in one topology",
         |s| {
-            max_len(
-                placement(s)
-                    .flat_map(|p| &p.affinities)
-                    .map(|a| &a.topology),
-            )
+            let affinities = placement(s).flat_map(|p| &p.affinities);
+            max_len(affinities.map(|a| &a.topology))
         },
     ),
     ("task.placement.platforms", LIST_BYTES_MAX, "bytes", |s| {
@@ -101,10 +96,8 @@ const LIMITS: &[Limit] = &[
         },
     ),
     ("task.gpus.ids", LIST_BYTES_MAX, "bytes", |s| {
-        task_specs(s)
-            .flat_map(|t| &t.gpus)
-            .map(|g| joined_len(&g.ids))
-            .sum()
+        let gpus = task_specs(s).flat_map(|t| &t.gpus);
+        gpus.map(|g| joined_len(&g.ids)).sum()
     }),
     ("task.log_driver.name", NAME_BYTES_MAX, "bytes", |s| {
         max_len(task_specs(s).flat_map(|t| &t.log_driver).map(|d| &d.name))

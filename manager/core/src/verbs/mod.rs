@@ -42,7 +42,7 @@ use std::sync::Arc;
 use skep_proto::kube::label_form;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Change, Kind, Object, Transaction, WriteRequest, WriteResponse, change};
+use skep_proto::v1::{Change, Kind, Object, Transaction, WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
 
 pub(crate) use crate::state::change::{patch_node, patch_task, put, remove};
@@ -59,6 +59,22 @@ pub struct Execution {
     pub changes: Vec<Change>,
     /// The response to send once the changes are committed.
     pub response: WriteResponse,
+}
+
+impl Execution {
+    /// Sets the names or ids of further objects that the response lists.
+    fn with_related(mut self, related: Vec<String>) -> Self {
+        self.response.related = related;
+        self
+    }
+}
+
+/// Returns the change that stores `new`, or none if it equals the stored object.
+fn put_if_changed<T: PartialEq + Into<Object>>(stored: Option<&Arc<T>>, new: T) -> Vec<Change> {
+    if stored.is_some_and(|stored| **stored == new) {
+        return Vec::new();
+    }
+    vec![put(new)]
 }
 
 /// Turns a write into changes of `world`, which become its next version. `now` is the
@@ -136,12 +152,7 @@ fn with_version_bump(context: &Context<'_>, kind: Kind, execution: Execution) ->
         object.identified().map(|object| object.meta().version)
     };
     let before = version(context.world);
-    let mut after = context.world.clone();
-    after.apply(&Transaction {
-        at_ns: context.now,
-        changes: execution.changes.clone(),
-        outcomes: Vec::new(),
-    });
+    let after = context.world_after(&execution.changes);
     if before.is_none() || before != version(&after) {
         return execution;
     }
@@ -152,15 +163,9 @@ fn with_version_bump(context: &Context<'_>, kind: Kind, execution: Execution) ->
         meta.version = context.next_version();
     }
     let mut changes = execution.changes;
-    changes.push(Change {
-        change: Some(change::Change::Put(Box::new(object))),
-    });
-    let WriteResponse {
-        warnings, related, ..
-    } = execution.response;
-    let mut renewed = context.respond(kind, id, changes, warnings);
-    renewed.response.related = related;
-    renewed
+    changes.push(put(object));
+    let renewed = context.respond(kind, id, changes, execution.response.warnings);
+    renewed.with_related(execution.response.related)
 }
 
 fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Execution> {
@@ -224,6 +229,19 @@ impl Context<'_> {
         self.world.version() + 1
     }
 
+    /// Returns the state as it is once `changes` are applied.
+    fn world_after(&self, changes: &[Change]) -> World {
+        let mut after = self.world.clone();
+        if !changes.is_empty() {
+            after.apply(&Transaction {
+                at_ns: self.now,
+                changes: changes.to_vec(),
+                outcomes: Vec::new(),
+            });
+        }
+        after
+    }
+
     /// Builds the response with one object, as it is once `changes` are applied.
     fn respond(
         &self,
@@ -233,14 +251,7 @@ impl Context<'_> {
         warnings: Vec<String>,
     ) -> Execution {
         owners::record_owners(self.world, &mut changes);
-        let mut after = self.world.clone();
-        if !changes.is_empty() {
-            after.apply(&Transaction {
-                at_ns: self.now,
-                changes: changes.clone(),
-                outcomes: Vec::new(),
-            });
-        }
+        let after = self.world_after(&changes);
         Execution {
             changes,
             response: WriteResponse {
@@ -255,11 +266,7 @@ impl Context<'_> {
 
     /// Builds the response to a worker's report. Omits the changed object, which workers ignore.
     fn acknowledge(&self, id: &str, changes: Vec<Change>, warnings: Vec<String>) -> Execution {
-        let version = if changes.is_empty() {
-            self.world.version()
-        } else {
-            self.next_version()
-        };
+        let version = self.world.version() + u64::from(!changes.is_empty());
         Execution {
             changes,
             response: WriteResponse {

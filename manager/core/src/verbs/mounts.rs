@@ -36,10 +36,8 @@ pub(super) fn check(
         ..Service::default()
     };
     let slot = u64::from(!spec.is_global());
-    let old: BTreeMap<String, &Mount> = before
-        .into_iter()
-        .flat_map(|s| current_volumes(s, slot))
-        .collect();
+    let old = before.into_iter().flat_map(|s| current_volumes(s, slot));
+    let old: BTreeMap<String, &Mount> = old.collect();
     let was_singleton = before
         .and_then(|s| s.spec.as_ref())
         .is_none_or(is_singleton);
@@ -89,36 +87,26 @@ fn check_owner(volume: &SwarmVolume, spec: &ServiceSpec) -> Result<()> {
 /// Fails if the mount asks for another driver or other options than the volume has: engines apply them
 /// only when they create a volume.
 fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()> {
+    fn driver(name: &str) -> &str {
+        if name.is_empty() { "local" } else { name }
+    }
     let name = &volume.name;
-    let driver = |name: &str| {
-        if name.is_empty() {
-            "local".to_owned()
-        } else {
-            name.to_owned()
-        }
-    };
     let asks = !mount.volume_driver.is_empty() || !mount.volume_options.is_empty();
     let is_same = driver(&mount.volume_driver) == driver(&volume.driver)
         && mount.volume_options == volume.options;
     // A volume that was created by hand has options that only its node knows, and checks.
     let is_unknown =
         volume.kind() == VolumeKind::Shared && !is_shared(&volume.driver, &volume.options);
-    let mut hosts: Vec<&str> = world
-        .nodes_reporting(name)
-        .map(|node| node_name(node))
-        .collect();
+    let reporting = world.nodes_reporting(name);
+    let mut hosts: Vec<&str> = reporting.map(|node| node_name(node)).collect();
     hosts.extend(volume.current().map(|copy| copy.hostname.as_str()));
     hosts.sort_unstable();
     hosts.dedup();
     if !asks || is_same || is_unknown || volume.service_name.is_empty() || hosts.is_empty() {
         return Ok(());
     }
-    let mut keys: Vec<&str> = volume
-        .options
-        .keys()
-        .chain(mount.volume_options.keys())
-        .map(String::as_str)
-        .collect();
+    let keys = volume.options.keys().chain(mount.volume_options.keys());
+    let mut keys: Vec<&str> = keys.map(String::as_str).collect();
     keys.retain(|key| volume.options.get(*key) != mount.volume_options.get(*key));
     keys.sort_unstable();
     keys.dedup();
@@ -128,11 +116,8 @@ fn check_driver(world: &World, volume: &SwarmVolume, mount: &Mount) -> Result<()
     } else {
         format!("different driver options ({})", keys.join(", "))
     };
-    let copies: Vec<String> = hosts
-        .iter()
-        .take(WARNINGS_MAX)
-        .map(|host| format!("{host}/{name}"))
-        .collect();
+    let shown = hosts.iter().take(WARNINGS_MAX);
+    let copies: Vec<String> = shown.map(|host| format!("{host}/{name}")).collect();
     Err(Error::precondition(format!(
         "volume {name} exists with {what}, which cannot be changed"
     ))

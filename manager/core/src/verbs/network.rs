@@ -12,16 +12,11 @@ use skep_proto::{Code, Error, Result};
 use super::{Context, Execution, put, remove as removal};
 use crate::read::filter::FilterTerms;
 use crate::resolve;
-use crate::state::World;
 use crate::state::network::{self, AddressRange, NETWORKS_MAX, NetworkUsers, attached};
-
-const SECOND_NS: f64 = 1_000_000_000.0;
+use crate::state::{SECOND_NS, World, check};
 
 pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Execution> {
-    let spec = verb
-        .spec
-        .as_ref()
-        .ok_or_else(|| Error::invalid("spec", "is missing"))?;
+    let spec = check::required("spec", verb.spec.as_ref())?;
     let about = format!("network {}", spec.name);
     let warnings = network::validate(spec).map_err(|e| e.on(about.as_str()))?;
     if let Some(other) = context.world.network_named(&spec.name) {
@@ -97,36 +92,23 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
     }
     let users = NetworkUsers::find(context.world, found);
     check_unused(found, &users)?;
-    let warnings = users
-        .before
-        .iter()
-        .map(|service| {
-            format!(
-                "service {service} was on network {} before its last update: it cannot be rolled back",
-                found.name()
-            )
-        })
-        .collect();
+    let name = found.name();
+    let about = format!("network {name}");
+    let warning = |service: &String| {
+        format!("service {service} was on {about} before its last update: it cannot be rolled back")
+    };
+    let warnings = users.before.iter().map(warning).collect();
     if let Some(task) = live_task_on(context.world, found) {
-        return Err(Error::precondition(format!(
-            "network {} is in use by task {}",
-            found.name(),
-            task.short_name()
-        ))
-        .on(format!("network {}", found.name()))
-        .hint("its service is being updated: wait until the task has been replaced"));
+        let message = format!("{about} is in use by task {}", task.short_name());
+        let hint = "its service is being updated: wait until the task has been replaced";
+        return Err(Error::precondition(message).on(about).hint(hint));
     }
     if let Some((node, container)) = attached::first_container_on(context.world, found.id()) {
-        let (name, host) = (&container.name, node.hostname());
-        return Err(Error::precondition(format!(
-            "network {} is in use by container {name} on {host}",
-            found.name()
-        ))
-        .on(format!("network {}", found.name()))
-        .hint(format!(
-            "it is a standalone container: on {host}, run docker network disconnect {} {name}, or \
-             stop it",
-            found.name()
+        let (container, host) = (&container.name, node.hostname());
+        let message = format!("{about} is in use by container {container} on {host}");
+        return Err(Error::precondition(message).on(about).hint(format!(
+            "it is a standalone container: on {host}, run docker network disconnect {name} \
+             {container}, or stop it"
         )));
     }
     let change = removal_change(context.world, found);
@@ -136,11 +118,8 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
 /// Returns a live task on the network, if there is one.
 fn live_task_on<'a>(world: &'a World, network: &Network) -> Option<&'a Arc<Task>> {
     let on_it = |task: &&Arc<Task>| {
-        task.is_live()
-            && task
-                .held_addresses()
-                .iter()
-                .any(|a| a.network_id == network.id())
+        let mut addresses = task.held_addresses().iter();
+        task.is_live() && addresses.any(|a| a.network_id == network.id())
     };
     let services = world.services_on(network.id());
     services
@@ -205,15 +184,13 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
     let terms = FilterTerms::new(&verb.filters, &["label", "label!", "until"])?;
     let mut until = i64::MAX;
     for value in terms.values("until") {
-        let seconds: f64 = value
-            .parse()
-            .ok()
-            .filter(|s: &f64| s.is_finite() && *s >= 0.0)
-            .ok_or_else(|| {
-                Error::invalid("filters", format!("until={value} is not a valid time"))
-            })?;
+        let seconds = value.parse::<f64>().ok();
+        let Some(seconds) = seconds.filter(|s| s.is_finite() && *s >= 0.0) else {
+            let message = format!("until={value} is not a valid time");
+            return Err(Error::invalid("filters", message));
+        };
         #[allow(clippy::cast_possible_truncation)]
-        let at = (seconds * SECOND_NS) as i64;
+        let at = (seconds * SECOND_NS as f64) as i64;
         until = until.min(at);
     }
     let in_use = network::in_use(context.world);
@@ -233,11 +210,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
         }
         pruned.push(network);
     }
-    let changes = pruned
-        .iter()
-        .map(|n| removal_change(context.world, n))
-        .collect();
-    let mut execution = context.acknowledge("", changes, Vec::new());
-    execution.response.related = pruned.iter().map(|n| n.name().to_owned()).collect();
-    Ok(execution)
+    let changes = pruned.iter().map(|n| removal_change(context.world, n));
+    let execution = context.acknowledge("", changes.collect(), Vec::new());
+    Ok(execution.with_related(pruned.iter().map(|n| n.name().to_owned()).collect()))
 }

@@ -12,27 +12,20 @@ use skep_proto::v1::{
 };
 use skep_proto::{Code, Error, Result};
 
-use super::{Context, Execution, check_version, patch_node, put};
+use super::{Context, Execution, check_version, patch_node, put_if_changed};
 use crate::resolve;
 use crate::state::cluster::trust_digest;
 use crate::state::node::wanted_role;
-use crate::state::{description, node};
+use crate::state::{check, description, node};
 
 /// Changes a node's spec.
 pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Execution> {
     let found = resolve::node(context.world, &verb.node)?;
     let name = resolve::node_name(found);
     let object = format!("node {name}");
-    check_version(
-        &object,
-        &format!("skep node inspect {name}"),
-        found.meta().version,
-        verb.version,
-    )?;
-    let spec = verb
-        .spec
-        .as_ref()
-        .ok_or_else(|| Error::invalid("spec", "is missing").on(object.as_str()))?;
+    let inspect = format!("skep node inspect {name}");
+    check_version(&object, &inspect, found.meta().version, verb.version)?;
+    let spec = check::required("spec", verb.spec.as_ref()).map_err(|e| e.on(&object))?;
     node::validate(spec).map_err(|e| e.on(object.as_str()))?;
     if let Some(other) = other_node_named(context, found, &spec.name) {
         return Err(Error::new(
@@ -57,18 +50,16 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
             );
         }
     }
-    let changes = if found.spec.as_ref() == Some(spec) {
-        Vec::new()
-    } else {
-        let mut node = Arc::unwrap_or_clone(found.clone());
+    let mut node = Node::clone(found);
+    if found.spec.as_ref() != Some(spec) {
         node.spec = Some(spec.clone());
         if spec.role() == Role::Manager && wanted_role(found) == Role::Worker {
             // Makes the node renew its certificate, even if it still has a manager's. One from
             // before a demotion is refused by managers that have not yet learned of this promotion.
             node.cert_trust.clear();
         }
-        vec![put(node)]
-    };
+    }
+    let changes = put_if_changed(Some(found), node);
     Ok(context.respond(Kind::Node, found.id(), changes, Vec::new()))
 }
 
@@ -83,10 +74,7 @@ fn other_node_named<'a>(context: &Context<'a>, found: &Node, name: &str) -> Opti
 
 /// Registers a node. Idempotent; the spec of a known node is not changed.
 pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Execution> {
-    let asked = verb
-        .node
-        .as_ref()
-        .ok_or_else(|| Error::invalid("node", "is missing"))?;
+    let asked = check::required("node", verb.node.as_ref())?;
     let id = asked.id();
     node::validate_id("node.meta.id", id)?;
     let spec = asked.spec.clone().unwrap_or_default();
@@ -120,10 +108,7 @@ pub(super) fn register(context: &Context<'_>, verb: &RegisterNode) -> Result<Exe
             ..asked.clone()
         },
     };
-    let changes = match context.world.node(id) {
-        Some(known) if **known == node => Vec::new(),
-        _ => vec![put(node)],
-    };
+    let changes = put_if_changed(known, node);
     Ok(context.respond(Kind::Node, id, changes, Vec::new()))
 }
 
@@ -166,13 +151,7 @@ pub(super) fn record_certificate(
 ) -> Result<Execution> {
     let id = &verb.node_id;
     let cluster = context.world.cluster();
-    let Some(node) = context.world.node(id) else {
-        return Err(if context.world.is_removed(id) {
-            removed_node_error(id)
-        } else {
-            Error::not_found("node", id)
-        });
-    };
+    let node = require_member(context, id)?;
     let object = format!("node {}", resolve::node_name(node));
     let again = "renew the certificate again";
     if verb.trust != node.cert_trust && cluster.is_some_and(|c| trust_digest(c) != verb.trust) {
@@ -200,8 +179,17 @@ pub(super) fn record_certificate(
     Ok(context.respond(Kind::Node, id, vec![patch_node(patch)], Vec::new()))
 }
 
+/// Returns the node that sent a report, unless it is unknown or was removed.
+pub(super) fn require_member<'a>(context: &Context<'a>, id: &str) -> Result<&'a Arc<Node>> {
+    match context.world.node(id) {
+        Some(node) => Ok(node),
+        None if context.world.is_removed(id) => Err(removed_node_error(id)),
+        None => Err(Error::not_found("node", id)),
+    }
+}
+
 /// Error for a node that an operator removed.
-pub(super) fn removed_node_error(id: &str) -> Error {
+fn removed_node_error(id: &str) -> Error {
     Error::permission(format!("node {id} was removed from the swarm"))
         .on(format!("node {id}"))
         .hint("on that host, run `skep swarm leave --force`, then join with a fresh token")

@@ -13,7 +13,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, Execution, put};
+use super::{Context, Execution, put, put_if_changed};
 use crate::resolve;
 use crate::state::service::PRIORITY_MAX;
 use crate::state::{World, check};
@@ -122,15 +122,11 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
 
 /// Replaces the grant of a stack. Services that exceed it keep running.
 pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execution> {
-    let grant = verb.grant.as_ref();
-    let grant = grant.ok_or_else(|| Error::invalid("grant", "is missing"))?;
+    let grant = check::required("grant", verb.grant.as_ref())?;
     validate(grant).map_err(|error| error.on(format!("stack {}", grant.stack)))?;
     let found = require_cluster(context)?;
-    if verb
-        .replaces
-        .as_ref()
-        .is_some_and(|old| *old != found.grant(&grant.stack))
-    {
+    let replaced = verb.replaces.as_ref();
+    if replaced.is_some_and(|old| *old != found.grant(&grant.stack)) {
         let message = format!(
             "the grant of stack {} was modified concurrently",
             grant.stack
@@ -162,7 +158,7 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
         ))
     });
     let warnings = exceeded.collect();
-    let changes = (next != **found).then(|| put(next)).into_iter().collect();
+    let changes = put_if_changed(Some(found), next);
     Ok(context.acknowledge(&grant.stack, changes, warnings))
 }
 
@@ -170,16 +166,9 @@ fn validate(grant: &StackGrant) -> Result<()> {
     check::dns_name("stack", &grant.stack)?;
     let ranges = grant.ports.as_ref().map_or(&[][..], |list| &list.ranges);
     let networks = grant.networks.as_ref().map_or(&[][..], |list| &list.names);
-    for (field, entries) in [
-        ("ports", ranges.len()),
-        ("networks", networks.len()),
-        ("prometheus", grant.prometheus.len()),
-    ] {
-        if entries > ENTRIES_MAX {
-            let message = format!("has {entries} entries; at most {ENTRIES_MAX} are allowed");
-            return Err(Error::invalid(field, message));
-        }
-    }
+    check::count("ports", "entries", ranges.len(), ENTRIES_MAX)?;
+    check::count("networks", "entries", networks.len(), ENTRIES_MAX)?;
+    check::count("prometheus", "entries", grant.prometheus.len(), ENTRIES_MAX)?;
     for range in ranges {
         if range.first == 0 || range.first > range.last || u16::try_from(range.last).is_err() {
             let message = format!("{range} is not a port range within 1 to 65535");

@@ -13,9 +13,9 @@ use crate::resolve;
 /// Marks the tasks that the planner is to move. The
 /// response's warnings list them, or say why there are none.
 pub(super) fn rebalance(context: &Context<'_>, verb: &RebalanceService) -> Result<Execution> {
+    let mut changes = Vec::new();
+    let mut lines = Vec::new();
     if verb.service.is_empty() {
-        let mut changes = Vec::new();
-        let mut lines = Vec::new();
         for service in context.world.services() {
             let left = verb
                 .max_moves
@@ -29,8 +29,6 @@ pub(super) fn rebalance(context: &Context<'_>, verb: &RebalanceService) -> Resul
         return Ok(context.acknowledge("", changes, lines));
     }
     let service = resolve::service(context.world, &verb.service)?;
-    let mut changes = Vec::new();
-    let mut lines = Vec::new();
     rebalance_service(context, service, verb.max_moves, &mut changes, &mut lines);
     Ok(context.respond(Kind::Service, service.id(), changes, lines))
 }

@@ -13,12 +13,8 @@ use crate::state::{World, file};
 /// Fills in the id of each reference; a name alone refers to the newest revision.
 pub(super) fn resolve(world: &World, spec: &mut ServiceSpec) -> Result<()> {
     let object = format!("service {}", spec.name);
-    for (i, attachment) in spec
-        .task
-        .iter_mut()
-        .flat_map(|t| &mut t.networks)
-        .enumerate()
-    {
+    let attachments = spec.task.iter_mut().flat_map(|t| &mut t.networks);
+    for (i, attachment) in attachments.enumerate() {
         let field = format!("task.networks[{i}].network");
         attachment.network = resolve_network(world, &field, &attachment.network)
             .map_err(|e| e.on(object.as_str()))?;
@@ -60,19 +56,11 @@ fn check_prometheus_files(world: &World, spec: &ServiceSpec) -> Result<()> {
     let Some(measure) = measure else {
         return Ok(());
     };
+    let has_secret = world.secret_named(&measure.secret).is_some();
+    let has_ca = world.config_named(&measure.ca).is_some();
     for (field, kind, name, is_there) in [
-        (
-            "secret",
-            Kind::Secret,
-            &measure.secret,
-            world.secret_named(&measure.secret).is_some(),
-        ),
-        (
-            "ca",
-            Kind::Config,
-            &measure.ca,
-            world.config_named(&measure.ca).is_some(),
-        ),
+        ("secret", Kind::Secret, &measure.secret, has_secret),
+        ("ca", Kind::Config, &measure.ca, has_ca),
     ] {
         if !name.is_empty() && !is_there {
             let word = kind.word();
@@ -169,9 +157,7 @@ fn resolve_file(
         };
         return Err(missing(name));
     };
-    if reference.name.is_empty() {
-        found.name().clone_into(&mut reference.name);
-    } else if !reference.name.eq_ignore_ascii_case(found.name()) {
+    if !reference.name.is_empty() && !reference.name.eq_ignore_ascii_case(found.name()) {
         return Err(Error::invalid(
             format!("{field}.name"),
             format!(
@@ -182,9 +168,8 @@ fn resolve_file(
             ),
         )
         .hint("omit the id to use the latest revision with that name"));
-    } else {
-        found.name().clone_into(&mut reference.name);
     }
+    found.name().clone_into(&mut reference.name);
     Ok(())
 }
 

@@ -44,11 +44,8 @@ pub fn restored_world(mut world: World, node: Node, now: Nanos) -> World {
 
 /// Whether the node was a manager, or about to become one.
 pub fn was_manager(node: &Node) -> bool {
-    node.manager.is_some()
-        || node
-            .spec
-            .as_ref()
-            .is_some_and(|s| s.role() == Role::Manager)
+    let spec = node.spec.as_ref();
+    node.manager.is_some() || spec.is_some_and(|s| s.role() == Role::Manager)
 }
 
 /// Returns a node of the backup after the loss of all managers; `None` if nothing changes.
@@ -67,14 +64,11 @@ fn node_after_restore(old: &Arc<Node>, now: Nanos) -> Option<Node> {
         let why = "has not connected since the swarm was restored from a backup";
         (NodeState::Unknown, why, true)
     };
+    let addr = old.status.as_ref().map(|s| s.addr.clone());
     node.status = Some(NodeStatus {
         state: state.into(),
         message: message.to_owned(),
-        addr: old
-            .status
-            .as_ref()
-            .map(|s| s.addr.clone())
-            .unwrap_or_default(),
+        addr: addr.unwrap_or_default(),
         since_ns: now,
         awaited,
     });

@@ -4,7 +4,7 @@
 use skep_proto::v1::{Concurrency, RestartService, RunService, Service, SetStopped};
 use skep_proto::{Error, Result};
 
-use super::update_service::{build_response, object_and_inspect_command, replace_spec};
+use super::update_service::{build_response, replace_spec};
 use super::{Context, Execution};
 use crate::resolve;
 use crate::state::service::job;
@@ -12,8 +12,8 @@ use crate::state::service::job;
 /// Starts another run of a job.
 pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
-    let (object, _) = object_and_inspect_command(found);
     let name = found.name();
+    let object = format!("service {name}");
     if !found.is_job() {
         return Err(Error::precondition(format!(
             "service {name} is not a job: its tasks run continuously"
@@ -54,14 +54,14 @@ pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution>
         _ => {}
     }
     job::begin_run(&mut service, 0, context.now);
-    Ok(build_response(context, found, service, Vec::new()))
+    Ok(build_response(context, found, service))
 }
 
 /// Replaces every task, as an update would that changes nothing else.
 pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
-    let (object, _) = object_and_inspect_command(found);
     let name = found.name();
+    let object = format!("service {name}");
     if found.is_job() {
         return Err(Error::precondition(format!(
             "service {name} is a job: its tasks run to completion"
@@ -77,7 +77,7 @@ pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<Ex
     let task = new.task.get_or_insert_default();
     task.force_update = task.force_update.wrapping_add(1);
     let service = replace_spec(context, found, old, new);
-    Ok(build_response(context, found, service, Vec::new()))
+    Ok(build_response(context, found, service))
 }
 
 /// Stops a service, or starts it again with new tasks, against which earlier failures do not count.
@@ -95,7 +95,7 @@ pub(super) fn set_stopped(context: &Context<'_>, verb: &SetStopped) -> Result<Ex
             service.resumed_at_ns = context.now;
         }
     }
-    Ok(build_response(context, found, service, Vec::new()))
+    Ok(build_response(context, found, service))
 }
 
 fn stopped_error(service: &Service) -> Error {

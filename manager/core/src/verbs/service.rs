@@ -10,15 +10,11 @@ use super::{
 };
 use crate::explain::volume_backups;
 use crate::resolve;
-use crate::state::{network, service};
+use crate::state::{check, network, service};
 
 /// Creates a service. The planner creates its tasks.
 pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Execution> {
-    let spec = verb
-        .spec
-        .as_ref()
-        .ok_or_else(|| Error::invalid("spec", "is missing"))?;
-    let mut spec = spec.clone();
+    let mut spec = check::required("spec", verb.spec.clone())?;
     references::resolve(context.world, &mut spec)?;
     let mut warnings = validate_spec(&spec)?;
     warnings.extend(service::depend::check_order(context.world, &spec)?);
@@ -30,20 +26,15 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
     network::static_addresses::check_available(context.world, "", &spec)
         .map_err(|e| e.on(format!("service {}", spec.name)))?;
     if let Some(other) = context.world.service_named(&spec.name) {
-        return Err(Error::new(
-            Code::Exists,
-            format!(
-                "name conflicts with an existing object: service {} already exists ({})",
-                other.name(),
-                other.id()
-            ),
-        )
-        .at("name")
-        .on(format!("service {}", other.name()))
-        .hint(format!(
-            "choose another name, or change the existing one with `skep service update {}`",
-            other.name()
-        )));
+        let (name, id) = (other.name(), other.id());
+        let message =
+            format!("name conflicts with an existing object: service {name} already exists ({id})");
+        return Err(Error::new(Code::Exists, message)
+            .at("name")
+            .on(format!("service {name}"))
+            .hint(format!(
+                "choose another name, or change the existing one with `skep service update {name}`"
+            )));
     }
     let written = spec;
     let mut spec = service::canonical(&written);

@@ -1,7 +1,6 @@
 //! Write operations for what workers' sessions report: nodes connected or lost, and task statuses.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
@@ -22,13 +21,7 @@ const STATUS_BYTES_MAX: usize = 64 << 10;
 /// Marks a node READY, because its session began or it sent a new description.
 pub(super) fn mark_node_ready(context: &Context<'_>, verb: &NodeSeen) -> Result<Execution> {
     let id = &verb.node_id;
-    let Some(found) = context.world.node(id) else {
-        return Err(if context.world.is_removed(id) {
-            node::removed_node_error(id)
-        } else {
-            Error::not_found("node", id)
-        });
-    };
+    let found = node::require_member(context, id)?;
     let stored = found.status.clone().unwrap_or_default();
     let addr = if verb.addr.is_empty() {
         stored.addr.clone()
@@ -275,9 +268,6 @@ fn truncate_text(text: &str) -> String {
     if text.len() <= STATUS_TEXT_BYTES_MAX {
         return text.to_owned();
     }
-    let mut end = STATUS_TEXT_BYTES_MAX;
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = text.floor_char_boundary(STATUS_TEXT_BYTES_MAX);
     format!("{}…", text.get(..end).unwrap_or_default())
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use prost::{Message, length_delimiter_len};
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Change, Kind, Object, Service, Template, WriteResponse};
+use skep_proto::v1::{Change, Kind, Object, Service, Template};
 use skep_proto::{Code, Error, Result};
 
 use super::limits::{CHANGE_BYTES_MAX, slots_with_volumes, stored_service};
@@ -33,10 +33,7 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: Execution) -> Exec
     if !execution.changes.iter().any(is_too_large) {
         return execution;
     }
-    let Execution {
-        mut changes,
-        mut response,
-    } = execution;
+    let (mut changes, mut response) = (execution.changes, execution.response);
     for change in &mut changes {
         let Some(service) = stored_service(change).filter(|service| !fits_in_log(world, service))
         else {
@@ -61,15 +58,8 @@ pub(super) fn shrink_to_fit(context: &Context<'_>, execution: Execution) -> Exec
     if response.object.as_ref().and_then(Object::kind) != Some(Kind::Service) {
         return Execution { changes, response };
     }
-    let WriteResponse {
-        id,
-        warnings,
-        related,
-        ..
-    } = response;
-    let mut answered = context.respond(Kind::Service, &id, changes, warnings);
-    answered.response.related = related;
-    answered
+    let answered = context.respond(Kind::Service, &response.id, changes, response.warnings);
+    answered.with_related(response.related)
 }
 
 /// Fails if there is no room for the service.
@@ -146,16 +136,14 @@ fn requested_size(service: &Service) -> usize {
 /// Returns the size that the service has once the planner has copied its ports, chosen their numbers,
 /// and stored the homes of its slots.
 fn planned_size(service: &Service) -> usize {
-    let endpoint = service
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.endpoint.as_ref());
+    let spec = service.spec.as_ref();
+    let endpoint = spec.and_then(|spec| spec.endpoint.as_ref());
     let ports = endpoint.map_or(&[][..], |endpoint| endpoint.ports.as_slice());
     let open = ports.iter().filter(|port| port.published_port == 0).count();
     let own = service
         .encoded_len()
         .saturating_sub(repeated_field_size(&service.ports));
-    let slots = service.spec.as_ref().map_or(0, slots_with_volumes);
+    let slots = spec.map_or(0, slots_with_volumes);
     let homes = slots.saturating_sub(service.homes.len());
     (own + repeated_field_size(ports) + open * NUMBER_BYTES)
         .saturating_add(homes.saturating_mul(HOME_BYTES))

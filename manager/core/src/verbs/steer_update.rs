@@ -58,59 +58,47 @@ fn with_update_status(service: &Service, status: UpdateStatus) -> Service {
     }
 }
 
-fn pause_update(status: UpdateStatus, now: Nanos) -> UpdateStatus {
+fn pause_update(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {
     let (state, message) = match status.state() {
         State::RollbackStarted => (State::RollbackPaused, "rollback paused by its operator"),
         _ => (State::Paused, "update paused by its operator"),
     };
-    UpdateStatus {
-        state: state.into(),
-        state_since_ns: now,
-        message: message.to_owned(),
-        by_operator: true,
-        ..status
-    }
+    status.by_operator = true;
+    enter_state(status, state, message, now)
 }
 
 /// Resumes a paused update. The failures that paused it are reset.
-pub(super) fn resume_update(status: UpdateStatus, now: Nanos) -> UpdateStatus {
+pub(super) fn resume_update(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {
     let (state, message) = match status.state() {
         State::Paused => (State::Updating, "update in progress"),
         State::RollbackPaused => (State::RollbackStarted, "rollback in progress"),
         _ => return status,
     };
-    // A rollback keeps the message of the failure that caused it.
-    let is_kept = status.by_operator || state == State::RollbackStarted;
-    let first_failure = if is_kept {
-        status.first_failure.clone()
-    } else {
-        String::new()
-    };
-    let failures = if status.by_operator {
-        status.failures
-    } else {
-        0
-    };
+    if !status.by_operator {
+        status.failures = 0;
+        // A rollback keeps the message of the failure that caused it.
+        if state != State::RollbackStarted {
+            status.first_failure.clear();
+        }
+    }
+    status.by_operator = false;
+    enter_state(status, state, message, now)
+}
+
+fn promote_canaries(mut status: UpdateStatus, now: Nanos) -> UpdateStatus {
+    status.promoted = true;
+    // Promotion means that the operator accepts the canaries' failures, so these are reset.
+    status.failures = 0;
+    status.first_failure.clear();
+    let message = "update in progress: the canaries were promoted";
+    enter_state(status, State::Updating, message, now)
+}
+
+fn enter_state(status: UpdateStatus, state: State, message: &str, now: Nanos) -> UpdateStatus {
     UpdateStatus {
         state: state.into(),
         state_since_ns: now,
         message: message.to_owned(),
-        by_operator: false,
-        first_failure,
-        failures,
-        ..status
-    }
-}
-
-fn promote_canaries(status: UpdateStatus, now: Nanos) -> UpdateStatus {
-    UpdateStatus {
-        state: State::Updating.into(),
-        state_since_ns: now,
-        message: "update in progress: the canaries were promoted".to_owned(),
-        promoted: true,
-        // Promotion means that the operator accepts the canaries' failures, so these are reset.
-        failures: 0,
-        first_failure: String::new(),
         ..status
     }
 }
@@ -146,9 +134,7 @@ fn invalid_action_error(service: &Service, action: Action, state: Option<State>)
             ("has no update in progress", String::new())
         }
     };
-    let error = Error::precondition(format!("service {name} {what}")).on(format!("service {name}"));
-    match hint.as_str() {
-        "" => error,
-        hint => error.hint(hint),
-    }
+    Error::precondition(format!("service {name} {what}"))
+        .on(format!("service {name}"))
+        .hint(hint)
 }

@@ -32,17 +32,14 @@ pub(super) fn set_current(context: &Context<'_>, service: &mut Service, spec: &S
         .current_template()
         .and_then(|t| t.task.as_ref()?.log_driver.clone())
         .filter(|_| names_none(service.spec.as_ref()));
-    let in_use: BTreeSet<u64> = context
-        .world
-        .tasks_of_service(service.id())
-        .map(|task| task.template_version)
-        .collect();
+    let tasks = context.world.tasks_of_service(service.id());
+    let in_use: BTreeSet<u64> = tasks.map(|task| task.template_version).collect();
     let current = service.template_version;
     service
         .templates
         .retain(|t| t.version == current || in_use.contains(&t.version));
     let as_it_was = with_log_driver(spec.task.as_ref(), kept);
-    let anew = with_log_driver(spec.task.as_ref(), default_log_driver(context));
+    let with_default = with_log_driver(spec.task.as_ref(), default_log_driver(context));
     let fits = |t: &Template, task: &Option<TaskSpec>| {
         !replaces_tasks(
             (t.task.as_ref(), t.endpoint.as_ref()),
@@ -54,12 +51,12 @@ pub(super) fn set_current(context: &Context<'_>, service: &mut Service, spec: &S
         .filter(|t| names_none(service.spec.as_ref()) && fits(t, &as_it_was))
         .map(|t| (t.version, as_it_was.clone()))
         .or_else(|| {
-            let current = service.current_template().filter(|t| fits(t, &anew));
-            current
-                .or_else(|| service.templates.iter().rev().find(|t| fits(t, &anew)))
-                .map(|t| (t.version, anew.clone()))
+            let newest_first = service.templates.iter().rev();
+            let mut candidates = service.current_template().into_iter().chain(newest_first);
+            let matching = candidates.find(|t| fits(t, &with_default))?;
+            Some((matching.version, with_default.clone()))
         });
-    let (version, task) = known.unwrap_or_else(|| (context.next_version(), anew));
+    let (version, task) = known.unwrap_or_else(|| (context.next_version(), with_default));
     service.template_version = version;
     // Stores the task template even if its version is unchanged, because changes that replace no
     // task must still reach the running ones.

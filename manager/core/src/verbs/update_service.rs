@@ -18,12 +18,14 @@ use super::{
 use crate::explain::volume_backups;
 use crate::planner::follow_image;
 use crate::resolve;
+use crate::state::check;
 use crate::state::network::static_addresses;
 use crate::state::service::depend::check_order;
 use crate::state::service::{
     REPLICAS_MAX, addresses, canonical, check_ports_free, job, keep_original_form, original_spec,
     registry,
 };
+use crate::state::update_phase::is_updating;
 
 /// Sets a new spec, or rolls back to the previous one. Either way the state of an earlier
 /// update is reset, so a paused one resumes.
@@ -36,7 +38,8 @@ pub(super) fn update(
     renew: bool,
 ) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
-    let (object, inspect) = object_and_inspect_command(found);
+    let object = format!("service {}", found.name());
+    let inspect = format!("skep service inspect {}", found.name());
     check_version(&object, &inspect, found.meta().version, verb.version)?;
     let old = found.spec.clone().unwrap_or_default();
     if verb.rollback && !verb.reset_homes.is_empty() {
@@ -49,13 +52,9 @@ pub(super) fn update(
     }
     if verb.rollback {
         let service = roll_back(context, found, follow_image::ROLLED_BACK)?;
-        return Ok(build_response(context, found, service, Vec::new()));
+        return Ok(build_response(context, found, service));
     }
-    let spec = verb
-        .spec
-        .as_ref()
-        .ok_or_else(|| Error::invalid("spec", "is missing").on(object.as_str()))?;
-    let mut spec = spec.clone();
+    let mut spec = check::required("spec", verb.spec.clone()).map_err(|e| e.on(&object))?;
     // An update without a mode keeps the old one, instead of meaning one replica.
     if spec.mode.is_none() {
         spec.mode = old.mode;
@@ -106,7 +105,7 @@ pub(super) fn update(
     }
     service.wording = original_spec(spec, &meant);
     let abandoned = home::reset(context, &mut service, &verb.reset_homes)?;
-    let mut changes = build_response(context, found, service, Vec::new()).changes;
+    let mut changes = build_response(context, found, service).changes;
     changes.extend(abandoned.into_iter().map(put));
     Ok(context.respond(Kind::Service, found.id(), changes, warnings))
 }
@@ -115,23 +114,16 @@ pub(super) fn update(
 /// resumes an update in progress, and a rollback keeps the new number.
 pub(super) fn scale(context: &Context<'_>, verb: &ScaleService) -> Result<Execution> {
     let found = resolve::service(context.world, &verb.service)?;
-    let (object, _) = object_and_inspect_command(found);
+    let object = format!("service {}", found.name());
     let old = found.spec.clone().unwrap_or_default();
     if old.is_global() {
         return Err(Error::precondition(format!(
-            "service {} is global: it runs one task on each node and has no replica count",
-            found.name()
+            "{object} is global: it runs one task on each node and has no replica count"
         ))
         .on(object)
         .hint("scale can only be used with replicated or replicated-job mode"));
     }
-    if verb.replicas > REPLICAS_MAX {
-        return Err(Error::invalid(
-            "replicas",
-            format!("is {}; at most {REPLICAS_MAX} are allowed", verb.replicas),
-        )
-        .on(object));
-    }
+    check::at_most("replicas", verb.replicas, REPLICAS_MAX).map_err(|e| e.on(&object))?;
     let mode = Some(match old.mode {
         Some(Mode::ReplicatedJob(job)) => Mode::ReplicatedJob(ReplicatedJob {
             total_completions: Some(verb.replicas),
@@ -223,24 +215,20 @@ pub(super) fn replace_spec(
 /// Rolls back to the previous spec, which swaps places with the present one. The update
 /// status becomes a rollback with the reason in `message`.
 pub(super) fn roll_back(context: &Context<'_>, found: &Service, message: &str) -> Result<Service> {
-    let (object, _) = object_and_inspect_command(found);
-    let mut previous = found.previous_spec.clone().ok_or_else(|| {
-        Error::precondition(format!(
-            "service {} does not have a previous spec",
-            found.name()
-        ))
-        .on(object)
-        .hint("a service can only be rolled back after it has been updated")
-    })?;
+    let object = format!("service {}", found.name());
+    let Some(mut previous) = found.previous_spec.clone() else {
+        let message = format!("{object} does not have a previous spec");
+        let hint = "a service can only be rolled back after it has been updated";
+        return Err(Error::precondition(message).on(object).hint(hint));
+    };
     let mut service = found.clone();
     let before = found.spec.as_ref().and_then(|s| s.schedule.clone());
     // A service that was stopped in between stays stopped.
     previous.stopped = found.spec.as_ref().is_some_and(|s| s.stopped);
     references::check_still_exist(context.world, &previous)?;
-    check_ports_free(context.world, found.id(), &previous)
-        .map_err(|e| e.on(format!("service {}", found.name())))?;
+    check_ports_free(context.world, found.id(), &previous).map_err(|e| e.on(&object))?;
     static_addresses::check_available(context.world, found.id(), &previous)
-        .map_err(|e| e.on(format!("service {}", found.name())))?;
+        .map_err(|e| e.on(&object))?;
     if found.spec.as_ref() != Some(&previous) {
         follow_image::record_rollback(&mut service, message, context.now);
         template::set_current(context, &mut service, &previous);
@@ -267,7 +255,6 @@ pub(super) fn build_response(
     context: &Context<'_>,
     found: &Service,
     service: Service,
-    warnings: Vec<String>,
 ) -> Execution {
     let service = scale_by_load::wake_for_update(context, found, service);
     let changes = if service == *found {
@@ -278,14 +265,7 @@ pub(super) fn build_response(
         changes.extend(unused);
         changes
     };
-    context.respond(Kind::Service, found.id(), changes, warnings)
-}
-
-fn is_updating(service: &Service) -> bool {
-    use update_status::State;
-    service.update_status.as_ref().is_some_and(|status| {
-        !matches!(status.state(), State::Completed | State::RollbackCompleted)
-    })
+    context.respond(Kind::Service, found.id(), changes, Vec::new())
 }
 
 /// Keeps registry credentials. They are redacted on reading, so a spec that was read and sent
@@ -317,11 +297,4 @@ fn keep_container_auth(old: &ContainerSpec, new: &mut ContainerSpec, warnings: &
              ones if needed (--with-registry-auth)"
         ));
     }
-}
-
-pub(super) fn object_and_inspect_command(service: &Service) -> (String, String) {
-    (
-        format!("service {}", service.name()),
-        format!("skep service inspect {}", service.name()),
-    )
 }

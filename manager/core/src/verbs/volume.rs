@@ -13,7 +13,7 @@ use skep_proto::v1::{
 use skep_proto::volumes::NAME_BYTES_MAX;
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution, put};
+use super::{Context, Execution, put, put_if_changed};
 use crate::planner::volumes::target::{Obstacle, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::{
@@ -68,21 +68,16 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution>
         Some(Action::Discard(asked)) => discard_copies(context, found()?, asked)?,
         Some(Action::NoteBackup(backup)) => with_backup(context, found()?, backup)?,
     };
-    let is_changed = world.volume(name).is_none_or(|before| **before != volume);
-    let changes = is_changed.then(|| put(volume)).into_iter().collect();
-    let mut execution = context.respond(Kind::Volume, name, changes, Vec::new());
-    execution.response.related = related;
-    Ok(execution)
+    let changes = put_if_changed(world.volume(name), volume);
+    let execution = context.respond(Kind::Volume, name, changes, Vec::new());
+    Ok(execution.with_related(related))
 }
 
 /// Returns a task that uses, or is about to use, the volume on a node that is not down.
 fn task_using_on<'a>(world: &'a World, name: &str, node_id: &str) -> Option<&'a Arc<Task>> {
-    world
-        .node(node_id)
-        .filter(|node| node.state() != NodeState::Down)?;
-    world
-        .tasks_holding(name)
-        .find(|task| task.node_id == node_id)
+    let node = world.node(node_id)?;
+    let mut tasks = world.tasks_holding(name);
+    tasks.find(|task| task.node_id == node_id && node.state() != NodeState::Down)
 }
 
 /// Fails if a task runs with the current copy, or the volume is being copied.
@@ -193,10 +188,8 @@ fn begin_recovery(
                 }
             })?
     };
-    if found
-        .copy_on(node.id())
-        .is_some_and(|copy| copy.state() == State::Discarded)
-    {
+    let earlier = found.copy_on(node.id());
+    if earlier.is_some_and(|copy| copy.state() == State::Discarded) {
         return Err(Error::precondition(format!(
             "an earlier copy on {} is still being deleted",
             node_name(node)
@@ -204,11 +197,7 @@ fn begin_recovery(
         .hint("try again in a moment"));
     }
     let mut volume = SwarmVolume::clone(found);
-    match volume
-        .copies
-        .iter_mut()
-        .find(|copy| copy.node_id == node.id())
-    {
+    match volume.copies.iter_mut().find(|c| c.node_id == node.id()) {
         // Keeps tasks off the volume that the restore creates, until that is complete.
         Some(copy) if copy.state() == State::Current => {
             copy.missing = true;
@@ -322,25 +311,18 @@ fn discard_copies(
     let is_meant = |id: &str, hostname: &str| {
         id == asked.node || (hostname.eq_ignore_ascii_case(&asked.node) && world.node(id).is_none())
     };
-    let node_id = match found
-        .copies
-        .iter()
-        .find(|copy| is_meant(&copy.node_id, &copy.hostname))
-    {
+    let mut copies = found.copies.iter();
+    let node_id = match copies.find(|copy| is_meant(&copy.node_id, &copy.hostname)) {
         Some(copy) => copy.node_id.as_str(),
         None => resolve::node(world, &asked.node)?.id(),
     };
-    if found
-        .active_move()
-        .is_some_and(|m| m.from_node_id == node_id || m.to_node_id == node_id)
-    {
+    let moving = found.active_move();
+    if moving.is_some_and(|m| m.from_node_id == node_id || m.to_node_id == node_id) {
         return Err(being_moved_error(name));
     }
     let is_current = current_node_id(found) == Some(node_id);
-    if let Some(task) = task_using_on(world, name, node_id)
-        .filter(|task| task.is_live())
-        .or(waiting.filter(|_| is_current))
-    {
+    let using = task_using_on(world, name, node_id).filter(|task| task.is_live());
+    if let Some(task) = using.or(waiting.filter(|_| is_current)) {
         return Err(in_use(task));
     }
     if let Some(service) = owner(world, found).filter(|service| is_current && service.is_stopped())
@@ -398,11 +380,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         ));
     }
     let mut volume = existing_or_new(context.world, name)?;
-    if volume
-        .r#move
-        .as_ref()
-        .is_some_and(|moving| moving.id == asked.id)
-    {
+    if volume.r#move.as_ref().is_some_and(|m| m.id == asked.id) {
         return Ok(context.respond(Kind::Volume, name, Vec::new(), Vec::new()));
     }
     let from = resolve::node(context.world, &asked.from)?;
@@ -414,11 +392,7 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         )));
     }
     if !is_single(&volume) {
-        if let Some(task) = context
-            .world
-            .tasks_mounting(name)
-            .find(|task| task.is_live())
-        {
+        if let Some(task) = context.world.tasks_mounting(name).find(|t| t.is_live()) {
             return Err(Error::precondition(format!(
                 "volume {name} is not a single-copy volume, and {} mounts it",
                 task.short_name()

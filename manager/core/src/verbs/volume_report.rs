@@ -68,9 +68,8 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
     match (verb.event(), state.stage()) {
         (Event::Began, Stage::Copying) => {
             let is_taken = |volume: &SwarmVolume| {
-                volume
-                    .copy_on(target.id())
-                    .is_some_and(|copy| copy.state() != State::Incoming)
+                let copy = volume.copy_on(target.id());
+                copy.is_some_and(|copy| copy.state() != State::Incoming)
             };
             if moving.volumes.iter().any(is_taken) {
                 return Err(Error::precondition(format!(
@@ -119,11 +118,8 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
 /// Returns why the tasks should not stop for the move yet; `None` if they may.
 fn reason_to_wait(context: &Context<'_>, moving: &Move, group: &VolumeGroup) -> Option<String> {
     let world = context.world;
-    let mut tasks = moving
-        .state
-        .volumes
-        .iter()
-        .flat_map(|name| world.tasks_holding(name));
+    let names = moving.state.volumes.iter();
+    let mut tasks = names.flat_map(|name| world.tasks_holding(name));
     if let Some(job) = tasks.find(|task: &&Arc<Task>| task.job_iteration != 0 && task.is_live()) {
         return Some(format!(
             "the move is waiting for {} to finish",

@@ -60,10 +60,8 @@ pub(super) fn check(world: &World) -> Vec<String> {
         }
     };
     for service in world.services() {
-        owned(
-            format!("service {}", service.name()),
-            &service.virtual_addresses,
-        );
+        let who = format!("service {}", service.name());
+        owned(who, &service.virtual_addresses);
     }
     for task in world.tasks().filter(|t| !t.is_terminal()) {
         owned(format!("task {}", task.name()), &task.addresses);
@@ -84,34 +82,24 @@ pub(super) fn check(world: &World) -> Vec<String> {
         addrs.all(|addr| addr.parse().map_or(true, finds))
     };
     for service in world.services() {
-        let finds = |addr| {
-            world
-                .service_at(addr)
-                .is_some_and(|s| s.id() == service.id())
-        };
+        let finds = |addr| world.service_at(addr).map(|s| s.id()) == Some(service.id());
         if !index(&service.virtual_addresses, &finds) {
-            wrong.push(format!(
-                "service {} is missing from the address index",
-                service.name()
-            ));
+            let name = service.name();
+            wrong.push(format!("service {name} is missing from the address index"));
         }
     }
     for task in world.tasks() {
         let finds = |addr| world.task_at(addr).is_some_and(|t| t.id() == task.id());
         if !index(task.held_addresses(), &finds) {
-            wrong.push(format!(
-                "task {} is missing from the address index",
-                task.name()
-            ));
+            let name = task.name();
+            wrong.push(format!("task {name} is missing from the address index"));
         }
     }
     let mut numbers = BTreeMap::new();
     for node in world.nodes().filter(|node| node.number != 0) {
         if let Some(other) = numbers.insert(node.number, node.id()) {
-            wrong.push(format!(
-                "nodes {other} and {} have the same number",
-                node.id()
-            ));
+            let id = node.id();
+            wrong.push(format!("nodes {other} and {id} have the same number"));
         }
     }
     for task in world.tasks().filter(|t| t.is_live() && t.is_placed()) {
@@ -123,10 +111,8 @@ pub(super) fn check(world: &World) -> Vec<String> {
         let through = world.ingress().filter(|_| through).map(|n| n.id());
         for id in template.task.iter().flat_map(attached_to).chain(through) {
             if world.network(id).is_some() && !task.addresses.iter().any(|a| a.network_id == id) {
-                wrong.push(format!(
-                    "task {} has no address on network {id}",
-                    task.name()
-                ));
+                let name = task.name();
+                wrong.push(format!("task {name} has no address on network {id}"));
             }
         }
     }

@@ -17,20 +17,14 @@ pub(super) fn check(world: &World) -> Vec<String> {
             cpus = cpus.saturating_add(task.reserved().nano_cpus);
             memory = memory.saturating_add(task.reserved().memory_bytes);
         }
-        let has = node.capacity();
-        if cpus > has.nano_cpus {
-            wrong.push(format!(
-                "node {}: {cpus} of {} nano CPUs reserved",
-                node.id(),
-                has.nano_cpus
-            ));
-        }
-        if memory > has.memory_bytes {
-            wrong.push(format!(
-                "node {}: {memory} of {} bytes of memory reserved",
-                node.id(),
-                has.memory_bytes
-            ));
+        let (id, has) = (node.id(), node.capacity());
+        for (reserved, has, unit) in [
+            (cpus, has.nano_cpus, "nano CPUs"),
+            (memory, has.memory_bytes, "bytes of memory"),
+        ] {
+            if reserved > has {
+                wrong.push(format!("node {id}: {reserved} of {has} {unit} reserved"));
+            }
         }
     }
     wrong

@@ -41,10 +41,8 @@ pub(super) fn check(world: &World) -> Vec<String> {
                 .map(|g| g.count + i64::try_from(g.names.len()).unwrap_or(i64::MAX))
                 .sum();
             if given > has {
-                wrong.push(format!(
-                    "node {}: {given} of {has} {kind} allocated",
-                    node.id()
-                ));
+                let id = node.id();
+                wrong.push(format!("node {id}: {given} of {has} {kind} allocated"));
             }
         }
     }

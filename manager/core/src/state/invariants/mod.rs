@@ -52,12 +52,9 @@ const PROPERTIES: &[InvariantCheck] = &[
 
 /// Returns all violated invariants of a state between two transactions.
 pub fn check(world: &World) -> Vec<Violation> {
-    let violations = |(property, check): &InvariantCheck| {
+    let violations = PROPERTIES.iter().flat_map(|&(property, check)| {
         let found = check(world).into_iter();
-        let property = *property;
-        found
-            .map(move |what| Violation { property, what })
-            .collect::<Vec<_>>()
-    };
-    PROPERTIES.iter().flat_map(violations).collect()
+        found.map(move |what| Violation { property, what })
+    });
+    violations.collect()
 }

@@ -7,27 +7,22 @@ use crate::state::{World, file};
 pub(super) fn check(world: &World) -> Vec<String> {
     let mut wrong = Vec::new();
     for service in world.services() {
+        let name = service.name();
         if service.current_template().is_none() {
-            wrong.push(format!(
-                "service {} has no current template",
-                service.name()
-            ));
+            wrong.push(format!("service {name} has no current template"));
         }
         let used = service.spec.iter().flat_map(file::used_by);
         for id in used.filter(|id| file::by_id(world, id).is_none()) {
             wrong.push(format!(
-                "service {} refers to {id}, which is not a secret or config",
-                service.name()
+                "service {name} refers to {id}, which is not a secret or config"
             ));
         }
     }
     for file in world.secrets() {
         let next = &file.superseded_by;
         if !next.is_empty() && world.secret_named(file.name()).is_none() {
-            wrong.push(format!(
-                "secret {} is superseded, but has no successor",
-                file.id()
-            ));
+            let id = file.id();
+            wrong.push(format!("secret {id} is superseded, but has no successor"));
         }
     }
     for task in world.tasks() {

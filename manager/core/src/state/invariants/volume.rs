@@ -17,26 +17,21 @@ pub(super) fn check(world: &World) -> Vec<String> {
         let most = usize::from(volume.kind() == VolumeKind::Single);
         let least = usize::from(volume.active_move().is_some());
         if !(least..=most).contains(&current.len()) {
-            wrong.push(format!(
-                "volume {name} has {} current copies",
-                current.len()
-            ));
+            let count = current.len();
+            wrong.push(format!("volume {name} has {count} current copies"));
         }
         let stage = volume.active_move().map(|moving| moving.stage());
         for task in world.tasks_holding(name) {
+            let id = task.id();
             let is_here = current.iter().any(|copy| copy.node_id == task.node_id);
             if stage == Some(Stage::Finishing) && is_here {
                 wrong.push(format!(
-                    "task {} may write to {name} during its final copy",
-                    task.id()
+                    "task {id} may write to {name} during its final copy"
                 ));
             }
             let is_other = !current.is_empty() || volume.copy_on(&task.node_id).is_some();
             if task.is_live() && is_other && !is_here {
-                wrong.push(format!(
-                    "task {} is not on the current copy of {name}",
-                    task.id()
-                ));
+                wrong.push(format!("task {id} is not on the current copy of {name}"));
             }
         }
     }

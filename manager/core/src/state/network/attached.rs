@@ -156,14 +156,9 @@ impl AttachmentIndex {
 
     /// Returns the lowest unused node number.
     pub fn free_number(&self) -> u32 {
-        let mut free = 1;
-        for number in self.numbers.keys() {
-            if *number != free {
-                break;
-            }
-            free += 1;
-        }
-        free
+        let taken = self.numbers.keys().zip(1_u32..);
+        let gapless = taken.take_while(|(number, place)| **number == *place);
+        gapless.last().map_or(1, |(_, place)| place + 1)
     }
 
     /// Iterates over the ids of attachable networks.

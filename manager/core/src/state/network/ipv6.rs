@@ -89,22 +89,18 @@ pub(super) fn free_subnet(world: &World) -> Result<Subnet> {
         .chain(hosts)
         .flat_map(|net| overlapping_subnets(&site, &net))
         .collect();
-    let free = (0..=u16::MAX).find(|part| !taken.contains(part));
-    let subnet = free.map(|part| {
-        let first = u128::from(site.network()) | u128::from(part) << (128 - SUBNET_BITS);
-        Subnet {
-            subnet: format!("{}/{SUBNET_BITS}", Ipv6Addr::from(first)),
-            ..Subnet::default()
-        }
-    });
-    match subnet {
-        Some(subnet) => canonical("subnet", &subnet),
-        None => Err(Error::new(
-            Code::Exhausted,
-            format!("no subnet is left: every /{SUBNET_BITS} of {site} is in use by a network"),
-        )
-        .hint("remove unused networks: skep network prune")),
-    }
+    let Some(part) = (0..=u16::MAX).find(|part| !taken.contains(part)) else {
+        let message =
+            format!("no subnet is left: every /{SUBNET_BITS} of {site} is in use by a network");
+        let hint = "remove unused networks: skep network prune";
+        return Err(Error::new(Code::Exhausted, message).hint(hint));
+    };
+    let first = u128::from(site.network()) | u128::from(part) << (128 - SUBNET_BITS);
+    let subnet = Subnet {
+        subnet: format!("{}/{SUBNET_BITS}", Ipv6Addr::from(first)),
+        ..Subnet::default()
+    };
+    canonical("subnet", &subnet)
 }
 
 /// Returns the swarm's site prefix. RFC 4193 wants 40 random bits after `fd`; a hash of the
@@ -172,10 +168,8 @@ fn base_addresses(network: &Network) -> Option<(u32, u128)> {
     let ipv4 = network.subnets.iter().find(|subnet| !is_ipv6(subnet))?;
     let ipv4: Ipv4Net = ipv4.subnet.parse().ok()?;
     let ipv6 = network.subnets.iter().find(|subnet| is_ipv6(subnet))?;
-    Some((
-        ipv4.network().into(),
-        assignable_range(ipv6)?.network().into(),
-    ))
+    let ipv6 = assignable_range(ipv6)?;
+    Some((ipv4.network().into(), ipv6.network().into()))
 }
 
 #[cfg(test)]

@@ -11,11 +11,10 @@ mod subnet;
 use std::collections::BTreeSet;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    EndpointSpec, Network, NetworkSpec, PortMode, ServiceSpec, Subnet, TaskSpec, UpdateStatus,
-};
+use skep_proto::v1::{EndpointSpec, Network, NetworkSpec, PortMode, ServiceSpec, Subnet, TaskSpec};
 use skep_proto::{Code, Error, Result};
 
+use super::update_phase::may_roll_back;
 use super::{World, check};
 
 pub use crate::compat::state_network::*;
@@ -226,7 +225,6 @@ pub struct NetworkUsers {
 impl NetworkUsers {
     /// Finds a network's users by scanning all services; meant for operators' requests only.
     pub fn find(world: &World, network: &Network) -> Self {
-        use skep_proto::v1::update_status::State;
         let uses = |spec: &ServiceSpec| {
             attached(spec).any(|id| id == network.id())
                 || (network.is_ingress() && has_ingress_port(spec.endpoint.as_ref()))
@@ -237,8 +235,7 @@ impl NetworkUsers {
             if service.spec.as_ref().is_some_and(uses) {
                 users.now.insert(name());
             } else if service.previous_spec.as_ref().is_some_and(uses) {
-                let state = service.update_status.as_ref().map(UpdateStatus::state);
-                if matches!(state, Some(State::Updating | State::Paused | State::Canary)) {
+                if may_roll_back(service) {
                     users.fallen_back_on.insert(name());
                 } else {
                     users.before.insert(name());

@@ -52,10 +52,8 @@ pub fn validate_pools(spec: &ClusterSpec) -> Result<()> {
             )
             .hint("use a larger pool, or smaller subnets: --default-addr-pool-mask-length"));
         }
-        if let Some(other) = before
-            .iter()
-            .find(|other| other.contains(&pool) || pool.contains(*other))
-        {
+        let overlaps = |other: &&Ipv4Net| other.contains(&pool) || pool.contains(*other);
+        if let Some(other) = before.iter().find(overlaps) {
             return Err(Error::invalid(at, format!("{pool} overlaps with {other}")));
         }
         before.push(pool);

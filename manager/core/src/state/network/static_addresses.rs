@@ -11,19 +11,14 @@ use skep_proto::{Error, Result};
 
 use super::ipv6::reserved_ipv4_addrs;
 use crate::state::World;
-use crate::state::update_phase::may_roll_back;
+use crate::state::update_phase::possible_specs;
 
 pub use crate::compat::state_network_chosen::*;
 
 /// Returns the addresses that a service reserves, in
 /// its spec and in the one that it may roll back to.
 pub(in crate::state) fn reserved_addresses(service: &Service) -> BTreeSet<u32> {
-    let previous = service
-        .previous_spec
-        .iter()
-        .filter(|_| may_roll_back(service));
-    let specs = service.spec.iter().chain(previous);
-    let attachments = specs
+    let attachments = possible_specs(service)
         .flat_map(|spec| &spec.task)
         .flat_map(|task| &task.networks);
     let addrs = attachments.flat_map(|a| a.addrs.iter().chain([&a.virtual_addr]));
@@ -50,11 +45,8 @@ pub fn check_available(world: &World, id: &str, spec: &ServiceSpec) -> Result<()
         for (field, text, slot) in own.into_iter().chain(of_tasks) {
             let Ok(addr) = text.parse() else { continue };
             let unsuitable = unsuitable.as_ref().and_then(|all| all.reason(addr));
-            let taken = unsuitable
-                .or_else(|| address_owner(world, (id, slot), addr))
-                .map(|why| Error::invalid(field, why));
-            if let Some(error) = taken {
-                return Err(error.hint(format!(
+            if let Some(why) = unsuitable.or_else(|| address_owner(world, (id, slot), addr)) {
+                return Err(Error::invalid(field, why).hint(format!(
                     "skep network inspect --verbose {} lists the addresses in use",
                     network.name()
                 )));
@@ -126,14 +118,10 @@ impl<'a> UnassignableAddresses<'a> {
 /// task in `slot`, or for itself (slot 0). `None` if it is free or already
 /// theirs, because an automatically assigned address may be made static.
 fn address_owner(world: &World, (id, slot): (&str, u64), addr: Ipv4Addr) -> Option<String> {
-    if let Some(other) = world
-        .service_reserving(addr)
-        .filter(|other| other.id() != id)
-    {
-        return Some(format!(
-            "{addr} is a static address of service {}",
-            other.name()
-        ));
+    let reserving = world.service_reserving(addr);
+    if let Some(other) = reserving.filter(|other| other.id() != id) {
+        let name = other.name();
+        return Some(format!("{addr} is a static address of service {name}"));
     }
     if let Some(service) = world.service_at(addr) {
         return (service.id() != id || slot != 0)

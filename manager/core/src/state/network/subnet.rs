@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use skep_proto::v1::{Network, Subnet};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use super::ipv6;
 use super::pool::host_addrs;
@@ -54,13 +54,10 @@ pub(super) fn with_gateway(
     let family = if net.addr().is_ipv4() { "IPv4" } else { "IPv6" };
     let inside = |field: String, text: &str| -> Result<IpAddr> {
         let addr = text.parse::<IpAddr>().ok();
-        let addr = addr.filter(|addr| addr.is_ipv4() == net.addr().is_ipv4());
-        let addr = addr.ok_or_else(|| {
-            Error::invalid(
-                field.as_str(),
-                format!("{text:?} is not an {family} address"),
-            )
-        })?;
+        let Some(addr) = addr.filter(|addr| addr.is_ipv4() == net.addr().is_ipv4()) else {
+            let message = format!("{text:?} is not an {family} address");
+            return Err(Error::invalid(field, message));
+        };
         let is_broadcast = addr.is_ipv4() && addr == net.broadcast();
         if !net.contains(&addr) || addr == net.network() || is_broadcast {
             return Err(Error::invalid(
@@ -139,12 +136,9 @@ pub fn check_overlap(world: &World, subnet: &Subnet, field: &str) -> Result<()> 
                 continue;
             };
             if taken.contains(&net) || net.contains(&taken) {
-                return Err(Error::new(
-                    Code::Invalid,
-                    format!("{net} overlaps with {taken} of network {}", network.name()),
-                )
-                .at(field)
-                .hint("omit the subnet to have a free one allocated"));
+                let message = format!("{net} overlaps with {taken} of network {}", network.name());
+                let hint = "omit the subnet to have a free one allocated";
+                return Err(Error::invalid(field, message).hint(hint));
             }
         }
     }
@@ -212,13 +206,9 @@ impl AddressRange {
     /// Returns the number of assignable addresses.
     pub fn len(&self) -> usize {
         let all = (self.last + 1).saturating_sub(self.first);
-        let kept = self
-            .kept
-            .iter()
-            .filter(|a| (self.first..=self.last).contains(a));
-        usize::try_from(all)
-            .unwrap_or_default()
-            .saturating_sub(kept.count())
+        let range = self.first..=self.last;
+        let kept = self.kept.iter().filter(|a| range.contains(a)).count();
+        usize::try_from(all).unwrap_or(0).saturating_sub(kept)
     }
 
     /// Whether no address is assignable.

@@ -1,12 +1,11 @@
 //! Rules for static addresses of a service and its tasks. Whether they are free is checked against
-//! the replicated state ([`crate::state::network::chosen`]).
+//! the replicated state ([`crate::state::network::static_addresses`]).
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use skep_proto::v1::{
-    EndpointMode, NetworkAttachment, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder,
-    service_spec::Mode,
+    EndpointMode, NetworkAttachment, ServiceSpec, TaskSpec, UpdateOrder, service_spec::Mode,
 };
 use skep_proto::{Error, Result};
 
@@ -38,10 +37,8 @@ pub fn validate(spec: &ServiceSpec) -> Result<()> {
         };
         let mut all = Vec::new();
         if !attachment.virtual_addr.is_empty() {
-            all.push(addr(
-                format!("{at}.virtual_addr"),
-                &attachment.virtual_addr,
-            )?);
+            let field = format!("{at}.virtual_addr");
+            all.push(addr(field, &attachment.virtual_addr)?);
             validate_virtual_addr(&at, spec)?;
         }
         for (j, text) in attachment.addrs.iter().enumerate() {
@@ -92,16 +89,11 @@ fn validate_task_addrs(at: &str, attachment: &NetworkAttachment, spec: &ServiceS
              virtual address (vip), which works for any number of tasks",
         ));
     }
-    let first = |config: &Option<UpdateConfig>| {
-        config
-            .as_ref()
-            .is_some_and(|c| c.order() == UpdateOrder::StartFirst)
-    };
     for (order, config) in [
-        ("update.order", &spec.update),
-        ("rollback.order", &spec.rollback),
+        ("update.order", spec.update),
+        ("rollback.order", spec.rollback),
     ] {
-        if first(config) {
+        if config.is_some_and(|c| c.order() == UpdateOrder::StartFirst) {
             return Err(Error::invalid(
                 order,
                 "start-first runs the new task alongside the old one, and both would need their \
@@ -132,7 +124,7 @@ pub fn has_static_addrs(spec: &ServiceSpec) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use skep_proto::v1::{EndpointSpec, Global, Replicated};
+    use skep_proto::v1::{EndpointSpec, Global, Replicated, UpdateConfig};
 
     use super::*;
 

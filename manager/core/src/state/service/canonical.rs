@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use skep_proto::names::FORM_LABEL;
 use skep_proto::v1::{
-    Affinity, ContainerSpec, Device, EndpointSpec, Mount, Placement, Replicated,
+    Affinity, ContainerSpec, Device, EndpointSpec, Mount, Placement, PortConfig, Replicated,
     ResourceRequirements, Service, ServiceSpec, TaskSpec, service_spec::Mode,
 };
 
@@ -36,16 +36,8 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     }
     if let Some(endpoint) = &mut spec.endpoint {
         endpoint.ports.sort_by(|a, b| {
-            let key = |p: &skep_proto::v1::PortConfig| {
-                (
-                    p.target_port,
-                    p.protocol,
-                    p.mode,
-                    p.published_port,
-                    p.name.clone(),
-                )
-            };
-            key(a).cmp(&key(b))
+            let key = |p: &PortConfig| (p.target_port, p.protocol, p.mode, p.published_port);
+            key(a).cmp(&key(b)).then_with(|| a.name.cmp(&b.name))
         });
         let ports = &mut endpoint.virtual_ports;
         ports.sort_by_key(|port| (port.published_port, port.protocol));
@@ -235,11 +227,8 @@ fn canonical_mount(mount: &mut Mount) {
     if mount.consistency == "default" {
         mount.consistency.clear();
     }
-    let mut options: Vec<&str> = mount
-        .tmpfs_options
-        .split(',')
-        .filter(|option| !option.is_empty())
-        .collect();
+    let mut options: Vec<&str> = mount.tmpfs_options.split(',').collect();
+    options.retain(|option| !option.is_empty());
     options.sort_unstable();
     options.dedup();
     mount.tmpfs_options = options.join(",");
@@ -313,7 +302,5 @@ fn sort_and_dedup(list: &mut Vec<String>) {
 }
 
 fn clear_if_default<T: Default + PartialEq>(message: &mut Option<T>) {
-    if message.as_ref().is_some_and(|m| *m == T::default()) {
-        *message = None;
-    }
+    message.take_if(|message| *message == T::default());
 }

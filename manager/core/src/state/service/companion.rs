@@ -14,15 +14,7 @@ const COMPANIONS_MAX: usize = 16;
 /// Validates the companions of a task.
 pub(super) fn validate(task: &TaskSpec, warnings: &mut Vec<String>) -> Result<()> {
     let all = &task.companions;
-    if all.len() > COMPANIONS_MAX {
-        return Err(Error::invalid(
-            "task.companions",
-            format!(
-                "has {} entries; at most {COMPANIONS_MAX} are allowed",
-                all.len()
-            ),
-        ));
-    }
+    check::count("task.companions", "entries", all.len(), COMPANIONS_MAX)?;
     let mut names = BTreeSet::new();
     for (i, companion) in all.iter().enumerate() {
         let field = format!("task.companions[{i}]");
@@ -73,10 +65,8 @@ fn validate_companion(
 /// Returns a setting that only the main container can have, because all containers of a task share
 /// its network namespace and leave load balancing together.
 fn main_only_field(spec: &ContainerSpec) -> Option<&'static str> {
-    let has_dns = spec
-        .dns
-        .as_ref()
-        .is_some_and(|d| *d != DnsConfig::default());
+    let dns = spec.dns.as_ref();
+    let has_dns = dns.is_some_and(|d| *d != DnsConfig::default());
     let set = [
         ("hostname", !spec.hostname.is_empty()),
         ("dns", has_dns),

@@ -48,10 +48,8 @@ pub(super) fn validate(
     validate_hostname(&at("hostname"), &spec.hostname)?;
     check::labels(&at("labels"), &spec.labels)?;
     validate_stop_signal(&at("stop_signal"), &spec.stop_signal)?;
-    check::duration(
-        &at("stop_grace_period_ns"),
-        spec.stop_grace_period_ns.unwrap_or(0),
-    )?;
+    let grace_period_ns = spec.stop_grace_period_ns.unwrap_or(0);
+    check::duration(&at("stop_grace_period_ns"), grace_period_ns)?;
     super::rollout::validate_drain_period(field, spec)?;
     if let Some(config) = &spec.health {
         validate_health_check(&at("health"), config)?;
@@ -164,23 +162,16 @@ fn validate_stop_signal(field: &str, signal: &str) -> Result<()> {
     }
     let name = signal.to_ascii_uppercase();
     let name = name.strip_prefix("SIG").unwrap_or(&name);
-    let real_time = |name: &str| {
-        let offset = |rest: &str| {
+    let is_offset = |n: &str| n.parse::<u8>().is_ok_and(|n| n <= 15);
+    let is_real_time = |base: &str, wrong_sign: char| {
+        name.strip_prefix(base).is_some_and(|rest| {
             rest.is_empty()
-                || rest
-                    .get(1..)
-                    .is_some_and(|n| n.parse::<u8>().is_ok_and(|n| n <= 15))
-        };
-        name.strip_prefix("RTMIN")
-            .is_some_and(|r| offset(r) && !r.starts_with('-'))
-            || name
-                .strip_prefix("RTMAX")
-                .is_some_and(|r| offset(r) && !r.starts_with('+'))
+                || (!rest.starts_with(wrong_sign) && rest.get(1..).is_some_and(is_offset))
+        })
     };
-    let number = signal
-        .parse::<u32>()
-        .is_ok_and(|n| (1..=SIGNAL_MAX).contains(&n));
-    if number || SIGNALS.contains(&name) || real_time(name) {
+    let is_number = matches!(signal.parse::<u32>(), Ok(1..=SIGNAL_MAX));
+    let real_time = is_real_time("RTMIN", '-') || is_real_time("RTMAX", '+');
+    if is_number || SIGNALS.contains(&name) || real_time {
         return Ok(());
     }
     Err(Error::invalid(field, format!("{signal:?} is not a signal"))

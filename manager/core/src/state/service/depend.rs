@@ -12,15 +12,7 @@ const DEPENDENCIES_MAX: usize = 50;
 
 pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     let all = &spec.depends_on;
-    if all.len() > DEPENDENCIES_MAX {
-        return Err(Error::invalid(
-            "depends_on",
-            format!(
-                "has {} services; at most {DEPENDENCIES_MAX} are allowed",
-                all.len()
-            ),
-        ));
-    }
+    check::count("depends_on", "services", all.len(), DEPENDENCIES_MAX)?;
     for (i, dependency) in all.iter().enumerate() {
         let field = format!("depends_on[{i}]");
         check::dns_name(&format!("{field}.service"), &dependency.service)?;
@@ -51,18 +43,13 @@ pub(super) fn canonical(spec: &mut ServiceSpec) {
 /// If following `depends_on` from `spec` leads back to it.
 pub fn check_order(world: &World, spec: &ServiceSpec) -> Result<Vec<String>> {
     detect_cycle(world, spec)?;
-    let missing = spec
-        .depends_on
-        .iter()
-        .filter(|d| world.service_named(&d.service).is_none());
-    Ok(missing
-        .map(|d| {
-            format!(
-                "service {} does not exist yet: tasks of {} wait until it does",
-                d.service, spec.name
-            )
-        })
-        .collect())
+    let names = spec.depends_on.iter().map(|d| &d.service);
+    let missing = names.filter(|name| world.service_named(name).is_none());
+    let own = &spec.name;
+    let warning = |name: &String| {
+        format!("service {name} does not exist yet: tasks of {own} wait until it does")
+    };
+    Ok(missing.map(warning).collect())
 }
 
 /// Depth-first search through the dependencies of `spec`, visiting each service once.
@@ -93,13 +80,9 @@ fn detect_cycle(world: &World, spec: &ServiceSpec) -> Result<()> {
 }
 
 fn cycle_error(path: &[&str]) -> Error {
-    Error::invalid(
-        "depends_on",
-        format!("dependency cycle between services: {}", path.join(" -> ")),
-    )
-    .on(format!(
-        "service {}",
-        path.first().copied().unwrap_or_default()
-    ))
-    .hint("remove one of the dependencies, or none of these services can start")
+    let first = path.first().copied().unwrap_or_default();
+    let message = format!("dependency cycle between services: {}", path.join(" -> "));
+    Error::invalid("depends_on", message)
+        .on(format!("service {first}"))
+        .hint("remove one of the dependencies, or none of these services can start")
 }

@@ -9,10 +9,10 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{
     EndpointMode, EndpointSpec, PortConfig, PortMode, PortProtocol, Service, ServiceSpec,
 };
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
-use crate::state::network::{DATA_PATH_PORT_DEFAULT, has_ingress_port};
-use crate::state::update_phase::may_roll_back;
+use crate::state::network::has_ingress_port;
+use crate::state::update_phase::possible_specs;
 use crate::state::{World, check};
 
 /// Range of automatically assigned ports in ingress mode, which is the same as Swarm's.
@@ -41,15 +41,7 @@ pub(super) fn validate(
         check::text(&format!("{at}.name"), &port.name)?;
         let protocol: PortProtocol = check::parse_enum(&format!("{at}.protocol"), port.protocol)?;
         let mode: PortMode = check::parse_enum(&format!("{at}.mode"), port.mode)?;
-        if !(1..=PORT_MAX).contains(&port.target_port) {
-            return Err(Error::invalid(
-                format!("{at}.target_port"),
-                format!(
-                    "{} is not a valid port: must be 1 to {PORT_MAX}",
-                    port.target_port
-                ),
-            ));
-        }
+        validate_port_number(&format!("{at}.target_port"), port.target_port)?;
         if port.published_port > PORT_MAX {
             return Err(Error::invalid(
                 format!("{at}.published_port"),
@@ -125,15 +117,8 @@ fn validate_virtual_ports(
             return Err(Error::invalid(at, what)
                 .hint("use mode vip, or have clients connect directly to the target port"));
         }
-        for (name, number) in [
-            ("published_port", port.published_port),
-            ("target_port", port.target_port),
-        ] {
-            if !(1..=PORT_MAX).contains(&number) {
-                let what = format!("{number} is not a valid port: must be 1 to {PORT_MAX}");
-                return Err(Error::invalid(format!("{at}.{name}"), what));
-            }
-        }
+        validate_port_number(&format!("{at}.published_port"), port.published_port)?;
+        validate_port_number(&format!("{at}.target_port"), port.target_port)?;
         let plain = PortConfig {
             protocol: port.protocol,
             published_port: port.published_port,
@@ -149,6 +134,14 @@ fn validate_virtual_ports(
             return Err(check::conflict(&at, other, what));
         }
         known.insert((port.published_port, protocol), at);
+    }
+    Ok(())
+}
+
+fn validate_port_number(field: &str, number: u32) -> Result<()> {
+    if !(1..=PORT_MAX).contains(&number) {
+        let what = format!("{number} is not a valid port: must be 1 to {PORT_MAX}");
+        return Err(Error::invalid(field, what));
     }
     Ok(())
 }
@@ -233,12 +226,7 @@ fn validate_bind(field: &str, bind: &str, mode: PortMode) -> Result<()> {
 /// Returns the ports that a service owns, in either mode: those in its spec, those assigned
 /// to it, and those that it needs again after a rollback.
 pub(crate) fn owned_ports(service: &Service) -> BTreeSet<PublishedPort> {
-    let previous = service
-        .previous_spec
-        .iter()
-        .filter(|_| may_roll_back(service));
-    let specs = service.spec.iter().chain(previous);
-    specs
+    possible_specs(service)
         .flat_map(|spec| &spec.endpoint)
         .flat_map(|endpoint| &endpoint.ports)
         .chain(&service.ports)
@@ -250,12 +238,9 @@ pub(crate) fn owned_ports(service: &Service) -> BTreeSet<PublishedPort> {
 /// Fails if another service or the hosts themselves use one of the ports.
 /// Conflicts on single nodes are left to the scheduler, which avoids them.
 pub fn check_ports_free(world: &World, id: &str, spec: &ServiceSpec) -> Result<()> {
-    let ports = spec
-        .endpoint
-        .as_ref()
-        .map_or(&[][..], |e| e.ports.as_slice());
+    let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
     let mut in_ingress: BTreeMap<&str, BTreeSet<PublishedPort>> = BTreeMap::new();
-    for (i, port) in ports.iter().enumerate() {
+    for (i, port) in ports.enumerate() {
         if port.published_port == 0 {
             continue;
         }
@@ -291,12 +276,10 @@ pub fn check_ports_free(world: &World, id: &str, spec: &ServiceSpec) -> Result<(
         }
     }
     if has_ingress_port(spec.endpoint.as_ref()) && world.ingress().is_none() {
-        return Err(Error::new(
-            Code::Precondition,
-            "service needs ingress network, but no ingress network is present",
-        )
-        .at("endpoint.ports")
-        .hint("create one: skep network create --ingress ingress"));
+        let message = "service needs ingress network, but no ingress network is present";
+        return Err(Error::precondition(message)
+            .at("endpoint.ports")
+            .hint("create one: skep network create --ingress ingress"));
     }
     Ok(())
 }
@@ -317,36 +300,20 @@ fn ingress_ports(service: &Service) -> BTreeSet<PublishedPort> {
 /// Fails if the hosts use the port, because publishing the managers'
 /// own port would disconnect the swarm's nodes from each other.
 fn check_not_reserved(world: &World, at: &str, port: &PortConfig) -> Result<()> {
-    let taken = match port.protocol() {
-        PortProtocol::Tcp => {
-            let number = format!(":{}", port.published_port);
-            let listens = |node: &std::sync::Arc<skep_proto::v1::Node>| {
-                let manager = node.manager.as_ref();
-                manager.is_some_and(|m| m.addr.ends_with(&number))
-            };
-            world
-                .managers()
-                .any(listens)
-                .then_some("managers listen on")
-        }
-        PortProtocol::Udp => {
-            let spec = world.cluster().and_then(|c| c.spec.as_ref());
-            let data = spec
-                .map(|s| s.data_path_port)
-                .filter(|port| *port != 0)
-                .unwrap_or(DATA_PATH_PORT_DEFAULT);
-            (port.published_port == data).then_some("hosts use for overlay traffic")
-        }
-        PortProtocol::Sctp => None,
+    let number = port.published_port;
+    let what = match port.protocol() {
+        PortProtocol::Tcp if managers_listen_on(world, number) => "managers listen on",
+        PortProtocol::Udp if number == world.data_path_port() => "hosts use for overlay traffic",
+        _ => return Ok(()),
     };
-    match taken {
-        None => Ok(()),
-        Some(what) => Err(Error::invalid(
-            at,
-            format!("{} is the port that {what}", port.published_port),
-        )
-        .hint("publish another port")),
-    }
+    let message = format!("{number} is the port that {what}");
+    Err(Error::invalid(at, message).hint("publish another port"))
+}
+
+fn managers_listen_on(world: &World, port: u32) -> bool {
+    let suffix = format!(":{port}");
+    let mut managers = world.managers().flat_map(|node| &node.manager);
+    managers.any(|manager| manager.addr.ends_with(&suffix))
 }
 
 /// Returns the settings of an endpoint that a running task depends on: ports opened on its own

@@ -25,17 +25,10 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         ("secrets", "secret", &spec.secrets),
         ("configs", "config", &spec.configs),
     ] {
-        if references.len() > REFERENCES_MAX {
-            return Err(Error::invalid(
-                format!("{field}.{list}"),
-                format!(
-                    "has {} entries; at most {REFERENCES_MAX} are allowed",
-                    references.len()
-                ),
-            ));
-        }
+        let list = format!("{field}.{list}");
+        check::count(&list, "entries", references.len(), REFERENCES_MAX)?;
         for (i, reference) in references.iter().enumerate() {
-            let at = format!("{field}.{list}[{i}]");
+            let at = format!("{list}[{i}]");
             validate_reference(&at, reference)?;
             let path = check::clean_path(&target_path(word, reference));
             let target = format!("{at}.target");

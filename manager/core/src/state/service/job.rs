@@ -33,14 +33,9 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
             ("replicated_job.total_completions", job.total_completions, 0),
         ];
         for (field, number, least) in numbers {
-            if number.is_some_and(|n| !(least..=REPLICAS_MAX).contains(&n)) {
-                return Err(Error::invalid(
-                    field,
-                    format!(
-                        "is {}; must be between {least} and {REPLICAS_MAX}",
-                        number.unwrap_or_default()
-                    ),
-                ));
+            if let Some(number) = number.filter(|n| !(least..=REPLICAS_MAX).contains(n)) {
+                let message = format!("is {number}; must be between {least} and {REPLICAS_MAX}");
+                return Err(Error::invalid(field, message));
             }
         }
     }
@@ -67,17 +62,9 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
 fn validate_schedule(field: &str, schedule: &Schedule) -> Result<()> {
     check::parse_enum::<Concurrency>(&format!("{field}.concurrency"), schedule.concurrency)?;
     check::parse_enum::<MissedRuns>(&format!("{field}.missed"), schedule.missed)?;
-    if schedule
-        .history_limit
-        .is_some_and(|n| n > HISTORY_LIMIT_MAX)
-    {
-        return Err(Error::invalid(
-            format!("{field}.history_limit"),
-            format!(
-                "is {}; at most {HISTORY_LIMIT_MAX} runs can be kept",
-                schedule.history_limit.unwrap_or_default()
-            ),
-        ));
+    if let Some(limit) = schedule.history_limit.filter(|n| *n > HISTORY_LIMIT_MAX) {
+        let message = format!("is {limit}; at most {HISTORY_LIMIT_MAX} runs can be kept");
+        return Err(Error::invalid(format!("{field}.history_limit"), message));
     }
     parse_timetable(field, &schedule.cron, &schedule.timezone).map(drop)
 }
@@ -123,10 +110,8 @@ fn schedule(service: &Service) -> Option<&Schedule> {
 }
 
 fn runs(service: &Service) -> &[JobRun] {
-    service
-        .schedule_status
-        .as_ref()
-        .map_or(&[], |s| s.runs.as_slice())
+    let status = service.schedule_status.as_ref();
+    status.map_or(&[], |s| s.runs.as_slice())
 }
 
 /// Returns the job run with this number, if the service object still has it.
@@ -264,11 +249,7 @@ pub fn fire(service: &mut Service, now: Nanos) -> Option<TriggerOutcome> {
     };
     let status = service.schedule_status.get_or_insert_default();
     status.next_at_ns = next.unwrap_or(0);
-    let missed = if fired == TriggerOutcome::Missed {
-        due
-    } else {
-        due - 1
-    };
+    let missed = due - u64::from(fired != TriggerOutcome::Missed);
     status.missed = status.missed.saturating_add(missed);
     match fired {
         TriggerOutcome::Missed => {}

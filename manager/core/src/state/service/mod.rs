@@ -74,19 +74,11 @@ pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
     check::dns_name("name", &spec.name)?;
     check::labels("labels", &spec.labels)?;
     check::text("kube_workload", spec.kube_workload())?;
-    if spec.replicas() > REPLICAS_MAX {
-        return Err(Error::invalid(
-            "replicated.replicas",
-            format!("is {}; at most {REPLICAS_MAX} are allowed", spec.replicas()),
-        ));
-    }
-    let task = spec
-        .task
-        .as_ref()
-        .ok_or_else(|| Error::invalid("task", "is missing").hint("specify at least an image"))?;
-    let container = task.container.as_ref().ok_or_else(|| {
-        Error::invalid("task.container", "is missing").hint("specify at least an image")
-    })?;
+    check::at_most("replicated.replicas", spec.replicas(), REPLICAS_MAX)?;
+    let with_hint = |error: Error| error.hint("specify at least an image");
+    let task = check::required("task", spec.task.as_ref()).map_err(with_hint)?;
+    let container =
+        check::required("task.container", task.container.as_ref()).map_err(with_hint)?;
     let mut warnings = Vec::new();
     container::validate("task.container", container, &mut warnings)?;
     policy::validate_task(task, spec.is_global(), &mut warnings)?;

@@ -108,13 +108,8 @@ fn validate_volume_source(field: &str, source: &str) -> Result<()> {
         return Ok(());
     }
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-');
-    let fits = source.len() >= 2
-        && source
-            .bytes()
-            .next()
-            .is_some_and(|b| b.is_ascii_alphanumeric())
-        && source.bytes().all(inner);
-    if fits {
+    let starts_well = source.starts_with(|c: char| c.is_ascii_alphanumeric());
+    if source.len() >= 2 && starts_well && source.bytes().all(inner) {
         return Ok(());
     }
     Err(

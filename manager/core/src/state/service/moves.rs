@@ -1,7 +1,7 @@
 //! Rules for moving tasks off nodes that are drained or silent.
 
+use skep_proto::Result;
 use skep_proto::v1::{ServiceSpec, UpdateOrder, WhenBack};
-use skep_proto::{Error, Result};
 
 use super::REPLICAS_MAX;
 use crate::state::check;
@@ -26,12 +26,7 @@ fn validate_max_unavailable(spec: &ServiceSpec) -> Result<()> {
     let Some(most) = spec.max_unavailable else {
         return Ok(());
     };
-    if most > REPLICAS_MAX {
-        return Err(Error::invalid(
-            field,
-            format!("is {most}; at most {REPLICAS_MAX} are allowed"),
-        ));
-    }
+    check::at_most(field, most, REPLICAS_MAX)?;
     if let Some(mode) = non_replicated_mode(spec) {
         let what = "controls how the service's tasks leave a node";
         return Err(check::conflict(field, mode, what));

@@ -13,15 +13,7 @@ const ALIASES_MAX: usize = 64;
 
 /// Validates network attachments. Whether the networks exist is checked against the state.
 pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result<()> {
-    if attachments.len() > ATTACHMENTS_MAX {
-        return Err(Error::invalid(
-            field,
-            format!(
-                "has {} networks; at most {ATTACHMENTS_MAX} are allowed",
-                attachments.len()
-            ),
-        ));
-    }
+    check::count(field, "networks", attachments.len(), ATTACHMENTS_MAX)?;
     let mut seen: BTreeMap<&str, String> = BTreeMap::new();
     for (i, attachment) in attachments.iter().enumerate() {
         let at = format!("{field}[{i}]");
@@ -64,26 +56,22 @@ pub(super) fn validate_ports(
     endpoint: Option<&EndpointSpec>,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    let Some(own) = attachments
-        .iter()
-        .find(|a| matches!(a.network.as_str(), "host" | "none"))
-    else {
+    let mut networks = attachments.iter().map(|a| a.network.as_str());
+    let Some(own) = networks.find(|name| matches!(*name, "host" | "none")) else {
         return Ok(());
     };
     if network::has_ingress_port(endpoint) {
         return Err(Error::invalid(
             "endpoint.ports",
             format!(
-                "tasks on the engine's network {} have no address to forward published ports to",
-                own.network
+                "tasks on the engine's network {own} have no address to forward published ports to"
             ),
         )
         .hint("omit the ports: on the host network, tasks listen directly on the host's ports"));
     }
     if endpoint.is_some_and(|e| !e.ports.is_empty()) {
         warnings.push(format!(
-            "published ports have no effect for tasks on the engine's network {}",
-            own.network
+            "published ports have no effect for tasks on the engine's network {own}"
         ));
     }
     Ok(())

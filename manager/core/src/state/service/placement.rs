@@ -27,15 +27,12 @@ pub(super) fn validate(
     global: bool,
     warnings: &mut Vec<String>,
 ) -> Result<()> {
-    if wanted.constraints.len() > CONSTRAINTS_MAX {
-        return Err(Error::invalid(
-            format!("{field}.constraints"),
-            format!(
-                "has {} entries; at most {CONSTRAINTS_MAX} are allowed",
-                wanted.constraints.len()
-            ),
-        ));
-    }
+    let at = |name: &str| format!("{field}.{name}");
+    check_count(
+        &at("constraints"),
+        wanted.constraints.len(),
+        CONSTRAINTS_MAX,
+    )?;
     if global && wanted.max_replicas != 0 {
         return Err(check::conflict(
             &format!("{field}.max_replicas"),
@@ -44,11 +41,9 @@ pub(super) fn validate(
         ));
     }
     for (i, platform) in wanted.platforms.iter().enumerate() {
-        check::text(
-            &format!("{field}.platforms[{i}].architecture"),
-            &platform.architecture,
-        )?;
-        check::text(&format!("{field}.platforms[{i}].os"), &platform.os)?;
+        let at = format!("{field}.platforms[{i}]");
+        check::text(&format!("{at}.architecture"), &platform.architecture)?;
+        check::text(&format!("{at}.os"), &platform.os)?;
     }
     if !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&wanted.priority) {
         return Err(Error::invalid(
@@ -59,24 +54,14 @@ pub(super) fn validate(
             ),
         ));
     }
-    check::parse_enum::<PlacementStrategy>(&format!("{field}.strategy"), wanted.strategy)?;
-    validate_preferences(
-        &format!("{field}.spread_over"),
-        &wanted.spread_over,
-        warnings,
-    )?;
-    validate_affinities(&format!("{field}.affinities"), &wanted.affinities)?;
+    check::parse_enum::<PlacementStrategy>(&at("strategy"), wanted.strategy)?;
+    validate_preferences(&at("spread_over"), &wanted.spread_over, warnings)?;
+    validate_affinities(&at("affinities"), &wanted.affinities)?;
     check_contradictions(field, &wanted.constraints)
 }
 
 fn check_count(field: &str, count: usize, most: usize) -> Result<()> {
-    if count > most {
-        return Err(Error::invalid(
-            field,
-            format!("has {count} entries; at most {most} are allowed"),
-        ));
-    }
-    Ok(())
+    check::count(field, "entries", count, most)
 }
 
 /// Checks spread preferences. Swarm accepts any text and ignores
@@ -141,16 +126,12 @@ fn validate_affinities(field: &str, rules: &[Affinity]) -> Result<()> {
         };
         let key = (rule.service.to_lowercase(), topology);
         if let Some((other, away)) = seen.insert(key, (i, rule.away)) {
-            let other = format!("{field}[{other}]");
-            return Err(if away == rule.away {
-                check::conflict(&at, &other, format!("sets this rule for {}", rule.service))
+            let what = if away == rule.away {
+                format!("sets this rule for {}", rule.service)
             } else {
-                check::conflict(
-                    &at,
-                    &other,
-                    format!("contradicts another rule: it refers to {}", rule.service),
-                )
-            });
+                format!("contradicts another rule: it refers to {}", rule.service)
+            };
+            return Err(check::conflict(&at, &format!("{field}[{other}]"), what));
         }
     }
     Ok(())

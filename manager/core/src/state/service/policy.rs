@@ -80,14 +80,9 @@ pub(super) fn validate_resources(
     let Some(reserved) = &wanted.reservations else {
         return Ok(());
     };
-    validate_cpus(
-        &format!("{field}.reservations.nano_cpus"),
-        reserved.nano_cpus,
-    )?;
-    validate_memory(
-        &format!("{field}.reservations.memory_bytes"),
-        reserved.memory_bytes,
-    )?;
+    let at = format!("{field}.reservations");
+    validate_cpus(&format!("{at}.nano_cpus"), reserved.nano_cpus)?;
+    validate_memory(&format!("{at}.memory_bytes"), reserved.memory_bytes)?;
     for (name, reserved, limit) in [
         ("nano_cpus", reserved.nano_cpus, limit.0),
         ("memory_bytes", reserved.memory_bytes, limit.1),
@@ -177,15 +172,7 @@ fn validate_restart(field: &str, policy: &RestartPolicy) -> Result<()> {
     check::duration(&format!("{field}.delay_ns"), policy.delay_ns.unwrap_or(0))?;
     check::duration(&format!("{field}.window_ns"), policy.window_ns)?;
     rollout::validate_restart_delays(field, policy)?;
-    if policy.max_attempts > RESTART_ATTEMPTS_MAX {
-        return Err(Error::invalid(
-            format!("{field}.max_attempts"),
-            format!(
-                "is {}; at most {RESTART_ATTEMPTS_MAX} are allowed",
-                policy.max_attempts
-            ),
-        )
-        .hint("0 means no limit"));
-    }
-    Ok(())
+    let at = format!("{field}.max_attempts");
+    check::at_most(&at, policy.max_attempts, RESTART_ATTEMPTS_MAX)
+        .map_err(|error| error.hint("0 means no limit"))
 }

@@ -3,8 +3,8 @@
 
 use skep_proto::names::Words;
 use skep_proto::v1::{
-    ContainerSpec, FailureAction, HealthCheck, PortMode, PortProtocol, RestartPolicy, ServiceSpec,
-    UpdateConfig, UpdateOrder,
+    ContainerSpec, FailureAction, HealthCheck, PortMode, RestartPolicy, ServiceSpec, UpdateConfig,
+    UpdateOrder,
 };
 use skep_proto::{Error, Result};
 
@@ -15,17 +15,13 @@ use crate::state::{Nanos, SECOND_NS, check};
 const DRAIN_PERIOD_NS_MAX: Nanos = 3_600 * SECOND_NS;
 
 pub(super) fn validate_update(field: &str, config: &UpdateConfig) -> Result<()> {
-    check::parse_enum::<FailureAction>(&format!("{field}.failure_action"), config.failure_action)?;
-    check::parse_enum::<UpdateOrder>(&format!("{field}.order"), config.order)?;
-    check::duration(&format!("{field}.delay_ns"), config.delay_ns)?;
-    check::duration(
-        &format!("{field}.monitor_ns"),
-        config.monitor_ns.unwrap_or(0),
-    )?;
-    check::duration(
-        &format!("{field}.progress_deadline_ns"),
-        config.progress_deadline_ns.unwrap_or(0),
-    )?;
+    let at = |name: &str| format!("{field}.{name}");
+    check::parse_enum::<FailureAction>(&at("failure_action"), config.failure_action)?;
+    check::parse_enum::<UpdateOrder>(&at("order"), config.order)?;
+    check::duration(&at("delay_ns"), config.delay_ns)?;
+    check::duration(&at("monitor_ns"), config.monitor_ns.unwrap_or(0))?;
+    let deadline_ns = config.progress_deadline_ns.unwrap_or(0);
+    check::duration(&at("progress_deadline_ns"), deadline_ns)?;
     // Also refuses NaN, which is outside every range.
     if !(0.0..=1.0).contains(&config.max_failure_ratio) {
         return Err(Error::invalid(
@@ -170,10 +166,7 @@ fn warn_about_order(
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
     let fixed: Vec<String> = ports
         .filter(|p| p.mode() == PortMode::Host && p.published_port != 0)
-        .map(|p| {
-            let protocol = PortProtocol::try_from(p.protocol).unwrap_or_default();
-            format!("{}/{}", p.published_port, protocol.word())
-        })
+        .map(|p| format!("{}/{}", p.published_port, p.protocol().word()))
         .collect();
     if !fixed.is_empty() {
         let ports = fixed.join(", ");

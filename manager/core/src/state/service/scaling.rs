@@ -108,12 +108,7 @@ fn validate_bounds(scaling: &Scaling) -> Result<()> {
             Error::invalid("scaling.max", "is missing").hint("set the maximum number of replicas")
         );
     }
-    if scaling.max > REPLICAS_MAX {
-        return Err(Error::invalid(
-            "scaling.max",
-            format!("is {}; at most {REPLICAS_MAX} are allowed", scaling.max),
-        ));
-    }
+    check::at_most("scaling.max", scaling.max, REPLICAS_MAX)?;
     if scaling.max < scaling.min {
         return Err(Error::invalid(
             "scaling.max",
@@ -138,15 +133,7 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
             ));
         }
     }
-    if scaling.connections > CONNECTIONS_MAX {
-        return Err(Error::invalid(
-            "scaling.connections",
-            format!(
-                "is {}; at most {CONNECTIONS_MAX} are allowed",
-                scaling.connections
-            ),
-        ));
-    }
+    check::at_most("scaling.connections", scaling.connections, CONNECTIONS_MAX)?;
     if scaling.memory_percent > 0 && memory_base(spec.task.as_ref()).is_none() {
         return Err(Error::invalid(
             "scaling.memory_percent",
@@ -222,15 +209,7 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
 }
 
 fn validate_peaks(scaling: &Scaling) -> Result<()> {
-    if scaling.peaks.len() > PEAKS_MAX {
-        return Err(Error::invalid(
-            "scaling.peaks",
-            format!(
-                "has {} entries; at most {PEAKS_MAX} are allowed",
-                scaling.peaks.len()
-            ),
-        ));
-    }
+    check::count("scaling.peaks", "entries", scaling.peaks.len(), PEAKS_MAX)?;
     for (i, peak) in scaling.peaks.iter().enumerate() {
         let field = format!("scaling.peaks[{i}]");
         job::parse_timetable(&field, &peak.cron, &peak.timezone)?;

@@ -121,9 +121,8 @@ fn check_contradictions(field: &str, spec: &ContainerSpec) -> Result<()> {
         .seccomp
         .is_some_and(|s| s.mode() == seccomp::Mode::Custom);
     let label = privileges.selinux.is_some_and(|s| {
-        [&s.user, &s.role, &s.r#type, &s.level]
-            .iter()
-            .any(|part| !part.is_empty())
+        let parts = [&s.user, &s.role, &s.r#type, &s.level];
+        parts.iter().any(|part| !part.is_empty())
     });
     for (name, set) in [
         ("cap_drop", !spec.cap_drop.is_empty()),
@@ -163,11 +162,8 @@ fn validate_capabilities(field: &str, spec: &ContainerSpec) -> Result<()> {
         for (i, name) in names.iter().enumerate() {
             let at = format!("{field}.{list}[{i}]");
             let full = canonical_capability(name);
-            let known = full == "ALL"
-                || full
-                    .strip_prefix("CAP_")
-                    .is_some_and(|n| CAPABILITIES.contains(&n));
-            if !known {
+            let short = full.strip_prefix("CAP_");
+            if full != "ALL" && !short.is_some_and(|n| CAPABILITIES.contains(&n)) {
                 return Err(Error::invalid(at, format!("{name:?} is not a capability"))
                     .hint(format!("valid values: ALL, {}", CAPABILITIES.join(", "))));
             }
@@ -189,12 +185,8 @@ fn validate_sysctls(
     check::labels(field, sysctls)?;
     for key in sysctls.keys() {
         let at = format!("{field}[{key:?}]");
-        let part = |part: &str| {
-            !part.is_empty()
-                && part
-                    .bytes()
-                    .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'/'))
-        };
+        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'/');
+        let part = |part: &str| !part.is_empty() && part.bytes().all(is_allowed);
         if !key.contains('.') || !key.split('.').all(part) {
             return Err(Error::invalid(at, "is not a valid sysctl name")
                 .hint("use a name such as net.core.somaxconn"));
@@ -253,15 +245,7 @@ fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
 }
 
 fn validate_devices(field: &str, devices: &[Device]) -> Result<()> {
-    if devices.len() > DEVICES_MAX {
-        return Err(Error::invalid(
-            field,
-            format!(
-                "has {} entries; at most {DEVICES_MAX} are allowed",
-                devices.len()
-            ),
-        ));
-    }
+    check::count(field, "entries", devices.len(), DEVICES_MAX)?;
     let mut targets: BTreeMap<String, String> = BTreeMap::new();
     for (i, device) in devices.iter().enumerate() {
         let at = format!("{field}[{i}]");
@@ -398,15 +382,7 @@ fn validate_seccomp_profile(field: &str, mode: seccomp::Mode, profile: &[u8]) ->
             "requires mode custom",
         ));
     }
-    if profile.len() > SECCOMP_BYTES_MAX {
-        return Err(Error::invalid(
-            at,
-            format!(
-                "has {} bytes; at most {SECCOMP_BYTES_MAX} are allowed",
-                profile.len()
-            ),
-        ));
-    }
+    check::count(&at, "bytes", profile.len(), SECCOMP_BYTES_MAX)?;
     let is_object =
         serde_json::from_slice::<serde_json::Value>(profile).is_ok_and(|value| value.is_object());
     if is_object {

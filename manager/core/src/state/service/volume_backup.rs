@@ -24,12 +24,7 @@ pub fn slot_backups(spec: &ServiceSpec) -> usize {
 
 pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     let count = spec.volume_backups.len();
-    if count > SCHEDULES_MAX {
-        return Err(Error::invalid(
-            "volume_backups",
-            format!("has {count} entries; at most {SCHEDULES_MAX} are allowed"),
-        ));
-    }
+    check::count("volume_backups", "entries", count, SCHEDULES_MAX)?;
     let mut mounts = BTreeMap::new();
     let all = spec.containers().flat_map(|container| &container.mounts);
     for mount in all.filter(|mount| mount.r#type() == MountType::Volume) {

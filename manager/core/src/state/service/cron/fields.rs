@@ -82,16 +82,12 @@ impl CronFields {
         let text = text.trim();
         if let Some(word) = text.strip_prefix('@') {
             let known = WORDS.iter().find(|(w, _)| w.eq_ignore_ascii_case(text));
-            return match known {
-                Some((_, fields)) => Self::parse(fields),
-                None => {
-                    let all: Vec<&str> = WORDS.iter().map(|(w, _)| *w).collect();
-                    Err(format!(
-                        "unknown schedule @{word}; expected one of {}",
-                        all.join(", ")
-                    ))
-                }
+            let Some((_, fields)) = known else {
+                let all: Vec<&str> = WORDS.iter().map(|(w, _)| *w).collect();
+                let all = all.join(", ");
+                return Err(format!("unknown schedule @{word}; expected one of {all}"));
             };
+            return Self::parse(fields);
         }
         let parts: Vec<&str> = text.split_whitespace().collect();
         let (second, rest) = match parts.as_slice() {
@@ -179,20 +175,18 @@ fn to_u32(of: i8) -> u32 {
 }
 
 fn parse_set(kind: &FieldKind, text: &str) -> Result<ValueSet, String> {
+    let (name, most) = (kind.name, kind.most);
     let mut bits = 0;
     for part in text.split(',') {
         let (range, step) = match part.split_once('/') {
             Some((range, step)) => {
                 let number: Option<u32> = step.parse().ok();
-                let step = number
-                    .filter(|n| *n > 0 && *n <= kind.most)
-                    .ok_or_else(|| {
-                        format!(
-                            "{}: invalid step {step:?}; must be between 1 and {}",
-                            kind.name, kind.most
-                        )
-                    })?;
-                (range, Some(step))
+                let Some(number) = number.filter(|n| (1..=most).contains(n)) else {
+                    return Err(format!(
+                        "{name}: invalid step {step:?}; must be between 1 and {most}"
+                    ));
+                };
+                (range, Some(number))
             }
             None => (part, None),
         };
@@ -205,10 +199,7 @@ fn parse_set(kind: &FieldKind, text: &str) -> Result<ValueSet, String> {
             }
         };
         if first > last {
-            return Err(format!(
-                "{}: range {range} ends before it starts",
-                kind.name
-            ));
+            return Err(format!("{name}: range {range} ends before it starts"));
         }
         for number in (first..=last).step_by(step.unwrap_or(1) as usize) {
             bits |= 1 << number;
@@ -227,12 +218,7 @@ fn parse_value(kind: &FieldKind, text: &str) -> Result<u32, String> {
         None if text.bytes().all(|b| b.is_ascii_digit()) => text.parse().ok(),
         None => None,
     };
-    number
-        .filter(|n| (kind.least..=kind.most).contains(n))
-        .ok_or_else(|| {
-            format!(
-                "{}: {text:?} is not between {} and {}",
-                kind.name, kind.least, kind.most
-            )
-        })
+    let (name, least, most) = (kind.name, kind.least, kind.most);
+    let number = number.filter(|n| (least..=most).contains(n));
+    number.ok_or_else(|| format!("{name}: {text:?} is not between {least} and {most}"))
 }
