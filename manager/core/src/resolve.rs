@@ -272,16 +272,14 @@ fn only_match<'a, T: Identified>(
     } else {
         ""
     };
-    Err(Error::new(
-        Code::Ambiguous,
-        format!(
-            "{kind} {reference} is ambiguous ({} matches found): {}{more}",
-            matches.len(),
-            shown.join(", ")
-        ),
-    )
-    .on(format!("{kind} {reference}"))
-    .hint("use a longer id prefix"))
+    let message = format!(
+        "{kind} {reference} is ambiguous ({} matches found): {}{more}",
+        matches.len(),
+        shown.join(", ")
+    );
+    Err(Error::new(Code::Ambiguous, message)
+        .on(format!("{kind} {reference}"))
+        .hint("use a longer id prefix"))
 }
 
 #[cfg(test)]

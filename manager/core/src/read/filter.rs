@@ -28,11 +28,9 @@ impl FilterTerms {
             if !known.contains(&term.key.as_str()) {
                 let mut shown = known.to_vec();
                 shown.retain(|key| !key.starts_with('_'));
-                return Err(Error::invalid(
-                    format!("filters[{i}]"),
-                    format!("invalid filter '{}'", term.key),
-                )
-                .hint(format!("valid filters are {}", shown.join(", "))));
+                let message = format!("invalid filter '{}'", term.key);
+                return Err(Error::invalid(format!("filters[{i}]"), message)
+                    .hint(format!("valid filters are {}", shown.join(", "))));
             }
             let values = by_key.entry(term.key.clone()).or_default();
             values.given.push(term.value.clone());
@@ -95,10 +93,9 @@ impl FilterTerms {
     pub fn check_allowed_values(&self, key: &str, words: &[&str]) -> Result<()> {
         for value in self.values(key) {
             if !words.iter().any(|word| word.eq_ignore_ascii_case(value)) {
-                return Err(
-                    Error::invalid("filters", format!("invalid filter '{key}={value}'"))
-                        .hint(format!("{key} can be {}", words.join(", "))),
-                );
+                let message = format!("invalid filter '{key}={value}'");
+                return Err(Error::invalid("filters", message)
+                    .hint(format!("{key} can be {}", words.join(", "))));
             }
         }
         Ok(())

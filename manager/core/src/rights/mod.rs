@@ -113,14 +113,12 @@ impl Rights {
         if holder.role == ContextRole::Administrator {
             return Ok(Self::full());
         }
-        Err(
-            Error::unavailable(format!("this manager does not know the context {name} yet"))
-                .on(format!("context {name}"))
-                .hint(
-                    "try again in a moment; if the swarm was restored from an older backup, an \
-                     administrator must create the context again",
-                ),
-        )
+        let message = format!("this manager does not know the context {name} yet");
+        let hint = "try again in a moment; if the swarm was restored from an older backup, an \
+             administrator must create the context again";
+        Err(Error::unavailable(message)
+            .on(format!("context {name}"))
+            .hint(hint))
     }
 
     /// Whether everything is allowed.

@@ -173,10 +173,8 @@ impl WriteOutcome<'_> {
             let total = self.after.quota_used(owner, quota);
             if grows && total > limit {
                 let total = quota.format(total);
-                return Err(Error::permission(format!(
-                    "the change exceeds {rule}: it would use {total}"
-                ))
-                .hint(format!(
+                let message = format!("the change exceeds {rule}: it would use {total}");
+                return Err(Error::permission(message).hint(format!(
                     "an administrator can raise it: skep stack grant {stack} --{name} {total}"
                 )));
             }
@@ -192,10 +190,8 @@ impl WriteOutcome<'_> {
     ) -> Result<()> {
         let (rights, world) = (self.rights, self.before);
         if old.into_iter().chain(new).any(|file| is_quota(file.file())) {
-            return Err(
-                Error::permission("a deployer cannot change a ResourceQuota")
-                    .hint("this needs the role administrator"),
-            );
+            let message = "a deployer cannot change a ResourceQuota";
+            return Err(Error::permission(message).hint("this needs the role administrator"));
         }
         let Some(old) = old else {
             return new.map_or(Ok(()), |new| {

@@ -263,10 +263,9 @@ impl ProposedSpec<'_> {
             let (number, protocol) = (port.published_port, port.protocol());
             if let Some(user) = host_port_conflict(self.world, protocol, number) {
                 let name = protocol.word();
-                return Err(Error::permission(format!(
-                    "a deployer cannot publish port {number}/{name}: {user}"
-                ))
-                .hint(format!("publish another port; otherwise {NEEDS_OPERATOR}")));
+                let message = format!("a deployer cannot publish port {number}/{name}: {user}");
+                return Err(Error::permission(message)
+                    .hint(format!("publish another port; otherwise {NEEDS_OPERATOR}")));
             }
             let granted = self.grant.ports.as_ref();
             let mut ranges = granted.into_iter().flat_map(|list| &list.ranges);

@@ -36,14 +36,10 @@ const NAME_ID_LEN: usize = 12;
 /// Validates a schedule. `field` is its path in the spec, for errors.
 pub fn validate(field: &str, schedule: &BackupSchedule) -> Result<()> {
     if schedule.cron.trim().is_empty() {
-        return Err(Error::invalid(
-            format!("{field}.cron"),
-            "is missing: backups need a schedule",
-        )
-        .hint(
-            "for example --backup-schedule \"0 3 * * *\"; an empty value with no other \
-                     backup flags disables backups",
-        ));
+        let message = "is missing: backups need a schedule";
+        let hint = "for example --backup-schedule \"0 3 * * *\"; an empty value with no other \
+             backup flags disables backups";
+        return Err(Error::invalid(format!("{field}.cron"), message).hint(hint));
     }
     parse_timetable(field, &schedule.cron, &schedule.timezone)?;
     validate_recipients(&format!("{field}.recipients"), &schedule.recipients)?;
@@ -87,9 +83,8 @@ fn validate_recipients(field: &str, keys: &[String]) -> Result<()> {
     let hint = "use --backup-recipient age1…; `skep swarm backup keygen > backup.key` generates a key, \
          which must be stored outside the swarm";
     if keys.is_empty() {
-        return Err(
-            Error::invalid(field, "is empty: backups need a public key to encrypt to").hint(hint),
-        );
+        let message = "is empty: backups need a public key to encrypt to";
+        return Err(Error::invalid(field, message).hint(hint));
     }
     check::count(field, "keys", keys.len(), RECIPIENTS_MAX)?;
     let is_key = |text: &String| {

@@ -79,10 +79,8 @@ pub(crate) fn word(field: &str, value: &str) -> Result<()> {
         return Err(Error::invalid(field, "is empty"));
     }
     if value.chars().any(|c| c.is_whitespace() || c.is_control()) {
-        return Err(Error::invalid(
-            field,
-            format!("{value:?} contains whitespace or a control character"),
-        ));
+        let message = format!("{value:?} contains whitespace or a control character");
+        return Err(Error::invalid(field, message));
     }
     Ok(())
 }
@@ -93,10 +91,8 @@ pub(super) fn duration(field: &str, value: Nanos) -> Result<()> {
         return Err(Error::invalid(field, "must not be negative"));
     }
     if value > DURATION_NS_MAX {
-        return Err(Error::invalid(
-            field,
-            format!("is longer than a year ({} s)", value / SECOND_NS),
-        ));
+        let message = format!("is longer than a year ({} s)", value / SECOND_NS);
+        return Err(Error::invalid(field, message));
     }
     Ok(())
 }
@@ -105,13 +101,11 @@ pub(super) fn duration(field: &str, value: Nanos) -> Result<()> {
 pub(super) fn duration_at_least(field: &str, value: Nanos, least_ns: Nanos) -> Result<()> {
     duration(field, value)?;
     if value != 0 && value < least_ns {
-        return Err(Error::invalid(
-            field,
-            format!(
-                "is {value} ns; must be 0 or at least {} ms",
-                least_ns / 1_000_000
-            ),
-        ));
+        let message = format!(
+            "is {value} ns; must be 0 or at least {} ms",
+            least_ns / 1_000_000
+        );
+        return Err(Error::invalid(field, message));
     }
     Ok(())
 }
@@ -125,10 +119,8 @@ pub(super) fn labels(field: &str, labels: &BTreeMap<String, String>) -> Result<(
             return Err(Error::invalid(field, "has a label with an empty key"));
         }
         if key.contains('=') || key.chars().any(char::is_control) {
-            return Err(Error::invalid(
-                at,
-                "a label key must not contain = or control characters",
-            ));
+            let message = "a label key must not contain = or control characters";
+            return Err(Error::invalid(at, message));
         }
         text(&at, key)?;
         text(&at, value)?;
@@ -144,14 +136,11 @@ pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
         return Err(Error::invalid(field, "a name must be provided").hint(hint));
     }
     if value.len() > NAME_LEN_MAX {
-        return Err(Error::invalid(
-            field,
-            format!(
-                "name must be {NAME_LEN_MAX} characters or fewer; this one has {}",
-                value.len()
-            ),
-        )
-        .hint(hint));
+        let message = format!(
+            "name must be {NAME_LEN_MAX} characters or fewer; this one has {}",
+            value.len()
+        );
+        return Err(Error::invalid(field, message).hint(hint));
     }
     let alphanumeric = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
@@ -159,11 +148,8 @@ pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
         || !alphanumeric(value.chars().next_back())
         || !value.chars().all(inner)
     {
-        return Err(Error::invalid(
-            field,
-            format!("name must be valid as a DNS name component, and {value:?} is not"),
-        )
-        .hint(hint));
+        let message = format!("name must be valid as a DNS name component, and {value:?} is not");
+        return Err(Error::invalid(field, message).hint(hint));
     }
     Ok(())
 }
@@ -172,16 +158,12 @@ pub(crate) fn dns_name(field: &str, value: &str) -> Result<()> {
 pub(super) fn absolute_path(field: &str, value: &str) -> Result<()> {
     text(field, value)?;
     if !value.starts_with('/') {
-        return Err(Error::invalid(
-            field,
-            format!("{value:?} is not an absolute path"),
-        ));
+        let message = format!("{value:?} is not an absolute path");
+        return Err(Error::invalid(field, message));
     }
     if value.split('/').any(|part| part == "..") {
-        return Err(Error::invalid(
-            field,
-            format!("{value:?} must not contain .."),
-        ));
+        let message = format!("{value:?} must not contain ..");
+        return Err(Error::invalid(field, message));
     }
     Ok(())
 }

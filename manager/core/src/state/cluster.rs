@@ -49,34 +49,27 @@ pub fn trust_digest(cluster: &Cluster) -> String {
 /// Validates a cluster's spec.
 pub fn validate(spec: &ClusterSpec) -> Result<()> {
     if !spec.name.is_empty() && spec.name != NAME {
-        return Err(Error::invalid(
-            "name",
-            format!(
-                "modification of cluster name is not allowed: {:?}",
-                spec.name
-            ),
-        )
-        .hint(format!("keep the name {NAME:?}")));
+        let message = format!(
+            "modification of cluster name is not allowed: {:?}",
+            spec.name
+        );
+        return Err(Error::invalid("name", message).hint(format!("keep the name {NAME:?}")));
     }
     check::labels("labels", &spec.labels)?;
     if let Some(limit) = spec.task_history_limit
         && limit > TASK_HISTORY_LIMIT_MAX
     {
-        return Err(Error::invalid(
-            "task_history_limit",
-            format!(
-                "is {limit}; must be at most {TASK_HISTORY_LIMIT_MAX}, or negative to keep all \
-                 tasks"
-            ),
-        ));
+        let message = format!(
+            "is {limit}; must be at most {TASK_HISTORY_LIMIT_MAX}, or negative to keep all \
+             tasks"
+        );
+        return Err(Error::invalid("task_history_limit", message));
     }
     if let Some(period) = spec.heartbeat_period_ns
         && !(HEARTBEAT_PERIOD_NS_MIN..=HEARTBEAT_PERIOD_NS_MAX).contains(&period)
     {
-        return Err(Error::invalid(
-            "heartbeat_period_ns",
-            format!("is {period} ns; must be between 50 ms and 60 s"),
-        ));
+        let message = format!("is {period} ns; must be between 50 ms and 60 s");
+        return Err(Error::invalid("heartbeat_period_ns", message));
     }
     if let Some(driver) = &spec.log_driver {
         service::validate_log_driver("log_driver", driver)?;
@@ -85,10 +78,8 @@ pub fn validate(spec: &ClusterSpec) -> Result<()> {
     if let Some(expiry) = spec.node_cert_expiry_ns {
         check::duration("node_cert_expiry_ns", expiry)?;
         if expiry < NODE_CERT_EXPIRY_NS_MIN {
-            return Err(Error::invalid(
-                "node_cert_expiry_ns",
-                "minimum certificate expiry time is: 1h0m0s",
-            ));
+            let message = "minimum certificate expiry time is: 1h0m0s";
+            return Err(Error::invalid("node_cert_expiry_ns", message));
         }
     }
     let forget_after = spec.forget_nodes_after_ns;
@@ -113,20 +104,16 @@ fn validate_rebalance(rebalance: &Rebalance) -> Result<()> {
     if let Some(cool_down) = rebalance.cool_down_ns {
         check::duration("rebalance.cool_down_ns", cool_down)?;
         if cool_down < REBALANCE_COOL_DOWN_NS_MIN {
-            return Err(Error::invalid(
-                "rebalance.cool_down_ns",
-                format!("is {cool_down} ns; must be at least 1 s"),
-            ));
+            let message = format!("is {cool_down} ns; must be at least 1 s");
+            return Err(Error::invalid("rebalance.cool_down_ns", message));
         }
     }
     if rebalance.max_moves > REBALANCE_MOVES_MAX {
-        return Err(Error::invalid(
-            "rebalance.max_moves",
-            format!(
-                "is {}; at most {REBALANCE_MOVES_MAX} tasks can be moved per round",
-                rebalance.max_moves
-            ),
-        ));
+        let message = format!(
+            "is {}; at most {REBALANCE_MOVES_MAX} tasks can be moved per round",
+            rebalance.max_moves
+        );
+        return Err(Error::invalid("rebalance.max_moves", message));
     }
     Ok(())
 }
@@ -203,10 +190,8 @@ pub fn update_unlock_key(cluster: &mut Cluster, rotate: bool, secret: &[u8]) -> 
     }
     if rotate || cluster.unlock_key.is_empty() {
         if secret.len() != KEY_BYTES {
-            return Err(Error::invalid(
-                "unlock_key_secret",
-                format!("has {} bytes instead of {KEY_BYTES}", secret.len()),
-            ));
+            let message = format!("has {} bytes instead of {KEY_BYTES}", secret.len());
+            return Err(Error::invalid("unlock_key_secret", message));
         }
         cluster.unlock_key = secret.to_vec();
     }
@@ -270,10 +255,8 @@ pub fn validate_root(root: &RootCa) -> Result<()> {
         }
     }
     if root.digest != root_digest(&root.cert_pem) {
-        return Err(Error::invalid(
-            "root_ca.digest",
-            "is not the digest of root_ca.cert_pem",
-        ));
+        let message = "is not the digest of root_ca.cert_pem";
+        return Err(Error::invalid("root_ca.digest", message));
     }
     Ok(())
 }

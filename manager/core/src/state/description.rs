@@ -152,10 +152,8 @@ fn check_name(field: &str, value: &str, max: usize) -> Result<()> {
 
 fn check_amount(field: &str, value: i64) -> Result<()> {
     if !(0..=AMOUNT_MAX).contains(&value) {
-        return Err(Error::invalid(
-            field,
-            format!("{value} is not a valid amount"),
-        ));
+        let message = format!("{value} is not a valid amount");
+        return Err(Error::invalid(field, message));
     }
     Ok(())
 }
@@ -167,10 +165,8 @@ fn check_host_addr(field: &str, value: &str) -> Result<()> {
         return Ok(());
     }
     let shown: String = value.chars().take(NAME_LEN_MAX).collect();
-    Err(Error::invalid(
-        field,
-        format!("{shown:?} is not a host address"),
-    ))
+    let message = format!("{shown:?} is not a host address");
+    Err(Error::invalid(field, message))
 }
 
 #[cfg(test)]

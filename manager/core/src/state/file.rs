@@ -44,13 +44,11 @@ pub fn validate(kind: Kind, spec: &FileSpec) -> Result<()> {
     let max = bytes_max(kind);
     let bytes = spec.data.len();
     if bytes == 0 || bytes >= max {
-        return Err(Error::invalid(
-            "spec.data",
-            format!(
-                "{} data must be larger than 0 and less than {max} bytes; this has {bytes}",
-                kind.word()
-            ),
-        ));
+        let message = format!(
+            "{} data must be larger than 0 and less than {max} bytes; this has {bytes}",
+            kind.word()
+        );
+        return Err(Error::invalid("spec.data", message));
     }
     match spec.templating.as_str() {
         "" => Ok(()),
@@ -71,10 +69,8 @@ pub fn validate_labels(spec: &FileSpec) -> Result<()> {
     check::labels("spec.labels", &spec.labels)?;
     let bytes: usize = spec.labels.iter().map(|(k, v)| k.len() + v.len()).sum();
     if bytes > LABELS_BYTES_MAX {
-        return Err(Error::invalid(
-            "spec.labels",
-            format!("total {bytes} bytes; at most {LABELS_BYTES_MAX} are allowed"),
-        ));
+        let message = format!("total {bytes} bytes; at most {LABELS_BYTES_MAX} are allowed");
+        return Err(Error::invalid("spec.labels", message));
     }
     Ok(())
 }

@@ -19,15 +19,12 @@ const OBJECT: &str = "swarm default";
 /// Founds the swarm with its first transaction.
 pub(super) fn init(context: &Context<'_>, verb: &InitCluster) -> Result<Execution> {
     if let Some(founded) = context.world.cluster() {
-        return Err(Error::new(
-            Code::Exists,
-            format!(
-                "this swarm is already initialised: its id is {}",
-                founded.id()
-            ),
-        )
-        .on(OBJECT)
-        .hint("to create a new swarm, leave this one first: skep swarm leave --force"));
+        let message = format!(
+            "this swarm is already initialised: its id is {}",
+            founded.id()
+        );
+        let hint = "to create a new swarm, leave this one first: skep swarm leave --force";
+        return Err(Error::new(Code::Exists, message).on(OBJECT).hint(hint));
     }
     let asked = check::required("cluster", verb.cluster.as_ref())?;
     node::validate_id("cluster.meta.id", asked.id())?;
@@ -144,10 +141,8 @@ pub(super) fn rotate_root_ca(context: &Context<'_>, verb: &RotateRootCa) -> Resu
 pub(super) fn raise_level(context: &Context<'_>, verb: &RaiseLevel) -> Result<Execution> {
     let found = require_cluster(context)?;
     if verb.level > LEVEL {
-        return Err(Error::invalid(
-            "level",
-            format!("is {}; this version supports up to {LEVEL}", verb.level),
-        ));
+        let message = format!("is {}; this version supports up to {LEVEL}", verb.level);
+        return Err(Error::invalid("level", message));
     }
     let mut next = Cluster::clone(found);
     if verb.level > context.world.level() {
@@ -178,9 +173,8 @@ fn check_rotation_start(present: &RootCa, new: &RootCa) -> Result<()> {
 
 fn check_rotation_end(context: &Context<'_>, found: &Cluster, root: &RootCa) -> Result<()> {
     if !root.previous_pem.is_empty() {
-        return Err(
-            Error::invalid("root_ca.previous_pem", "must be empty to finish a rotation").on(OBJECT),
-        );
+        let message = "must be empty to finish a rotation";
+        return Err(Error::invalid("root_ca.previous_pem", message).on(OBJECT));
     }
     let trust = trust_digest(found);
     let nodes = context.world.nodes();

@@ -28,10 +28,8 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
     let name = &grant.name;
     if name.is_empty() || name.len() > NAME_LEN_MAX || !name.chars().all(allowed) {
-        return Err(Error::invalid(
-            "name",
-            format!("must be 1 to {NAME_LEN_MAX} letters, digits or any of -_.@"),
-        ));
+        let message = format!("must be 1 to {NAME_LEN_MAX} letters, digits or any of -_.@");
+        return Err(Error::invalid("name", message));
     }
     let has_scope = !grant.stacks.is_empty() || !grant.prefixes.is_empty();
     match grant.role() {
@@ -57,13 +55,11 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
             name.is_empty() || name.len() > SCOPE_NAME_LEN_MAX || !name.chars().all(allowed)
         };
         if let Some(bad) = names.iter().find(is_bad) {
-            return Err(Error::invalid(
-                field,
-                format!(
-                    "{bad:?} is not a valid name prefix: use 1 to {SCOPE_NAME_LEN_MAX} letters, \
-                     digits, - and _"
-                ),
-            ));
+            let message = format!(
+                "{bad:?} is not a valid name prefix: use 1 to {SCOPE_NAME_LEN_MAX} letters, \
+                 digits, - and _"
+            );
+            return Err(Error::invalid(field, message));
         }
     }
     Ok(())
@@ -77,19 +73,13 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordContext) -> Result<Exec
     let same =
         |old: &ContextGrant| old.name == grant.name && old.not_after_ns == grant.not_after_ns;
     if next.contexts.iter().any(same) {
-        return Err(Error::new(
-            Code::Exists,
-            "a certificate with this name and expiry already exists",
-        )
-        .on(about));
+        let message = "a certificate with this name and expiry already exists";
+        return Err(Error::new(Code::Exists, message).on(about));
     }
     if next.contexts.len() >= CONTEXTS_MAX {
-        return Err(Error::new(
-            Code::Exhausted,
-            format!("the limit of {CONTEXTS_MAX} contexts has been reached"),
-        )
-        .on(about)
-        .hint("skep context ls --all lists them; each is removed when it expires"));
+        let message = format!("the limit of {CONTEXTS_MAX} contexts has been reached");
+        let hint = "skep context ls --all lists them; each is removed when it expires";
+        return Err(Error::new(Code::Exhausted, message).on(about).hint(hint));
     }
     next.contexts.push(ContextGrant {
         created_at_ns: context.now,

@@ -60,11 +60,9 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateFile) -> Result<Executi
     }
     let given = check::required("spec", verb.spec.as_ref()).map_err(|e| e.on(&about))?;
     if !given.name.is_empty() && given.name != found.name() {
-        return Err(
-            Error::invalid("spec.name", format!("{word}s cannot be renamed"))
-                .on(about)
-                .hint("create another one with the new name"),
-        );
+        let message = format!("{word}s cannot be renamed");
+        let hint = "create another one with the new name";
+        return Err(Error::invalid("spec.name", message).on(about).hint(hint));
     }
     let old = found.file();
     let spec = next_spec(old, given);
@@ -209,14 +207,10 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveFile) -> Result<Executi
     let measured = services.find(|s| references::is_used_for_scaling(s, kind, name));
     if let Some(service) = measured.filter(|_| found.superseded_by().is_empty()) {
         let service = service.name();
-        return Err(Error::precondition(format!(
-            "{word} '{name}' is in use for autoscaling {service}"
-        ))
-        .on(about)
-        .hint(
-            "switch to another metric first, or disable autoscaling: skep service update \
-             --no-scale",
-        ));
+        let message = format!("{word} '{name}' is in use for autoscaling {service}");
+        let hint = "switch to another metric first, or disable autoscaling: skep service update \
+             --no-scale";
+        return Err(Error::precondition(message).on(about).hint(hint));
     }
     if let Some(service) = fallen_back_on.first() {
         let names: Vec<&str> = fallen_back_on.iter().map(String::as_str).collect();
@@ -282,10 +276,8 @@ fn resolve_file(context: &Context<'_>, kind: Kind, reference: &str) -> Result<Fi
 fn new_id(context: &Context<'_>, kind: Kind, name: &str) -> Result<String> {
     let id = context.seed.id(kind.word(), name);
     if file::by_id(context.world, &id).is_some() {
-        return Err(
-            Error::internal("the id generated for the new file is already in use")
-                .hint("try again"),
-        );
+        let message = "the id generated for the new file is already in use";
+        return Err(Error::internal(message).hint("try again"));
     }
     Ok(id)
 }

@@ -18,10 +18,8 @@ pub(super) fn follow(context: &Context<'_>, verb: &FollowImage) -> Result<Execut
     let spec = found.spec.clone().unwrap_or_default();
     let image = spec.container().map_or("", |c| c.image.as_str());
     if followed_by(found).is_none() || image != verb.from {
-        return Err(Error::precondition(format!(
-            "service {} was changed in the meantime",
-            found.name()
-        )));
+        let message = format!("service {} was changed in the meantime", found.name());
+        return Err(Error::precondition(message));
     }
     let service = match &verb.found {
         Some(image) => with_new_image(context, found, spec, image)?,

@@ -112,10 +112,8 @@ struct HeldSlot {
 impl HeldSlot {
     fn check(&self, context: &Context<'_>, service: &Service, verb: &HoldSlot) -> Result<()> {
         if verb.holder.is_empty() || verb.for_ns < 0 {
-            return Err(Error::invalid(
-                "holder",
-                "a hold requires a holder and a duration",
-            ));
+            let message = "a hold requires a holder and a duration";
+            return Err(Error::invalid("holder", message));
         }
         if service.is_job() {
             return Err(Error::precondition(format!(
@@ -161,16 +159,12 @@ impl HeldSlot {
             .node(home)
             .ok_or_else(|| Error::not_found("node", home))?;
         if !has_homes(service) {
-            return Err(Error::precondition(format!(
-                "{} has no volume of its own to move",
-                self.name
-            )));
+            let message = format!("{} has no volume of its own to move", self.name);
+            return Err(Error::precondition(message));
         }
         if let Some(task) = world.tasks_in_slot(&self.key).find(|t| !t.is_terminal()) {
-            return Err(Error::precondition(format!(
-                "{} may still be running on its old node",
-                task.short_name()
-            )));
+            let message = format!("{} may still be running on its old node", task.short_name());
+            return Err(Error::precondition(message));
         }
         if let Some(why) = unfit_reason(world, service, self.key.slot, node.id(), context.now) {
             return Err(Error::precondition(format!(

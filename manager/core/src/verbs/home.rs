@@ -48,14 +48,10 @@ pub(super) fn reset(
         let home = service.homes.binary_search_by_key(slot, |h| h.slot);
         let home = home.ok().and_then(|at| service.homes.get(at));
         let Some(home) = home.filter(|_| !unbound.contains(slot)) else {
-            return Err(Error::invalid(
-                at,
-                format!(
-                    "slot {slot} is not bound to a node: it has no volume of its own, or none yet"
-                ),
-            )
-            .on(object)
-            .hint(format!(
+            let message = format!(
+                "slot {slot} is not bound to a node: it has no volume of its own, or none yet"
+            );
+            return Err(Error::invalid(at, message).on(object).hint(format!(
                 "skep explain {} shows which tasks are waiting for one",
                 service.name()
             )));
@@ -72,14 +68,12 @@ pub(super) fn reset(
                 && node.is_some_and(|n| n.state() != NodeState::Down)
         });
         if let Some(node) = node.filter(|_| runs) {
-            return Err(Error::precondition(format!(
+            let message = format!(
                 "{}.{slot} runs on {}, where its volume is",
                 service.name(),
                 resolve::node_name(node)
-            ))
-            .at(at)
-            .on(object)
-            .hint(format!(
+            );
+            return Err(Error::precondition(message).at(at).on(object).hint(format!(
                 "to move it without its data, drain the node first: \
                  skep node update --availability drain {}",
                 resolve::node_name(node)

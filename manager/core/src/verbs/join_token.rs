@@ -19,11 +19,9 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Ex
     let mut next = Cluster::clone(require_cluster(context)?);
     let role = verb.role().word();
     if verb.labels.is_empty() {
-        return Err(Error::invalid("labels", "are missing")
-            .on(OBJECT)
-            .hint(format!(
-                "skep swarm join-token {role} prints the token without labels"
-            )));
+        let message = "are missing";
+        let hint = format!("skep swarm join-token {role} prints the token without labels");
+        return Err(Error::invalid("labels", message).on(OBJECT).hint(hint));
     }
     let spec = NodeSpec {
         labels: verb.labels.clone(),
@@ -46,9 +44,8 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Ex
         }
         None if count >= LABELLED_TOKENS_MAX => {
             let message = format!("there are already {LABELLED_TOKENS_MAX} labelled join tokens");
-            return Err(Error::new(Code::Exhausted, message).on(OBJECT).hint(
-                "skep swarm join-token ls lists them, skep swarm join-token rm removes one",
-            ));
+            let hint = "skep swarm join-token ls lists them, skep swarm join-token rm removes one";
+            return Err(Error::new(Code::Exhausted, message).on(OBJECT).hint(hint));
         }
         None => {
             let id = context.seed.id("join token", "");
@@ -74,11 +71,9 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveJoinToken) -> Result<Ex
     let id = match (found.next(), found.next()) {
         (Some(one), None) if !reference.is_empty() => one.id.clone(),
         (Some(_), Some(_)) if !reference.is_empty() => {
-            return Err(Error::new(
-                Code::Ambiguous,
-                format!("join token id prefix {reference} is ambiguous"),
-            )
-            .hint("use a longer prefix: skep swarm join-token ls"));
+            let message = format!("join token id prefix {reference} is ambiguous");
+            return Err(Error::new(Code::Ambiguous, message)
+                .hint("use a longer prefix: skep swarm join-token ls"));
         }
         _ => {
             return Err(Error::not_found("join token", reference)

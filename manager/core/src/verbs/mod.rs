@@ -87,10 +87,8 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
         )
     })?;
     if world.cluster().is_none() && !matches!(verb, Verb::InitCluster(_)) {
-        return Err(
-            Error::precondition("this swarm has not been initialised yet")
-                .hint("run `skep swarm init` first"),
-        );
+        let message = "this swarm has not been initialised yet";
+        return Err(Error::precondition(message).hint("run `skep swarm init` first"));
     }
     let verb = &*label_form::verb_to_typed(verb);
     let context = Context { world, now, seed };
@@ -318,25 +316,20 @@ pub fn replayed_object(world: &World, id: &str) -> Option<Object> {
 /// Optimistic concurrency check: fails if the update was not made from the stored version.
 fn check_version(object: &str, inspect: &str, stored: u64, given: u64) -> Result<()> {
     if given == 0 {
-        return Err(Error::invalid(
-            "version",
-            "an update must specify the version it is based on",
-        )
-        .on(object)
-        .hint(format!("`{inspect}` shows it as Version.Index")));
+        let message = "an update must specify the version it is based on";
+        let hint = format!("`{inspect}` shows it as Version.Index");
+        return Err(Error::invalid("version", message).on(object).hint(hint));
     }
     if given != stored {
-        return Err(Error::new(
-            skep_proto::Code::OutOfSequence,
-            format!(
-                "update out of sequence: it is based on version {given}, but {object} is at \
-                 {stored}"
-            ),
-        )
-        .on(object)
-        .hint(format!(
-            "it was modified concurrently: read it again (`{inspect}`) and retry the change"
-        )));
+        let message = format!(
+            "update out of sequence: it is based on version {given}, but {object} is at \
+             {stored}"
+        );
+        return Err(Error::new(skep_proto::Code::OutOfSequence, message)
+            .on(object)
+            .hint(format!(
+                "it was modified concurrently: read it again (`{inspect}`) and retry the change"
+            )));
     }
     Ok(())
 }

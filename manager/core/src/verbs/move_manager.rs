@@ -32,13 +32,11 @@ pub(super) fn move_manager(context: &Context<'_>, verb: &MoveManager) -> Result<
     };
     if let Some(other) = context.world.managers().find(is_there) {
         let other = resolve::node_name(other);
-        return Err(Error::new(
-            Code::Exists,
-            format!("manager {other} already has the address {addr}"),
-        )
-        .at("addr")
-        .on(object)
-        .hint(format!("if {other} has moved, change its address first")));
+        let message = format!("manager {other} already has the address {addr}");
+        return Err(Error::new(Code::Exists, message)
+            .at("addr")
+            .on(object)
+            .hint(format!("if {other} has moved, change its address first")));
     }
     if addr == manager.addr {
         return Ok(context.respond(Kind::Node, found.id(), Vec::new(), Vec::new()));

@@ -20,33 +20,26 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Exec
     let about = format!("network {}", spec.name);
     let warnings = network::validate(spec).map_err(|e| e.on(about.as_str()))?;
     if let Some(other) = context.world.network_named(&spec.name) {
-        return Err(Error::new(
-            Code::Exists,
-            format!("network with name {} already exists", other.name()),
-        )
-        .at("spec.name")
-        .on(about)
-        .hint("choose another name, or remove the existing network: skep network rm"));
+        let message = format!("network with name {} already exists", other.name());
+        return Err(Error::new(Code::Exists, message)
+            .at("spec.name")
+            .on(about)
+            .hint("choose another name, or remove the existing network: skep network rm"));
     }
     if let Some(other) = context.world.ingress().filter(|_| spec.ingress) {
-        return Err(Error::new(
-            Code::Exists,
-            format!("ingress network ({}) is already present", other.id()),
-        )
-        .at("spec.ingress")
-        .on(about)
-        .hint(format!(
-            "a swarm can only have one; remove it first: skep network rm {}",
-            other.name()
-        )));
+        let message = format!("ingress network ({}) is already present", other.id());
+        return Err(Error::new(Code::Exists, message)
+            .at("spec.ingress")
+            .on(about)
+            .hint(format!(
+                "a swarm can only have one; remove it first: skep network rm {}",
+                other.name()
+            )));
     }
     if context.world.networks().count() >= NETWORKS_MAX {
-        return Err(Error::new(
-            Code::Exhausted,
-            format!("this swarm has reached the limit of {NETWORKS_MAX} networks"),
-        )
-        .on(about)
-        .hint("skep network prune removes unused networks"));
+        let message = format!("this swarm has reached the limit of {NETWORKS_MAX} networks");
+        let hint = "skep network prune removes unused networks";
+        return Err(Error::new(Code::Exhausted, message).on(about).hint(hint));
     }
     let new = new(context, context.world, spec).map_err(|e| e.on(about))?;
     let id = new.id().to_owned();
@@ -69,10 +62,8 @@ pub(super) fn initial_ingress(
 fn new(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Result<Network> {
     let id = context.seed.id("network", &spec.name);
     if world.network(&id).is_some() {
-        return Err(
-            Error::internal("the id generated for the new network is already in use")
-                .hint("try again"),
-        );
+        let message = "the id generated for the new network is already in use";
+        return Err(Error::internal(message).hint("try again"));
     }
     Ok(Network {
         meta: Some(Meta {
@@ -160,11 +151,8 @@ fn check_unused(found: &Network, users: &NetworkUsers) -> Result<()> {
             format!("detach them first: skep service update --network-rm {name} {first}")
         };
         let all = joined(&users.now);
-        return Err(
-            Error::precondition(format!("network {name} is in use by {services} {all}"))
-                .on(about)
-                .hint(hint),
-        );
+        let message = format!("network {name} is in use by {services} {all}");
+        return Err(Error::precondition(message).on(about).hint(hint));
     }
     if let Some(first) = users.fallen_back_on.first() {
         let all = joined(&users.fallen_back_on);

@@ -28,26 +28,20 @@ pub(super) fn update(context: &Context<'_>, verb: &UpdateNode) -> Result<Executi
     let spec = check::required("spec", verb.spec.as_ref()).map_err(|e| e.on(&object))?;
     node::validate(spec).map_err(|e| e.on(object.as_str()))?;
     if let Some(other) = other_node_named(context, found, &spec.name) {
-        return Err(Error::new(
-            Code::Exists,
-            format!(
-                "name {} conflicts with an existing object: node {} has it",
-                spec.name,
-                other.id()
-            ),
-        )
-        .at("name")
-        .on(object));
+        let message = format!(
+            "name {} conflicts with an existing object: node {} has it",
+            spec.name,
+            other.id()
+        );
+        return Err(Error::new(Code::Exists, message).at("name").on(object));
     }
     let wanted = |n: &Node| n.spec.as_ref().map_or(Role::Worker, NodeSpec::role);
     if wanted(found) == Role::Manager && spec.role() == Role::Worker {
         let managers = context.world.nodes().filter(|n| wanted(n) == Role::Manager);
         if managers.count() <= 1 {
-            return Err(
-                Error::precondition("attempting to demote the last manager of the swarm")
-                    .on(object)
-                    .hint("promote another node first: skep node promote NODE"),
-            );
+            let message = "attempting to demote the last manager of the swarm";
+            let hint = "promote another node first: skep node promote NODE";
+            return Err(Error::precondition(message).on(object).hint(hint));
         }
     }
     let mut node = Node::clone(found);
@@ -155,18 +149,12 @@ pub(super) fn record_certificate(
     let object = format!("node {}", resolve::node_name(node));
     let again = "renew the certificate again";
     if verb.trust != node.cert_trust && cluster.is_some_and(|c| trust_digest(c) != verb.trust) {
-        return Err(Error::precondition(
-            "the trusted roots changed while the certificate was being issued",
-        )
-        .on(object)
-        .hint(again));
+        let message = "the trusted roots changed while the certificate was being issued";
+        return Err(Error::precondition(message).on(object).hint(again));
     }
     if verb.role() == Role::Manager && wanted_role(node) != Role::Manager {
-        return Err(Error::precondition(
-            "the node was demoted while the certificate was being issued",
-        )
-        .on(object)
-        .hint(again));
+        let message = "the node was demoted while the certificate was being issued";
+        return Err(Error::precondition(message).on(object).hint(again));
     }
     let patch = NodePatch {
         id: id.clone(),

@@ -83,9 +83,8 @@ pub(super) fn transfer(context: &Context<'_>, verb: &SetOwner) -> Result<Executi
             let mut network =
                 Arc::unwrap_or_clone(resolve::network(world, &verb.reference)?.clone());
             if network.is_ingress() {
-                return Err(Error::precondition(
-                    "the ingress network cannot belong to a stack",
-                ));
+                let message = "the ingress network cannot belong to a stack";
+                return Err(Error::precondition(message));
             }
             network.spec.iter_mut().for_each(|s| relabel(&mut s.labels));
             network.into()
@@ -141,9 +140,8 @@ pub(super) fn set_grant(context: &Context<'_>, verb: &SetGrant) -> Result<Execut
     }
     if next.grants.len() > GRANTS_MAX {
         let message = format!("the limit of {GRANTS_MAX} stack grants has been reached");
-        return Err(
-            Error::new(Code::Exhausted, message).hint("remove one: skep stack grant --reset STACK")
-        );
+        let hint = "remove one: skep stack grant --reset STACK";
+        return Err(Error::new(Code::Exhausted, message).hint(hint));
     }
     let exceeded = Quota::ALL.into_iter().filter_map(|quota| {
         let used = context.world.quota_used(&grant.stack, quota);
@@ -181,10 +179,8 @@ fn validate(grant: &StackGrant) -> Result<()> {
     for url in &grant.prometheus {
         check::word("prometheus", url)?;
         if !url.starts_with("http://") && !url.starts_with("https://") {
-            return Err(Error::invalid(
-                "prometheus",
-                "must begin with http:// or https://",
-            ));
+            let message = "must begin with http:// or https://";
+            return Err(Error::invalid("prometheus", message));
         }
     }
     if !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&grant.priority) {

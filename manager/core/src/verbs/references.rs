@@ -64,11 +64,9 @@ fn check_prometheus_files(world: &World, spec: &ServiceSpec) -> Result<()> {
     ] {
         if !name.is_empty() && !is_there {
             let word = kind.word();
-            return Err(Error::invalid(
-                format!("scaling.prometheus.{field}"),
-                format!("{word} not found: {name}"),
-            )
-            .hint(format!("create it first: skep {word} create {name} FILE")));
+            let message = format!("{word} not found: {name}");
+            let hint = format!("create it first: skep {word} create {name} FILE");
+            return Err(Error::invalid(format!("scaling.prometheus.{field}"), message).hint(hint));
         }
     }
     Ok(())
@@ -108,14 +106,12 @@ fn resolve_network(world: &World, field: &str, reference: &str) -> Result<String
         error.suggest(reference, networks.map(|network| network.name()))
     })?;
     if found.is_ingress() {
-        return Err(Error::invalid(
-            field,
-            format!(
-                "Service cannot be explicitly attached to the ingress network {:?}",
-                found.name()
-            ),
-        )
-        .hint("publish a port to attach the service's tasks to it"));
+        let message = format!(
+            "Service cannot be explicitly attached to the ingress network {:?}",
+            found.name()
+        );
+        return Err(Error::invalid(field, message)
+            .hint("publish a port to attach the service's tasks to it"));
     }
     Ok(found.id().to_owned())
 }
@@ -158,16 +154,14 @@ fn resolve_file(
         return Err(missing(name));
     };
     if !reference.name.is_empty() && !reference.name.eq_ignore_ascii_case(found.name()) {
-        return Err(Error::invalid(
-            format!("{field}.name"),
-            format!(
-                "is {:?}, but {word} {} is named {:?}",
-                reference.name,
-                reference.id,
-                found.name()
-            ),
-        )
-        .hint("omit the id to use the latest revision with that name"));
+        let message = format!(
+            "is {:?}, but {word} {} is named {:?}",
+            reference.name,
+            reference.id,
+            found.name()
+        );
+        return Err(Error::invalid(format!("{field}.name"), message)
+            .hint("omit the id to use the latest revision with that name"));
     }
     found.name().clone_into(&mut reference.name);
     Ok(())

@@ -41,15 +41,13 @@ pub(super) fn run(context: &Context<'_>, verb: &RunService) -> Result<Execution>
         }
         (Some(_), Concurrency::Replace) => job::abandon_runs(&mut service, context.now),
         _ if job::open_runs(found).count() >= job::OPEN_RUNS_MAX => {
-            return Err(Error::new(
-                skep_proto::Code::Exhausted,
-                format!(
-                    "{} runs of {name} are already in progress",
-                    job::OPEN_RUNS_MAX
-                ),
-            )
-            .on(object)
-            .hint("wait for some of them to finish"));
+            let message = format!(
+                "{} runs of {name} are already in progress",
+                job::OPEN_RUNS_MAX
+            );
+            return Err(Error::new(skep_proto::Code::Exhausted, message)
+                .on(object)
+                .hint("wait for some of them to finish"));
         }
         _ => {}
     }
@@ -63,11 +61,9 @@ pub(super) fn restart(context: &Context<'_>, verb: &RestartService) -> Result<Ex
     let name = found.name();
     let object = format!("service {name}");
     if found.is_job() {
-        return Err(Error::precondition(format!(
-            "service {name} is a job: its tasks run to completion"
-        ))
-        .on(object)
-        .hint(format!("`skep service run {name}` runs it again")));
+        let message = format!("service {name} is a job: its tasks run to completion");
+        let hint = format!("`skep service run {name}` runs it again");
+        return Err(Error::precondition(message).on(object).hint(hint));
     }
     if found.is_stopped() {
         return Err(stopped_error(found).on(object));

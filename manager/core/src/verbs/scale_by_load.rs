@@ -26,10 +26,8 @@ pub(super) fn scale(context: &Context<'_>, verb: &ScaleByLoad) -> Result<Executi
         .filter(|spec| spec.scaling.is_some() && !spec.stopped && spec.replicas() == verb.from);
     let is_reopened = verb.step() == Step::Sleep && !sleep::is_closing(found);
     if spec.is_none() || verb.replicas > REPLICAS_MAX || is_reopened {
-        return Err(Error::precondition(format!(
-            "service {} was changed in the meantime",
-            found.name()
-        )));
+        let message = format!("service {} was changed in the meantime", found.name());
+        return Err(Error::precondition(message));
     }
     let mut service = Service::clone(found);
     let (from, cause, now) = (verb.from, &verb.cause, context.now);

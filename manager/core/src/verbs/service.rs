@@ -43,10 +43,8 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateService) -> Result<Exec
     }
     let id = context.seed.id("service", &spec.name);
     if context.world.service(&id).is_some() {
-        return Err(
-            Error::internal("the id generated for the new service is already in use")
-                .hint("try again"),
-        );
+        let message = "the id generated for the new service is already in use";
+        return Err(Error::internal(message).hint("try again"));
     }
     let mut new = Service {
         meta: Some(Meta {

@@ -43,12 +43,9 @@ pub(super) fn update(
     check_version(&object, &inspect, found.meta().version, verb.version)?;
     let old = found.spec.clone().unwrap_or_default();
     if verb.rollback && !verb.reset_homes.is_empty() {
-        return Err(Error::invalid(
-            "reset_homes",
-            "cannot be combined with rollback, which only changes the spec",
-        )
-        .on(object)
-        .hint("do them in separate updates"));
+        let message = "cannot be combined with rollback, which only changes the spec";
+        let hint = "do them in separate updates";
+        return Err(Error::invalid("reset_homes", message).on(object).hint(hint));
     }
     if verb.rollback {
         let service = roll_back(context, found, follow_image::ROLLED_BACK)?;

@@ -45,10 +45,8 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution>
     let mut related = Vec::new();
     let volume = match &verb.action {
         None => {
-            return Err(Error::invalid(
-                "action",
-                "is missing, or not supported by this version",
-            ));
+            let message = "is missing, or not supported by this version";
+            return Err(Error::invalid("action", message));
         }
         Some(Action::Move(asked)) => return start_move(context, name, asked),
         Some(Action::Abandon(_)) => abandon_data(context, found()?)?,
@@ -152,11 +150,8 @@ fn begin_recovery(
         .and_then(|id| world.node(id))
         .filter(is_there);
     if let Some(node) = intact.filter(|_| unavailable_reason(world, found).is_none()) {
-        return Err(Error::precondition(format!(
-            "volume {name} is not lost: it is on {}",
-            node_name(node)
-        ))
-        .hint(format!(
+        let message = format!("volume {name} is not lost: it is on {}", node_name(node));
+        return Err(Error::precondition(message).hint(format!(
             "to replace its content with a backup: skep volume restore --stop {name} FILE"
         )));
     }
@@ -225,11 +220,8 @@ fn with_current_copy(world: &World, found: &SwarmVolume, reference: &str) -> Res
         None => node.volume(name).is_some(),
     };
     if !is_usable {
-        return Err(
-            Error::precondition(format!("{host} has no copy of volume {name}")).hint(format!(
-                "skep volume ls --filter name={name} lists the copies"
-            )),
-        );
+        let hint = format!("skep volume ls --filter name={name} lists the copies");
+        return Err(Error::precondition(format!("{host} has no copy of volume {name}")).hint(hint));
     }
     if found.active_move().is_some() && copy.is_some_and(|copy| copy.state() == State::Incoming) {
         return Err(being_moved_error(name));
@@ -244,10 +236,8 @@ fn adopt_copy(world: &World, name: &str, asked: &AdoptVolume) -> Result<SwarmVol
     let mut volume = existing_or_new(world, name)?;
     check::text("stack", &asked.stack)?;
     if asked.stack.len() > NAME_BYTES_MAX {
-        return Err(Error::invalid(
-            "stack",
-            format!("has more than {NAME_BYTES_MAX} bytes"),
-        ));
+        let message = format!("has more than {NAME_BYTES_MAX} bytes");
+        return Err(Error::invalid("stack", message));
     }
     if volume.stack.is_empty() {
         volume.stack.clone_from(&asked.stack);
@@ -271,11 +261,8 @@ fn existing_or_new(world: &World, name: &str) -> Result<SwarmVolume> {
     }
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
     if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
-        return Err(
-            Error::invalid("name", "is not a valid volume name").hint(format!(
-                "volume names have up to {NAME_BYTES_MAX} letters, digits, _ . and -"
-            )),
-        );
+        let hint = format!("volume names have up to {NAME_BYTES_MAX} letters, digits, _ . and -");
+        return Err(Error::invalid("name", "is not a valid volume name").hint(hint));
     }
     Ok(SwarmVolume {
         kind: VolumeKind::Single.into(),
@@ -354,10 +341,8 @@ fn with_backup(
     check::text("path", &backup.path)?;
     check::text("host", &backup.host)?;
     if backup.path.len() + backup.host.len() > BACKUP_BYTES_MAX {
-        return Err(Error::invalid(
-            "path",
-            format!("has more than {BACKUP_BYTES_MAX} bytes"),
-        ));
+        let message = format!("has more than {BACKUP_BYTES_MAX} bytes");
+        return Err(Error::invalid("path", message));
     }
     Ok(SwarmVolume {
         backup: Some(VolumeBackupFile {
@@ -374,10 +359,8 @@ fn with_backup(
 fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> Result<Execution> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
     if !(1..=MOVE_ID_LEN_MAX).contains(&asked.id.len()) || !asked.id.chars().all(is_allowed) {
-        return Err(Error::invalid(
-            "id",
-            "must be 1 to 64 letters, digits and hyphens",
-        ));
+        let message = "must be 1 to 64 letters, digits and hyphens";
+        return Err(Error::invalid("id", message));
     }
     let mut volume = existing_or_new(context.world, name)?;
     if volume.r#move.as_ref().is_some_and(|m| m.id == asked.id) {
@@ -387,9 +370,8 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
     let to = resolve::node(context.world, &asked.to)?;
     let (source, target) = (node_name(from), node_name(to));
     if from.id() == to.id() {
-        return Err(Error::precondition(format!(
-            "volume {name} is already on {target}"
-        )));
+        let message = format!("volume {name} is already on {target}");
+        return Err(Error::precondition(message));
     }
     if !is_single(&volume) {
         if let Some(task) = context.world.tasks_mounting(name).find(|t| t.is_live()) {
@@ -410,18 +392,14 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         set_copy(&mut volume, from, State::Current);
     }
     if current_node_id(&volume) != Some(from.id()) {
-        return Err(Error::precondition(format!(
-            "the copy of volume {name} on {source} is not the current one"
-        ))
-        .hint(format!(
-            "skep volume ls --filter name={name} shows the current copy"
-        )));
+        let message = format!("the copy of volume {name} on {source} is not the current one");
+        let hint = format!("skep volume ls --filter name={name} shows the current copy");
+        return Err(Error::precondition(message).hint(hint));
     }
     if from.state() != NodeState::Ready {
-        return Err(Error::precondition(format!(
-            "{source}, which has volume {name}, is not connected"
-        ))
-        .hint(format!("skep explain {name} lists the options")));
+        let message = format!("{source}, which has volume {name}, is not connected");
+        let hint = format!("skep explain {name} lists the options");
+        return Err(Error::precondition(message).hint(hint));
     }
     let mut world = context.world.clone();
     world.apply_change(&put(volume), context.now);
@@ -430,9 +408,8 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         return Err(being_moved_error(&other.name));
     }
     if let Some(why) = group.immovable_reason() {
-        return Err(Error::precondition(format!(
-            "volume {name} cannot be moved: {why}"
-        )));
+        let message = format!("volume {name} cannot be moved: {why}");
+        return Err(Error::precondition(message));
     }
     if let Some(obstacle) = group.obstacle_on(&world, to, context.now) {
         let subject = if group.task.is_empty() {

@@ -72,10 +72,8 @@ fn record_move_step(context: &Context<'_>, verb: &ReportVolume) -> Result<Vec<Ch
                 copy.is_some_and(|copy| copy.state() != State::Incoming)
             };
             if moving.volumes.iter().any(is_taken) {
-                return Err(Error::precondition(format!(
-                    "{} already has another copy",
-                    node_name(target)
-                )));
+                let message = format!("{} already has another copy", node_name(target));
+                return Err(Error::precondition(message));
             }
             moving.begin_copies(target);
         }

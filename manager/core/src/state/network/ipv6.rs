@@ -38,10 +38,8 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
     let net: Ipv6Net = parse_cidr(&at, &wanted.subnet, EXAMPLE)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
-        return Err(Error::invalid(
-            at,
-            format!("{net} is not between /{BITS_MIN} and /{BITS_MAX}"),
-        ));
+        let message = format!("{net} is not between /{BITS_MIN} and /{BITS_MAX}");
+        return Err(Error::invalid(at, message));
     }
     let first = net.network();
     // Loopback, IPv4-mapped addresses and the like are below 0100::.

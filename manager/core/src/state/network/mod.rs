@@ -56,26 +56,22 @@ pub fn ingress() -> NetworkSpec {
 pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
     check::dns_name("spec.name", &spec.name)?;
     if is_predefined(&spec.name) {
-        return Err(Error::invalid(
-            "spec.name",
-            format!(
-                "operation is not permitted on predefined {} network",
-                spec.name
-            ),
-        )
-        .hint("every host has a network with that name; choose another name"));
+        let message = format!(
+            "operation is not permitted on predefined {} network",
+            spec.name
+        );
+        return Err(Error::invalid("spec.name", message)
+            .hint("every host has a network with that name; choose another name"));
     }
     check::labels("spec.labels", &spec.labels)?;
     if !spec.driver.is_empty() && spec.driver != DRIVER {
-        return Err(Error::new(
-            Code::Unsupported,
-            format!(
-                "driver {:?} creates single-host networks, not swarm networks",
-                spec.driver
-            ),
-        )
-        .at("spec.driver")
-        .hint("omit the driver, or use overlay"));
+        let message = format!(
+            "driver {:?} creates single-host networks, not swarm networks",
+            spec.driver
+        );
+        return Err(Error::new(Code::Unsupported, message)
+            .at("spec.driver")
+            .hint("omit the driver, or use overlay"));
     }
     if spec.ingress && (spec.attachable || spec.internal) {
         let (field, what) = if spec.attachable {
@@ -83,22 +79,18 @@ pub fn validate(spec: &NetworkSpec) -> Result<Vec<String>> {
         } else {
             ("spec.internal", "internal")
         };
-        return Err(Error::invalid(
-            field,
-            format!(
-                "an ingress network cannot be {what}: it only carries traffic for published ports"
-            ),
-        ));
+        let message = format!(
+            "an ingress network cannot be {what}: it only carries traffic for published ports"
+        );
+        return Err(Error::invalid(field, message));
     }
     for (i, wanted) in spec.subnets.iter().enumerate() {
         let field = format!("spec.subnets[{i}]");
         let mut before = spec.subnets.iter().take(i);
         if before.any(|other| is_ipv6(other) == is_ipv6(wanted)) {
-            return Err(Error::invalid(
-                field,
-                "is one too many: a network has at most one IPv4 and one IPv6 subnet",
-            )
-            .hint("use one subnet that is large enough, or several networks"));
+            let message = "is one too many: a network has at most one IPv4 and one IPv6 subnet";
+            return Err(Error::invalid(field, message)
+                .hint("use one subnet that is large enough, or several networks"));
         }
         canonical_subnet(&field, wanted)?;
     }
@@ -119,10 +111,8 @@ fn validate_options(spec: &NetworkSpec) -> Result<Vec<String>> {
             MTU => {
                 let mtu = value.parse().ok().filter(|v| (least..=MTU_MAX).contains(v));
                 if mtu.is_none() {
-                    return Err(Error::invalid(
-                        format!("spec.options[{key:?}]"),
-                        format!("{value:?} is not between {least} and {MTU_MAX} bytes"),
-                    ));
+                    let message = format!("{value:?} is not between {least} and {MTU_MAX} bytes");
+                    return Err(Error::invalid(format!("spec.options[{key:?}]"), message));
                 }
             }
             _ => warnings.push(format!("option {key} has no effect on overlay networks")),

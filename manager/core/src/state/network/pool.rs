@@ -25,21 +25,17 @@ const NEIGHBOURHOOD_BITS: u8 = 16;
 /// Validates address pools and the data path port.
 pub fn validate_pools(spec: &ClusterSpec) -> Result<()> {
     if spec.address_pools.len() > POOLS_MAX {
-        return Err(Error::invalid(
-            "address_pools",
-            format!("has more than {POOLS_MAX} pools"),
-        ));
+        let message = format!("has more than {POOLS_MAX} pools");
+        return Err(Error::invalid("address_pools", message));
     }
     let bits = match spec.subnet_bits {
         0 => SUBNET_BITS_DEFAULT,
         bits => bits,
     };
     if !(u32::from(BITS_MIN)..=u32::from(BITS_MAX)).contains(&bits) {
-        return Err(Error::invalid(
-            "subnet_bits",
-            format!("subnet size is out of range: {bits}"),
-        )
-        .hint(format!("it must be between {BITS_MIN} and {BITS_MAX}")));
+        let message = format!("subnet size is out of range: {bits}");
+        return Err(Error::invalid("subnet_bits", message)
+            .hint(format!("it must be between {BITS_MIN} and {BITS_MAX}")));
     }
     let mut before: Vec<Ipv4Net> = Vec::new();
     for (i, text) in spec.address_pools.iter().enumerate() {
@@ -60,10 +56,8 @@ pub fn validate_pools(spec: &ClusterSpec) -> Result<()> {
     }
     let port = spec.data_path_port;
     if port != 0 && !DATA_PATH_PORTS.contains(&port) {
-        return Err(Error::invalid(
-            "data_path_port",
-            format!("Datapath port number is not in valid range (1024-49151) : {port}"),
-        ));
+        let message = format!("Datapath port number is not in valid range (1024-49151) : {port}");
+        return Err(Error::invalid("data_path_port", message));
     }
     Ok(())
 }

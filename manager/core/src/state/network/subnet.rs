@@ -24,10 +24,8 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
     let net = parse_ipv4_cidr(&at, &wanted.subnet)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
-        return Err(Error::invalid(
-            at,
-            format!("{net} is not between /{BITS_MIN} and /{BITS_MAX}"),
-        ));
+        let message = format!("{net} is not between /{BITS_MIN} and /{BITS_MAX}");
+        return Err(Error::invalid(at, message));
     }
     let first = net.network();
     if first.is_loopback()
@@ -35,10 +33,8 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
         || first.is_link_local()
         || first.octets()[0] == 0
     {
-        return Err(
-            Error::invalid(at, format!("{net} is a special-purpose range"))
-                .hint("use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"),
-        );
+        let hint = "use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16";
+        return Err(Error::invalid(at, format!("{net} is a special-purpose range")).hint(hint));
     }
     with_gateway(field, wanted, net.into(), EXAMPLE)
 }
@@ -60,10 +56,8 @@ pub(super) fn with_gateway(
         };
         let is_broadcast = addr.is_ipv4() && addr == net.broadcast();
         if !net.contains(&addr) || addr == net.network() || is_broadcast {
-            return Err(Error::invalid(
-                field,
-                format!("{addr} is not a usable address in {net}"),
-            ));
+            let message = format!("{addr} is not a usable address in {net}");
+            return Err(Error::invalid(field, message));
         }
         Ok(addr)
     };
@@ -117,10 +111,8 @@ where
     })?;
     let (said, whole) = (net.into(), net.into().trunc());
     if said != whole {
-        return Err(
-            Error::invalid(field, format!("{said} is a host address in {whole}"))
-                .hint(format!("say {whole}")),
-        );
+        let message = format!("{said} is a host address in {whole}");
+        return Err(Error::invalid(field, message).hint(format!("say {whole}")));
     }
     Ok(net)
 }
@@ -144,15 +136,13 @@ pub fn check_overlap(world: &World, subnet: &Subnet, field: &str) -> Result<()> 
     }
     for node in world.nodes() {
         if let Some(addr) = host_addrs(node).find(|addr| net.contains(addr)) {
-            return Err(Error::invalid(
-                field,
-                format!(
-                    "{net} contains the address of node {} ({addr}): tasks could not reach that \
-                     node",
-                    node.hostname()
-                ),
-            )
-            .hint("omit the subnet to have a free one allocated"));
+            let message = format!(
+                "{net} contains the address of node {} ({addr}): tasks could not reach that \
+                 node",
+                node.hostname()
+            );
+            let hint = "omit the subnet to have a free one allocated";
+            return Err(Error::invalid(field, message).hint(hint));
         }
     }
     Ok(())

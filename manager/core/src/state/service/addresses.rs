@@ -71,11 +71,9 @@ fn validate_virtual_addr(at: &str, spec: &ServiceSpec) -> Result<()> {
 fn validate_task_addrs(at: &str, attachment: &NetworkAttachment, spec: &ServiceSpec) -> Result<()> {
     let field = format!("{at}.addrs");
     if !matches!(spec.mode, None | Some(Mode::Replicated(_))) {
-        return Err(Error::invalid(
-            field,
-            "tasks of a global service or a job have no slots to assign addresses to",
-        )
-        .hint("set the service's virtual address instead (vip), or use replicated mode"));
+        let message = "tasks of a global service or a job have no slots to assign addresses to";
+        return Err(Error::invalid(field, message)
+            .hint("set the service's virtual address instead (vip), or use replicated mode"));
     }
     let has = u64::try_from(attachment.addrs.len()).unwrap_or(u64::MAX);
     let replicas = spec.replicas();

@@ -21,10 +21,8 @@ pub(super) fn validate(task: &TaskSpec, warnings: &mut Vec<String>) -> Result<()
         let name = format!("{field}.name");
         check::dns_name(&name, &companion.name)?;
         if !names.insert(companion.name.as_str()) {
-            return Err(Error::invalid(
-                name,
-                format!("duplicate container name {}", companion.name),
-            ));
+            let message = format!("duplicate container name {}", companion.name);
+            return Err(Error::invalid(name, message));
         }
         validate_companion(&field, companion, warnings)?;
     }
@@ -54,10 +52,8 @@ fn validate_companion(
         .hint(format!("set task.container.{name}")));
     }
     if kind == CompanionKind::Init && spec.health.is_some() {
-        return Err(Error::invalid(
-            format!("{at}.health"),
-            "an init container cannot have a health check: it is done when it exits",
-        ));
+        let message = "an init container cannot have a health check: it is done when it exits";
+        return Err(Error::invalid(format!("{at}.health"), message));
     }
     Ok(())
 }

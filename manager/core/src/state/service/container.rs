@@ -34,13 +34,11 @@ pub(super) fn validate(
     validate_texts(&at("args"), &spec.args)?;
     validate_env(&at("env"), &spec.env)?;
     if !spec.dir.is_empty() && !spec.dir.starts_with('/') {
-        return Err(Error::invalid(
-            at("dir"),
-            format!(
-                "the working directory {:?} is not an absolute path",
-                spec.dir
-            ),
-        ));
+        let message = format!(
+            "the working directory {:?} is not an absolute path",
+            spec.dir
+        );
+        return Err(Error::invalid(at("dir"), message));
     }
     check::text(&at("dir"), &spec.dir)?;
     validate_user(&at("user"), &spec.user)?;
@@ -85,9 +83,8 @@ fn validate_env(field: &str, env: &[String]) -> Result<()> {
         check::text(&at, variable)?;
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         if name.is_empty() {
-            return Err(
-                Error::invalid(at, format!("{variable:?} has no name")).hint("use NAME=value")
-            );
+            let message = format!("{variable:?} has no name");
+            return Err(Error::invalid(at, message).hint("use NAME=value"));
         }
         placeholder::validate(&at, value)?;
     }
@@ -102,10 +99,8 @@ fn validate_user(field: &str, user: &str) -> Result<()> {
     check::word(field, user)?;
     let (name, group) = user.split_once(':').unwrap_or((user, "0"));
     if name.is_empty() || group.is_empty() || group.contains(':') {
-        return Err(
-            Error::invalid(field, format!("{user:?} is not a valid user"))
-                .hint("use a name or UID, optionally followed by a colon and a group or GID"),
-        );
+        let hint = "use a name or UID, optionally followed by a colon and a group or GID";
+        return Err(Error::invalid(field, format!("{user:?} is not a valid user")).hint(hint));
     }
     Ok(())
 }
@@ -116,10 +111,8 @@ fn validate_shm_size(field: &str, spec: &ContainerSpec) -> Result<()> {
         return Ok(());
     };
     if !(0..=SHM_BYTES_MAX).contains(&size) {
-        return Err(Error::invalid(
-            at,
-            format!("must be between 0 (engine default) and 1PiB, got {size}"),
-        ));
+        let message = format!("must be between 0 (engine default) and 1PiB, got {size}");
+        return Err(Error::invalid(at, message));
     }
     let mounted = |mount: &&Mount| check::clean_path(&mount.target) == "/dev/shm";
     match spec.mounts.iter().position(|mount| mounted(&mount)) {
@@ -148,10 +141,9 @@ fn validate_hostname(field: &str, hostname: &str) -> Result<()> {
     };
     // 64 characters are the kernel's limit.
     if hostname.len() > 64 || !hostname.split('.').all(label) {
-        return Err(
-            Error::invalid(field, format!("{hostname:?} is not a valid host name"))
-                .hint("use letters, digits, - and dots; at most 64 characters"),
-        );
+        let message = format!("{hostname:?} is not a valid host name");
+        return Err(Error::invalid(field, message)
+            .hint("use letters, digits, - and dots; at most 64 characters"));
     }
     Ok(())
 }
@@ -202,20 +194,16 @@ fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
         (Some("NONE"), _) => return Err(Error::invalid(at, "NONE takes no arguments")),
         (Some("CMD-SHELL"), 2) => {}
         (Some("CMD-SHELL"), _) => {
-            return Err(Error::invalid(
-                at,
-                "CMD-SHELL must be followed by one command line",
-            ));
+            let message = "CMD-SHELL must be followed by one command line";
+            return Err(Error::invalid(at, message));
         }
         (Some("CMD"), 2..) => {}
         (Some("CMD"), _) => return Err(Error::invalid(at, "CMD must be followed by a command")),
         (Some("HTTP" | "TCP"), _) => validate_network_probe(&at, &health.test)?,
         (Some(other), _) => {
-            return Err(Error::invalid(
-                format!("{at}[0]"),
-                format!("unknown health check type {other:?}"),
-            )
-            .hint("valid values: NONE, CMD, CMD-SHELL, HTTP, TCP"));
+            let message = format!("unknown health check type {other:?}");
+            return Err(Error::invalid(format!("{at}[0]"), message)
+                .hint("valid values: NONE, CMD, CMD-SHELL, HTTP, TCP"));
         }
     }
     for (name, value) in [
@@ -227,10 +215,8 @@ fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
         check::duration_at_least(&format!("{field}.{name}"), value, HEALTH_DURATION_NS_MIN)?;
     }
     if !(0..=i64::from(i32::MAX)).contains(&health.retries) {
-        return Err(Error::invalid(
-            format!("{field}.retries"),
-            "must not be negative",
-        ));
+        let message = "must not be negative";
+        return Err(Error::invalid(format!("{field}.retries"), message));
     }
     Ok(())
 }
@@ -243,11 +229,8 @@ fn validate_hosts(field: &str, hosts: &[String]) -> Result<()> {
         let address = parts.next().unwrap_or_default();
         let valid = address == "host-gateway" || address.parse::<IpAddr>().is_ok();
         if !valid || parts.next().is_none() || line.chars().any(char::is_control) {
-            return Err(Error::invalid(
-                at,
-                format!("expected an address and a host name, got {line:?}"),
-            )
-            .hint("for example \"10.0.0.7 db\""));
+            let message = format!("expected an address and a host name, got {line:?}");
+            return Err(Error::invalid(at, message).hint("for example \"10.0.0.7 db\""));
         }
     }
     Ok(())
@@ -256,10 +239,8 @@ fn validate_hosts(field: &str, hosts: &[String]) -> Result<()> {
 fn validate_dns(field: &str, dns: &DnsConfig) -> Result<()> {
     for (i, server) in dns.nameservers.iter().enumerate() {
         if server.parse::<IpAddr>().is_err() {
-            return Err(Error::invalid(
-                format!("{field}.nameservers[{i}]"),
-                format!("{server:?} is not an IP address"),
-            ));
+            let message = format!("{server:?} is not an IP address");
+            return Err(Error::invalid(format!("{field}.nameservers[{i}]"), message));
         }
     }
     validate_words(&format!("{field}.search"), &dns.search)?;
@@ -282,9 +263,6 @@ fn validate_registry_auth(field: &str, auth: &str) -> Result<()> {
     if is_object && auth.len() <= REGISTRY_AUTH_BYTES_MAX {
         return Ok(());
     }
-    Err(Error::invalid(
-        field,
-        "is not a base64-encoded JSON object with credentials",
-    )
-    .hint("use the format of Docker's X-Registry-Auth header"))
+    let message = "is not a base64-encoded JSON object with credentials";
+    Err(Error::invalid(field, message).hint("use the format of Docker's X-Registry-Auth header"))
 }

@@ -43,20 +43,15 @@ pub(super) fn validate(
         let mode: PortMode = check::parse_enum(&format!("{at}.mode"), port.mode)?;
         validate_port_number(&format!("{at}.target_port"), port.target_port)?;
         if port.published_port > PORT_MAX {
-            return Err(Error::invalid(
-                format!("{at}.published_port"),
-                format!(
-                    "{} is not a valid port: must be 1 to {PORT_MAX}, or 0 to have one assigned",
-                    port.published_port
-                ),
-            ));
+            let message = format!(
+                "{} is not a valid port: must be 1 to {PORT_MAX}, or 0 to have one assigned",
+                port.published_port
+            );
+            return Err(Error::invalid(format!("{at}.published_port"), message));
         }
         if mode == PortMode::Ingress && resolution == EndpointMode::Dnsrr {
-            return Err(Error::invalid(
-                format!("{at}.mode"),
-                "port published with ingress mode can't be used with dnsrr mode",
-            )
-            .hint(format!(
+            let message = "port published with ingress mode can't be used with dnsrr mode";
+            return Err(Error::invalid(format!("{at}.mode"), message).hint(format!(
                 "publish it on the nodes that run the tasks: mode=host,target={},published={}",
                 port.target_port, port.published_port
             )));
@@ -90,14 +85,12 @@ pub(super) fn validate(
     let most = CHOSEN_PORTS.count();
     if let Some((protocol, count)) = chosen.into_iter().find(|(_, count)| *count > most) {
         let protocol = protocol.word();
-        return Err(Error::invalid(
-            format!("{field}.ports"),
-            format!(
-                "has {count} {protocol} ports without a published port; at most {most} can be \
-                 assigned automatically, {first} to {last}"
-            ),
-        )
-        .hint("specify the published ports"));
+        let message = format!(
+            "has {count} {protocol} ports without a published port; at most {most} can be \
+             assigned automatically, {first} to {last}"
+        );
+        let hint = "specify the published ports";
+        return Err(Error::invalid(format!("{field}.ports"), message).hint(hint));
     }
     validate_virtual_ports(field, endpoint, resolution)
 }
@@ -263,23 +256,20 @@ pub fn check_ports_free(world: &World, id: &str, spec: &ServiceSpec) -> Result<(
             } else {
                 "a host-published port"
             };
-            return Err(Error::invalid(
-                at,
-                format!(
-                    "port '{}' is already in use by service '{}' ({}) as {how}",
-                    port.published_port,
-                    other.name(),
-                    other.id()
-                ),
-            )
-            .hint("publish another port, or 0 to have one assigned"));
+            let message = format!(
+                "port '{}' is already in use by service '{}' ({}) as {how}",
+                port.published_port,
+                other.name(),
+                other.id()
+            );
+            let hint = "publish another port, or 0 to have one assigned";
+            return Err(Error::invalid(at, message).hint(hint));
         }
     }
     if has_ingress_port(spec.endpoint.as_ref()) && world.ingress().is_none() {
         let message = "service needs ingress network, but no ingress network is present";
-        return Err(Error::precondition(message)
-            .at("endpoint.ports")
-            .hint("create one: skep network create --ingress ingress"));
+        let hint = "create one: skep network create --ingress ingress";
+        return Err(Error::precondition(message).at("endpoint.ports").hint(hint));
     }
     Ok(())
 }

@@ -37,14 +37,11 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
             }
             if let Some((_, other_word, name)) = targets.get(&path) {
                 let what = if *other_word == word { word } else { "file" };
-                return Err(Error::invalid(
-                    target,
-                    format!(
-                        "{what} references '{name}' and '{}' have a conflicting target: '{path}'",
-                        reference.name
-                    ),
-                )
-                .hint("change or remove one of them"));
+                let message = format!(
+                    "{what} references '{name}' and '{}' have a conflicting target: '{path}'",
+                    reference.name
+                );
+                return Err(Error::invalid(target, message).hint("change or remove one of them"));
             }
             targets.insert(path, (target, word, reference.name.clone()));
         }
@@ -56,11 +53,8 @@ pub(super) fn validate(field: &str, spec: &ContainerSpec) -> Result<()> {
         let after = (Bound::Included(folder.as_str()), Bound::Unbounded);
         let next = targets.range::<str, _>(after).next();
         if let Some((_, (target, ..))) = next.filter(|(inner, _)| inner.starts_with(&folder)) {
-            return Err(check::conflict(
-                target,
-                other,
-                format!("uses {path}, but one needs a directory there and the other a file"),
-            ));
+            let what = format!("uses {path}, but one needs a directory there and the other a file");
+            return Err(check::conflict(target, other, what));
         }
     }
     for (i, mount) in spec.mounts.iter().enumerate() {
@@ -85,10 +79,8 @@ fn target_path(word: &str, reference: &FileReference) -> String {
 
 fn validate_reference(at: &str, reference: &FileReference) -> Result<()> {
     if reference.id.is_empty() && reference.name.is_empty() {
-        return Err(Error::invalid(
-            format!("{at}.name"),
-            "malformed reference: a name or an id is required",
-        ));
+        let message = "malformed reference: a name or an id is required";
+        return Err(Error::invalid(format!("{at}.name"), message));
     }
     check::text(&format!("{at}.name"), &reference.name)?;
     let target = format!("{at}.target");
@@ -101,34 +93,26 @@ fn validate_reference(at: &str, reference: &FileReference) -> Result<()> {
         ));
     }
     if reference.target.split('/').any(|part| part == "..") {
-        return Err(Error::invalid(
-            target,
-            format!("{:?} must not contain ..", reference.target),
-        ));
+        let message = format!("{:?} must not contain ..", reference.target);
+        return Err(Error::invalid(target, message));
     }
     if reference.target.ends_with('/') {
-        return Err(Error::invalid(
-            target,
-            format!("{:?} is a directory; specify a file", reference.target),
-        ));
+        let message = format!("{:?} is a directory; specify a file", reference.target);
+        return Err(Error::invalid(target, message));
     }
     for (name, value) in [("uid", &reference.uid), ("gid", &reference.gid)] {
         if !value.is_empty() && value.parse::<u32>().is_err() {
-            return Err(Error::invalid(
-                format!("{at}.{name}"),
-                format!("{value:?} is not a number"),
-            )
-            .hint("use a numeric id: names inside the container cannot be resolved here"));
+            let message = format!("{value:?} is not a number");
+            return Err(Error::invalid(format!("{at}.{name}"), message)
+                .hint("use a numeric id: names inside the container cannot be resolved here"));
         }
     }
     if reference.mode > MODE_MAX {
-        return Err(Error::invalid(
-            format!("{at}.mode"),
-            format!(
-                "{:o} has bits outside the permission mask 7777",
-                reference.mode
-            ),
-        ));
+        let message = format!(
+            "{:o} has bits outside the permission mask 7777",
+            reference.mode
+        );
+        return Err(Error::invalid(format!("{at}.mode"), message));
     }
     Ok(())
 }

@@ -17,18 +17,14 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
         return Ok(());
     }
     if spec.follow_image_ns < INTERVAL_NS_MIN {
-        return Err(Error::invalid(
-            field,
-            "must be at least 30 s, or registries may refuse the requests",
-        )
-        .hint("10m checks every ten minutes; 0 disables checking"));
+        let message = "must be at least 30 s, or registries may refuse the requests";
+        return Err(Error::invalid(field, message)
+            .hint("10m checks every ten minutes; 0 disables checking"));
     }
     if spec.is_job() && spec.schedule.is_none() {
-        return Err(Error::invalid(
-            field,
-            "cannot be set for a job: every new image would run it again",
-        )
-        .hint("with a schedule, the next run uses the new image"));
+        let message = "cannot be set for a job: every new image would run it again";
+        let hint = "with a schedule, the next run uses the new image";
+        return Err(Error::invalid(field, message).hint(hint));
     }
     let Some(container) = spec.container() else {
         return Ok(());
@@ -38,13 +34,9 @@ pub(super) fn validate(spec: &ServiceSpec, warnings: &mut Vec<String>) -> Result
     }
     let image = &container.image;
     if let Some((name, _)) = image.split_once('@') {
-        return Err(Error::invalid(
-            field,
-            format!("has no tag to follow: the image is pinned by digest ({image})"),
-        )
-        .hint(format!(
-            "include the tag: set task.container.image to {name}:latest"
-        )));
+        let message = format!("has no tag to follow: the image is pinned by digest ({image})");
+        let hint = format!("include the tag: set task.container.image to {name}:latest");
+        return Err(Error::invalid(field, message).hint(hint));
     }
     warnings.push(format!(
         "image {image} comes from a manager's engine, not from a registry: there is no tag to \

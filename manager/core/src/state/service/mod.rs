@@ -65,10 +65,8 @@ pub const SPEC_BYTES_MAX: usize = 3 << 18;
 pub fn validate(spec: &ServiceSpec) -> Result<Vec<String>> {
     let bytes = spec.encoded_len();
     if bytes > SPEC_BYTES_MAX {
-        return Err(Error::invalid(
-            "",
-            format!("the spec has {bytes} bytes; at most {SPEC_BYTES_MAX} are allowed"),
-        ));
+        let message = format!("the spec has {bytes} bytes; at most {SPEC_BYTES_MAX} are allowed");
+        return Err(Error::invalid("", message));
     }
     let _allowance = template::TimeBudget::begin();
     check::dns_name("name", &spec.name)?;

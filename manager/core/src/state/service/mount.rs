@@ -46,11 +46,8 @@ pub(super) fn validate(field: &str, mounts: &[Mount]) -> Result<()> {
         let target = check::clean_path(&mount.target);
         let at = format!("{at}.target");
         if let Some(other) = targets.get(&target) {
-            return Err(check::conflict(
-                &at,
-                other,
-                format!("duplicate mount point: {target}"),
-            ));
+            let what = format!("duplicate mount point: {target}");
+            return Err(check::conflict(&at, other, what));
         }
         targets.insert(target, at);
     }
@@ -60,19 +57,15 @@ pub(super) fn validate(field: &str, mounts: &[Mount]) -> Result<()> {
 fn validate_mount(at: &str, mount: &Mount) -> Result<()> {
     let (source, target) = (format!("{at}.source"), format!("{at}.target"));
     let Ok(kind) = MountType::try_from(mount.r#type) else {
-        return Err(Error::invalid(
-            format!("{at}.type"),
-            format!("unsupported value {}", mount.r#type),
-        )
-        .hint("valid values: bind, volume, tmpfs"));
+        let message = format!("unsupported value {}", mount.r#type);
+        let hint = "valid values: bind, volume, tmpfs";
+        return Err(Error::invalid(format!("{at}.type"), message).hint(hint));
     };
     check::absolute_path(&target, &mount.target)?;
     placeholder::validate(&target, &mount.target)?;
     if check::clean_path(&mount.target) == "/" {
-        return Err(Error::invalid(
-            target,
-            "cannot mount over the container's root directory",
-        ));
+        let message = "cannot mount over the container's root directory";
+        return Err(Error::invalid(target, message));
     }
     check::text(&source, &mount.source)?;
     placeholder::validate(&source, &mount.source)?;
@@ -94,11 +87,8 @@ fn validate_bind_source(field: &str, source: &str) -> Result<()> {
         return Ok(());
     }
     if !source.starts_with('/') {
-        return Err(Error::invalid(
-            field,
-            format!("invalid bind mount source, must be an absolute path: {source:?}"),
-        )
-        .hint("for a named volume use type=volume"));
+        let message = format!("invalid bind mount source, must be an absolute path: {source:?}");
+        return Err(Error::invalid(field, message).hint("for a named volume use type=volume"));
     }
     Ok(())
 }
@@ -112,11 +102,8 @@ fn validate_volume_source(field: &str, source: &str) -> Result<()> {
     if source.len() >= 2 && starts_well && source.bytes().all(inner) {
         return Ok(());
     }
-    Err(
-        Error::invalid(field, format!("{source:?} is not a valid volume name")).hint(
-            "a volume name is two or more letters, digits, _ . or -; for a path use type=bind",
-        ),
-    )
+    let hint = "a volume name is two or more letters, digits, _ . or -; for a path use type=bind";
+    Err(Error::invalid(field, format!("{source:?} is not a valid volume name")).hint(hint))
 }
 
 /// Fails on options of another type of mount, which must be mistakes.
@@ -150,19 +137,15 @@ fn reject_foreign_options(at: &str, kind: MountType, mount: &Mount) -> Result<()
             continue;
         }
         if let Some((name, _)) = fields.iter().find(|(_, set)| *set) {
-            return Err(Error::invalid(
-                format!("{at}.{name}"),
-                format!("only applies to {article} mount, but {at}.type is different"),
-            ));
+            let message = format!("only applies to {article} mount, but {at}.type is different");
+            return Err(Error::invalid(format!("{at}.{name}"), message));
         }
     }
     let consistency = mount.consistency.as_str();
     if !CONSISTENCIES.contains(&consistency) {
-        return Err(Error::invalid(
-            format!("{at}.consistency"),
-            format!("unsupported value {consistency:?}"),
-        )
-        .hint("valid values: default, consistent, cached, delegated"));
+        let message = format!("unsupported value {consistency:?}");
+        return Err(Error::invalid(format!("{at}.consistency"), message)
+            .hint("valid values: default, consistent, cached, delegated"));
     }
     match kind {
         MountType::Bind => validate_bind_options(at, mount),
@@ -173,11 +156,9 @@ fn reject_foreign_options(at: &str, kind: MountType, mount: &Mount) -> Result<()
 
 fn validate_bind_options(at: &str, mount: &Mount) -> Result<()> {
     if !PROPAGATIONS.contains(&mount.propagation.as_str()) {
-        return Err(Error::invalid(
-            format!("{at}.propagation"),
-            format!("unknown propagation mode {:?}", mount.propagation),
-        )
-        .hint("valid values: private, rprivate, shared, rshared, slave, rslave"));
+        let message = format!("unknown propagation mode {:?}", mount.propagation);
+        return Err(Error::invalid(format!("{at}.propagation"), message)
+            .hint("valid values: private, rprivate, shared, rshared, slave, rslave"));
     }
     let (non, writable, force) = (
         ("non_recursive", mount.non_recursive),
@@ -216,10 +197,9 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
     let kind = format!("{at}.volume_kind");
     match VolumeKind::try_from(mount.volume_kind) {
         Err(_) => {
-            return Err(
-                Error::invalid(kind, format!("unknown volume kind {}", mount.volume_kind))
-                    .hint("valid values: single, per-node, shared"),
-            );
+            let message = format!("unknown volume kind {}", mount.volume_kind);
+            let hint = "valid values: single, per-node, shared";
+            return Err(Error::invalid(kind, message).hint(hint));
         }
         Ok(VolumeKind::Single | VolumeKind::Shared) if !is_tracked(mount) => {
             return Err(Error::invalid(
@@ -251,11 +231,8 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
     let at_subpath = format!("{at}.volume_subpath");
     check::text(&at_subpath, subpath)?;
     if subpath.starts_with('/') || subpath.split('/').any(|part| part == "..") {
-        return Err(Error::invalid(
-            at_subpath,
-            format!("{subpath:?} is not a path inside the volume"),
-        )
-        .hint("use a relative path without .."));
+        let message = format!("{subpath:?} is not a path inside the volume");
+        return Err(Error::invalid(at_subpath, message).hint("use a relative path without .."));
     }
     if mount.source.is_empty() {
         return Err(check::contradiction(
@@ -269,22 +246,18 @@ fn validate_volume_options(at: &str, mount: &Mount) -> Result<()> {
 
 fn validate_tmpfs_options(at: &str, mount: &Mount) -> Result<()> {
     if !(0..=TMPFS_BYTES_MAX).contains(&mount.tmpfs_size_bytes) {
-        return Err(Error::invalid(
-            format!("{at}.tmpfs_size_bytes"),
-            format!(
-                "is {}; must be between 0 (half of the host's memory) and 1PiB",
-                mount.tmpfs_size_bytes
-            ),
-        ));
+        let message = format!(
+            "is {}; must be between 0 (half of the host's memory) and 1PiB",
+            mount.tmpfs_size_bytes
+        );
+        return Err(Error::invalid(format!("{at}.tmpfs_size_bytes"), message));
     }
     if mount.tmpfs_mode > MODE_MAX {
-        return Err(Error::invalid(
-            format!("{at}.tmpfs_mode"),
-            format!(
-                "{:o} has bits outside the permission mask 7777",
-                mount.tmpfs_mode
-            ),
-        ));
+        let message = format!(
+            "{:o} has bits outside the permission mask 7777",
+            mount.tmpfs_mode
+        );
+        return Err(Error::invalid(format!("{at}.tmpfs_mode"), message));
     }
     let field = format!("{at}.tmpfs_options");
     check::text(&field, &mount.tmpfs_options)?;

@@ -30,16 +30,12 @@ pub(super) fn validate(field: &str, attachments: &[NetworkAttachment]) -> Result
             .hint("remove one of them"));
         }
         if network::is_predefined(name) && !attachment.aliases.is_empty() {
-            return Err(Error::invalid(
-                format!("{at}.aliases"),
-                format!("the engine's network {name} does not support aliases"),
-            ));
+            let message = format!("the engine's network {name} does not support aliases");
+            return Err(Error::invalid(format!("{at}.aliases"), message));
         }
         if attachment.aliases.len() > ALIASES_MAX {
-            return Err(Error::invalid(
-                format!("{at}.aliases"),
-                format!("has more than {ALIASES_MAX} names"),
-            ));
+            let message = format!("has more than {ALIASES_MAX} names");
+            return Err(Error::invalid(format!("{at}.aliases"), message));
         }
         for (j, alias) in attachment.aliases.iter().enumerate() {
             validate_alias(&format!("{at}.aliases[{j}]"), alias)?;
@@ -61,13 +57,11 @@ pub(super) fn validate_ports(
         return Ok(());
     };
     if network::has_ingress_port(endpoint) {
-        return Err(Error::invalid(
-            "endpoint.ports",
-            format!(
-                "tasks on the engine's network {own} have no address to forward published ports to"
-            ),
-        )
-        .hint("omit the ports: on the host network, tasks listen directly on the host's ports"));
+        let message = format!(
+            "tasks on the engine's network {own} have no address to forward published ports to"
+        );
+        let hint = "omit the ports: on the host network, tasks listen directly on the host's ports";
+        return Err(Error::invalid("endpoint.ports", message).hint(hint));
     }
     if endpoint.is_some_and(|e| !e.ports.is_empty()) {
         warnings.push(format!(

@@ -46,13 +46,11 @@ pub(super) fn validate(
         check::text(&format!("{at}.os"), &platform.os)?;
     }
     if !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&wanted.priority) {
-        return Err(Error::invalid(
-            format!("{field}.priority"),
-            format!(
-                "is {}; must be between -{PRIORITY_MAX} and {PRIORITY_MAX}",
-                wanted.priority
-            ),
-        ));
+        let message = format!(
+            "is {}; must be between -{PRIORITY_MAX} and {PRIORITY_MAX}",
+            wanted.priority
+        );
+        return Err(Error::invalid(format!("{field}.priority"), message));
     }
     check::parse_enum::<PlacementStrategy>(&at("strategy"), wanted.strategy)?;
     validate_preferences(&at("spread_over"), &wanted.spread_over, warnings)?;
@@ -105,10 +103,8 @@ fn validate_label_key(field: &str, text: &str) -> Result<()> {
     if is_label_key(text) && !text.chars().any(|c| c.is_whitespace() || c.is_control()) {
         return Ok(());
     }
-    Err(
-        Error::invalid(field, format!("{text:?} is not a node label"))
-            .hint("use node.labels.NAME or engine.labels.NAME"),
-    )
+    let message = format!("{text:?} is not a node label");
+    Err(Error::invalid(field, message).hint("use node.labels.NAME or engine.labels.NAME"))
 }
 
 fn validate_affinities(field: &str, rules: &[Affinity]) -> Result<()> {
@@ -146,10 +142,8 @@ pub(super) fn validate_generic(task: &TaskSpec) -> Result<()> {
         let at = format!("{field}[{i}]");
         validate_resource_kind(&format!("{at}.kind"), &wanted.kind)?;
         if !kinds.insert(&wanted.kind) {
-            return Err(Error::invalid(
-                format!("{at}.kind"),
-                format!("{} is listed twice", wanted.kind),
-            ));
+            let message = format!("{} is listed twice", wanted.kind);
+            return Err(Error::invalid(format!("{at}.kind"), message));
         }
         if !wanted.names.is_empty() {
             validate_resource_names(&at, wanted)?;
@@ -158,24 +152,19 @@ pub(super) fn validate_generic(task: &TaskSpec) -> Result<()> {
             }
         }
         if !(1..=GENERIC_COUNT_MAX).contains(&wanted.count) {
-            return Err(Error::invalid(
-                format!("{at}.count"),
-                format!(
-                    "is {}; must be between 1 and {GENERIC_COUNT_MAX}",
-                    wanted.count
-                ),
-            ));
+            let message = format!(
+                "is {}; must be between 1 and {GENERIC_COUNT_MAX}",
+                wanted.count
+            );
+            return Err(Error::invalid(format!("{at}.count"), message));
         }
     }
     let Some(gpus) = &task.gpus else {
         return Ok(());
     };
     if kinds.iter().any(|kind| *kind == GPU_KIND) {
-        return Err(check::conflict(
-            "task.gpus",
-            field,
-            format!("requests resources of kind {GPU_KIND}"),
-        ));
+        let what = format!("requests resources of kind {GPU_KIND}");
+        return Err(check::conflict("task.gpus", field, what));
     }
     self::validate_gpus("task.gpus", gpus)
 }
@@ -200,14 +189,11 @@ fn validate_gpus(field: &str, wanted: &GpuRequest) -> Result<()> {
         if wanted.count == -1 || (1..=GPUS_MAX).contains(&wanted.count) {
             return Ok(());
         }
-        return Err(Error::invalid(
-            format!("{field}.count"),
-            format!(
-                "is {}; must be between 1 and {GPUS_MAX}, or -1 for all",
-                wanted.count
-            ),
-        )
-        .hint(hint));
+        let message = format!(
+            "is {}; must be between 1 and {GPUS_MAX}, or -1 for all",
+            wanted.count
+        );
+        return Err(Error::invalid(format!("{field}.count"), message).hint(hint));
     }
     if wanted.count != 0 {
         return Err(check::conflict(

@@ -66,13 +66,11 @@ pub(super) fn validate_resources(
         validate_cpus(&format!("{field}.limits.nano_cpus"), limits.nano_cpus)?;
         validate_memory(&format!("{field}.limits.memory_bytes"), limits.memory_bytes)?;
         if !(0..=PIDS_MAX).contains(&limits.pids) {
-            return Err(Error::invalid(
-                format!("{field}.limits.pids"),
-                format!(
-                    "{} is not between 0 (no limit) and {PIDS_MAX}, the kernel's limit",
-                    limits.pids
-                ),
-            ));
+            let message = format!(
+                "{} is not between 0 (no limit) and {PIDS_MAX}, the kernel's limit",
+                limits.pids
+            );
+            return Err(Error::invalid(format!("{field}.limits.pids"), message));
         }
         validate_swap(&format!("{field}.limits"), limits)?;
         limit = (limits.nano_cpus, limits.memory_bytes);
@@ -102,10 +100,8 @@ fn validate_swap(field: &str, limits: &ResourceLimits) -> Result<()> {
     let at = format!("{field}.swap_bytes");
     if let Some(bytes) = limits.swap_bytes {
         if !(-1..=MEMORY_BYTES_MAX).contains(&bytes) {
-            return Err(Error::invalid(
-                at,
-                format!("{bytes} is not between 0 and 1PiB, or -1 for no limit"),
-            ));
+            let message = format!("{bytes} is not between 0 and 1PiB, or -1 for no limit");
+            return Err(Error::invalid(at, message));
         }
         if limits.memory_bytes == 0 {
             return Err(check::contradiction(
@@ -133,10 +129,8 @@ fn validate_cpus(field: &str, value: i64) -> Result<()> {
     } else {
         "Must be between 0.001 and 1000000"
     };
-    Err(Error::invalid(
-        field,
-        format!("invalid cpu value {}: {at_least}", format_billionths(value)),
-    ))
+    let message = format!("invalid cpu value {}: {at_least}", format_billionths(value));
+    Err(Error::invalid(field, message))
 }
 
 /// Formats billionths as a decimal: `1500000` becomes `0.0015`. Avoids floats, whose text
@@ -161,10 +155,8 @@ fn validate_memory(field: &str, value: i64) -> Result<()> {
     } else {
         "Must be at least 4MiB"
     };
-    Err(Error::invalid(
-        field,
-        format!("invalid memory value {value}: {range}"),
-    ))
+    let message = format!("invalid memory value {value}: {range}");
+    Err(Error::invalid(field, message))
 }
 
 fn validate_restart(field: &str, policy: &RestartPolicy) -> Result<()> {

@@ -35,26 +35,22 @@ pub(super) fn validate_update(field: &str, config: &UpdateConfig) -> Result<()> 
 pub(super) fn validate_rollback(field: &str, config: &UpdateConfig) -> Result<()> {
     validate_update(field, config)?;
     if config.failure_action() == FailureAction::Rollback {
-        return Err(Error::invalid(
-            format!("{field}.failure_action"),
-            "a failed rollback cannot be rolled back",
-        )
-        .hint(format!(
+        let message = "a failed rollback cannot be rolled back";
+        let hint = format!(
             "valid values: {}, {}",
             FailureAction::Pause.word(),
             FailureAction::Continue.word()
-        )));
+        );
+        return Err(Error::invalid(format!("{field}.failure_action"), message).hint(hint));
     }
     for (name, set) in [
         ("canary", config.canary > 0),
         ("auto_promote", config.auto_promote),
     ] {
         if set {
-            return Err(Error::invalid(
-                format!("{field}.{name}"),
-                "a rollback cannot have canaries: it proceeds automatically",
-            )
-            .hint(format!("omit it, or set update.{name}")));
+            let message = "a rollback cannot have canaries: it proceeds automatically";
+            return Err(Error::invalid(format!("{field}.{name}"), message)
+                .hint(format!("omit it, or set update.{name}")));
         }
     }
     Ok(())
@@ -69,15 +65,13 @@ pub(super) fn validate_restart_delays(field: &str, policy: &RestartPolicy) -> Re
     check::duration(&at, max)?;
     let delay = policy.delay_ns.unwrap_or(RESTART_DELAY_NS_DEFAULT);
     if max < delay {
-        return Err(Error::invalid(
-            at,
-            format!(
-                "is {}, which is below {field}.delay_ns, {}",
-                format_duration(max),
-                format_duration(delay)
-            ),
-        )
-        .hint("raise it or lower the delay; if the two are equal, the delay never grows"));
+        let message = format!(
+            "is {}, which is below {field}.delay_ns, {}",
+            format_duration(max),
+            format_duration(delay)
+        );
+        return Err(Error::invalid(at, message)
+            .hint("raise it or lower the delay; if the two are equal, the delay never grows"));
     }
     Ok(())
 }
@@ -86,14 +80,12 @@ pub(super) fn validate_drain_period(field: &str, container: &ContainerSpec) -> R
     let at = format!("{field}.drain_period_ns");
     check::duration(&at, container.drain_period_ns)?;
     if container.drain_period_ns > DRAIN_PERIOD_NS_MAX {
-        return Err(Error::invalid(
-            at,
-            format!(
-                "is {}; at most {} are allowed",
-                format_duration(container.drain_period_ns),
-                format_duration(DRAIN_PERIOD_NS_MAX)
-            ),
-        ));
+        let message = format!(
+            "is {}; at most {} are allowed",
+            format_duration(container.drain_period_ns),
+            format_duration(DRAIN_PERIOD_NS_MAX)
+        );
+        return Err(Error::invalid(at, message));
     }
     Ok(())
 }

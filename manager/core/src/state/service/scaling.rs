@@ -34,19 +34,15 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
     };
     if !matches!(spec.mode, Some(Mode::Replicated(_)) | None) {
         let what = "determines the number of replicas";
-        return Err(check::conflict("scaling", "mode", what).hint(format!(
-            "a {} service cannot be autoscaled",
-            spec.mode_word()
-        )));
+        let hint = format!("a {} service cannot be autoscaled", spec.mode_word());
+        return Err(check::conflict("scaling", "mode", what).hint(hint));
     }
     validate_bounds(scaling)?;
     validate_metrics(scaling, spec)?;
     check::duration("scaling.window_ns", scaling.window_ns.unwrap_or(0))?;
     if scaling.window_ns.unwrap_or(0) > WINDOW_NS_MAX {
-        return Err(Error::invalid(
-            "scaling.window_ns",
-            "must be at most one day",
-        ));
+        let message = "must be at most one day";
+        return Err(Error::invalid("scaling.window_ns", message));
     }
     validate_scale_to_zero(scaling, spec)?;
     validate_peaks(scaling)
@@ -57,18 +53,14 @@ fn validate_scale_to_zero(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
     let idle_ns = scaling.idle_ns.unwrap_or(IDLE_NS_MIN);
     check::duration("scaling.idle_ns", idle_ns)?;
     if idle_ns < IDLE_NS_MIN {
-        return Err(Error::invalid(
-            "scaling.idle_ns",
-            "must be at least 20 s, so that connections have time to be counted",
-        ));
+        let message = "must be at least 20 s, so that connections have time to be counted";
+        return Err(Error::invalid("scaling.idle_ns", message));
     }
     let timeout_ns = scaling.wake_timeout_ns;
     check::duration("scaling.wake_timeout_ns", timeout_ns.unwrap_or(0))?;
     if timeout_ns == Some(0) || timeout_ns.unwrap_or(0) > WAKE_TIMEOUT_NS_MAX {
-        return Err(Error::invalid(
-            "scaling.wake_timeout_ns",
-            "must be above 0 and at most ten minutes",
-        ));
+        let message = "must be above 0 and at most ten minutes";
+        return Err(Error::invalid("scaling.wake_timeout_ns", message));
     }
     if scaling.min > 0 {
         return Ok(());
@@ -104,19 +96,16 @@ fn validate_bounds(scaling: &Scaling) -> Result<()> {
         return Ok(());
     }
     if scaling.max == 0 {
-        return Err(
-            Error::invalid("scaling.max", "is missing").hint("set the maximum number of replicas")
-        );
+        let hint = "set the maximum number of replicas";
+        return Err(Error::invalid("scaling.max", "is missing").hint(hint));
     }
     check::at_most("scaling.max", scaling.max, REPLICAS_MAX)?;
     if scaling.max < scaling.min {
-        return Err(Error::invalid(
-            "scaling.max",
-            format!(
-                "is {}, which is below scaling.min, {}",
-                scaling.max, scaling.min
-            ),
-        ));
+        let message = format!(
+            "is {}, which is below scaling.min, {}",
+            scaling.max, scaling.min
+        );
+        return Err(Error::invalid("scaling.max", message));
     }
     Ok(())
 }
@@ -127,19 +116,14 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
         ("scaling.memory_percent", scaling.memory_percent),
     ] {
         if percent > PERCENT_MAX {
-            return Err(Error::invalid(
-                field,
-                format!("is {percent}%; at most {PERCENT_MAX}% are allowed"),
-            ));
+            let message = format!("is {percent}%; at most {PERCENT_MAX}% are allowed");
+            return Err(Error::invalid(field, message));
         }
     }
     check::at_most("scaling.connections", scaling.connections, CONNECTIONS_MAX)?;
     if scaling.memory_percent > 0 && memory_base(spec.task.as_ref()).is_none() {
-        return Err(Error::invalid(
-            "scaling.memory_percent",
-            "requires a memory limit or reservation to measure against",
-        )
-        .hint(
+        let message = "requires a memory limit or reservation to measure against";
+        return Err(Error::invalid("scaling.memory_percent", message).hint(
             "set task.resources.limits.memory_bytes or task.resources.reservations.memory_bytes",
         ));
     }
@@ -157,18 +141,13 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
             ));
         }
         if !host.iter().flatten().any(|host| is_plain(host)) || measure.url.contains(['?', '#']) {
-            return Err(Error::invalid(
-                field("url"),
-                format!("{:?} is not a valid server URL", measure.url),
-            )
-            .hint("use http://HOST:9090 or https://HOST"));
+            let message = format!("{:?} is not a valid server URL", measure.url);
+            let hint = "use http://HOST:9090 or https://HOST";
+            return Err(Error::invalid(field("url"), message).hint(hint));
         }
         if !measure.ca.is_empty() && measure.url.starts_with("http://") {
-            return Err(check::conflict(
-                &field("ca"),
-                &field("url"),
-                "determines whether https is used",
-            ));
+            let what = "determines whether https is used";
+            return Err(check::conflict(&field("ca"), &field("url"), what));
         }
         if !measure.user.is_empty() && measure.secret.is_empty() {
             return Err(Error::invalid(field("user"), "has no password")
@@ -182,16 +161,12 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
             check::text(&field(name), text)?;
         }
         if measure.query.trim().is_empty() || measure.query.len() > QUERY_BYTES_MAX {
-            return Err(Error::invalid(
-                field("query"),
-                format!("is empty or longer than {QUERY_BYTES_MAX} bytes"),
-            ));
+            let message = format!("is empty or longer than {QUERY_BYTES_MAX} bytes");
+            return Err(Error::invalid(field("query"), message));
         }
         if !(measure.per_task.is_finite() && measure.per_task > 0.0) {
-            return Err(Error::invalid(
-                field("per_task"),
-                format!("{} is not a positive number", measure.per_task),
-            ));
+            let message = format!("{} is not a positive number", measure.per_task);
+            return Err(Error::invalid(field("per_task"), message));
         }
     }
     let measured = scaling.cpu_percent > 0
@@ -199,11 +174,9 @@ fn validate_metrics(scaling: &Scaling, spec: &ServiceSpec) -> Result<()> {
         || scaling.connections > 0
         || scaling.prometheus.is_some();
     if !measured && scaling.peaks.is_empty() && scaling.min > 0 {
-        return Err(Error::invalid(
-            "scaling",
-            "has no metric, so the number of replicas would never change",
-        )
-        .hint("set a target, such as 70% for scaling.cpu_percent"));
+        let message = "has no metric, so the number of replicas would never change";
+        return Err(Error::invalid("scaling", message)
+            .hint("set a target, such as 70% for scaling.cpu_percent"));
     }
     Ok(())
 }
@@ -215,13 +188,11 @@ fn validate_peaks(scaling: &Scaling) -> Result<()> {
         job::parse_timetable(&field, &peak.cron, &peak.timezone)?;
         // Without a maximum, a service that may scale to zero has a maximum of 1.
         if !(scaling.min..=scaling.max.max(1)).contains(&peak.min) {
-            return Err(Error::invalid(
-                format!("{field}.min"),
-                format!(
-                    "is {}, which is not between scaling.min, {}, and scaling.max, {}",
-                    peak.min, scaling.min, scaling.max
-                ),
-            ));
+            let message = format!(
+                "is {}, which is not between scaling.min, {}, and scaling.max, {}",
+                peak.min, scaling.min, scaling.max
+            );
+            return Err(Error::invalid(format!("{field}.min"), message));
         }
     }
     Ok(())

@@ -97,10 +97,8 @@ pub(super) fn validate(
     validate_sysctls(&at("sysctls"), &spec.sysctls, warnings)?;
     validate_ulimits(&at("ulimits"), &spec.ulimits)?;
     if !OOM_SCORE_ADJ.contains(&spec.oom_score_adj) {
-        return Err(Error::invalid(
-            at("oom_score_adj"),
-            format!("{} is not between -1000 and 1000", spec.oom_score_adj),
-        ));
+        let message = format!("{} is not between -1000 and 1000", spec.oom_score_adj);
+        return Err(Error::invalid(at("oom_score_adj"), message));
     }
     validate_isolation(&at("isolation"), &spec.isolation)?;
     validate_devices(&at("devices"), &spec.devices)?;
@@ -212,32 +210,23 @@ fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
     for (i, ulimit) in ulimits.iter().enumerate() {
         let at = format!("{field}[{i}]");
         if !ULIMITS.contains(&ulimit.name.as_str()) {
-            return Err(Error::invalid(
-                format!("{at}.name"),
-                format!("unknown ulimit {:?}", ulimit.name),
-            )
-            .hint(format!("valid values: {}", ULIMITS.join(", "))));
+            let message = format!("unknown ulimit {:?}", ulimit.name);
+            return Err(Error::invalid(format!("{at}.name"), message)
+                .hint(format!("valid values: {}", ULIMITS.join(", "))));
         }
         for (name, value) in [("soft", ulimit.soft), ("hard", ulimit.hard)] {
             if value < -1 {
-                return Err(Error::invalid(
-                    format!("{at}.{name}"),
-                    "must be -1 (no limit) or greater",
-                ));
+                let message = "must be -1 (no limit) or greater";
+                return Err(Error::invalid(format!("{at}.{name}"), message));
             }
         }
         if ulimit.hard != -1 && (ulimit.soft > ulimit.hard || ulimit.soft == -1) {
-            return Err(Error::invalid(
-                format!("{at}.soft"),
-                format!("{} is above {at}.hard, {}", ulimit.soft, ulimit.hard),
-            ));
+            let message = format!("{} is above {at}.hard, {}", ulimit.soft, ulimit.hard);
+            return Err(Error::invalid(format!("{at}.soft"), message));
         }
         if let Some(other) = named.get(ulimit.name.as_str()) {
-            return Err(check::conflict(
-                &at,
-                other,
-                format!("limits {}", ulimit.name),
-            ));
+            let what = format!("limits {}", ulimit.name);
+            return Err(check::conflict(&at, other, what));
         }
         named.insert(&ulimit.name, at);
     }
@@ -277,10 +266,9 @@ fn validate_devices(field: &str, devices: &[Device]) -> Result<()> {
 fn device_path(at: &str, device: &Device) -> Result<String> {
     let source = format!("{at}.source");
     if !device.source.starts_with('/') {
-        return Err(
-            Error::invalid(source, format!("{:?} is not a device", device.source))
-                .hint("use a path such as /dev/ttyUSB0, or a CDI name such as vendor.com/gpu=0"),
-        );
+        let message = format!("{:?} is not a device", device.source);
+        return Err(Error::invalid(source, message)
+            .hint("use a path such as /dev/ttyUSB0, or a CDI name such as vendor.com/gpu=0"));
     }
     check::absolute_path(&source, &device.source)?;
     if !device.target.is_empty() {
@@ -291,13 +279,11 @@ fn device_path(at: &str, device: &Device) -> Result<String> {
         rest = rest.replacen(letter, "", 1);
     }
     if !rest.is_empty() {
-        return Err(Error::invalid(
-            format!("{at}.permissions"),
-            format!(
-                "{:?} must consist of r, w and m, each at most once",
-                device.permissions
-            ),
-        ));
+        let message = format!(
+            "{:?} must consist of r, w and m, each at most once",
+            device.permissions
+        );
+        return Err(Error::invalid(format!("{at}.permissions"), message));
     }
     let target = if device.target.is_empty() {
         &device.source
@@ -329,21 +315,18 @@ fn validate_privileges(field: &str, privileges: &Privileges) -> Result<()> {
     if let Some(wanted) = &privileges.seccomp {
         let at = format!("{field}.seccomp.mode");
         let Ok(mode) = seccomp::Mode::try_from(wanted.mode) else {
-            return Err(
-                Error::invalid(at, format!("unsupported value {}", wanted.mode))
-                    .hint("valid values: default, unconfined, custom"),
-            );
+            let message = format!("unsupported value {}", wanted.mode);
+            let hint = "valid values: default, unconfined, custom";
+            return Err(Error::invalid(at, message).hint(hint));
         };
         validate_seccomp_profile(field, mode, &wanted.profile)?;
     }
     if let Some(wanted) = &privileges.apparmor
         && app_armor::Mode::try_from(wanted.mode).is_err()
     {
-        return Err(Error::invalid(
-            format!("{field}.apparmor.mode"),
-            format!("unsupported value {}", wanted.mode),
-        )
-        .hint("valid values: default, disabled"));
+        let message = format!("unsupported value {}", wanted.mode);
+        return Err(Error::invalid(format!("{field}.apparmor.mode"), message)
+            .hint("valid values: default, disabled"));
     }
     let Some(label) = &privileges.selinux else {
         return Ok(());

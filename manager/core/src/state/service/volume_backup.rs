@@ -36,32 +36,25 @@ pub(super) fn validate(spec: &ServiceSpec) -> Result<()> {
         let at = format!("{field}.volume");
         let volume = backup.volume.as_str();
         let Some(mount) = mounts.get(volume).filter(|_| !volume.is_empty()) else {
-            return Err(Error::invalid(
-                at,
-                format!("the service does not mount a volume named {volume:?}"),
-            )
-            .hint("use the name from task.container.mounts.source"));
+            let message = format!("the service does not mount a volume named {volume:?}");
+            let hint = "use the name from task.container.mounts.source";
+            return Err(Error::invalid(at, message).hint(hint));
         };
         if is_ephemeral(mount) || !has_stable_name(&mount.source) {
-            return Err(Error::invalid(
-                at,
-                format!(
-                    "{volume} is a different volume for each task, so there is nothing to back up"
-                ),
-            )
-            .hint("name it by slot, as in data-{{.Task.Slot}}"));
+            let message = format!(
+                "{volume} is a different volume for each task, so there is nothing to back up"
+            );
+            let hint = "name it by slot, as in data-{{.Task.Slot}}";
+            return Err(Error::invalid(at, message).hint(hint));
         }
         if !named.insert(volume) {
-            return Err(
-                Error::invalid(at, format!("{volume} has two schedules")).hint("keep one of them")
-            );
+            let message = format!("{volume} has two schedules");
+            return Err(Error::invalid(at, message).hint("keep one of them"));
         }
         parse_timetable(&field, &backup.cron, &backup.timezone)?;
         if let Some(keep) = backup.keep.filter(|keep| !(1..=KEEP_MAX).contains(keep)) {
-            return Err(Error::invalid(
-                format!("{field}.keep"),
-                format!("must be between 1 and {KEEP_MAX}, got {keep}"),
-            ));
+            let message = format!("must be between 1 and {KEEP_MAX}, got {keep}");
+            return Err(Error::invalid(format!("{field}.keep"), message));
         }
         check::text(&format!("{field}.before"), &backup.before)?;
         check::text(&format!("{field}.after"), &backup.after)?;
