@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use skep_proto::Result;
+use skep_proto::id::{NodeId, ServiceId};
 use skep_proto::kube::label_form;
 use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
@@ -25,7 +26,7 @@ type Attributes = BTreeMap<String, String>;
 pub struct EventFilter {
     terms: FilterTerms,
     tasks: bool,
-    /// Ids of the filter's nodes and services, resolved when the filter was made.
+    /// Ids of the filter's nodes and services, or the references that could not be resolved.
     nodes: Vec<String>,
     services: Vec<String>,
 }
@@ -36,8 +37,8 @@ pub struct FilterableEvent {
     /// The event as it is sent.
     pub event: Event,
     labels: BTreeMap<String, String>,
-    node_id: String,
-    service_id: String,
+    node_id: NodeId,
+    service_id: ServiceId,
 }
 
 impl EventFilter {
@@ -223,8 +224,8 @@ fn new_event(
             ..Event::default()
         },
         labels,
-        node_id: String::new(),
-        service_id: String::new(),
+        node_id: NodeId::default(),
+        service_id: ServiceId::default(),
     }
 }
 
@@ -282,7 +283,7 @@ fn new_node_event(node: &Node, action: Action, mut attributes: Attributes) -> Fi
     attributes.insert("name".to_owned(), resolve::node_name(node).to_owned());
     let labels = node.spec.as_ref().map(|s| s.labels.clone());
     FilterableEvent {
-        node_id: node.id().to_owned(),
+        node_id: node.id().into(),
         ..new_event(action, attributes, labels.unwrap_or_default())
     }
 }
@@ -367,7 +368,7 @@ fn service_event(before: Option<&Service>, after: Option<&Service>) -> Option<Fi
     attributes.insert("name".to_owned(), service.name().to_owned());
     let labels = label_form::service_labels(service);
     Some(FilterableEvent {
-        service_id: service.id().to_owned(),
+        service_id: service.id().into(),
         ..new_event(action, attributes, labels)
     })
 }
@@ -400,8 +401,8 @@ fn task_event(before: Option<&Task>, after: Option<&Task>) -> Option<FilterableE
         attributes.insert("node".to_owned(), task.node_id.clone());
     }
     Some(FilterableEvent {
-        node_id: task.node_id.clone(),
-        service_id: task.service_id.clone(),
+        node_id: NodeId::from(&task.node_id),
+        service_id: ServiceId::from(&task.service_id),
         ..new_event(action, attributes, BTreeMap::new())
     })
 }

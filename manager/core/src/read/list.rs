@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_proto::id::{NodeId, ServiceId};
 use skep_proto::kube::label_form::{self, Selection};
 use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
@@ -257,9 +258,9 @@ fn filter_tasks<'a>(
     let states: Vec<&str> = TaskState::ALL.iter().map(|(_, word)| *word).collect();
     terms.check_allowed_values("desired-state", &states)?;
     let of_services = resolve_service_ids(world, terms.values("service"))?;
-    let mut on_nodes = BTreeSet::new();
+    let mut on_nodes: BTreeSet<NodeId> = BTreeSet::new();
     for reference in terms.values("node") {
-        on_nodes.insert(resolve_node(world, view, reference)?.id().to_owned());
+        on_nodes.insert(resolve_node(world, view, reference)?.id().into());
     }
     // Uses the most selective index, because a service or a node has few tasks.
     let candidates: Vec<&Arc<Task>> = if !terms.values("service").is_empty() {
@@ -283,7 +284,7 @@ fn filter_tasks<'a>(
             labelled
                 && terms.matches_prefix("id", task.id())
                 && terms.matches_prefix("name", &task.name())
-                && (on_nodes.is_empty() || on_nodes.contains(&task.node_id))
+                && (on_nodes.is_empty() || on_nodes.contains(task.node_id.as_str()))
                 && terms.matches_any("desired-state", |word| {
                     TaskState::from_word(word) == Some(task.desired())
                 })
@@ -300,13 +301,13 @@ fn filter_tasks<'a>(
 
 /// Resolves service references to ids. A removed service is found by its full id for as long
 /// as it has task records.
-fn resolve_service_ids(world: &World, references: &[String]) -> Result<BTreeSet<String>> {
+fn resolve_service_ids(world: &World, references: &[String]) -> Result<BTreeSet<ServiceId>> {
     let mut ids = BTreeSet::new();
     for reference in references {
         let gone = || world.tasks_of_service(reference).next().is_some();
         match resolve::service(world, reference) {
-            Ok(service) => ids.insert(service.id().to_owned()),
-            Err(_) if gone() => ids.insert(reference.clone()),
+            Ok(service) => ids.insert(ServiceId::from(service.id())),
+            Err(_) if gone() => ids.insert(ServiceId::from(reference)),
             Err(error) => return Err(error),
         };
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     BackupOutcome, BackupStatus, Kind, RecordBackup, RunBackup, Service, SlotVolume, SwarmVolume,
@@ -57,7 +58,7 @@ pub(super) fn record(context: &Context<'_>, verb: &RecordBackup) -> Result<Execu
         for one in volume_backups::slots_sharing_volume(context.world, volume) {
             if let Some(found) = context.world.service(&one.service_id) {
                 let service = services
-                    .entry(one.service_id.clone())
+                    .entry(ServiceId::from(&one.service_id))
                     .or_insert_with(|| Service::clone(found));
                 record_for_volume(context, service, &one, verb.due_at_ns, outcome.clone());
             }
