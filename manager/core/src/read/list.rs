@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_proto::id::{NodeId, ServiceId};
 use skep_proto::kube::label_form::{self, Selection};
 use skep_proto::names::Words;
 use skep_proto::objects::{Identified, SecretOrConfig};
@@ -133,10 +134,8 @@ fn filter_nodes<'a>(
     world: &'a World,
     request: &ListRequest,
 ) -> Result<impl Iterator<Item = &'a Arc<Node>>> {
-    let terms = FilterTerms::new(
-        &request.filters,
-        &["id", "name", "label", "node.label", "role", "membership"],
-    )?;
+    let keys = ["id", "name", "label", "node.label", "role", "membership"];
+    let terms = FilterTerms::new(&request.filters, &keys)?;
     terms.check_allowed_values("role", &[Role::Worker.word(), Role::Manager.word()])?;
     terms.check_allowed_values("membership", &["accepted", "pending"])?;
     Ok(world.nodes().filter(move |node| {
@@ -187,10 +186,8 @@ fn list_configs(world: &World, request: &ListRequest) -> Result<Vec<Object>> {
 
 /// Filters networks. Removed ones that wait for their last tasks are not listed.
 fn filter_networks<'a>(world: &'a World, request: &ListRequest) -> Result<Vec<&'a Arc<Network>>> {
-    let terms = FilterTerms::new(
-        &request.filters,
-        &["id", "name", "label", "driver", "scope", "type", "dangling"],
-    )?;
+    let keys = ["id", "name", "label", "driver", "scope", "type", "dangling"];
+    let terms = FilterTerms::new(&request.filters, &keys)?;
     terms.check_allowed_values("type", &["custom", "builtin"])?;
     terms.check_allowed_values("dangling", &["true", "false", "1", "0"])?;
     let used = match terms.values("dangling") {
@@ -217,14 +214,10 @@ fn filter_services<'a>(
     world: &'a World,
     request: &ListRequest,
 ) -> Result<impl Iterator<Item = &'a Arc<Service>>> {
-    let terms = FilterTerms::new(
-        &request.filters,
-        &["id", "name", "label", "mode", "runtime"],
-    )?;
-    terms.check_allowed_values(
-        "mode",
-        &["replicated", "global", "replicated-job", "global-job"],
-    )?;
+    let keys = ["id", "name", "label", "mode", "runtime"];
+    let terms = FilterTerms::new(&request.filters, &keys)?;
+    let modes = ["replicated", "global", "replicated-job", "global-job"];
+    terms.check_allowed_values("mode", &modes)?;
     terms.check_allowed_values("runtime", RUNTIMES)?;
     Ok(world.services().filter(move |service| {
         let mode = service.spec.as_ref().map_or("", |s| s.mode_word());
@@ -265,21 +258,17 @@ fn filter_tasks<'a>(
     let states: Vec<&str> = TaskState::ALL.iter().map(|(_, word)| *word).collect();
     terms.check_allowed_values("desired-state", &states)?;
     let of_services = resolve_service_ids(world, terms.values("service"))?;
-    let mut on_nodes = BTreeSet::new();
+    let mut on_nodes: BTreeSet<NodeId> = BTreeSet::new();
     for reference in terms.values("node") {
-        on_nodes.insert(resolve_node(world, view, reference)?.id().to_owned());
+        on_nodes.insert(resolve_node(world, view, reference)?.id().into());
     }
     // Uses the most selective index, because a service or a node has few tasks.
     let candidates: Vec<&Arc<Task>> = if !terms.values("service").is_empty() {
-        of_services
-            .iter()
-            .flat_map(|id| world.tasks_of_service(id))
-            .collect()
+        let services = of_services.iter();
+        services.flat_map(|id| world.tasks_of_service(id)).collect()
     } else if !on_nodes.is_empty() {
-        on_nodes
-            .iter()
-            .flat_map(|id| world.tasks_on_node(id))
-            .collect()
+        let nodes = on_nodes.iter();
+        nodes.flat_map(|id| world.tasks_on_node(id)).collect()
     } else {
         world.tasks().collect()
     };
@@ -295,7 +284,7 @@ fn filter_tasks<'a>(
             labelled
                 && terms.matches_prefix("id", task.id())
                 && terms.matches_prefix("name", &task.name())
-                && (on_nodes.is_empty() || on_nodes.contains(&task.node_id))
+                && (on_nodes.is_empty() || on_nodes.contains(task.node_id.as_str()))
                 && terms.matches_any("desired-state", |word| {
                     TaskState::from_word(word) == Some(task.desired())
                 })
@@ -312,13 +301,13 @@ fn filter_tasks<'a>(
 
 /// Resolves service references to ids. A removed service is found by its full id for as long
 /// as it has task records.
-fn resolve_service_ids(world: &World, references: &[String]) -> Result<BTreeSet<String>> {
+fn resolve_service_ids(world: &World, references: &[String]) -> Result<BTreeSet<ServiceId>> {
     let mut ids = BTreeSet::new();
     for reference in references {
         let gone = || world.tasks_of_service(reference).next().is_some();
         match resolve::service(world, reference) {
-            Ok(service) => ids.insert(service.id().to_owned()),
-            Err(_) if gone() => ids.insert(reference.clone()),
+            Ok(service) => ids.insert(ServiceId::from(service.id())),
+            Err(_) if gone() => ids.insert(ServiceId::from(reference)),
             Err(error) => return Err(error),
         };
     }

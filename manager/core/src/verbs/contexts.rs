@@ -9,7 +9,7 @@ use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
 use super::{Context, Execution, put};
-use crate::state::{Nanos, SECOND_NS};
+use crate::state::{Nanos, SECOND_NS, check};
 
 /// Maximum length of a context's name, in characters.
 pub const NAME_LEN_MAX: usize = 64;
@@ -28,10 +28,8 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
     let name = &grant.name;
     if name.is_empty() || name.len() > NAME_LEN_MAX || !name.chars().all(allowed) {
-        return Err(Error::invalid(
-            "name",
-            format!("must be 1 to {NAME_LEN_MAX} letters, digits or any of -_.@"),
-        ));
+        let message = format!("must be 1 to {NAME_LEN_MAX} letters, digits or any of -_.@");
+        return Err(Error::invalid("name", message));
     }
     let has_scope = !grant.stacks.is_empty() || !grant.prefixes.is_empty();
     match grant.role() {
@@ -52,55 +50,36 @@ pub fn validate(grant: &ContextGrant) -> Result<()> {
         _ => {}
     }
     for (field, names) in [("stacks", &grant.stacks), ("prefixes", &grant.prefixes)] {
-        if names.len() > SCOPE_MAX {
-            return Err(Error::invalid(
-                field,
-                format!(
-                    "has {} entries; at most {SCOPE_MAX} are allowed",
-                    names.len()
-                ),
-            ));
-        }
+        check::count(field, "entries", names.len(), SCOPE_MAX)?;
         let is_bad = |name: &&String| {
             name.is_empty() || name.len() > SCOPE_NAME_LEN_MAX || !name.chars().all(allowed)
         };
         if let Some(bad) = names.iter().find(is_bad) {
-            return Err(Error::invalid(
-                field,
-                format!(
-                    "{bad:?} is not a valid name prefix: use 1 to {SCOPE_NAME_LEN_MAX} letters, \
-                     digits, - and _"
-                ),
-            ));
+            let message = format!(
+                "{bad:?} is not a valid name prefix: use 1 to {SCOPE_NAME_LEN_MAX} letters, \
+                 digits, - and _"
+            );
+            return Err(Error::invalid(field, message));
         }
     }
     Ok(())
 }
 
 pub(super) fn record(context: &Context<'_>, verb: &RecordContext) -> Result<Execution> {
-    let grant = verb
-        .grant
-        .as_ref()
-        .ok_or_else(|| Error::invalid("grant", "is missing"))?;
+    let grant = check::required("grant", verb.grant.as_ref())?;
     validate(grant)?;
     let about = format!("context {}", grant.name);
     let mut next = without_expired_contexts(context)?;
     let same =
         |old: &ContextGrant| old.name == grant.name && old.not_after_ns == grant.not_after_ns;
     if next.contexts.iter().any(same) {
-        return Err(Error::new(
-            Code::Exists,
-            "a certificate with this name and expiry already exists",
-        )
-        .on(about));
+        let message = "a certificate with this name and expiry already exists";
+        return Err(Error::new(Code::Exists, message).on(about));
     }
     if next.contexts.len() >= CONTEXTS_MAX {
-        return Err(Error::new(
-            Code::Exhausted,
-            format!("the limit of {CONTEXTS_MAX} contexts has been reached"),
-        )
-        .on(about)
-        .hint("skep context ls --all lists them; each is removed when it expires"));
+        let message = format!("the limit of {CONTEXTS_MAX} contexts has been reached");
+        let hint = "skep context ls --all lists them; each is removed when it expires";
+        return Err(Error::new(Code::Exhausted, message).on(about).hint(hint));
     }
     next.contexts.push(ContextGrant {
         created_at_ns: context.now,

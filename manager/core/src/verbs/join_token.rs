@@ -8,8 +8,9 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result};
 
 use super::cluster::require_cluster;
-use super::{Context, Execution, put};
-use crate::state::{cluster, node};
+use super::{Context, Execution, put_if_changed};
+use crate::state::cluster::{self, LABELLED_TOKENS_MAX};
+use crate::state::node;
 
 const OBJECT: &str = "swarm default";
 
@@ -18,11 +19,9 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Ex
     let mut next = Cluster::clone(require_cluster(context)?);
     let role = verb.role().word();
     if verb.labels.is_empty() {
-        return Err(Error::invalid("labels", "are missing")
-            .on(OBJECT)
-            .hint(format!(
-                "skep swarm join-token {role} prints the token without labels"
-            )));
+        let message = "are missing";
+        let hint = format!("skep swarm join-token {role} prints the token without labels");
+        return Err(Error::invalid("labels", message).on(OBJECT).hint(hint));
     }
     let spec = NodeSpec {
         labels: verb.labels.clone(),
@@ -43,16 +42,10 @@ pub(super) fn create(context: &Context<'_>, verb: &CreateJoinToken) -> Result<Ex
             }
             present.id.clone()
         }
-        None if count >= cluster::LABELLED_TOKENS_MAX => {
-            return Err(Error::new(
-                Code::Exhausted,
-                format!(
-                    "there are already {} labelled join tokens",
-                    cluster::LABELLED_TOKENS_MAX
-                ),
-            )
-            .on(OBJECT)
-            .hint("skep swarm join-token ls lists them, skep swarm join-token rm removes one"));
+        None if count >= LABELLED_TOKENS_MAX => {
+            let message = format!("there are already {LABELLED_TOKENS_MAX} labelled join tokens");
+            let hint = "skep swarm join-token ls lists them, skep swarm join-token rm removes one";
+            return Err(Error::new(Code::Exhausted, message).on(OBJECT).hint(hint));
         }
         None => {
             let id = context.seed.id("join token", "");
@@ -78,11 +71,9 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveJoinToken) -> Result<Ex
     let id = match (found.next(), found.next()) {
         (Some(one), None) if !reference.is_empty() => one.id.clone(),
         (Some(_), Some(_)) if !reference.is_empty() => {
-            return Err(Error::new(
-                Code::Ambiguous,
-                format!("join token id prefix {reference} is ambiguous"),
-            )
-            .hint("use a longer prefix: skep swarm join-token ls"));
+            let message = format!("join token id prefix {reference} is ambiguous");
+            return Err(Error::new(Code::Ambiguous, message)
+                .hint("use a longer prefix: skep swarm join-token ls"));
         }
         _ => {
             return Err(Error::not_found("join token", reference)
@@ -113,9 +104,7 @@ pub(super) fn regenerate_for_root(
 /// Returns the execution that stores the cluster object; its response names the token.
 fn store_cluster(context: &Context<'_>, next: Cluster, token_id: &str) -> Execution {
     let id = next.id().to_owned();
-    let is_same = context.world.cluster().is_some_and(|found| **found == next);
-    let changes = if is_same { Vec::new() } else { vec![put(next)] };
-    let mut execution = context.respond(Kind::Cluster, &id, changes, Vec::new());
-    execution.response.related = vec![token_id.to_owned()];
-    execution
+    let changes = put_if_changed(context.world.cluster(), next);
+    let execution = context.respond(Kind::Cluster, &id, changes, Vec::new());
+    execution.with_related(vec![token_id.to_owned()])
 }

@@ -42,7 +42,7 @@ use std::sync::Arc;
 use skep_proto::kube::label_form;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{Change, Kind, Object, Transaction, WriteRequest, WriteResponse, change};
+use skep_proto::v1::{Change, Kind, Object, Transaction, WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
 
 pub(crate) use crate::state::change::{patch_node, patch_task, put, remove};
@@ -61,6 +61,22 @@ pub struct Execution {
     pub response: WriteResponse,
 }
 
+impl Execution {
+    /// Sets the names or ids of further objects that the response lists.
+    fn with_related(mut self, related: Vec<String>) -> Self {
+        self.response.related = related;
+        self
+    }
+}
+
+/// Returns the change that stores `new`, or none if it equals the stored object.
+fn put_if_changed<T: PartialEq + Into<Object>>(stored: Option<&Arc<T>>, new: T) -> Vec<Change> {
+    if stored.is_some_and(|stored| **stored == new) {
+        return Vec::new();
+    }
+    vec![put(new)]
+}
+
 /// Turns a write into changes of `world`, which become its next version. `now` is the
 /// proposer's clock; `seed` is fresh for each request. Nothing changes if it fails.
 pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) -> Result<Execution> {
@@ -71,10 +87,8 @@ pub fn execute(world: &World, request: &WriteRequest, now: Nanos, seed: Seed) ->
         )
     })?;
     if world.cluster().is_none() && !matches!(verb, Verb::InitCluster(_)) {
-        return Err(
-            Error::precondition("this swarm has not been initialised yet")
-                .hint("run `skep swarm init` first"),
-        );
+        let message = "this swarm has not been initialised yet";
+        return Err(Error::precondition(message).hint("run `skep swarm init` first"));
     }
     let verb = &*label_form::verb_to_typed(verb);
     let context = Context { world, now, seed };
@@ -136,12 +150,7 @@ fn with_version_bump(context: &Context<'_>, kind: Kind, execution: Execution) ->
         object.identified().map(|object| object.meta().version)
     };
     let before = version(context.world);
-    let mut after = context.world.clone();
-    after.apply(&Transaction {
-        at_ns: context.now,
-        changes: execution.changes.clone(),
-        outcomes: Vec::new(),
-    });
+    let after = context.world_after(&execution.changes);
     if before.is_none() || before != version(&after) {
         return execution;
     }
@@ -152,15 +161,9 @@ fn with_version_bump(context: &Context<'_>, kind: Kind, execution: Execution) ->
         meta.version = context.next_version();
     }
     let mut changes = execution.changes;
-    changes.push(Change {
-        change: Some(change::Change::Put(Box::new(object))),
-    });
-    let WriteResponse {
-        warnings, related, ..
-    } = execution.response;
-    let mut renewed = context.respond(kind, id, changes, warnings);
-    renewed.response.related = related;
-    renewed
+    changes.push(put(object));
+    let renewed = context.respond(kind, id, changes, execution.response.warnings);
+    renewed.with_related(execution.response.related)
 }
 
 fn dispatch_verb(context: &Context<'_>, verb: &Verb, renew: bool) -> Result<Execution> {
@@ -224,6 +227,19 @@ impl Context<'_> {
         self.world.version() + 1
     }
 
+    /// Returns the state as it is once `changes` are applied.
+    fn world_after(&self, changes: &[Change]) -> World {
+        let mut after = self.world.clone();
+        if !changes.is_empty() {
+            after.apply(&Transaction {
+                at_ns: self.now,
+                changes: changes.to_vec(),
+                outcomes: Vec::new(),
+            });
+        }
+        after
+    }
+
     /// Builds the response with one object, as it is once `changes` are applied.
     fn respond(
         &self,
@@ -233,14 +249,7 @@ impl Context<'_> {
         warnings: Vec<String>,
     ) -> Execution {
         owners::record_owners(self.world, &mut changes);
-        let mut after = self.world.clone();
-        if !changes.is_empty() {
-            after.apply(&Transaction {
-                at_ns: self.now,
-                changes: changes.clone(),
-                outcomes: Vec::new(),
-            });
-        }
+        let after = self.world_after(&changes);
         Execution {
             changes,
             response: WriteResponse {
@@ -255,11 +264,7 @@ impl Context<'_> {
 
     /// Builds the response to a worker's report. Omits the changed object, which workers ignore.
     fn acknowledge(&self, id: &str, changes: Vec<Change>, warnings: Vec<String>) -> Execution {
-        let version = if changes.is_empty() {
-            self.world.version()
-        } else {
-            self.next_version()
-        };
+        let version = self.world.version() + u64::from(!changes.is_empty());
         Execution {
             changes,
             response: WriteResponse {
@@ -311,25 +316,20 @@ pub fn replayed_object(world: &World, id: &str) -> Option<Object> {
 /// Optimistic concurrency check: fails if the update was not made from the stored version.
 fn check_version(object: &str, inspect: &str, stored: u64, given: u64) -> Result<()> {
     if given == 0 {
-        return Err(Error::invalid(
-            "version",
-            "an update must specify the version it is based on",
-        )
-        .on(object)
-        .hint(format!("`{inspect}` shows it as Version.Index")));
+        let message = "an update must specify the version it is based on";
+        let hint = format!("`{inspect}` shows it as Version.Index");
+        return Err(Error::invalid("version", message).on(object).hint(hint));
     }
     if given != stored {
-        return Err(Error::new(
-            skep_proto::Code::OutOfSequence,
-            format!(
-                "update out of sequence: it is based on version {given}, but {object} is at \
-                 {stored}"
-            ),
-        )
-        .on(object)
-        .hint(format!(
-            "it was modified concurrently: read it again (`{inspect}`) and retry the change"
-        )));
+        let message = format!(
+            "update out of sequence: it is based on version {given}, but {object} is at \
+             {stored}"
+        );
+        return Err(Error::new(skep_proto::Code::OutOfSequence, message)
+            .on(object)
+            .hint(format!(
+                "it was modified concurrently: read it again (`{inspect}`) and retry the change"
+            )));
     }
     Ok(())
 }

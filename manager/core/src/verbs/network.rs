@@ -12,46 +12,34 @@ use skep_proto::{Code, Error, Result};
 use super::{Context, Execution, put, remove as removal};
 use crate::read::filter::FilterTerms;
 use crate::resolve;
-use crate::state::World;
 use crate::state::network::{self, AddressRange, NETWORKS_MAX, NetworkUsers, attached};
-
-const SECOND_NS: f64 = 1_000_000_000.0;
+use crate::state::{SECOND_NS, World, check};
 
 pub(super) fn create(context: &Context<'_>, verb: &CreateNetwork) -> Result<Execution> {
-    let spec = verb
-        .spec
-        .as_ref()
-        .ok_or_else(|| Error::invalid("spec", "is missing"))?;
+    let spec = check::required("spec", verb.spec.as_ref())?;
     let about = format!("network {}", spec.name);
     let warnings = network::validate(spec).map_err(|e| e.on(about.as_str()))?;
     if let Some(other) = context.world.network_named(&spec.name) {
-        return Err(Error::new(
-            Code::Exists,
-            format!("network with name {} already exists", other.name()),
-        )
-        .at("spec.name")
-        .on(about)
-        .hint("choose another name, or remove the existing network: skep network rm"));
+        let message = format!("network with name {} already exists", other.name());
+        return Err(Error::new(Code::Exists, message)
+            .at("spec.name")
+            .on(about)
+            .hint("choose another name, or remove the existing network: skep network rm"));
     }
     if let Some(other) = context.world.ingress().filter(|_| spec.ingress) {
-        return Err(Error::new(
-            Code::Exists,
-            format!("ingress network ({}) is already present", other.id()),
-        )
-        .at("spec.ingress")
-        .on(about)
-        .hint(format!(
-            "a swarm can only have one; remove it first: skep network rm {}",
-            other.name()
-        )));
+        let message = format!("ingress network ({}) is already present", other.id());
+        return Err(Error::new(Code::Exists, message)
+            .at("spec.ingress")
+            .on(about)
+            .hint(format!(
+                "a swarm can only have one; remove it first: skep network rm {}",
+                other.name()
+            )));
     }
     if context.world.networks().count() >= NETWORKS_MAX {
-        return Err(Error::new(
-            Code::Exhausted,
-            format!("this swarm has reached the limit of {NETWORKS_MAX} networks"),
-        )
-        .on(about)
-        .hint("skep network prune removes unused networks"));
+        let message = format!("this swarm has reached the limit of {NETWORKS_MAX} networks");
+        let hint = "skep network prune removes unused networks";
+        return Err(Error::new(Code::Exhausted, message).on(about).hint(hint));
     }
     let new = new(context, context.world, spec).map_err(|e| e.on(about))?;
     let id = new.id().to_owned();
@@ -74,10 +62,8 @@ pub(super) fn initial_ingress(
 fn new(context: &Context<'_>, world: &World, spec: &NetworkSpec) -> Result<Network> {
     let id = context.seed.id("network", &spec.name);
     if world.network(&id).is_some() {
-        return Err(
-            Error::internal("the id generated for the new network is already in use")
-                .hint("try again"),
-        );
+        let message = "the id generated for the new network is already in use";
+        return Err(Error::internal(message).hint("try again"));
     }
     Ok(Network {
         meta: Some(Meta {
@@ -97,36 +83,23 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
     }
     let users = NetworkUsers::find(context.world, found);
     check_unused(found, &users)?;
-    let warnings = users
-        .before
-        .iter()
-        .map(|service| {
-            format!(
-                "service {service} was on network {} before its last update: it cannot be rolled back",
-                found.name()
-            )
-        })
-        .collect();
+    let name = found.name();
+    let about = format!("network {name}");
+    let warning = |service: &String| {
+        format!("service {service} was on {about} before its last update: it cannot be rolled back")
+    };
+    let warnings = users.before.iter().map(warning).collect();
     if let Some(task) = live_task_on(context.world, found) {
-        return Err(Error::precondition(format!(
-            "network {} is in use by task {}",
-            found.name(),
-            task.short_name()
-        ))
-        .on(format!("network {}", found.name()))
-        .hint("its service is being updated: wait until the task has been replaced"));
+        let message = format!("{about} is in use by task {}", task.short_name());
+        let hint = "its service is being updated: wait until the task has been replaced";
+        return Err(Error::precondition(message).on(about).hint(hint));
     }
     if let Some((node, container)) = attached::first_container_on(context.world, found.id()) {
-        let (name, host) = (&container.name, node.hostname());
-        return Err(Error::precondition(format!(
-            "network {} is in use by container {name} on {host}",
-            found.name()
-        ))
-        .on(format!("network {}", found.name()))
-        .hint(format!(
-            "it is a standalone container: on {host}, run docker network disconnect {} {name}, or \
-             stop it",
-            found.name()
+        let (container, host) = (&container.name, node.hostname());
+        let message = format!("{about} is in use by container {container} on {host}");
+        return Err(Error::precondition(message).on(about).hint(format!(
+            "it is a standalone container: on {host}, run docker network disconnect {name} \
+             {container}, or stop it"
         )));
     }
     let change = removal_change(context.world, found);
@@ -136,11 +109,8 @@ pub(super) fn remove(context: &Context<'_>, verb: &RemoveNetwork) -> Result<Exec
 /// Returns a live task on the network, if there is one.
 fn live_task_on<'a>(world: &'a World, network: &Network) -> Option<&'a Arc<Task>> {
     let on_it = |task: &&Arc<Task>| {
-        task.is_live()
-            && task
-                .held_addresses()
-                .iter()
-                .any(|a| a.network_id == network.id())
+        let mut addresses = task.held_addresses().iter();
+        task.is_live() && addresses.any(|a| a.network_id == network.id())
     };
     let services = world.services_on(network.id());
     services
@@ -181,11 +151,8 @@ fn check_unused(found: &Network, users: &NetworkUsers) -> Result<()> {
             format!("detach them first: skep service update --network-rm {name} {first}")
         };
         let all = joined(&users.now);
-        return Err(
-            Error::precondition(format!("network {name} is in use by {services} {all}"))
-                .on(about)
-                .hint(hint),
-        );
+        let message = format!("network {name} is in use by {services} {all}");
+        return Err(Error::precondition(message).on(about).hint(hint));
     }
     if let Some(first) = users.fallen_back_on.first() {
         let all = joined(&users.fallen_back_on);
@@ -205,15 +172,13 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
     let terms = FilterTerms::new(&verb.filters, &["label", "label!", "until"])?;
     let mut until = i64::MAX;
     for value in terms.values("until") {
-        let seconds: f64 = value
-            .parse()
-            .ok()
-            .filter(|s: &f64| s.is_finite() && *s >= 0.0)
-            .ok_or_else(|| {
-                Error::invalid("filters", format!("until={value} is not a valid time"))
-            })?;
+        let seconds = value.parse::<f64>().ok();
+        let Some(seconds) = seconds.filter(|s| s.is_finite() && *s >= 0.0) else {
+            let message = format!("until={value} is not a valid time");
+            return Err(Error::invalid("filters", message));
+        };
         #[allow(clippy::cast_possible_truncation)]
-        let at = (seconds * SECOND_NS) as i64;
+        let at = (seconds * SECOND_NS as f64) as i64;
         until = until.min(at);
     }
     let in_use = network::in_use(context.world);
@@ -233,11 +198,7 @@ pub(super) fn prune(context: &Context<'_>, verb: &PruneNetworks) -> Result<Execu
         }
         pruned.push(network);
     }
-    let changes = pruned
-        .iter()
-        .map(|n| removal_change(context.world, n))
-        .collect();
-    let mut execution = context.acknowledge("", changes, Vec::new());
-    execution.response.related = pruned.iter().map(|n| n.name().to_owned()).collect();
-    Ok(execution)
+    let changes = pruned.iter().map(|n| removal_change(context.world, n));
+    let execution = context.acknowledge("", changes.collect(), Vec::new());
+    Ok(execution.with_related(pruned.iter().map(|n| n.name().to_owned()).collect()))
 }

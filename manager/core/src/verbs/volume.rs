@@ -13,7 +13,7 @@ use skep_proto::v1::{
 use skep_proto::volumes::NAME_BYTES_MAX;
 use skep_proto::{Error, Result};
 
-use super::{Context, Execution, put};
+use super::{Context, Execution, put, put_if_changed};
 use crate::planner::volumes::target::{Obstacle, VolumeGroup};
 use crate::resolve::{self, node_name};
 use crate::state::volume::{
@@ -45,10 +45,8 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution>
     let mut related = Vec::new();
     let volume = match &verb.action {
         None => {
-            return Err(Error::invalid(
-                "action",
-                "is missing, or not supported by this version",
-            ));
+            let message = "is missing, or not supported by this version";
+            return Err(Error::invalid("action", message));
         }
         Some(Action::Move(asked)) => return start_move(context, name, asked),
         Some(Action::Abandon(_)) => abandon_data(context, found()?)?,
@@ -68,21 +66,16 @@ fn apply_action(context: &Context<'_>, verb: &ChangeVolume) -> Result<Execution>
         Some(Action::Discard(asked)) => discard_copies(context, found()?, asked)?,
         Some(Action::NoteBackup(backup)) => with_backup(context, found()?, backup)?,
     };
-    let is_changed = world.volume(name).is_none_or(|before| **before != volume);
-    let changes = is_changed.then(|| put(volume)).into_iter().collect();
-    let mut execution = context.respond(Kind::Volume, name, changes, Vec::new());
-    execution.response.related = related;
-    Ok(execution)
+    let changes = put_if_changed(world.volume(name), volume);
+    let execution = context.respond(Kind::Volume, name, changes, Vec::new());
+    Ok(execution.with_related(related))
 }
 
 /// Returns a task that uses, or is about to use, the volume on a node that is not down.
 fn task_using_on<'a>(world: &'a World, name: &str, node_id: &str) -> Option<&'a Arc<Task>> {
-    world
-        .node(node_id)
-        .filter(|node| node.state() != NodeState::Down)?;
-    world
-        .tasks_holding(name)
-        .find(|task| task.node_id == node_id)
+    let node = world.node(node_id)?;
+    let mut tasks = world.tasks_holding(name);
+    tasks.find(|task| task.node_id == node_id && node.state() != NodeState::Down)
 }
 
 /// Fails if a task runs with the current copy, or the volume is being copied.
@@ -157,11 +150,8 @@ fn begin_recovery(
         .and_then(|id| world.node(id))
         .filter(is_there);
     if let Some(node) = intact.filter(|_| unavailable_reason(world, found).is_none()) {
-        return Err(Error::precondition(format!(
-            "volume {name} is not lost: it is on {}",
-            node_name(node)
-        ))
-        .hint(format!(
+        let message = format!("volume {name} is not lost: it is on {}", node_name(node));
+        return Err(Error::precondition(message).hint(format!(
             "to replace its content with a backup: skep volume restore --stop {name} FILE"
         )));
     }
@@ -193,10 +183,8 @@ fn begin_recovery(
                 }
             })?
     };
-    if found
-        .copy_on(node.id())
-        .is_some_and(|copy| copy.state() == State::Discarded)
-    {
+    let earlier = found.copy_on(node.id());
+    if earlier.is_some_and(|copy| copy.state() == State::Discarded) {
         return Err(Error::precondition(format!(
             "an earlier copy on {} is still being deleted",
             node_name(node)
@@ -204,11 +192,7 @@ fn begin_recovery(
         .hint("try again in a moment"));
     }
     let mut volume = SwarmVolume::clone(found);
-    match volume
-        .copies
-        .iter_mut()
-        .find(|copy| copy.node_id == node.id())
-    {
+    match volume.copies.iter_mut().find(|c| c.node_id == node.id()) {
         // Keeps tasks off the volume that the restore creates, until that is complete.
         Some(copy) if copy.state() == State::Current => {
             copy.missing = true;
@@ -236,11 +220,8 @@ fn with_current_copy(world: &World, found: &SwarmVolume, reference: &str) -> Res
         None => node.volume(name).is_some(),
     };
     if !is_usable {
-        return Err(
-            Error::precondition(format!("{host} has no copy of volume {name}")).hint(format!(
-                "skep volume ls --filter name={name} lists the copies"
-            )),
-        );
+        let hint = format!("skep volume ls --filter name={name} lists the copies");
+        return Err(Error::precondition(format!("{host} has no copy of volume {name}")).hint(hint));
     }
     if found.active_move().is_some() && copy.is_some_and(|copy| copy.state() == State::Incoming) {
         return Err(being_moved_error(name));
@@ -255,10 +236,8 @@ fn adopt_copy(world: &World, name: &str, asked: &AdoptVolume) -> Result<SwarmVol
     let mut volume = existing_or_new(world, name)?;
     check::text("stack", &asked.stack)?;
     if asked.stack.len() > NAME_BYTES_MAX {
-        return Err(Error::invalid(
-            "stack",
-            format!("has more than {NAME_BYTES_MAX} bytes"),
-        ));
+        let message = format!("has more than {NAME_BYTES_MAX} bytes");
+        return Err(Error::invalid("stack", message));
     }
     if volume.stack.is_empty() {
         volume.stack.clone_from(&asked.stack);
@@ -282,11 +261,8 @@ fn existing_or_new(world: &World, name: &str) -> Result<SwarmVolume> {
     }
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
     if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
-        return Err(
-            Error::invalid("name", "is not a valid volume name").hint(format!(
-                "volume names have up to {NAME_BYTES_MAX} letters, digits, _ . and -"
-            )),
-        );
+        let hint = format!("volume names have up to {NAME_BYTES_MAX} letters, digits, _ . and -");
+        return Err(Error::invalid("name", "is not a valid volume name").hint(hint));
     }
     Ok(SwarmVolume {
         kind: VolumeKind::Single.into(),
@@ -322,25 +298,18 @@ fn discard_copies(
     let is_meant = |id: &str, hostname: &str| {
         id == asked.node || (hostname.eq_ignore_ascii_case(&asked.node) && world.node(id).is_none())
     };
-    let node_id = match found
-        .copies
-        .iter()
-        .find(|copy| is_meant(&copy.node_id, &copy.hostname))
-    {
+    let mut copies = found.copies.iter();
+    let node_id = match copies.find(|copy| is_meant(&copy.node_id, &copy.hostname)) {
         Some(copy) => copy.node_id.as_str(),
         None => resolve::node(world, &asked.node)?.id(),
     };
-    if found
-        .active_move()
-        .is_some_and(|m| m.from_node_id == node_id || m.to_node_id == node_id)
-    {
+    let moving = found.active_move();
+    if moving.is_some_and(|m| m.from_node_id == node_id || m.to_node_id == node_id) {
         return Err(being_moved_error(name));
     }
     let is_current = current_node_id(found) == Some(node_id);
-    if let Some(task) = task_using_on(world, name, node_id)
-        .filter(|task| task.is_live())
-        .or(waiting.filter(|_| is_current))
-    {
+    let using = task_using_on(world, name, node_id).filter(|task| task.is_live());
+    if let Some(task) = using.or(waiting.filter(|_| is_current)) {
         return Err(in_use(task));
     }
     if let Some(service) = owner(world, found).filter(|service| is_current && service.is_stopped())
@@ -372,10 +341,8 @@ fn with_backup(
     check::text("path", &backup.path)?;
     check::text("host", &backup.host)?;
     if backup.path.len() + backup.host.len() > BACKUP_BYTES_MAX {
-        return Err(Error::invalid(
-            "path",
-            format!("has more than {BACKUP_BYTES_MAX} bytes"),
-        ));
+        let message = format!("has more than {BACKUP_BYTES_MAX} bytes");
+        return Err(Error::invalid("path", message));
     }
     Ok(SwarmVolume {
         backup: Some(VolumeBackupFile {
@@ -392,33 +359,22 @@ fn with_backup(
 fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> Result<Execution> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
     if !(1..=MOVE_ID_LEN_MAX).contains(&asked.id.len()) || !asked.id.chars().all(is_allowed) {
-        return Err(Error::invalid(
-            "id",
-            "must be 1 to 64 letters, digits and hyphens",
-        ));
+        let message = "must be 1 to 64 letters, digits and hyphens";
+        return Err(Error::invalid("id", message));
     }
     let mut volume = existing_or_new(context.world, name)?;
-    if volume
-        .r#move
-        .as_ref()
-        .is_some_and(|moving| moving.id == asked.id)
-    {
+    if volume.r#move.as_ref().is_some_and(|m| m.id == asked.id) {
         return Ok(context.respond(Kind::Volume, name, Vec::new(), Vec::new()));
     }
     let from = resolve::node(context.world, &asked.from)?;
     let to = resolve::node(context.world, &asked.to)?;
     let (source, target) = (node_name(from), node_name(to));
     if from.id() == to.id() {
-        return Err(Error::precondition(format!(
-            "volume {name} is already on {target}"
-        )));
+        let message = format!("volume {name} is already on {target}");
+        return Err(Error::precondition(message));
     }
     if !is_single(&volume) {
-        if let Some(task) = context
-            .world
-            .tasks_mounting(name)
-            .find(|task| task.is_live())
-        {
+        if let Some(task) = context.world.tasks_mounting(name).find(|t| t.is_live()) {
             return Err(Error::precondition(format!(
                 "volume {name} is not a single-copy volume, and {} mounts it",
                 task.short_name()
@@ -436,18 +392,14 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         set_copy(&mut volume, from, State::Current);
     }
     if current_node_id(&volume) != Some(from.id()) {
-        return Err(Error::precondition(format!(
-            "the copy of volume {name} on {source} is not the current one"
-        ))
-        .hint(format!(
-            "skep volume ls --filter name={name} shows the current copy"
-        )));
+        let message = format!("the copy of volume {name} on {source} is not the current one");
+        let hint = format!("skep volume ls --filter name={name} shows the current copy");
+        return Err(Error::precondition(message).hint(hint));
     }
     if from.state() != NodeState::Ready {
-        return Err(Error::precondition(format!(
-            "{source}, which has volume {name}, is not connected"
-        ))
-        .hint(format!("skep explain {name} lists the options")));
+        let message = format!("{source}, which has volume {name}, is not connected");
+        let hint = format!("skep explain {name} lists the options");
+        return Err(Error::precondition(message).hint(hint));
     }
     let mut world = context.world.clone();
     world.apply_change(&put(volume), context.now);
@@ -456,9 +408,8 @@ fn start_move(context: &Context<'_>, name: &str, asked: &MoveVolumeRequest) -> R
         return Err(being_moved_error(&other.name));
     }
     if let Some(why) = group.immovable_reason() {
-        return Err(Error::precondition(format!(
-            "volume {name} cannot be moved: {why}"
-        )));
+        let message = format!("volume {name} cannot be moved: {why}");
+        return Err(Error::precondition(message));
     }
     if let Some(obstacle) = group.obstacle_on(&world, to, context.now) {
         let subject = if group.task.is_empty() {

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use skep_proto::v1::{Network, Subnet};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 
 use super::ipv6;
 use super::pool::host_addrs;
@@ -24,10 +24,8 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
     let at = format!("{field}.subnet");
     let net = parse_ipv4_cidr(&at, &wanted.subnet)?;
     if !(BITS_MIN..=BITS_MAX).contains(&net.prefix_len()) {
-        return Err(Error::invalid(
-            at,
-            format!("{net} is not between /{BITS_MIN} and /{BITS_MAX}"),
-        ));
+        let message = format!("{net} is not between /{BITS_MIN} and /{BITS_MAX}");
+        return Err(Error::invalid(at, message));
     }
     let first = net.network();
     if first.is_loopback()
@@ -35,10 +33,8 @@ pub(super) fn canonical(field: &str, wanted: &Subnet) -> Result<Subnet> {
         || first.is_link_local()
         || first.octets()[0] == 0
     {
-        return Err(
-            Error::invalid(at, format!("{net} is a special-purpose range"))
-                .hint("use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"),
-        );
+        let hint = "use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16";
+        return Err(Error::invalid(at, format!("{net} is a special-purpose range")).hint(hint));
     }
     with_gateway(field, wanted, net.into(), EXAMPLE)
 }
@@ -54,19 +50,14 @@ pub(super) fn with_gateway(
     let family = if net.addr().is_ipv4() { "IPv4" } else { "IPv6" };
     let inside = |field: String, text: &str| -> Result<IpAddr> {
         let addr = text.parse::<IpAddr>().ok();
-        let addr = addr.filter(|addr| addr.is_ipv4() == net.addr().is_ipv4());
-        let addr = addr.ok_or_else(|| {
-            Error::invalid(
-                field.as_str(),
-                format!("{text:?} is not an {family} address"),
-            )
-        })?;
+        let Some(addr) = addr.filter(|addr| addr.is_ipv4() == net.addr().is_ipv4()) else {
+            let message = format!("{text:?} is not an {family} address");
+            return Err(Error::invalid(field, message));
+        };
         let is_broadcast = addr.is_ipv4() && addr == net.broadcast();
         if !net.contains(&addr) || addr == net.network() || is_broadcast {
-            return Err(Error::invalid(
-                field,
-                format!("{addr} is not a usable address in {net}"),
-            ));
+            let message = format!("{addr} is not a usable address in {net}");
+            return Err(Error::invalid(field, message));
         }
         Ok(addr)
     };
@@ -120,10 +111,8 @@ where
     })?;
     let (said, whole) = (net.into(), net.into().trunc());
     if said != whole {
-        return Err(
-            Error::invalid(field, format!("{said} is a host address in {whole}"))
-                .hint(format!("say {whole}")),
-        );
+        let message = format!("{said} is a host address in {whole}");
+        return Err(Error::invalid(field, message).hint(format!("say {whole}")));
     }
     Ok(net)
 }
@@ -139,26 +128,21 @@ pub fn check_overlap(world: &World, subnet: &Subnet, field: &str) -> Result<()> 
                 continue;
             };
             if taken.contains(&net) || net.contains(&taken) {
-                return Err(Error::new(
-                    Code::Invalid,
-                    format!("{net} overlaps with {taken} of network {}", network.name()),
-                )
-                .at(field)
-                .hint("omit the subnet to have a free one allocated"));
+                let message = format!("{net} overlaps with {taken} of network {}", network.name());
+                let hint = "omit the subnet to have a free one allocated";
+                return Err(Error::invalid(field, message).hint(hint));
             }
         }
     }
     for node in world.nodes() {
         if let Some(addr) = host_addrs(node).find(|addr| net.contains(addr)) {
-            return Err(Error::invalid(
-                field,
-                format!(
-                    "{net} contains the address of node {} ({addr}): tasks could not reach that \
-                     node",
-                    node.hostname()
-                ),
-            )
-            .hint("omit the subnet to have a free one allocated"));
+            let message = format!(
+                "{net} contains the address of node {} ({addr}): tasks could not reach that \
+                 node",
+                node.hostname()
+            );
+            let hint = "omit the subnet to have a free one allocated";
+            return Err(Error::invalid(field, message).hint(hint));
         }
     }
     Ok(())
@@ -212,13 +196,9 @@ impl AddressRange {
     /// Returns the number of assignable addresses.
     pub fn len(&self) -> usize {
         let all = (self.last + 1).saturating_sub(self.first);
-        let kept = self
-            .kept
-            .iter()
-            .filter(|a| (self.first..=self.last).contains(a));
-        usize::try_from(all)
-            .unwrap_or_default()
-            .saturating_sub(kept.count())
+        let range = self.first..=self.last;
+        let kept = self.kept.iter().filter(|a| range.contains(a)).count();
+        usize::try_from(all).unwrap_or(0).saturating_sub(kept)
     }
 
     /// Whether no address is assignable.

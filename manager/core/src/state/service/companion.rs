@@ -14,25 +14,15 @@ const COMPANIONS_MAX: usize = 16;
 /// Validates the companions of a task.
 pub(super) fn validate(task: &TaskSpec, warnings: &mut Vec<String>) -> Result<()> {
     let all = &task.companions;
-    if all.len() > COMPANIONS_MAX {
-        return Err(Error::invalid(
-            "task.companions",
-            format!(
-                "has {} entries; at most {COMPANIONS_MAX} are allowed",
-                all.len()
-            ),
-        ));
-    }
+    check::count("task.companions", "entries", all.len(), COMPANIONS_MAX)?;
     let mut names = BTreeSet::new();
     for (i, companion) in all.iter().enumerate() {
         let field = format!("task.companions[{i}]");
         let name = format!("{field}.name");
         check::dns_name(&name, &companion.name)?;
         if !names.insert(companion.name.as_str()) {
-            return Err(Error::invalid(
-                name,
-                format!("duplicate container name {}", companion.name),
-            ));
+            let message = format!("duplicate container name {}", companion.name);
+            return Err(Error::invalid(name, message));
         }
         validate_companion(&field, companion, warnings)?;
     }
@@ -62,10 +52,8 @@ fn validate_companion(
         .hint(format!("set task.container.{name}")));
     }
     if kind == CompanionKind::Init && spec.health.is_some() {
-        return Err(Error::invalid(
-            format!("{at}.health"),
-            "an init container cannot have a health check: it is done when it exits",
-        ));
+        let message = "an init container cannot have a health check: it is done when it exits";
+        return Err(Error::invalid(format!("{at}.health"), message));
     }
     Ok(())
 }
@@ -73,10 +61,8 @@ fn validate_companion(
 /// Returns a setting that only the main container can have, because all containers of a task share
 /// its network namespace and leave load balancing together.
 fn main_only_field(spec: &ContainerSpec) -> Option<&'static str> {
-    let has_dns = spec
-        .dns
-        .as_ref()
-        .is_some_and(|d| *d != DnsConfig::default());
+    let dns = spec.dns.as_ref();
+    let has_dns = dns.is_some_and(|d| *d != DnsConfig::default());
     let set = [
         ("hostname", !spec.hostname.is_empty()),
         ("dns", has_dns),

@@ -34,13 +34,11 @@ pub(super) fn validate(
     validate_texts(&at("args"), &spec.args)?;
     validate_env(&at("env"), &spec.env)?;
     if !spec.dir.is_empty() && !spec.dir.starts_with('/') {
-        return Err(Error::invalid(
-            at("dir"),
-            format!(
-                "the working directory {:?} is not an absolute path",
-                spec.dir
-            ),
-        ));
+        let message = format!(
+            "the working directory {:?} is not an absolute path",
+            spec.dir
+        );
+        return Err(Error::invalid(at("dir"), message));
     }
     check::text(&at("dir"), &spec.dir)?;
     validate_user(&at("user"), &spec.user)?;
@@ -48,10 +46,8 @@ pub(super) fn validate(
     validate_hostname(&at("hostname"), &spec.hostname)?;
     check::labels(&at("labels"), &spec.labels)?;
     validate_stop_signal(&at("stop_signal"), &spec.stop_signal)?;
-    check::duration(
-        &at("stop_grace_period_ns"),
-        spec.stop_grace_period_ns.unwrap_or(0),
-    )?;
+    let grace_period_ns = spec.stop_grace_period_ns.unwrap_or(0);
+    check::duration(&at("stop_grace_period_ns"), grace_period_ns)?;
     super::rollout::validate_drain_period(field, spec)?;
     if let Some(config) = &spec.health {
         validate_health_check(&at("health"), config)?;
@@ -87,9 +83,8 @@ fn validate_env(field: &str, env: &[String]) -> Result<()> {
         check::text(&at, variable)?;
         let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
         if name.is_empty() {
-            return Err(
-                Error::invalid(at, format!("{variable:?} has no name")).hint("use NAME=value")
-            );
+            let message = format!("{variable:?} has no name");
+            return Err(Error::invalid(at, message).hint("use NAME=value"));
         }
         placeholder::validate(&at, value)?;
     }
@@ -104,10 +99,8 @@ fn validate_user(field: &str, user: &str) -> Result<()> {
     check::word(field, user)?;
     let (name, group) = user.split_once(':').unwrap_or((user, "0"));
     if name.is_empty() || group.is_empty() || group.contains(':') {
-        return Err(
-            Error::invalid(field, format!("{user:?} is not a valid user"))
-                .hint("use a name or UID, optionally followed by a colon and a group or GID"),
-        );
+        let hint = "use a name or UID, optionally followed by a colon and a group or GID";
+        return Err(Error::invalid(field, format!("{user:?} is not a valid user")).hint(hint));
     }
     Ok(())
 }
@@ -118,10 +111,8 @@ fn validate_shm_size(field: &str, spec: &ContainerSpec) -> Result<()> {
         return Ok(());
     };
     if !(0..=SHM_BYTES_MAX).contains(&size) {
-        return Err(Error::invalid(
-            at,
-            format!("must be between 0 (engine default) and 1PiB, got {size}"),
-        ));
+        let message = format!("must be between 0 (engine default) and 1PiB, got {size}");
+        return Err(Error::invalid(at, message));
     }
     let mounted = |mount: &&Mount| check::clean_path(&mount.target) == "/dev/shm";
     match spec.mounts.iter().position(|mount| mounted(&mount)) {
@@ -150,10 +141,9 @@ fn validate_hostname(field: &str, hostname: &str) -> Result<()> {
     };
     // 64 characters are the kernel's limit.
     if hostname.len() > 64 || !hostname.split('.').all(label) {
-        return Err(
-            Error::invalid(field, format!("{hostname:?} is not a valid host name"))
-                .hint("use letters, digits, - and dots; at most 64 characters"),
-        );
+        let message = format!("{hostname:?} is not a valid host name");
+        return Err(Error::invalid(field, message)
+            .hint("use letters, digits, - and dots; at most 64 characters"));
     }
     Ok(())
 }
@@ -164,23 +154,16 @@ fn validate_stop_signal(field: &str, signal: &str) -> Result<()> {
     }
     let name = signal.to_ascii_uppercase();
     let name = name.strip_prefix("SIG").unwrap_or(&name);
-    let real_time = |name: &str| {
-        let offset = |rest: &str| {
+    let is_offset = |n: &str| n.parse::<u8>().is_ok_and(|n| n <= 15);
+    let is_real_time = |base: &str, wrong_sign: char| {
+        name.strip_prefix(base).is_some_and(|rest| {
             rest.is_empty()
-                || rest
-                    .get(1..)
-                    .is_some_and(|n| n.parse::<u8>().is_ok_and(|n| n <= 15))
-        };
-        name.strip_prefix("RTMIN")
-            .is_some_and(|r| offset(r) && !r.starts_with('-'))
-            || name
-                .strip_prefix("RTMAX")
-                .is_some_and(|r| offset(r) && !r.starts_with('+'))
+                || (!rest.starts_with(wrong_sign) && rest.get(1..).is_some_and(is_offset))
+        })
     };
-    let number = signal
-        .parse::<u32>()
-        .is_ok_and(|n| (1..=SIGNAL_MAX).contains(&n));
-    if number || SIGNALS.contains(&name) || real_time(name) {
+    let is_number = matches!(signal.parse::<u32>(), Ok(1..=SIGNAL_MAX));
+    let real_time = is_real_time("RTMIN", '-') || is_real_time("RTMAX", '+');
+    if is_number || SIGNALS.contains(&name) || real_time {
         return Ok(());
     }
     Err(Error::invalid(field, format!("{signal:?} is not a signal"))
@@ -211,20 +194,16 @@ fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
         (Some("NONE"), _) => return Err(Error::invalid(at, "NONE takes no arguments")),
         (Some("CMD-SHELL"), 2) => {}
         (Some("CMD-SHELL"), _) => {
-            return Err(Error::invalid(
-                at,
-                "CMD-SHELL must be followed by one command line",
-            ));
+            let message = "CMD-SHELL must be followed by one command line";
+            return Err(Error::invalid(at, message));
         }
         (Some("CMD"), 2..) => {}
         (Some("CMD"), _) => return Err(Error::invalid(at, "CMD must be followed by a command")),
         (Some("HTTP" | "TCP"), _) => validate_network_probe(&at, &health.test)?,
         (Some(other), _) => {
-            return Err(Error::invalid(
-                format!("{at}[0]"),
-                format!("unknown health check type {other:?}"),
-            )
-            .hint("valid values: NONE, CMD, CMD-SHELL, HTTP, TCP"));
+            let message = format!("unknown health check type {other:?}");
+            return Err(Error::invalid(format!("{at}[0]"), message)
+                .hint("valid values: NONE, CMD, CMD-SHELL, HTTP, TCP"));
         }
     }
     for (name, value) in [
@@ -236,10 +215,8 @@ fn validate_health_check(field: &str, health: &HealthCheck) -> Result<()> {
         check::duration_at_least(&format!("{field}.{name}"), value, HEALTH_DURATION_NS_MIN)?;
     }
     if !(0..=i64::from(i32::MAX)).contains(&health.retries) {
-        return Err(Error::invalid(
-            format!("{field}.retries"),
-            "must not be negative",
-        ));
+        let message = "must not be negative";
+        return Err(Error::invalid(format!("{field}.retries"), message));
     }
     Ok(())
 }
@@ -252,11 +229,8 @@ fn validate_hosts(field: &str, hosts: &[String]) -> Result<()> {
         let address = parts.next().unwrap_or_default();
         let valid = address == "host-gateway" || address.parse::<IpAddr>().is_ok();
         if !valid || parts.next().is_none() || line.chars().any(char::is_control) {
-            return Err(Error::invalid(
-                at,
-                format!("expected an address and a host name, got {line:?}"),
-            )
-            .hint("for example \"10.0.0.7 db\""));
+            let message = format!("expected an address and a host name, got {line:?}");
+            return Err(Error::invalid(at, message).hint("for example \"10.0.0.7 db\""));
         }
     }
     Ok(())
@@ -265,10 +239,8 @@ fn validate_hosts(field: &str, hosts: &[String]) -> Result<()> {
 fn validate_dns(field: &str, dns: &DnsConfig) -> Result<()> {
     for (i, server) in dns.nameservers.iter().enumerate() {
         if server.parse::<IpAddr>().is_err() {
-            return Err(Error::invalid(
-                format!("{field}.nameservers[{i}]"),
-                format!("{server:?} is not an IP address"),
-            ));
+            let message = format!("{server:?} is not an IP address");
+            return Err(Error::invalid(format!("{field}.nameservers[{i}]"), message));
         }
     }
     validate_words(&format!("{field}.search"), &dns.search)?;
@@ -291,9 +263,6 @@ fn validate_registry_auth(field: &str, auth: &str) -> Result<()> {
     if is_object && auth.len() <= REGISTRY_AUTH_BYTES_MAX {
         return Ok(());
     }
-    Err(Error::invalid(
-        field,
-        "is not a base64-encoded JSON object with credentials",
-    )
-    .hint("use the format of Docker's X-Registry-Auth header"))
+    let message = "is not a base64-encoded JSON object with credentials";
+    Err(Error::invalid(field, message).hint("use the format of Docker's X-Registry-Auth header"))
 }

@@ -66,13 +66,11 @@ pub(super) fn validate_resources(
         validate_cpus(&format!("{field}.limits.nano_cpus"), limits.nano_cpus)?;
         validate_memory(&format!("{field}.limits.memory_bytes"), limits.memory_bytes)?;
         if !(0..=PIDS_MAX).contains(&limits.pids) {
-            return Err(Error::invalid(
-                format!("{field}.limits.pids"),
-                format!(
-                    "{} is not between 0 (no limit) and {PIDS_MAX}, the kernel's limit",
-                    limits.pids
-                ),
-            ));
+            let message = format!(
+                "{} is not between 0 (no limit) and {PIDS_MAX}, the kernel's limit",
+                limits.pids
+            );
+            return Err(Error::invalid(format!("{field}.limits.pids"), message));
         }
         validate_swap(&format!("{field}.limits"), limits)?;
         limit = (limits.nano_cpus, limits.memory_bytes);
@@ -80,14 +78,9 @@ pub(super) fn validate_resources(
     let Some(reserved) = &wanted.reservations else {
         return Ok(());
     };
-    validate_cpus(
-        &format!("{field}.reservations.nano_cpus"),
-        reserved.nano_cpus,
-    )?;
-    validate_memory(
-        &format!("{field}.reservations.memory_bytes"),
-        reserved.memory_bytes,
-    )?;
+    let at = format!("{field}.reservations");
+    validate_cpus(&format!("{at}.nano_cpus"), reserved.nano_cpus)?;
+    validate_memory(&format!("{at}.memory_bytes"), reserved.memory_bytes)?;
     for (name, reserved, limit) in [
         ("nano_cpus", reserved.nano_cpus, limit.0),
         ("memory_bytes", reserved.memory_bytes, limit.1),
@@ -107,10 +100,8 @@ fn validate_swap(field: &str, limits: &ResourceLimits) -> Result<()> {
     let at = format!("{field}.swap_bytes");
     if let Some(bytes) = limits.swap_bytes {
         if !(-1..=MEMORY_BYTES_MAX).contains(&bytes) {
-            return Err(Error::invalid(
-                at,
-                format!("{bytes} is not between 0 and 1PiB, or -1 for no limit"),
-            ));
+            let message = format!("{bytes} is not between 0 and 1PiB, or -1 for no limit");
+            return Err(Error::invalid(at, message));
         }
         if limits.memory_bytes == 0 {
             return Err(check::contradiction(
@@ -138,10 +129,8 @@ fn validate_cpus(field: &str, value: i64) -> Result<()> {
     } else {
         "Must be between 0.001 and 1000000"
     };
-    Err(Error::invalid(
-        field,
-        format!("invalid cpu value {}: {at_least}", format_billionths(value)),
-    ))
+    let message = format!("invalid cpu value {}: {at_least}", format_billionths(value));
+    Err(Error::invalid(field, message))
 }
 
 /// Formats billionths as a decimal: `1500000` becomes `0.0015`. Avoids floats, whose text
@@ -166,10 +155,8 @@ fn validate_memory(field: &str, value: i64) -> Result<()> {
     } else {
         "Must be at least 4MiB"
     };
-    Err(Error::invalid(
-        field,
-        format!("invalid memory value {value}: {range}"),
-    ))
+    let message = format!("invalid memory value {value}: {range}");
+    Err(Error::invalid(field, message))
 }
 
 fn validate_restart(field: &str, policy: &RestartPolicy) -> Result<()> {
@@ -177,15 +164,7 @@ fn validate_restart(field: &str, policy: &RestartPolicy) -> Result<()> {
     check::duration(&format!("{field}.delay_ns"), policy.delay_ns.unwrap_or(0))?;
     check::duration(&format!("{field}.window_ns"), policy.window_ns)?;
     rollout::validate_restart_delays(field, policy)?;
-    if policy.max_attempts > RESTART_ATTEMPTS_MAX {
-        return Err(Error::invalid(
-            format!("{field}.max_attempts"),
-            format!(
-                "is {}; at most {RESTART_ATTEMPTS_MAX} are allowed",
-                policy.max_attempts
-            ),
-        )
-        .hint("0 means no limit"));
-    }
-    Ok(())
+    let at = format!("{field}.max_attempts");
+    check::at_most(&at, policy.max_attempts, RESTART_ATTEMPTS_MAX)
+        .map_err(|error| error.hint("0 means no limit"))
 }

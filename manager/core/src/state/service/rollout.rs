@@ -3,8 +3,8 @@
 
 use skep_proto::names::Words;
 use skep_proto::v1::{
-    ContainerSpec, FailureAction, HealthCheck, PortMode, PortProtocol, RestartPolicy, ServiceSpec,
-    UpdateConfig, UpdateOrder,
+    ContainerSpec, FailureAction, HealthCheck, PortMode, RestartPolicy, ServiceSpec, UpdateConfig,
+    UpdateOrder,
 };
 use skep_proto::{Error, Result};
 
@@ -15,17 +15,13 @@ use crate::state::{Nanos, SECOND_NS, check};
 const DRAIN_PERIOD_NS_MAX: Nanos = 3_600 * SECOND_NS;
 
 pub(super) fn validate_update(field: &str, config: &UpdateConfig) -> Result<()> {
-    check::parse_enum::<FailureAction>(&format!("{field}.failure_action"), config.failure_action)?;
-    check::parse_enum::<UpdateOrder>(&format!("{field}.order"), config.order)?;
-    check::duration(&format!("{field}.delay_ns"), config.delay_ns)?;
-    check::duration(
-        &format!("{field}.monitor_ns"),
-        config.monitor_ns.unwrap_or(0),
-    )?;
-    check::duration(
-        &format!("{field}.progress_deadline_ns"),
-        config.progress_deadline_ns.unwrap_or(0),
-    )?;
+    let at = |name: &str| format!("{field}.{name}");
+    check::parse_enum::<FailureAction>(&at("failure_action"), config.failure_action)?;
+    check::parse_enum::<UpdateOrder>(&at("order"), config.order)?;
+    check::duration(&at("delay_ns"), config.delay_ns)?;
+    check::duration(&at("monitor_ns"), config.monitor_ns.unwrap_or(0))?;
+    let deadline_ns = config.progress_deadline_ns.unwrap_or(0);
+    check::duration(&at("progress_deadline_ns"), deadline_ns)?;
     // Also refuses NaN, which is outside every range.
     if !(0.0..=1.0).contains(&config.max_failure_ratio) {
         return Err(Error::invalid(
@@ -39,26 +35,22 @@ pub(super) fn validate_update(field: &str, config: &UpdateConfig) -> Result<()> 
 pub(super) fn validate_rollback(field: &str, config: &UpdateConfig) -> Result<()> {
     validate_update(field, config)?;
     if config.failure_action() == FailureAction::Rollback {
-        return Err(Error::invalid(
-            format!("{field}.failure_action"),
-            "a failed rollback cannot be rolled back",
-        )
-        .hint(format!(
+        let message = "a failed rollback cannot be rolled back";
+        let hint = format!(
             "valid values: {}, {}",
             FailureAction::Pause.word(),
             FailureAction::Continue.word()
-        )));
+        );
+        return Err(Error::invalid(format!("{field}.failure_action"), message).hint(hint));
     }
     for (name, set) in [
         ("canary", config.canary > 0),
         ("auto_promote", config.auto_promote),
     ] {
         if set {
-            return Err(Error::invalid(
-                format!("{field}.{name}"),
-                "a rollback cannot have canaries: it proceeds automatically",
-            )
-            .hint(format!("omit it, or set update.{name}")));
+            let message = "a rollback cannot have canaries: it proceeds automatically";
+            return Err(Error::invalid(format!("{field}.{name}"), message)
+                .hint(format!("omit it, or set update.{name}")));
         }
     }
     Ok(())
@@ -73,15 +65,13 @@ pub(super) fn validate_restart_delays(field: &str, policy: &RestartPolicy) -> Re
     check::duration(&at, max)?;
     let delay = policy.delay_ns.unwrap_or(RESTART_DELAY_NS_DEFAULT);
     if max < delay {
-        return Err(Error::invalid(
-            at,
-            format!(
-                "is {}, which is below {field}.delay_ns, {}",
-                format_duration(max),
-                format_duration(delay)
-            ),
-        )
-        .hint("raise it or lower the delay; if the two are equal, the delay never grows"));
+        let message = format!(
+            "is {}, which is below {field}.delay_ns, {}",
+            format_duration(max),
+            format_duration(delay)
+        );
+        return Err(Error::invalid(at, message)
+            .hint("raise it or lower the delay; if the two are equal, the delay never grows"));
     }
     Ok(())
 }
@@ -90,14 +80,12 @@ pub(super) fn validate_drain_period(field: &str, container: &ContainerSpec) -> R
     let at = format!("{field}.drain_period_ns");
     check::duration(&at, container.drain_period_ns)?;
     if container.drain_period_ns > DRAIN_PERIOD_NS_MAX {
-        return Err(Error::invalid(
-            at,
-            format!(
-                "is {}; at most {} are allowed",
-                format_duration(container.drain_period_ns),
-                format_duration(DRAIN_PERIOD_NS_MAX)
-            ),
-        ));
+        let message = format!(
+            "is {}; at most {} are allowed",
+            format_duration(container.drain_period_ns),
+            format_duration(DRAIN_PERIOD_NS_MAX)
+        );
+        return Err(Error::invalid(at, message));
     }
     Ok(())
 }
@@ -170,10 +158,7 @@ fn warn_about_order(
     let ports = spec.endpoint.iter().flat_map(|e| &e.ports);
     let fixed: Vec<String> = ports
         .filter(|p| p.mode() == PortMode::Host && p.published_port != 0)
-        .map(|p| {
-            let protocol = PortProtocol::try_from(p.protocol).unwrap_or_default();
-            format!("{}/{}", p.published_port, protocol.word())
-        })
+        .map(|p| format!("{}/{}", p.published_port, p.protocol().word()))
         .collect();
     if !fixed.is_empty() {
         let ports = fixed.join(", ");

@@ -97,10 +97,8 @@ pub(super) fn validate(
     validate_sysctls(&at("sysctls"), &spec.sysctls, warnings)?;
     validate_ulimits(&at("ulimits"), &spec.ulimits)?;
     if !OOM_SCORE_ADJ.contains(&spec.oom_score_adj) {
-        return Err(Error::invalid(
-            at("oom_score_adj"),
-            format!("{} is not between -1000 and 1000", spec.oom_score_adj),
-        ));
+        let message = format!("{} is not between -1000 and 1000", spec.oom_score_adj);
+        return Err(Error::invalid(at("oom_score_adj"), message));
     }
     validate_isolation(&at("isolation"), &spec.isolation)?;
     validate_devices(&at("devices"), &spec.devices)?;
@@ -121,9 +119,8 @@ fn check_contradictions(field: &str, spec: &ContainerSpec) -> Result<()> {
         .seccomp
         .is_some_and(|s| s.mode() == seccomp::Mode::Custom);
     let label = privileges.selinux.is_some_and(|s| {
-        [&s.user, &s.role, &s.r#type, &s.level]
-            .iter()
-            .any(|part| !part.is_empty())
+        let parts = [&s.user, &s.role, &s.r#type, &s.level];
+        parts.iter().any(|part| !part.is_empty())
     });
     for (name, set) in [
         ("cap_drop", !spec.cap_drop.is_empty()),
@@ -163,11 +160,8 @@ fn validate_capabilities(field: &str, spec: &ContainerSpec) -> Result<()> {
         for (i, name) in names.iter().enumerate() {
             let at = format!("{field}.{list}[{i}]");
             let full = canonical_capability(name);
-            let known = full == "ALL"
-                || full
-                    .strip_prefix("CAP_")
-                    .is_some_and(|n| CAPABILITIES.contains(&n));
-            if !known {
+            let short = full.strip_prefix("CAP_");
+            if full != "ALL" && !short.is_some_and(|n| CAPABILITIES.contains(&n)) {
                 return Err(Error::invalid(at, format!("{name:?} is not a capability"))
                     .hint(format!("valid values: ALL, {}", CAPABILITIES.join(", "))));
             }
@@ -189,12 +183,8 @@ fn validate_sysctls(
     check::labels(field, sysctls)?;
     for key in sysctls.keys() {
         let at = format!("{field}[{key:?}]");
-        let part = |part: &str| {
-            !part.is_empty()
-                && part
-                    .bytes()
-                    .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'/'))
-        };
+        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'/');
+        let part = |part: &str| !part.is_empty() && part.bytes().all(is_allowed);
         if !key.contains('.') || !key.split('.').all(part) {
             return Err(Error::invalid(at, "is not a valid sysctl name")
                 .hint("use a name such as net.core.somaxconn"));
@@ -220,32 +210,23 @@ fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
     for (i, ulimit) in ulimits.iter().enumerate() {
         let at = format!("{field}[{i}]");
         if !ULIMITS.contains(&ulimit.name.as_str()) {
-            return Err(Error::invalid(
-                format!("{at}.name"),
-                format!("unknown ulimit {:?}", ulimit.name),
-            )
-            .hint(format!("valid values: {}", ULIMITS.join(", "))));
+            let message = format!("unknown ulimit {:?}", ulimit.name);
+            return Err(Error::invalid(format!("{at}.name"), message)
+                .hint(format!("valid values: {}", ULIMITS.join(", "))));
         }
         for (name, value) in [("soft", ulimit.soft), ("hard", ulimit.hard)] {
             if value < -1 {
-                return Err(Error::invalid(
-                    format!("{at}.{name}"),
-                    "must be -1 (no limit) or greater",
-                ));
+                let message = "must be -1 (no limit) or greater";
+                return Err(Error::invalid(format!("{at}.{name}"), message));
             }
         }
         if ulimit.hard != -1 && (ulimit.soft > ulimit.hard || ulimit.soft == -1) {
-            return Err(Error::invalid(
-                format!("{at}.soft"),
-                format!("{} is above {at}.hard, {}", ulimit.soft, ulimit.hard),
-            ));
+            let message = format!("{} is above {at}.hard, {}", ulimit.soft, ulimit.hard);
+            return Err(Error::invalid(format!("{at}.soft"), message));
         }
         if let Some(other) = named.get(ulimit.name.as_str()) {
-            return Err(check::conflict(
-                &at,
-                other,
-                format!("limits {}", ulimit.name),
-            ));
+            let what = format!("limits {}", ulimit.name);
+            return Err(check::conflict(&at, other, what));
         }
         named.insert(&ulimit.name, at);
     }
@@ -253,15 +234,7 @@ fn validate_ulimits(field: &str, ulimits: &[Ulimit]) -> Result<()> {
 }
 
 fn validate_devices(field: &str, devices: &[Device]) -> Result<()> {
-    if devices.len() > DEVICES_MAX {
-        return Err(Error::invalid(
-            field,
-            format!(
-                "has {} entries; at most {DEVICES_MAX} are allowed",
-                devices.len()
-            ),
-        ));
-    }
+    check::count(field, "entries", devices.len(), DEVICES_MAX)?;
     let mut targets: BTreeMap<String, String> = BTreeMap::new();
     for (i, device) in devices.iter().enumerate() {
         let at = format!("{field}[{i}]");
@@ -293,10 +266,9 @@ fn validate_devices(field: &str, devices: &[Device]) -> Result<()> {
 fn device_path(at: &str, device: &Device) -> Result<String> {
     let source = format!("{at}.source");
     if !device.source.starts_with('/') {
-        return Err(
-            Error::invalid(source, format!("{:?} is not a device", device.source))
-                .hint("use a path such as /dev/ttyUSB0, or a CDI name such as vendor.com/gpu=0"),
-        );
+        let message = format!("{:?} is not a device", device.source);
+        return Err(Error::invalid(source, message)
+            .hint("use a path such as /dev/ttyUSB0, or a CDI name such as vendor.com/gpu=0"));
     }
     check::absolute_path(&source, &device.source)?;
     if !device.target.is_empty() {
@@ -307,13 +279,11 @@ fn device_path(at: &str, device: &Device) -> Result<String> {
         rest = rest.replacen(letter, "", 1);
     }
     if !rest.is_empty() {
-        return Err(Error::invalid(
-            format!("{at}.permissions"),
-            format!(
-                "{:?} must consist of r, w and m, each at most once",
-                device.permissions
-            ),
-        ));
+        let message = format!(
+            "{:?} must consist of r, w and m, each at most once",
+            device.permissions
+        );
+        return Err(Error::invalid(format!("{at}.permissions"), message));
     }
     let target = if device.target.is_empty() {
         &device.source
@@ -345,21 +315,18 @@ fn validate_privileges(field: &str, privileges: &Privileges) -> Result<()> {
     if let Some(wanted) = &privileges.seccomp {
         let at = format!("{field}.seccomp.mode");
         let Ok(mode) = seccomp::Mode::try_from(wanted.mode) else {
-            return Err(
-                Error::invalid(at, format!("unsupported value {}", wanted.mode))
-                    .hint("valid values: default, unconfined, custom"),
-            );
+            let message = format!("unsupported value {}", wanted.mode);
+            let hint = "valid values: default, unconfined, custom";
+            return Err(Error::invalid(at, message).hint(hint));
         };
         validate_seccomp_profile(field, mode, &wanted.profile)?;
     }
     if let Some(wanted) = &privileges.apparmor
         && app_armor::Mode::try_from(wanted.mode).is_err()
     {
-        return Err(Error::invalid(
-            format!("{field}.apparmor.mode"),
-            format!("unsupported value {}", wanted.mode),
-        )
-        .hint("valid values: default, disabled"));
+        let message = format!("unsupported value {}", wanted.mode);
+        return Err(Error::invalid(format!("{field}.apparmor.mode"), message)
+            .hint("valid values: default, disabled"));
     }
     let Some(label) = &privileges.selinux else {
         return Ok(());
@@ -398,15 +365,7 @@ fn validate_seccomp_profile(field: &str, mode: seccomp::Mode, profile: &[u8]) ->
             "requires mode custom",
         ));
     }
-    if profile.len() > SECCOMP_BYTES_MAX {
-        return Err(Error::invalid(
-            at,
-            format!(
-                "has {} bytes; at most {SECCOMP_BYTES_MAX} are allowed",
-                profile.len()
-            ),
-        ));
-    }
+    check::count(&at, "bytes", profile.len(), SECCOMP_BYTES_MAX)?;
     let is_object =
         serde_json::from_slice::<serde_json::Value>(profile).is_ok_and(|value| value.is_object());
     if is_object {
