@@ -1,7 +1,7 @@
 //! Field-by-field diff of two specs, with the same field paths as in errors. Uses protobuf
 //! reflection, so a new field needs no code here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MapKey, Value};
@@ -15,15 +15,14 @@ const VALUE_LEN_MAX: usize = 200;
 /// Returns every field that differs, ordered by path.
 pub fn diff_fields(before: Option<ServiceSpec>, after: Option<ServiceSpec>) -> Vec<FieldDiff> {
     let (old, new) = (flatten_spec(before), flatten_spec(after));
-    let paths: std::collections::BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let empty = String::new();
+    let paths: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     paths
         .into_iter()
         .filter(|path| old.get(*path) != new.get(*path))
         .map(|path| FieldDiff {
             path: path.clone(),
-            before: old.get(path).unwrap_or(&empty).clone(),
-            after: new.get(path).unwrap_or(&empty).clone(),
+            before: old.get(path).cloned().unwrap_or_default(),
+            after: new.get(path).cloned().unwrap_or_default(),
         })
         .collect()
 }
@@ -154,14 +153,11 @@ fn format_value(field: &FieldDescriptor, value: &Value) -> String {
         (Value::EnumNumber(number), _) => match field.kind() {
             Kind::Enum(kind) => {
                 let prefix = format!("{}_", to_screaming_snake_case(kind.name()));
-                kind.get_value(*number).map_or_else(
-                    || number.to_string(),
-                    |v| {
-                        let name = v.name();
-                        let name = name.strip_prefix(&prefix).unwrap_or(name);
-                        name.to_lowercase().replace('_', "-")
-                    },
-                )
+                let Some(value) = kind.get_value(*number) else {
+                    return number.to_string();
+                };
+                let name = value.name().strip_prefix(&prefix).unwrap_or(value.name());
+                name.to_lowercase().replace('_', "-")
             }
             _ => number.to_string(),
         },

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, Object, PlanResponse, PlannedTask, Service, Task, Verdict, WriteRequest, object,
+    Change, Object, PlanResponse, PlannedTask, Service, Task, WriteRequest, object,
     planned_task::Action, write_request::Verb,
 };
 use skep_proto::{Code, Error, Result};
@@ -55,13 +55,10 @@ pub fn plan(
         )
     );
     if !of_service {
-        return Err(Error::new(
-            Code::Unsupported,
-            "only changes to a single service or node can be planned",
-        )
-        .hint(
-            "plan a service create, update, scale, rollback, restart, stop, start, rebalance or rm",
-        ));
+        let message = "only changes to a single service or node can be planned";
+        let hint =
+            "plan a service create, update, scale, rollback, restart, stop, start, rebalance or rm";
+        return Err(Error::new(Code::Unsupported, message).hint(hint));
     }
     let execution = verbs::execute(world, request, now, seed)?;
     let id = execution.response.id.clone();
@@ -80,15 +77,12 @@ pub fn plan(
         warnings: execution.response.warnings,
         ..PlanResponse::default()
     };
-    response.before = before.map(|service| {
-        let mut service = Arc::unwrap_or_clone(service);
+    let redacted = |mut service: Service| {
         redact::service(&mut service);
         service
-    });
-    response.after = after.map(|mut service| {
-        redact::service(&mut service);
-        service
-    });
+    };
+    response.before = before.map(Arc::unwrap_or_clone).map(redacted);
+    response.after = after.map(redacted);
     let spec = |service: &Option<Service>| service.as_ref().and_then(|s| s.spec.clone());
     response.fields = diff::diff_fields(spec(&response.before), spec(&response.after));
     add_task_actions(world, &forecast, &id, &mut response);
@@ -126,16 +120,11 @@ fn add_task_actions(world: &World, forecast: &Forecast, id: &str, response: &mut
         &forecast.last
     };
     let (old, new) = (live_tasks_by_slot(world, id), live_tasks_by_slot(end, id));
-    let first: BTreeSet<&str> = forecast
-        .first
-        .tasks_of_service(id)
-        .map(|t| t.id())
-        .collect();
+    let first = forecast.first.tasks_of_service(id);
+    let first: BTreeSet<&str> = first.map(|t| t.id()).collect();
     let host = |node_id: &str| {
-        world
-            .node(node_id)
-            .map_or(node_id, |n| resolve::node_name(n))
-            .to_owned()
+        let node = world.node(node_id);
+        node.map_or(node_id, |n| resolve::node_name(n)).to_owned()
     };
     let keys: BTreeSet<&SlotKey> = old.keys().chain(new.keys()).collect();
     let mut rolling = false;
@@ -171,15 +160,14 @@ fn add_task_actions(world: &World, forecast: &Forecast, id: &str, response: &mut
     let more = response.tasks.len().saturating_sub(TASKS_SHOWN_MAX);
     if more > 0 {
         response.tasks.truncate(TASKS_SHOWN_MAX);
-        response
-            .warnings
-            .push(format!("{more} more tasks are not listed"));
+        let warning = format!("{more} more tasks are not listed");
+        response.warnings.push(warning);
     }
 }
 
 /// Collects the reasons why tasks would stay unplaced, without duplicates.
 fn add_verdicts(forecast: &Forecast, id: &str, response: &mut PlanResponse) {
-    let mut seen: Vec<Verdict> = Vec::new();
+    let seen = &mut response.verdicts;
     for task in forecast.last.tasks_of_service(id) {
         // Skips tasks that only wait for services that have to start before theirs.
         if !task.is_live() || task.is_placed() || dependency_wait_message(task).is_some() {
@@ -192,5 +180,4 @@ fn add_verdicts(forecast: &Forecast, id: &str, response: &mut PlanResponse) {
             seen.push(verdict.clone());
         }
     }
-    response.verdicts = seen;
 }

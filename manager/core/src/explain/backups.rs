@@ -10,10 +10,8 @@ pub(super) fn problem(world: &World, now: Nanos) -> Option<Problem> {
     let status = world.cluster()?.backup.as_ref()?;
     let late = || {
         let late = backup::overdue_ns(status, now)?;
-        Some((
-            format!("the next one is overdue by {}", format_duration(late)),
-            vec![newest_backup_note(status, now)],
-        ))
+        let what = format!("the next one is overdue by {}", format_duration(late));
+        Some((what, vec![newest_backup_note(status, now)]))
     };
     let (what, notes) = describe_failure(status, now).or_else(late)?;
     Some(Problem {
@@ -30,19 +28,12 @@ pub(super) fn describe_failure(status: &BackupStatus, now: Nanos) -> Option<(Str
         0 | 1 => "the last one failed".to_owned(),
         times => format!("the last {times} in a row failed"),
     };
-    let what = format!(
-        "{times}, {} ago on {}: {}",
-        format_duration(now.saturating_sub(failed.at_ns)),
-        failed.host,
-        failed.error
-    );
-    let hint = Some(&failed.hint).filter(|hint| !hint.is_empty());
-    let hint = hint.map(|hint| format!("try: {hint}"));
-    let notes = hint.into_iter().chain(retry_note(status, now));
-    Some((
-        what,
-        notes.chain([newest_backup_note(status, now)]).collect(),
-    ))
+    let ago = format_duration(now.saturating_sub(failed.at_ns));
+    let what = format!("{times}, {ago} ago on {}: {}", failed.host, failed.error);
+    let hint = (!failed.hint.is_empty()).then(|| format!("try: {}", failed.hint));
+    let mut notes: Vec<String> = hint.into_iter().chain(retry_note(status, now)).collect();
+    notes.push(newest_backup_note(status, now));
+    Some((what, notes))
 }
 
 fn newest_backup_note(status: &BackupStatus, now: Nanos) -> String {

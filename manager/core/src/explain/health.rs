@@ -3,15 +3,14 @@
 
 use std::sync::Arc;
 
-use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    Explanation, Problem, RestartHistory, Service, Task, TaskState, update_status::State,
-};
+use skep_proto::v1::{Explanation, Problem, Service, Task, TaskState, update_status::State};
 
 use super::node::{node_problem, outdated_state_problem, removal_notes};
-use super::note::{Note, merge_notes};
-use super::service::{finished_notes, summarise_service, update_notes, wake_failure_note};
-use super::task::{crash_loop_note, not_running_note};
+use super::note::{Note, merge_notes, plain_note};
+use super::service::{
+    finished_notes, live_tasks, summarise_service, update_notes, wake_failure_note,
+};
+use super::task::{crash_loop_note, failures_in_a_row, not_running_note};
 use super::{backups, node, quotas, volume, volume_backups};
 use crate::planner::backoff::PATIENT;
 use crate::state::{Nanos, World};
@@ -47,16 +46,10 @@ pub(super) fn explain_swarm(world: &World, now: Nanos) -> Explanation {
         pluralise(count(world.services()), "service"),
         pluralise(count(world.nodes()), "node")
     );
+    let problems = outdated_state_problem(world).into_iter().chain(backups);
+    let problems = problems.chain(nodes).chain(volumes).chain(services);
     Explanation {
-        problems: truncate_problems(
-            outdated_state_problem(world)
-                .into_iter()
-                .chain(backups)
-                .chain(nodes)
-                .chain(volumes)
-                .chain(services)
-                .collect(),
-        ),
+        problems: truncate_problems(problems.collect()),
         notes: vec![looked_at],
         ..Explanation::default()
     }
@@ -100,11 +93,7 @@ fn truncate_problems(mut problems: Vec<Problem>) -> Vec<Problem> {
 /// Returns a service's problem: missing tasks, a crash loop, or a failed update, run or start from zero. `None` if it
 /// has none.
 fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<Problem> {
-    let live: Vec<Arc<Task>> = world
-        .tasks_of_service(service.id())
-        .filter(|t| t.is_live())
-        .cloned()
-        .collect();
+    let live = live_tasks(world, service);
     let status = service.update_status.as_ref();
     let has_failed = status.is_some_and(|status| match status.state() {
         State::Paused | State::RollbackPaused => !status.by_operator,
@@ -116,13 +105,8 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
         let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
         let last = runs.rfind(|run| run.ended_at_ns != 0);
         let failed = last.filter(|run| !run.succeeded && run.failed > 0);
-        let keeps_failing = |task: &Task| {
-            let failures = task
-                .restarts
-                .as_ref()
-                .map_or(0, RestartHistory::consecutive_failures);
-            failures >= PATIENT && task.state() != TaskState::Running
-        };
+        let keeps_failing =
+            |task: &Task| failures_in_a_row(task) >= PATIENT && task.state() != TaskState::Running;
         let waits = live.iter().any(|t| t.verdict.is_some() || keeps_failing(t));
         let failed = failed.map(|run| {
             let (number, tasks) = (run.iteration, run.failed);
@@ -142,7 +126,7 @@ fn service_problem(world: &World, service: &Arc<Service>, now: Nanos) -> Option<
     if has_failed {
         notes.extend(update_notes(service, &live));
     }
-    notes.extend(failure.map(Note::from));
+    notes.extend(failure.map(plain_note));
     if lacks {
         notes.extend(live.iter().filter_map(|task| not_running_note(world, task)));
         notes.extend(finished_notes(world, service, now));

@@ -17,12 +17,10 @@ pub(super) fn notes(service: &Service, now: Nanos) -> Vec<String> {
         return Vec::new();
     };
     let Some(tag) = followed_tag(container) else {
+        let (image, name) = (&container.image, service.name());
         return vec![format!(
-            "its image {} came from a manager's engine, so it has no tag to follow; try: skep \
-             service update --image {} {} to resolve it from the registry",
-            container.image,
-            container.image,
-            service.name()
+            "its image {image} came from a manager's engine, so it has no tag to follow; try: skep \
+             service update --image {image} {name} to resolve it from the registry"
         )];
     };
     let every = format_duration(spec.follow_image_ns);
@@ -49,9 +47,9 @@ pub(super) fn notes(service: &Service, now: Nanos) -> Vec<String> {
     }
     // The note on the update has the reason as long as there is one.
     let status = service.update_status.as_ref();
-    let is_told = status.is_some_and(|s| s.state() == State::RollbackCompleted);
+    let has_own_note = status.is_some_and(|s| s.state() == State::RollbackCompleted);
     let why = match last.failure.as_str() {
-        why if !is_told && !why.is_empty() => format!(" ({why})"),
+        why if !has_own_note && !why.is_empty() => format!(" ({why})"),
         _ => String::new(),
     };
     let what = match last.template_version {

@@ -7,7 +7,7 @@ use skep_proto::v1::{JobRun, Service, Task, TaskState};
 use crate::planner::jobs::slot::may_retry;
 use crate::state::service::job;
 use crate::state::{Nanos, World};
-use crate::text::{count, format_duration};
+use crate::text::{count, describe_outcome, format_duration};
 
 /// Formats the headline of a job: `backup: run 3: 1 running, 2 of 5 completed`.
 pub(super) fn headline(world: &World, service: &Service) -> String {
@@ -48,22 +48,15 @@ pub(super) fn notes(world: &World, service: &Service, now: Nanos) -> Vec<String>
         "" => "UTC",
         zone => zone,
     };
+    let (name, times) = (service.name(), format!("({} {zone})", schedule.cron));
+    let wait = format_duration(status.next_at_ns.saturating_sub(now));
     notes.push(match status.next_at_ns {
         _ if service.is_stopped() => "it runs again once it is started".to_owned(),
-        _ if schedule.suspended => format!(
-            "its schedule ({} {zone}) is suspended: skep service run {} runs it now",
-            schedule.cron,
-            service.name()
-        ),
-        0 => format!(
-            "its schedule ({} {zone}) has no upcoming runs",
-            schedule.cron
-        ),
-        at => format!(
-            "runs again in {} ({} {zone})",
-            format_duration(at.saturating_sub(now)),
-            schedule.cron
-        ),
+        _ if schedule.suspended => {
+            format!("its schedule {times} is suspended: skep service run {name} runs it now")
+        }
+        0 => format!("its schedule {times} has no upcoming runs"),
+        _ => format!("runs again in {wait} {times}"),
     });
     if status.missed > 0 {
         notes.push(format!(
@@ -83,20 +76,16 @@ pub(super) fn notes(world: &World, service: &Service, now: Nanos) -> Vec<String>
 fn describe_run(run: &JobRun, now: Nanos) -> String {
     let ago = format_duration(now.saturating_sub(run.ended_at_ns));
     let took = format_duration(run.ended_at_ns.saturating_sub(run.started_at_ns));
-    let number = run.iteration;
+    let (number, completed, failed) = (run.iteration, run.completed, run.failed);
     if run.succeeded {
-        return format!(
-            "run {number} completed {ago} ago after {took}, tasks: {}",
-            run.completed
-        );
+        format!("run {number} completed {ago} ago after {took}, tasks: {completed}")
+    } else if failed == 0 {
+        format!("run {number} was stopped {ago} ago after {took}, unfinished")
+    } else {
+        format!(
+            "run {number} failed {ago} ago after {took}, tasks: {failed} failed, {completed} completed"
+        )
     }
-    if run.failed == 0 {
-        return format!("run {number} was stopped {ago} ago after {took}, unfinished");
-    }
-    format!(
-        "run {number} failed {ago} ago after {took}, tasks: {} failed, {} completed",
-        run.failed, run.completed
-    )
 }
 
 /// Returns a note on a failed task of the newest run that is not retried, with its error.
@@ -109,15 +98,6 @@ fn permanent_failure_note(world: &World, service: &Service, now: Nanos) -> Optio
     };
     let task = world.tasks_of_service(service.id()).find(failed)?;
     job::run(service, iteration)?;
-    let error = task.status.as_ref().map_or("", |s| s.error.as_str());
-    let why = if error.is_empty() {
-        String::new()
-    } else {
-        format!(" ({error})")
-    };
-    Some(format!(
-        "{} is {}{why} and will not be retried",
-        task.short_name(),
-        skep_proto::names::Words::word(task.state())
-    ))
+    let (name, outcome) = (task.short_name(), describe_outcome(task));
+    Some(format!("{name} is {outcome} and will not be retried"))
 }

@@ -12,9 +12,10 @@ use crate::planner::depart::{
 };
 use crate::planner::disconnect::{ReplacementTime, replacement_time};
 use crate::planner::fit::probe::VerdictProbe;
+use crate::planner::lookup::node_name_or;
 use crate::planner::task_records::records;
 use crate::state::{Nanos, SECOND_NS, SlotKey, World};
-use crate::text::display_name;
+use crate::text::{count, display_name};
 
 /// Returns a note on why `task` has to leave its node, or may be replaced; `None` if neither.
 pub(super) fn move_note(
@@ -44,9 +45,7 @@ pub(super) fn move_note(
         }
         Some(next) => format!(
             "it keeps running until its replacement on {} {} (currently {})",
-            world
-                .node(&next.node_id)
-                .map_or_else(|| next.node_id.clone(), |n| display_name(n)),
+            node_name_or(world, &next.node_id, &next.node_id),
             if stops_first(world, service, task) {
                 "is created"
             } else {
@@ -70,20 +69,17 @@ pub(super) fn move_note(
 fn disconnect_note(service: &Service, task: &Task, node: &Node, now: Nanos) -> String {
     let since = node.status.as_ref().map_or(now, |s| s.since_ns);
     let name = display_name(node);
-    let silent = format!(
-        "{name} has been unreachable for {}",
-        format_compact_duration(now.saturating_sub(since))
-    );
+    let absence = format_compact_duration(now.saturating_sub(since));
+    let silent = format!("{name} has been unreachable for {absence}");
+    let task = task.short_name();
     match replacement_time(service, node) {
-        Some(ReplacementTime::At(at)) => format!(
-            "{silent}; {} will be replaced in {}",
-            task.short_name(),
-            format_compact_duration(at.saturating_sub(now))
-        ),
+        Some(ReplacementTime::At(at)) => {
+            let wait = format_compact_duration(at.saturating_sub(now));
+            format!("{silent}; {task} will be replaced in {wait}")
+        }
         _ => format!(
-            "{silent}; {} waits for it (--on-disconnect keep); to stop waiting: skep node update \
-             --availability drain {name}",
-            task.short_name()
+            "{silent}; {task} waits for it (--on-disconnect keep); to stop waiting: skep node update \
+             --availability drain {name}"
         ),
     }
 }
@@ -96,8 +92,7 @@ fn format_missing_replicas(world: &World, service: &Service) -> String {
         let stops = live.len() > 1 && live.iter().any(|t| stops_first(world, service, t));
         !stops && live.iter().any(|t| t.state() == TaskState::Running)
     };
-    let up = world.slots_of_service(service.id()).filter(up).count();
-    let up = u64::try_from(up).unwrap_or(u64::MAX);
+    let up = count(world.slots_of_service(service.id()).filter(up));
     match service.replicas().saturating_sub(up) {
         1 => "1 replica is".to_owned(),
         more => format!("{more} replicas are"),

@@ -135,19 +135,14 @@ pub(super) fn node_note(node: &Node, now: Nanos) -> Option<String> {
 
 pub(super) fn nodes_of_tasks(world: &World, tasks: &[Arc<Task>]) -> Vec<Node> {
     let ids: BTreeSet<&str> = tasks.iter().map(|t| t.node_id.as_str()).collect();
-    ids.into_iter()
-        .filter_map(|id| world.node(id))
-        .map(|n| (**n).clone())
-        .collect()
+    let nodes = ids.into_iter().filter_map(|id| world.node(id));
+    nodes.map(|node| (**node).clone()).collect()
 }
 
 /// Returns the state of a node and of the tasks on it.
 pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Explanation {
-    let tasks: Vec<Task> = world
-        .tasks_on_node(node.id())
-        .filter(|task| task.is_live())
-        .map(|task| (**task).clone())
-        .collect();
+    let live = world.tasks_on_node(node.id()).filter(|task| task.is_live());
+    let tasks: Vec<Task> = live.map(|task| (**task).clone()).collect();
     let name = display_name(node);
     let well = tasks
         .iter()
@@ -160,10 +155,7 @@ pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Expla
         notes.extend(fault_notes(node));
     }
     notes.extend(notes_for_node(world, node, now));
-    let availability = node
-        .spec
-        .as_ref()
-        .map_or(Availability::Active, |s| s.availability());
+    let availability = node.availability();
     notes.extend(match availability {
         Availability::Active => None,
         Availability::Pause => Some("is paused: it gets no new tasks".to_owned()),
@@ -174,11 +166,9 @@ pub(super) fn explain_node(world: &World, node: &Arc<Node>, now: Nanos) -> Expla
             "try: skep node update --availability active {name}"
         ));
     }
+    let state = node.state().word();
     Explanation {
-        headline: format!(
-            "{name} is {}: {running} of {desired} tasks running",
-            node.state().word()
-        ),
+        headline: format!("{name} is {state}: {running} of {desired} tasks running"),
         nodes: vec![(**node).clone()],
         tasks,
         desired,
@@ -217,14 +207,12 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
     let copies: Vec<&str> = only_copies(world, node.id())
         .map(|v| v.name.as_str())
         .collect();
+    let remove_hint = format!("try: skep node rm {name} if it is gone for good");
+    let kept_for =
+        |what: String| format!("it is not removed automatically, because it has the only {what}");
     if !copies.is_empty() {
-        return vec![
-            format!(
-                "it is not removed automatically, because it has the only copy of {}",
-                format_volume_names(&copies)
-            ),
-            format!("try: skep node rm {name} if it is gone for good"),
-        ];
+        let copies = format_volume_names(&copies);
+        return vec![kept_for(format!("copy of {copies}")), remove_hint];
     }
     let kept = slots_homed_on(world, node.id());
     if let Some((service, slot)) = kept.first() {
@@ -233,26 +221,21 @@ pub(super) fn removal_notes(world: &World, node: &Node, now: Nanos) -> Vec<Strin
             .map(|(service, slot)| format!("{service}.{slot}"))
             .collect();
         return vec![
+            kept_for(format!("volumes of {}", join_names(&named, NAMED_MAX))),
             format!(
-                "it is not removed automatically, because it has the only volumes of {}",
-                join_names(&named, NAMED_MAX)
-            ),
-            format!(
-                "try: skep node rm {name} if it is gone for good, or skep service update \
-                 --reset-home {slot} {service} to start with an empty volume elsewhere"
+                "{remove_hint}, or skep service update --reset-home {slot} {service} to start with \
+                 an empty volume elsewhere"
             ),
         ];
     }
     let lost = mass_outage_size(world);
     if lost > 0 {
-        return vec![
-            format!(
-                "{lost} of {} nodes were lost at once, which looks like an outage, so automatic \
-                 node removal is paused",
-                world.node_count()
-            ),
-            format!("try: skep node rm {name} if it is gone for good"),
-        ];
+        let note = format!(
+            "{lost} of {} nodes were lost at once, which looks like an outage, so automatic node \
+             removal is paused",
+            world.node_count()
+        );
+        return vec![note, remove_hint];
     }
     let from = cluster
         .and_then(|cluster| current_watch(cluster, now))

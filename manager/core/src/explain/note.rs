@@ -15,12 +15,6 @@ pub(super) struct Note {
     pub text: String,
 }
 
-impl From<String> for Note {
-    fn from(text: String) -> Self {
-        plain_note(text)
-    }
-}
-
 pub(super) fn plain_note(text: String) -> Note {
     Note { about: None, text }
 }

@@ -24,11 +24,8 @@ fn quota_usage(world: &World, owner: &str) -> impl Iterator<Item = (String, bool
     Quota::ALL.into_iter().filter_map(move |quota| {
         let (name, limit) = (quota.name(), quota.limit(&grant)?);
         let used = world.quota_used(owner, quota);
-        let amounts = (quota.format(used), quota.format(limit));
-        let mut note = format!(
-            "stack {stack} uses {} of its quota {name}={}",
-            amounts.0, amounts.1
-        );
+        let (amount, most) = (quota.format(used), quota.format(limit));
+        let mut note = format!("stack {stack} uses {amount} of its quota {name}={most}");
         if used >= limit {
             note += &format!("; to let deployers add more: skep stack grant {stack} --{name} MORE");
         }

@@ -31,9 +31,15 @@ pub(super) struct ServiceSummary {
     pub headline: String,
 }
 
+/// Returns the tasks of a service that are meant to run.
+pub(super) fn live_tasks(world: &World, service: &Service) -> Vec<Arc<Task>> {
+    let tasks = world.tasks_of_service(service.id());
+    tasks.filter(|task| task.is_live()).cloned().collect()
+}
+
 pub(super) fn summarise_service(
     world: &World,
-    service: &Arc<Service>,
+    service: &Service,
     live: &[Arc<Task>],
 ) -> ServiceSummary {
     let is_down = |id: &str| {
@@ -45,18 +51,14 @@ pub(super) fn summarise_service(
     let running = count(live.iter().filter(runs)).saturating_sub(unconfirmed);
     let desired = if service.is_stopped() {
         0
-    } else if let Some(spec) = service
-        .spec
-        .as_ref()
-        .filter(|s| s.is_job() && !s.is_global())
+    } else if let Some(spec) = &service.spec
+        && spec.is_job()
+        && !spec.is_global()
     {
         spec.max_concurrent().min(spec.total_completions())
     } else if service.is_global() {
-        count(
-            world
-                .nodes()
-                .filter(|n| is_eligible_node(world, service, n)),
-        )
+        let nodes = world.nodes();
+        count(nodes.filter(|n| is_eligible_node(world, service, n)))
     } else {
         service.replicas()
     };
@@ -71,16 +73,17 @@ pub(super) fn summarise_service(
     if unconfirmed > 0 {
         headline.push_str(&format!("; {unconfirmed} unconfirmed"));
     }
+    let count_if = |is_in: fn(&Task) -> bool| live.iter().filter(|task| is_in(task)).count();
     let groups = [
-        (waiting_for_dependencies(live), "for dependencies"),
-        (waiting_for_node(live), "for a node"),
-        (waiting_to_start(live), "to restart"),
-        (starting_tasks(live), "for their node to start them"),
+        (count_if(waits_for_dependencies), "for dependencies"),
+        (count_if(waits_for_node), "for a node"),
+        (count_if(waits_to_restart), "to restart"),
+        (count_if(is_starting), "for their node to start them"),
     ];
     for (tasks, what) in groups {
-        if !tasks.is_empty() {
-            let verb = if tasks.len() == 1 { "waits" } else { "wait" };
-            headline.push_str(&format!("; {} {verb} {what}", tasks.len()));
+        if tasks > 0 {
+            let verb = if tasks == 1 { "waits" } else { "wait" };
+            headline.push_str(&format!("; {tasks} {verb} {what}"));
         }
     }
     ServiceSummary {
@@ -91,11 +94,7 @@ pub(super) fn summarise_service(
 }
 
 pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos) -> Explanation {
-    let live: Vec<Arc<Task>> = world
-        .tasks_of_service(service.id())
-        .filter(|t| t.is_live())
-        .cloned()
-        .collect();
+    let live = live_tasks(world, service);
     let sum = summarise_service(world, service, &live);
     let mut notes = update_notes(service, &live);
     notes.extend(stopped_note(service));
@@ -134,11 +133,8 @@ pub(super) fn explain_service(world: &World, service: &Arc<Service>, now: Nanos)
 }
 
 fn standby_note(service: &Service) -> Option<Note> {
-    service.is_on_standby().then(|| {
-        plain_note(
-            "it is on standby, so its tasks do not start: skep import takeover starts them".into(),
-        )
-    })
+    let text = "it is on standby, so its tasks do not start: skep import takeover starts them";
+    service.is_on_standby().then(|| plain_note(text.into()))
 }
 
 fn stopped_note(service: &Service) -> Option<Note> {
@@ -148,9 +144,8 @@ fn stopped_note(service: &Service) -> Option<Note> {
         "its tasks have stopped, but its spec and replica count are kept"
     };
     let name = service.name();
-    service
-        .is_stopped()
-        .then(|| plain_note(format!("{what}: skep service start {name} starts it again")))
+    let text = format!("{what}: skep service start {name} starts it again");
+    service.is_stopped().then(|| plain_note(text))
 }
 
 /// Returns a note on the last scaling by load: when, and why.
@@ -178,33 +173,22 @@ fn idle_note(service: &Service) -> Option<Note> {
     is_asleep(service).then(|| plain_note("the next connection to it starts a task".to_owned()))
 }
 
-fn waiting_for_dependencies(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
-    live.iter()
-        .filter(|t| order::dependency_wait_message(t).is_some())
-        .collect()
+fn waits_for_dependencies(task: &Task) -> bool {
+    order::dependency_wait_message(task).is_some()
 }
 
-fn waiting_for_node(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
-    live.iter()
-        .filter(|t| t.state() < TaskState::Assigned && order::dependency_wait_message(t).is_none())
-        .filter(|t| !delays_placement(t))
-        .collect()
+fn waits_for_node(task: &Task) -> bool {
+    task.state() < TaskState::Assigned && !waits_for_dependencies(task) && !delays_placement(task)
 }
 
-fn waiting_to_start(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
-    let placed = |t: &&Arc<Task>| t.state() >= TaskState::Assigned || delays_placement(t);
-    live.iter()
-        .filter(placed)
-        .filter(|t| t.desired() == TaskState::Ready)
-        .collect()
+fn waits_to_restart(task: &Task) -> bool {
+    (task.state() >= TaskState::Assigned || delays_placement(task))
+        && task.desired() == TaskState::Ready
 }
 
-fn starting_tasks(live: &[Arc<Task>]) -> Vec<&Arc<Task>> {
-    let between = |t: &&Arc<Task>| {
-        (TaskState::Assigned..TaskState::Running).contains(&t.state())
-            && t.desired() == t.target_state()
-    };
-    live.iter().filter(between).collect()
+fn is_starting(task: &Task) -> bool {
+    (TaskState::Assigned..TaskState::Running).contains(&task.state())
+        && task.desired() == task.target_state()
 }
 
 pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
@@ -225,28 +209,21 @@ pub(super) fn update_notes(service: &Service, live: &[Arc<Task>]) -> Vec<Note> {
         return vec![plain_note(status.message.clone())];
     }
     if status.state() == State::RollbackCompleted && !status.first_failure.is_empty() {
-        return vec![plain_note(format!(
-            "its last update was rolled back: {}",
-            status.first_failure
-        ))];
+        let text = format!("its last update was rolled back: {}", status.first_failure);
+        return vec![plain_note(text)];
     }
     if update_phase::started_at(service).is_none() {
         return Vec::new();
     }
-    let new = live
-        .iter()
-        .filter(|t| t.template_version == service.template_version)
-        .count();
+    let is_new = |task: &&Arc<Task>| task.template_version == service.template_version;
+    let (new, all) = (live.iter().filter(is_new).count(), live.len());
     let failed = match status.failures {
         0 => String::new(),
         failures => format!(", {failures} failed"),
     };
     vec![plain_note(format!(
-        "{}: {new} of {} tasks are new, {} of {} slots are done{failed}",
-        status.message,
-        live.len(),
-        status.done,
-        status.slots
+        "{}: {new} of {all} tasks are new, {} of {} slots are done{failed}",
+        status.message, status.done, status.slots
     ))]
 }
 
@@ -258,13 +235,12 @@ pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Ve
     if service.is_job() {
         return notes;
     }
-    let counts = |t: &&Arc<Task>| occupies_slot(service, t);
     for key in world.slots_of_service(service.id()) {
         let records = records(world, key);
+        let is_idle = !records.iter().any(|t| t.is_live());
         let Some(last) = records
             .last()
-            .filter(counts)
-            .filter(|_| !records.iter().any(|t| t.is_live()))
+            .filter(|t| is_idle && occupies_slot(service, t))
         else {
             continue;
         };
@@ -276,21 +252,16 @@ pub(super) fn finished_notes(world: &World, service: &Service, now: Nanos) -> Ve
         } else {
             format!("restart condition {}", policy.condition().word())
         };
-        notes.push(task_note(
-            last,
-            format!(
-                "is {} and will not be restarted: {why}",
-                last.state().word()
-            ),
-        ));
+        let state = last.state().word();
+        let text = format!("is {state} and will not be restarted: {why}");
+        notes.push(task_note(last, text));
     }
     merge_notes(notes)
 }
 
 /// Returns why no task of the service is ready; `None` if one is.
 pub(crate) fn why_none_is_ready(world: &World, service: &Service, now: Nanos) -> Option<String> {
-    let tasks = world.tasks_of_service(service.id());
-    let live: Vec<&Arc<Task>> = tasks.filter(|task| task.is_live()).collect();
+    let live = live_tasks(world, service);
     if live.iter().any(|task| task.state() == TaskState::Running) {
         return None;
     }

@@ -14,6 +14,7 @@ use super::note::{Note, plain_note, task_note};
 use super::volume;
 use crate::planner::backoff::{PATIENT, delays_placement, is_on_probation};
 use crate::planner::fit::probe::VerdictProbe;
+use crate::planner::lookup::node_name_or;
 use crate::planner::restart_policy::policy;
 use crate::planner::task_records::records;
 use crate::planner::volumes::fence::predecessor;
@@ -35,29 +36,22 @@ pub(super) fn explain_task(world: &World, task: &Arc<Task>, now: Nanos) -> Expla
     let mut notes = Vec::new();
     match service {
         Some(service) if task.is_live() => {
-            notes.extend(task_notes(
-                &mut VerdictProbe::new(world, service, now),
-                &OnceCell::new(),
-                task,
-            ));
+            let mut probe = VerdictProbe::new(world, service, now);
+            notes.extend(task_notes(&mut probe, &OnceCell::new(), task));
             let mounted = world.volumes_of_task(task);
-            notes.extend(
-                mounted
-                    .flat_map(|v| volume::notes(world, v, now))
-                    .map(plain_note),
-            );
+            let texts = mounted.flat_map(|v| volume::notes(world, v, now));
+            notes.extend(texts.map(plain_note));
         }
         Some(service) => {
             let key = SlotKey::for_task(task);
             let next = records(world, &key).into_iter().rfind(|t| t.is_live());
-            notes.push(match next {
-                Some(next) => plain_note(format!(
-                    "replaced by task {}, which is {}",
-                    next.id(),
-                    next.state().word()
-                )),
-                None => plain_note(format!("no task has replaced it in {}", service.name())),
-            });
+            notes.push(plain_note(match next {
+                Some(next) => {
+                    let (id, state) = (next.id(), next.state().word());
+                    format!("replaced by task {id}, which is {state}")
+                }
+                None => format!("no task has replaced it in {}", service.name()),
+            }));
         }
         None => notes.push(plain_note("its service was removed".to_owned())),
     }
@@ -95,22 +89,15 @@ pub(super) fn task_notes(
     if let Some(text) = fence_note(world, service, task, now) {
         notes.push(task_note(task, text));
     } else if task.desired() == TaskState::Ready {
-        let mut records = records(world, &SlotKey::for_task(task));
-        if records
-            .iter()
-            .any(|t| depart::stops_first(world, service, t))
-        {
-            // The old task has to stop first, which its own note explains.
-            records.clear();
-        }
+        let records = records(world, &SlotKey::for_task(task));
+        // If the old task has to stop first, its own note explains that.
+        let stops_first = |t: &Arc<Task>| depart::stops_first(world, service, t);
         let before = records
             .iter()
             .rfind(|t| t.id() != task.id() && !t.is_live());
-        if let Some(before) = before {
-            notes.push(task_note(
-                task,
-                describe_wait(world, service, task, before, now),
-            ));
+        if let Some(before) = before.filter(|_| !records.iter().any(stops_first)) {
+            let text = describe_wait(world, service, task, before, now);
+            notes.push(task_note(task, text));
         }
     }
     let said = |of: fn(&skep_proto::v1::TaskStatus) -> &str| task.status.as_ref().map_or("", of);
@@ -139,6 +126,12 @@ fn companion_notes(task: &Task) -> impl Iterator<Item = Note> {
     })
 }
 
+/// Returns how many tasks of the slot failed in a row before this one.
+pub(super) fn failures_in_a_row(task: &Task) -> u64 {
+    let history = task.restarts.as_ref();
+    history.map_or(0, RestartHistory::consecutive_failures)
+}
+
 fn describe_wait(
     world: &World,
     service: &Service,
@@ -149,11 +142,7 @@ fn describe_wait(
     let was = describe_outcome(before);
     if task.start_at_ns > now {
         let wait = format_duration(task.start_at_ns - now);
-        return match task
-            .restarts
-            .as_ref()
-            .map_or(0, RestartHistory::consecutive_failures)
-        {
+        return match failures_in_a_row(task) {
             _ if !before.is_terminal() => {
                 format!("starts in {wait}: the previous task was lost with its node")
             }
@@ -162,25 +151,17 @@ fn describe_wait(
             times => format!("restarts in {wait}: failed {times} times in a row, last: {was}"),
         };
     }
-    let node = world
-        .node(&before.node_id)
-        .map_or_else(|| before.node_id.clone(), |n| display_name(n));
+    let node = node_name_or(world, &before.node_id, &before.node_id);
     let latest = restart::predecessor_deadline(service, task, before);
-    format!(
-        "starts when the previous task has stopped on {node}, in {} at the latest",
-        format_duration(latest.saturating_sub(now))
-    )
+    let wait = format_duration(latest.saturating_sub(now));
+    format!("starts when the previous task has stopped on {node}, in {wait} at the latest")
 }
 
 fn verdict_notes(task: &Task, verdict: &Verdict) -> Vec<Note> {
     let mut notes = vec![task_note(task, verdict.summary.clone())];
     let remedies: BTreeSet<&str> = verdict.refusals.iter().map(|r| r.remedy.as_str()).collect();
-    notes.extend(
-        remedies
-            .into_iter()
-            .filter(|r| !r.is_empty())
-            .map(|r| plain_note(format!("try: {r}"))),
-    );
+    let remedies = remedies.into_iter().filter(|r| !r.is_empty());
+    notes.extend(remedies.map(|r| plain_note(format!("try: {r}"))));
     notes
 }
 
@@ -244,8 +225,7 @@ pub(super) fn fence_note(
     if at <= now || task.desired() != TaskState::Ready {
         return None;
     }
-    let node = world.node(&old.node_id);
-    let node = node.map_or_else(|| "a removed node".to_owned(), |node| display_name(node));
+    let node = node_name_or(world, &old.node_id, "a removed node");
     Some(match at {
         Nanos::MAX => format!(
             "starts when its predecessor on {node} has stopped writing to their shared volume"

@@ -10,6 +10,7 @@ use skep_proto::v1::{
     volume_copy::State, volume_move::Stage,
 };
 
+use crate::planner::lookup::node_name_or;
 use crate::planner::settings::ignores_plain_volumes;
 use crate::state::service::is_singleton;
 use crate::state::volume::{current_node_id, only_copies, owner, unavailable_reason};
@@ -46,11 +47,8 @@ fn recovery_options(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<Stri
         node.state() == NodeState::Ready
             && copy.is_none_or(|copy| !matches!(copy.state(), State::Incoming | State::Discarded))
     };
-    let others = world
-        .nodes_reporting(name)
-        .filter(is_usable)
-        .take(COPIES_MAX);
-    notes.extend(others.map(|node| {
+    let others = world.nodes_reporting(name).filter(is_usable);
+    notes.extend(others.take(COPIES_MAX).map(|node| {
         let node = display_name(node);
         format!(
             "try: skep volume recover --from {node} {name} continues with the other copy on {node}"
@@ -65,23 +63,13 @@ fn recovery_options(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<Stri
 /// Describes a move that is under way or did not succeed, with the advice if there is any.
 fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(String, Vec<String>)> {
     let moving = volume.r#move.as_ref()?;
-    let host = |id: &str| {
-        world
-            .node(id)
-            .map_or_else(|| "a removed node".to_owned(), |n| display_name(n))
-    };
-    let (from, to, error) = (
-        host(&moving.from_node_id),
-        host(&moving.to_node_id),
-        &moving.error,
-    );
+    let host = |id: &str| node_name_or(world, id, "a removed node");
+    let (from, to) = (host(&moving.from_node_id), host(&moving.to_node_id));
+    let (error, mib) = (&moving.error, moving.bytes >> 20);
     let under_way = |what: &str| format!("it is moving from {from} to {to}: {what}");
     let what = match moving.stage() {
         Stage::Done => return None,
-        Stage::Copying => under_way(&format!(
-            "{} MiB copied while its tasks run",
-            moving.bytes >> 20
-        )),
+        Stage::Copying => under_way(&format!("{mib} MiB copied while its tasks run")),
         Stage::Stopping => under_way("its tasks are stopping"),
         Stage::Finishing => under_way("the last changes are being copied"),
         Stage::Starting if error.is_empty() => under_way("its tasks are starting there"),
@@ -90,10 +78,8 @@ fn describe_move(world: &World, volume: &SwarmVolume, now: Nanos) -> Option<(Str
         Stage::Failed
             if moving.automatic && current_node_id(volume) == Some(&moving.from_node_id) =>
         {
-            format!(
-                "its move off {from} failed and will be retried in {}: {error}",
-                format_duration(moving.retry_at_ns.saturating_sub(now))
-            )
+            let wait = format_duration(moving.retry_at_ns.saturating_sub(now));
+            format!("its move off {from} failed and will be retried in {wait}: {error}")
         }
         Stage::Failed => format!(
             "its move failed {} ago: {error}",
@@ -138,10 +124,8 @@ pub(super) fn notes(world: &World, volume: &SwarmVolume, now: Nanos) -> Vec<Stri
         notes.push(format!("volume {name}: {loss}"));
         notes.extend(recovery_options(world, volume, now));
     }
-    let outdated = volume
-        .copies
-        .iter()
-        .filter(|copy| copy.state() == State::Outdated);
+    let copies = volume.copies.iter();
+    let outdated = copies.filter(|copy| copy.state() == State::Outdated);
     notes.extend(outdated.take(COPIES_MAX).map(|copy| {
         let host = &copy.hostname;
         format!("volume {name}: the copy on {host} is outdated and not used; skep volume rm {host}/{name} deletes it")
@@ -162,28 +146,24 @@ pub(super) fn notes_for_service(
     let mounted = live.iter().flat_map(|task| &task.volumes);
     let names: BTreeSet<&String> = owned.map(|v| &v.name).chain(mounted).collect();
     let is_alone = service.spec.as_ref().is_some_and(is_singleton);
-    let each = names
-        .into_iter()
-        .filter_map(|name| world.volume(name))
-        .map(|volume| {
-            let mut notes = notes(world, volume, now);
-            if is_alone
-                && volume.kind() == VolumeKind::PerNode
-                && !volume.declared
-                && !ignores_plain_volumes(world)
-            {
-                notes.push(format!(
+    let volumes = names.into_iter().filter_map(|name| world.volume(name));
+    let each = volumes.map(|volume| {
+        let mut notes = notes(world, volume, now);
+        if is_alone
+            && volume.kind() == VolumeKind::PerNode
+            && !volume.declared
+            && !ignores_plain_volumes(world)
+        {
+            notes.push(format!(
                 "volume {} has a copy on each node, because other tasks mount it elsewhere: this \
                  service may start with a different copy",
                 volume.name
             ));
-            }
-            notes
-        });
-    each.filter(|notes| !notes.is_empty())
-        .take(EXPLAINED_MAX)
-        .flatten()
-        .collect()
+        }
+        notes
+    });
+    let unusual = each.filter(|notes| !notes.is_empty());
+    unusual.take(EXPLAINED_MAX).flatten().collect()
 }
 
 /// Returns notes on the volumes whose data is on a node.
@@ -193,10 +173,8 @@ pub(super) fn notes_for_node(world: &World, node: &Node, now: Nanos) -> Vec<Stri
     let held = (!names.is_empty())
         .then(|| format!("it has the only copy of {}", format_volume_names(&names)));
     let each = volumes.iter().map(|volume| notes(world, volume, now));
-    let unusual = each
-        .filter(|notes| !notes.is_empty())
-        .take(EXPLAINED_MAX)
-        .flatten();
+    let unusual = each.filter(|notes| !notes.is_empty());
+    let unusual = unusual.take(EXPLAINED_MAX).flatten();
     held.into_iter().chain(unusual).collect()
 }
 
@@ -210,16 +188,14 @@ pub(super) fn explain_volume(world: &World, volume: &SwarmVolume, now: Nanos) ->
         }
         (kind, None) => format!("volume {name} is {}", kind.word()),
     };
+    let mut problems = Vec::from_iter(problem(world, volume, now));
+    for problem in &mut problems {
+        problem.notes.clear();
+    }
     Explanation {
         headline,
         notes: notes(world, volume, now),
-        problems: problem(world, volume, now)
-            .into_iter()
-            .map(|p| Problem {
-                notes: Vec::new(),
-                ..p
-            })
-            .collect(),
+        problems,
         ..Explanation::default()
     }
 }

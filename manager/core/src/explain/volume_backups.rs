@@ -108,7 +108,7 @@ pub(super) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
             failed.entry(&last.error).or_default().push(volume);
         }
     }
-    let told = failed.into_values().filter_map(|volumes| {
+    let failing = failed.into_values().filter_map(|volumes| {
         let (what, notes) = describe_failure(volumes.first()?.status, now)?;
         let names: Vec<&str> = volumes.iter().map(|v| v.volume.as_str()).collect();
         let about = format!("backups of volume {}", join_names(&names, NAMED_MAX));
@@ -121,18 +121,14 @@ pub(super) fn problems(world: &World, now: Nanos) -> Vec<Problem> {
             notes: Vec::new(),
         })
     });
-    told.chain(too_many).collect()
+    failing.chain(too_many).collect()
 }
 
 /// Returns notes on the backups of a service's volumes: failures, and warnings about complete ones.
 pub(super) fn notes(world: &World, service: &Arc<Service>, now: Nanos) -> Vec<String> {
     if lacks_destination(world, !service.volume_backups.is_empty()) {
-        return service
-            .spec
-            .as_ref()
-            .and_then(|spec| warning(world, spec))
-            .into_iter()
-            .collect();
+        let specs = service.spec.iter();
+        return specs.filter_map(|spec| warning(world, spec)).collect();
     }
     let said = service_volumes(world, service, None).filter_map(|of| {
         let warning = of.status.last.as_ref().map(|last| last.hint.as_str());

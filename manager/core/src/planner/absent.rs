@@ -50,11 +50,8 @@ pub(crate) fn mass_outage_size(world: &World) -> usize {
         let said = node.status.as_ref().map_or("", |status| &status.message);
         node.state() == NodeState::Down && said != LEFT
     };
-    let mut times: Vec<Nanos> = world
-        .nodes()
-        .filter(is_lost)
-        .map(|n| down_since(n))
-        .collect();
+    let lost = world.nodes().filter(is_lost);
+    let mut times: Vec<Nanos> = lost.map(|n| down_since(n)).collect();
     times.sort_unstable();
     let within = |first: &Nanos| {
         let end = first.saturating_add(AT_ONCE_NS);
@@ -112,18 +109,14 @@ impl Planner {
                 return;
             }
             let down = format_duration(now.saturating_sub(down_since(node)));
-            let why = format!(
-                "it was down for {down}, and this swarm removes workers after {}",
-                format_duration(limit)
-            );
+            let limit = format_duration(limit);
+            let why =
+                format!("it was down for {down}, and this swarm removes workers after {limit}");
             for change in removal_changes(&draft.world, node, now, &why) {
-                let applied = draft.apply_change(change);
-                self.observe(&applied);
+                self.observe(&draft.apply_change(change));
             }
-            draft.reasons.push(Reason::NodeForgotten {
-                node: display_name(node),
-                why,
-            });
+            let node = display_name(node);
+            draft.reasons.push(Reason::NodeForgotten { node, why });
         }
         let Some(cluster) = draft.world.cluster() else {
             return;

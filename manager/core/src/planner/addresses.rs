@@ -11,48 +11,42 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    EndpointMode, Kind, NetworkAddress, PortConfig, PortMode, Removal, Service, UpdateStatus,
-    Verdict, update_status::State,
+    EndpointMode, Kind, NetworkAddress, Node, PortConfig, PortMode, Removal, Service, Verdict,
 };
 
 use super::Planner;
 use super::draft::Draft;
 use super::fit::filter::Requirements;
 use super::fit::networks::{dynamic_networks, exhausted_verdict, slot_address, task_networks};
+use super::fit::usage::host_port_key;
+use super::lookup::current_task_spec;
 use super::schedule::TaskGroup;
 use crate::state::network::{
     AddressRange, attached, attached_to, dual_stack_addrs, has_ingress_port,
 };
 use crate::state::node::is_listening_on;
 use crate::state::service::CHOSEN_PORTS;
+use crate::state::update_phase::is_updating;
 use crate::state::{Nanos, World};
 
 /// Allocation cursors, and the tasks and services that wait for a free address.
 #[derive(Debug, Default)]
 pub(super) struct AddressAllocator {
     /// Allocatable range of each network, by id, and the address at which its next search begins.
-    rooms: BTreeMap<String, (AddressRange, u32)>,
-    waiting: AddressWaiters,
-}
-
-/// Tasks and services without an address, retried when one is released.
-#[derive(Debug, Default)]
-struct AddressWaiters {
-    groups: BTreeSet<TaskGroup>,
-    tasks: BTreeSet<String>,
-    services: BTreeSet<String>,
+    ranges: BTreeMap<String, (AddressRange, u32)>,
+    /// Groups, pinned tasks and services without an address, retried when one is released.
+    pub waiting_groups: BTreeSet<TaskGroup>,
+    pub waiting_tasks: BTreeSet<String>,
+    pub waiting_services: BTreeSet<String>,
 }
 
 impl AddressAllocator {
     /// Returns the next free address of a network, and advances the cursor.
     fn next_free(&mut self, world: &World, network_id: &str) -> Option<NetworkAddress> {
-        let (room, next) = self.range_and_cursor(world, network_id)?;
-        let addr = world.addresses().next_free(room, *next)?;
+        let (range, next) = self.range_and_cursor(world, network_id)?;
+        let addr = world.addresses().next_free(range, *next)?;
         *next = addr + 1;
-        Some(NetworkAddress {
-            network_id: network_id.to_owned(),
-            addrs: dual_stack_addrs(world.network(network_id)?, addr),
-        })
+        network_address(world, network_id, addr)
     }
 
     fn range_and_cursor(
@@ -60,44 +54,44 @@ impl AddressAllocator {
         world: &World,
         network_id: &str,
     ) -> Option<&mut (AddressRange, u32)> {
-        if !self.rooms.contains_key(network_id) {
+        if !self.ranges.contains_key(network_id) {
             let network = world.network(network_id).filter(|n| !n.removed)?;
-            let room = AddressRange::for_network(network)?;
-            let next = world.addresses().after_last_allocated(&room);
-            self.rooms.insert(network_id.to_owned(), (room, next));
+            let range = AddressRange::for_network(network)?;
+            let next = world.addresses().after_last_allocated(&range);
+            self.ranges.insert(network_id.to_owned(), (range, next));
         }
-        self.rooms.get_mut(network_id)
+        self.ranges.get_mut(network_id)
     }
 }
 
-/// Returns a user-chosen address of a network, with the IPv6 address paired with it.
-fn static_address(world: &World, network_id: &str, chosen: &str) -> Option<NetworkAddress> {
-    let addr: Ipv4Addr = chosen.parse().ok()?;
+/// Returns an address of a network, with the IPv6 address paired with it.
+fn network_address(world: &World, network_id: &str, addr: u32) -> Option<NetworkAddress> {
     Some(NetworkAddress {
         network_id: network_id.to_owned(),
-        addrs: dual_stack_addrs(world.network(network_id)?, addr.into()),
+        addrs: dual_stack_addrs(world.network(network_id)?, addr),
     })
+}
+
+/// Returns a user-chosen address of a network.
+fn static_address(world: &World, network_id: &str, chosen: &str) -> Option<NetworkAddress> {
+    network_address(world, network_id, chosen.parse::<Ipv4Addr>().ok()?.into())
+}
+
+/// Whether one of these addresses is on the network.
+pub(super) fn has_address_on(addresses: &[NetworkAddress], network_id: &str) -> bool {
+    addresses.iter().any(|a| a.network_id == network_id)
 }
 
 /// Whether a task of a service has an address on a network.
 pub(super) fn has_task_on(world: &World, service_id: &str, network_id: &str) -> bool {
     let mut tasks = world.tasks_of_service(service_id);
-    tasks.any(|task| {
-        task.held_addresses()
-            .iter()
-            .any(|a| a.network_id == network_id)
-    })
+    tasks.any(|task| has_address_on(task.held_addresses(), network_id))
 }
 
-/// Whether the user chose the service's virtual address on a network.
-pub(super) fn has_static_vip(service: &Service, network_id: &str) -> bool {
-    static_vip_on(service, network_id).is_some()
-}
-
-fn static_vip_on<'a>(service: &'a Service, network_id: &str) -> Option<&'a str> {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    let mut attachments = task.into_iter().flat_map(|t| &t.networks);
-    let attachment = attachments.find(|a| a.network == network_id)?;
+/// Returns the virtual address that the user chose for the service on a network.
+pub(super) fn static_vip_on<'a>(service: &'a Service, network_id: &str) -> Option<&'a str> {
+    let attachments = &current_task_spec(service)?.networks;
+    let attachment = attachments.iter().find(|a| a.network == network_id)?;
     Some(attachment.virtual_addr.as_str()).filter(|addr| !addr.is_empty())
 }
 
@@ -128,30 +122,12 @@ impl Planner {
     ) -> Option<(usize, Verdict)> {
         let (free, id) = dynamic_networks(world, wants)
             .map(|id| {
-                let room = self.addresses.range_and_cursor(world, id);
-                let free = room.map_or(0, |(room, _)| world.addresses().count_free(room, tasks));
+                let range = self.addresses.range_and_cursor(world, id);
+                let free = range.map_or(0, |(range, _)| world.addresses().count_free(range, tasks));
                 (free, id)
             })
             .min()?;
         (free < tasks).then(|| (free, exhausted_verdict(world, wants, id, now)))
-    }
-
-    /// Registers a group of waiting tasks, to be placed again when an address is released.
-    pub(super) fn await_addresses(&mut self, group: &TaskGroup) {
-        self.addresses.waiting.groups.insert(group.clone());
-    }
-
-    /// Registers a task that is pinned to a node, to be placed again when an address is released.
-    pub(super) fn await_address(&mut self, task_id: &str) {
-        self.addresses.waiting.tasks.insert(task_id.to_owned());
-    }
-
-    /// Registers a service that waits for a virtual address.
-    pub(super) fn await_vip(&mut self, service_id: &str) {
-        self.addresses
-            .waiting
-            .services
-            .insert(service_id.to_owned());
     }
 
     /// Returns the virtual address that a service should have on a network,
@@ -167,14 +143,13 @@ impl Planner {
         let has = all.find(|a| a.network_id == id).cloned();
         if let Some(chosen) = static_vip_on(service, id) {
             let is_given = |addr: Ipv4Addr| world.addresses().is_allocated(addr.into());
-            if has
-                .as_ref()
-                .is_some_and(|a| a.addrs.iter().any(|a| a == chosen))
-            {
+            if has.iter().flat_map(|a| &a.addrs).any(|a| a == chosen) {
                 return has;
             }
             if chosen.parse().is_ok_and(is_given) {
-                self.await_vip(service.id());
+                self.addresses
+                    .waiting_services
+                    .insert(service.id().to_owned());
                 return has;
             }
             return static_address(world, id, chosen);
@@ -182,8 +157,8 @@ impl Planner {
         if has.is_some() {
             return has;
         }
-        let (room, _) = self.addresses.range_and_cursor(world, id)?;
-        let spare = world.addresses().count_free(room, 2);
+        let (range, _) = self.addresses.range_and_cursor(world, id)?;
+        let spare = world.addresses().count_free(range, 2);
         if spare < 2 && !has_task_on(world, service.id(), id) {
             return None;
         }
@@ -193,33 +168,32 @@ impl Planner {
     /// Retries all tasks and services that wait for an address after some were released, and
     /// deletes removed networks with no address in use. Returns whether anything was marked dirty.
     pub(super) fn handle_released_addresses(&mut self, draft: &mut Draft) -> bool {
-        let waiting = std::mem::take(&mut self.addresses.waiting);
-        for group in waiting.groups {
+        for group in std::mem::take(&mut self.addresses.waiting_groups) {
             self.queue.retry_group(&group);
         }
-        for task in waiting.tasks {
+        for task in std::mem::take(&mut self.addresses.waiting_tasks) {
             self.queue.retry_task(&task);
         }
-        let mut marked = !waiting.services.is_empty();
-        self.dirty.services.extend(waiting.services);
+        let services = std::mem::take(&mut self.addresses.waiting_services);
+        let mut marked = !services.is_empty();
+        self.dirty.services.extend(services);
         let removed: Vec<String> = draft.world.removed_networks().map(str::to_owned).collect();
         for id in removed {
             let is_empty = |network: &Arc<skep_proto::v1::Network>| {
-                let mut rooms = network.subnets.iter().filter_map(AddressRange::for_subnet);
-                !rooms.any(|room| draft.world.addresses().any_allocated(&room))
+                let mut ranges = network.subnets.iter().filter_map(AddressRange::for_subnet);
+                !ranges.any(|range| draft.world.addresses().any_allocated(&range))
             };
             // Services release their virtual addresses on a removed network.
             let on_it = |service: &&str| {
                 let service = draft.world.service(service);
                 service.is_some_and(|s| s.virtual_addresses.iter().any(|a| a.network_id == id))
             };
-            let on_it: Vec<&str> = draft.world.services_on(&id).filter(on_it).collect();
-            marked |= !on_it.is_empty();
-            self.dirty
-                .services
-                .extend(on_it.into_iter().map(str::to_owned));
+            for service in draft.world.services_on(&id).filter(on_it) {
+                self.dirty.services.insert(service.to_owned());
+                marked = true;
+            }
             if draft.world.network(&id).is_some_and(is_empty) {
-                self.addresses.rooms.remove(&id);
+                self.addresses.ranges.remove(&id);
                 draft.remove_object(Removal {
                     kind: Kind::Network.into(),
                     id,
@@ -246,21 +220,23 @@ impl Planner {
         let ports = assign_ports(&draft.world, &service);
         let mut virtual_addresses = Vec::new();
         for id in vip_networks(&draft.world, &service) {
-            match self.allocate_vip(&draft.world, &service, &id) {
-                Some(address) => virtual_addresses.push(address),
+            if let Some(address) = self.allocate_vip(&draft.world, &service, &id) {
+                virtual_addresses.push(address);
+            } else {
                 // Without a virtual address, the service's DNS name resolves to its tasks.
-                None => self.await_vip(service_id),
+                self.addresses
+                    .waiting_services
+                    .insert(service_id.to_owned());
             }
         }
         if ports == service.ports && virtual_addresses == service.virtual_addresses {
             return;
         }
-        let applied = draft.put_service(Service {
+        self.observe(&draft.put_service(Service {
             ports,
             virtual_addresses,
             ..Arc::unwrap_or_clone(service)
-        });
-        self.observe(&applied);
+        }));
     }
 }
 
@@ -278,21 +254,11 @@ fn vip_networks(world: &World, service: &Service) -> BTreeSet<String> {
     let mut on: BTreeSet<&str> = attached(spec)
         .chain(through(has_ingress_port(endpoint)))
         .collect();
-    let state = service.update_status.as_ref().map(UpdateStatus::state);
-    if !matches!(
-        state,
-        None | Some(State::Completed | State::RollbackCompleted)
-    ) {
+    if is_updating(service) {
         for template in &service.templates {
             let older = template.task.iter().flat_map(attached_to);
             let older = older.chain(through(has_ingress_port(template.endpoint.as_ref())));
-            let has = |id: &&str| {
-                service
-                    .virtual_addresses
-                    .iter()
-                    .any(|a| a.network_id == **id)
-            };
-            on.extend(older.filter(has));
+            on.extend(older.filter(|id| has_address_on(&service.virtual_addresses, id)));
         }
     }
     let there = |id: &&str| world.network(id).is_some_and(|n| !n.removed);
@@ -309,10 +275,7 @@ fn assign_ports(world: &World, service: &Service) -> Vec<PortConfig> {
     if !asked.iter().any(is_open) {
         return ports;
     }
-    let mut own: BTreeSet<(i32, u32)> = asked
-        .iter()
-        .map(|p| (p.protocol, p.published_port))
-        .collect();
+    let mut own: BTreeSet<(i32, u32)> = asked.iter().map(host_port_key).collect();
     let mut before: BTreeMap<_, Vec<u32>> = BTreeMap::new();
     // In reverse, because the numbers are taken from the end.
     for port in service.ports.iter().rev() {
@@ -334,13 +297,11 @@ fn assign_ports(world: &World, service: &Service) -> Vec<PortConfig> {
     for port in ports.iter_mut().filter(|p| is_open(p)) {
         let is_free = |n: &u32| {
             let key = (port.protocol, *n);
+            let is_own = |other: &Arc<Service>| other.id() == service.id();
+            let is_listening = |node: &Arc<Node>| is_listening_on(node, port.protocol(), *n);
             !own.contains(&key)
-                && world
-                    .publishers(key)
-                    .all(|other| other.id() == service.id())
-                && !world
-                    .nodes()
-                    .any(|node| is_listening_on(node, port.protocol(), *n))
+                && world.publishers(key).all(is_own)
+                && !world.nodes().any(is_listening)
         };
         let untried = untried.entry(port.protocol).or_insert(CHOSEN_PORTS);
         port.published_port = untried.find(is_free).unwrap_or_default();

@@ -4,16 +4,17 @@
 
 use std::sync::Arc;
 
-use skep_proto::v1::{Availability, NodeState, Task, TaskState};
+use skep_proto::objects::Identified;
+use skep_proto::v1::{Task, TaskState};
 
 use super::disconnect::yields_to_original;
 use super::draft::Draft;
 use super::fit::filter::Requirements;
 use super::fit::is_outdated;
+use super::lookup::{is_active_node, node_name_or};
 use super::task_records::occupies_slot;
 use super::{Because, Planner, Reason, volumes};
 use crate::state::SlotKey;
-use crate::text::display_name;
 
 impl Planner {
     pub(super) fn readopt_task(&mut self, draft: &mut Draft, key: &SlotKey) {
@@ -30,9 +31,10 @@ impl Planner {
                 && occupies_slot(&service, task)
                 && task.state() == TaskState::Running
                 && self.dirty.returned.contains(&task.node_id)
-                && draft.world.node(&task.node_id).is_some_and(|n| {
-                    n.state() == NodeState::Ready && n.availability() == Availability::Active
-                })
+                && draft
+                    .world
+                    .node(&task.node_id)
+                    .is_some_and(|n| is_active_node(n))
                 && !is_outdated(&draft.world, &service, &wants, task)
                 && volumes::reason_to_stop(&draft.world, task).is_none()
         };
@@ -50,17 +52,12 @@ impl Planner {
             };
             self.stop_task(draft, task, kept, Because::Superseded);
         }
-        let applied = draft.set_desired_state(old, TaskState::Running);
-        self.observe(&applied);
-        self.reconcile_slot_volumes(draft, &service, key);
-        let node = draft
-            .world
-            .node(&old.node_id)
-            .map(|n| display_name(n))
-            .unwrap_or_default();
-        draft.reasons.push(Reason::Adopted {
-            task: old.short_name(),
-            node,
+        self.patch_task(draft, old.id(), |patch| {
+            patch.set_desired(TaskState::Running)
         });
+        self.reconcile_slot_volumes(draft, &service, key);
+        let task = old.short_name();
+        let node = node_name_or(&draft.world, &old.node_id, "");
+        draft.reasons.push(Reason::Adopted { task, node });
     }
 }

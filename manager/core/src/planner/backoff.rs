@@ -64,10 +64,7 @@ pub(super) fn base_delay_ns(policy: &RestartPolicy) -> Nanos {
 /// Returns the delay after this many consecutive failures.
 fn delay_ns(policy: &RestartPolicy, in_a_row: u64) -> Nanos {
     let base = base_delay_ns(policy);
-    let limit = policy
-        .max_delay_ns
-        .unwrap_or(RESTART_MAX_DELAY_NS_DEFAULT)
-        .max(base);
+    let limit = policy.max_delay_ns.unwrap_or(RESTART_MAX_DELAY_NS_DEFAULT);
     let Some(doublings) = in_a_row.checked_sub(PATIENT).filter(|n| *n > 0) else {
         return base;
     };
@@ -76,7 +73,7 @@ fn delay_ns(policy: &RestartPolicy, in_a_row: u64) -> Nanos {
         base => (base, doublings),
     };
     let factor = 1_i64 << doublings.min(40);
-    from.saturating_mul(factor).min(limit)
+    from.saturating_mul(factor).min(limit.max(base))
 }
 
 /// Returns the number of consecutive failures after a task has ended.

@@ -7,9 +7,7 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    Availability, Node, NodeState, RestartHistory, Service, Task, TaskPatch, TaskState, UpdateOrder,
-};
+use skep_proto::v1::{Availability, Node, NodeState, Service, Task, TaskState, UpdateOrder};
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
@@ -133,13 +131,11 @@ impl Departure {
         let leaving = |t: &&&Arc<Task>| reason_to_leave(world, service, t).is_some();
         let leaver = live.iter().find(leaving);
         // A failed successor is restarted, if at all, by the restart policy.
-        // A rebalancing mark does not outlive the failure (`give_up_move`).
+        // A rebalancing mark does not outlive the failure (`cancel_failed_move`).
         let failed = |leaver: &Task| {
+            let last = || records.iter().rfind(|t| occupies_slot(service, t));
             !is_marked_for_move(leaver)
-                && records
-                    .iter()
-                    .rfind(|t| occupies_slot(service, t))
-                    .is_some_and(|t| t.id() != leaver.id() && ended_on_its_own(t))
+                && last().is_some_and(|t| t.id() != leaver.id() && ended_on_its_own(t))
         };
         Self {
             up: live.iter().any(|t| t.state() == TaskState::Running),
@@ -183,23 +179,12 @@ impl Planner {
             }
             let template = template_for_restart(&draft.world, service, &task);
             let same = template == task.template_version;
-            let restarts = task.restarts.clone().filter(|_| same);
-            self.create_task(
-                draft,
-                service,
-                &key,
-                NewTask {
-                    template,
-                    desired: if first {
-                        TaskState::Running
-                    } else {
-                        TaskState::Ready
-                    },
-                    start_at_ns: 0,
-                    restarts: restarts.unwrap_or_else(RestartHistory::default),
-                    because,
-                },
-            );
+            let mut new = NewTask::new(template, TaskState::Ready, because);
+            if first {
+                new.desired = TaskState::Running;
+            }
+            new.restarts = task.restarts.clone().filter(|_| same).unwrap_or_default();
+            self.create_task(draft, service, &key, new);
         }
     }
 
@@ -221,10 +206,8 @@ impl Planner {
             // The successor lost its own node, so another one is created.
             return None;
         }
-        let until = next
-            .meta()
-            .created_at_ns
-            .saturating_add(PREPARE_WAIT_NS_MAX);
+        let created_at = next.meta().created_at_ns;
+        let until = created_at.saturating_add(PREPARE_WAIT_NS_MAX);
         if is_being_prepared(next) && until > draft.now {
             self.dirty.set_timer(until, TimerTarget::Slot(key.clone()));
             return None;
@@ -257,11 +240,6 @@ impl Planner {
         if next.is_live() {
             self.stop_task(draft, &next, TaskState::Remove, Because::Superseded);
         }
-        let applied = draft.patch_task(TaskPatch {
-            id: task.id().to_owned(),
-            clear_verdict: true,
-            ..TaskPatch::default()
-        });
-        self.observe(&applied);
+        self.patch_task(draft, task.id(), |patch| patch.clear_verdict = true);
     }
 }

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
+use super::hold::{changed_slots, held_slots};
+use super::lookup::applied_at;
 use super::settings::{history_limit, is_absent, rebalance_settings, removal_timeout};
 use crate::state::service::{is_singleton, sleep};
 use crate::state::volume::{current_node_id, reported_changes, same_except_volumes};
@@ -59,37 +61,30 @@ pub(super) struct DirtySet {
     pub addresses_released: bool,
     /// Whether workers that are down may be gone for good.
     pub absent: bool,
+    /// Whether every service is to be re-evaluated, because a setting of the swarm changed.
+    pub all: bool,
     /// Tasks that were preempted by one of a higher priority.
     pub preempted: BTreeSet<String>,
     /// Start time of each task that ended while it was running.
     pub ran_since: BTreeMap<String, Nanos>,
     timers: BTreeSet<(Nanos, TimerTarget)>,
     due: BTreeMap<TimerTarget, Nanos>,
-    all: bool,
 }
 
 impl DirtySet {
     /// Marks every object for re-evaluation, for a new leader.
     pub fn all_dirty(world: &World) -> Self {
+        let down = world.nodes().filter(|n| n.state() == NodeState::Down);
         let mut dirty = Self {
+            nodes: down.map(|n| n.id().to_owned()).collect(),
+            placing: world.nodes().map(|n| n.id().to_owned()).collect(),
+            changed_services: world.services().map(|s| s.id().to_owned()).collect(),
+            slots: world.services().flat_map(|s| held_slots(s)).collect(),
+            volumes: world.volumes().map(|v| v.name.clone()).collect(),
             addresses_released: true,
             absent: true,
             ..Self::default()
         };
-        let down = world.nodes().filter(|n| n.state() == NodeState::Down);
-        dirty.nodes.extend(down.map(|n| n.id().to_owned()));
-        dirty
-            .placing
-            .extend(world.nodes().map(|n| n.id().to_owned()));
-        dirty
-            .changed_services
-            .extend(world.services().map(|s| s.id().to_owned()));
-        for service in world.services() {
-            dirty.slots.extend(super::hold::held_slots(service));
-        }
-        dirty
-            .volumes
-            .extend(world.volumes().map(|v| v.name.clone()));
         for task in world.tasks() {
             dirty.mark_volumes(task);
             dirty.tasks.insert(task.id().into());
@@ -155,11 +150,10 @@ impl DirtySet {
         let reported = reported_changes(before, after);
         self.touched
             .extend(reported.map(|name| (name.to_owned(), String::new())));
-        let same = match (before, after) {
-            (Some(b), Some(a)) => placement_inputs_unchanged(b, a),
-            _ => false,
-        };
-        if same {
+        if before
+            .zip(after)
+            .is_some_and(|(b, a)| placement_inputs_unchanged(b, a))
+        {
             return;
         }
         self.targets = true;
@@ -180,7 +174,7 @@ impl DirtySet {
             !before.virtual_addresses.is_empty() && before.virtual_addresses != now
         });
         if let (Some(before), Some(after)) = (before, after) {
-            self.slots.extend(super::hold::changed_slots(before, after));
+            self.slots.extend(changed_slots(before, after));
         }
         let began = update_phase::started_at;
         let task = |s: &'_ Service| s.spec.as_ref().map(|spec| spec.task.clone());
@@ -190,16 +184,13 @@ impl DirtySet {
             let order = spec.update.as_ref().map(|u| u.order);
             Some((spec.disconnect, spec.max_unavailable, order))
         };
-        let same = match (before, after) {
-            (Some(b), Some(a)) => {
-                b.template_version == a.template_version
-                    && began(b) == began(a)
-                    && (b.spec == a.spec || (task(b) == task(a) && moves(b) == moves(a)))
-                    && slot_settings_unchanged(b, a)
-                    && homes_unchanged(b, a)
-            }
-            _ => false,
-        };
+        let same = before.zip(after).is_some_and(|(b, a)| {
+            b.template_version == a.template_version
+                && began(b) == began(a)
+                && (b.spec == a.spec || (task(b) == task(a) && moves(b) == moves(a)))
+                && slot_settings_unchanged(b, a)
+                && homes_unchanged(b, a)
+        });
         if !same {
             self.changed_services.insert(service.id().to_owned());
             self.targets = true;
@@ -222,8 +213,8 @@ impl DirtySet {
             && before.state() == TaskState::Running
             && after.is_terminal()
         {
-            let since = before.status.as_ref().map_or(0, |s| s.applied_at_ns);
-            self.ran_since.insert(after.id().to_owned(), since);
+            self.ran_since
+                .insert(after.id().to_owned(), applied_at(before));
         }
     }
 
@@ -256,42 +247,23 @@ impl DirtySet {
 
     /// Marks every object for re-evaluation whose timer is due.
     pub fn fire_timers(&mut self, now: Nanos) {
-        while let Some((at, _)) = self.timers.first()
-            && *at <= now
+        while self.next_timer().is_some_and(|at| at <= now)
+            && let Some((_, what)) = self.timers.pop_first()
         {
-            let what = self.timers.pop_first().map(|(_, what)| what);
-            if let Some(what) = &what {
-                self.due.remove(what);
-            }
+            self.due.remove(&what);
             match what {
-                Some(TimerTarget::Slot(key)) => {
-                    self.slots.insert(key);
-                }
-                Some(TimerTarget::Service(id)) => {
-                    self.services.insert(id);
-                }
-                Some(TimerTarget::Node(id)) => {
-                    self.nodes.insert(id);
-                }
-                Some(TimerTarget::Gate(id)) => {
-                    self.gates.insert(id);
-                }
-                Some(TimerTarget::Volume(name)) => {
-                    self.volumes.insert(name);
-                }
-                Some(TimerTarget::Absent) => self.absent = true,
-                None => break,
+                TimerTarget::Slot(key) => drop(self.slots.insert(key)),
+                TimerTarget::Service(id) => drop(self.services.insert(id)),
+                TimerTarget::Node(id) => drop(self.nodes.insert(id)),
+                TimerTarget::Gate(id) => drop(self.gates.insert(id)),
+                TimerTarget::Volume(name) => drop(self.volumes.insert(name)),
+                TimerTarget::Absent => self.absent = true,
             }
         }
     }
 
     pub fn next_timer(&self) -> Option<Nanos> {
         self.timers.first().map(|(at, _)| *at)
-    }
-
-    /// Returns whether every object is to be re-evaluated, and resets that.
-    pub fn take_all(&mut self) -> bool {
-        std::mem::take(&mut self.all)
     }
 
     /// Clears the marks that are only valid for the current decision.
@@ -326,10 +298,8 @@ fn slot_settings_unchanged(before: &Service, after: &Service) -> bool {
 fn homes_unchanged(before: &Service, after: &Service) -> bool {
     // Both lists are in the order of the slots.
     let mut after = after.homes.iter();
-    before
-        .homes
-        .iter()
-        .all(|home| after.any(|kept| kept == home))
+    let mut before = before.homes.iter();
+    before.all(|home| after.any(|kept| kept == home))
 }
 
 /// Whether everything that placed or waiting tasks depend on is unchanged.

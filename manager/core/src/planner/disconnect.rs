@@ -1,8 +1,9 @@
 //! Disconnect policy: whether tasks on a node that is down are replaced at once,
 //! after a delay, or never, and which task keeps the slot when the node is back.
 
-use skep_proto::v1::{DisconnectPolicy, Node, NodeState, Service, Task, TaskState, WhenBack};
+use skep_proto::v1::{DisconnectPolicy, Node, Service, Task, TaskState, WhenBack};
 
+use super::lookup::went_down_at;
 use crate::state::Nanos;
 
 fn policy(service: &Service) -> Option<DisconnectPolicy> {
@@ -18,16 +19,13 @@ pub(crate) enum ReplacementTime {
 
 /// Returns when tasks on `node` are replaced; `None` while it is not down.
 pub(crate) fn replacement_time(service: &Service, node: &Node) -> Option<ReplacementTime> {
-    let status = node
-        .status
-        .as_ref()
-        .filter(|s| s.state() == NodeState::Down)?;
+    let down_at = went_down_at(node)?;
     let policy = policy(service).unwrap_or_default();
     if policy.never_replace {
         return Some(ReplacementTime::Never);
     }
     let after = policy.replace_after_ns.unwrap_or(0).max(0);
-    Some(ReplacementTime::At(status.since_ns.saturating_add(after)))
+    Some(ReplacementTime::At(down_at.saturating_add(after)))
 }
 
 /// Whether the disconnect policy still delays replacing the service's tasks on a node that is down.

@@ -7,13 +7,12 @@ use std::sync::Arc;
 
 use prost::Message;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    Change, ClusterSpec, Kind, Removal, Service, Task, TaskPatch, TaskState, change,
-};
+use skep_proto::v1::{Change, ClusterSpec, Kind, Removal, Service, Task, TaskPatch, change};
 
 use super::read_cache::ReadCache;
 use super::task_records;
 use super::{CHANGES_MAX, Reason};
+use crate::state::change::{put, remove};
 use crate::state::{Applied, ById, Changed, Id, Nanos, SERVICE_BYTES_MAX, Seed, SlotKey, World};
 
 /// Planned changes, and the replicated state with them applied.
@@ -97,6 +96,13 @@ impl Draft {
         records
     }
 
+    /// Returns the slot's tasks that are meant to run, oldest first.
+    pub fn live_tasks(&self, key: &SlotKey) -> Vec<Arc<Task>> {
+        let mut tasks = self.slot_records(key);
+        tasks.retain(|task| task.is_live());
+        tasks
+    }
+
     /// Returns an unused id for a new task.
     pub fn new_task_id(&mut self) -> String {
         loop {
@@ -130,7 +136,7 @@ impl Draft {
             return Applied::default();
         }
         let key = (Kind::Service, Id::from(service.id()));
-        let put = wrap_change(change::Change::Put(Box::new(service.into())));
+        let put = put(service);
         let applied = self.apply(&put);
         self.record_change(key, PlannedChange::Change(put));
         applied
@@ -155,7 +161,7 @@ impl Draft {
     /// any more, or a node.
     pub fn remove_object(&mut self, removal: Removal) -> Applied {
         let key = (removal.kind(), Id::from(removal.id.as_str()));
-        let change = wrap_change(change::Change::Remove(removal));
+        let change = remove(removal.kind(), &removal.id);
         let applied = self.apply(&change);
         self.push(key, PlannedChange::Change(change));
         applied
@@ -179,29 +185,15 @@ impl Draft {
     }
 
     pub fn remove_task(&mut self, id: &str) -> Applied {
-        let removal = wrap_change(change::Change::Remove(Removal {
-            kind: Kind::Task.into(),
-            id: id.to_owned(),
-        }));
+        let removal = remove(Kind::Task, id);
         let applied = self.apply(&removal);
         let key = (Kind::Task, Id::from(id));
-        let created_here = match self.at.remove(&key).and_then(|i| self.changes.get_mut(i)) {
-            Some(place) => matches!(place.take(), Some(PlannedChange::Task(_))),
-            None => false,
-        };
+        let place = self.at.remove(&key).and_then(|i| self.changes.get_mut(i));
+        let created_here = matches!(place.and_then(Option::take), Some(PlannedChange::Task(_)));
         if !created_here {
             self.push(key, PlannedChange::Change(removal));
         }
         applied
-    }
-
-    /// Sets the desired state of a task.
-    pub fn set_desired_state(&mut self, task: &Task, desired: TaskState) -> Applied {
-        self.patch_task(TaskPatch {
-            id: task.id().to_owned(),
-            desired: Some(desired.into()),
-            ..TaskPatch::default()
-        })
     }
 
     pub fn finish(self) -> (Vec<Change>, Vec<Reason>) {
@@ -215,10 +207,10 @@ impl Draft {
         drop(world);
         let change = |(planned, made): (Option<PlannedChange>, Option<Arc<Task>>)| match planned? {
             PlannedChange::Change(change) => Some(change),
-            PlannedChange::Patch(patch) => Some(wrap_change(change::Change::Task(patch))),
-            PlannedChange::Task(_) => Some(wrap_change(change::Change::Put(Box::new(
-                Arc::unwrap_or_clone(made?).into(),
-            )))),
+            PlannedChange::Patch(patch) => Some(Change {
+                change: Some(change::Change::Task(patch)),
+            }),
+            PlannedChange::Task(_) => Some(put(Arc::unwrap_or_clone(made?))),
         };
         let changes = changes.into_iter().zip(made).filter_map(change);
         (changes.collect(), self.reasons)
@@ -261,12 +253,6 @@ impl Draft {
     }
 }
 
-fn wrap_change(change: change::Change) -> Change {
-    Change {
-        change: Some(change),
-    }
-}
-
 /// Merges `later` into `earlier`; where both set a value, the later one wins.
 fn merge_patches(earlier: &mut TaskPatch, later: TaskPatch) {
     let TaskPatch {
@@ -285,9 +271,7 @@ fn merge_patches(earlier: &mut TaskPatch, later: TaskPatch) {
         volumes,
         fence_after_ns,
     } = later;
-    if status.is_some() {
-        earlier.status = status;
-    }
+    earlier.status = status.or(earlier.status.take());
     earlier.desired = desired.or(earlier.desired);
     earlier.node_id = node_id.or(earlier.node_id.take());
     if clear_verdict {
@@ -299,9 +283,7 @@ fn merge_patches(earlier: &mut TaskPatch, later: TaskPatch) {
         earlier.clear_verdict = false;
     }
     earlier.start_at_ns = start_at_ns.or(earlier.start_at_ns);
-    if reservations.is_some() {
-        earlier.reservations = reservations;
-    }
+    earlier.reservations = reservations.or(earlier.reservations);
     if !host_ports.is_empty() {
         earlier.host_ports = host_ports;
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Service, SlotHold, Task};
 
+use super::task_records::slot_key_on;
 use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the last hold of a slot, which may have ended.
@@ -36,20 +37,10 @@ pub(super) fn held_node(world: &World, service: &Service, task: &Task) -> Option
     world.node(&last.node_id).filter(|_| is_held).cloned()
 }
 
-fn hold_slot_key(service: &Service, hold: &SlotHold) -> SlotKey {
-    SlotKey {
-        service_id: service.id().into(),
-        slot: hold.slot,
-        node_id: hold.node_id.as_str().into(),
-    }
-}
-
 /// Returns the slots that are or were held.
 pub(super) fn held_slots(service: &Service) -> impl Iterator<Item = SlotKey> {
-    service
-        .holds
-        .iter()
-        .map(|hold| hold_slot_key(service, hold))
+    let holds = service.holds.iter();
+    holds.map(|hold| slot_key_on(service.id(), hold.slot, &hold.node_id))
 }
 
 /// Returns the slots whose holds differ.
@@ -59,5 +50,6 @@ pub(super) fn changed_slots(before: &Service, after: &Service) -> Vec<SlotKey> {
         let holds = one.holds.iter();
         holds.filter(|hold| !other.holds.contains(hold))
     });
-    only.map(|hold| hold_slot_key(after, hold)).collect()
+    only.map(|hold| slot_key_on(after.id(), hold.slot, &hold.node_id))
+        .collect()
 }

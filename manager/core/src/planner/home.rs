@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{NodeState, Service, SlotHome, SwarmVolume, Task, TaskState};
+use skep_proto::v1::{Service, SlotHome, SwarmVolume, Task, TaskState};
 
 use super::Planner;
 use super::draft::Draft;
+use super::lookup::is_down_or_gone;
 use crate::state::World;
 use crate::state::service::has_homes;
 use crate::state::volume::current_node_id;
@@ -51,8 +52,7 @@ pub(super) fn home_from_records(world: &World, records: &[Arc<Task>]) -> Option<
     }
     let has_started = |task: &&Arc<Task>| {
         let started = matches!(task.state(), TaskState::Starting | TaskState::Running);
-        let node = world.node(&task.node_id);
-        started && task.is_live() && node.is_some_and(|n| n.state() != NodeState::Down)
+        started && task.is_live() && !is_down_or_gone(world, &task.node_id)
     };
     let task = records.iter().find(has_started)?;
     Some(task.node_id.clone())
@@ -66,9 +66,8 @@ impl Planner {
         }
         let lives_there = |s: &&Arc<Service>| s.homes.iter().any(|h| h.node_id == node_id);
         let homeless = draft.world.services().filter(lives_there);
-        self.dirty
-            .services
-            .extend(homeless.map(|s| s.id().to_owned()));
+        let ids = homeless.map(|s| s.id().to_owned());
+        self.dirty.services.extend(ids);
     }
 
     /// Stores the home nodes of a service's slots, and drops those of removed slots and nodes.
@@ -102,11 +101,10 @@ impl Planner {
         if homes == service.homes {
             return;
         }
-        let applied = draft.put_service(Service {
+        self.observe(&draft.put_service(Service {
             homes,
             ..service.clone()
-        });
-        self.observe(&applied);
+        }));
     }
 }
 

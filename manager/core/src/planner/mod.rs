@@ -30,6 +30,7 @@ pub(crate) mod foresee;
 mod hold;
 pub(crate) mod home;
 pub(crate) mod jobs;
+pub(crate) mod lookup;
 mod orchestrate;
 pub(crate) mod order;
 mod propagate;
@@ -84,7 +85,7 @@ pub use reason::{Because, Reason};
 pub const CHANGES_MAX: usize = 4_000;
 
 /// Decision state of the leader: dirty marks, and indexes that save searching the replicated state.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Planner {
     dirty: DirtySet,
     slot_indexes: SlotIndexes,
@@ -124,20 +125,7 @@ impl Planner {
     pub fn new(world: &World) -> Self {
         Self {
             dirty: DirtySet::all_dirty(world),
-            slot_indexes: SlotIndexes::default(),
-            usage: Usage::default(),
-            queue: PendingQueue::default(),
-            nodes: NodeIndex::default(),
-            affinities: Affinities::default(),
-            reservations: NodeReservations::default(),
-            addresses: AddressAllocator::default(),
-            wants: ById::default(),
-            globals: BTreeSet::new(),
-            jobs: RunsByJob::default(),
-            order: StartOrder::default(),
-            uneven: BTreeSet::new(),
-            crowded: BTreeSet::new(),
-            misplaced: BTreeSet::new(),
+            ..Self::default()
         }
     }
 

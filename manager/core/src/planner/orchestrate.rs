@@ -19,7 +19,7 @@ impl Planner {
         let Some(service) = draft.service(service_id) else {
             return;
         };
-        self.order.job_changed(service_id);
+        self.order.mark_dependents_of(service_id);
         if service.is_job() {
             self.orchestrate_job(draft, &service);
         } else if !service.is_global() {
@@ -66,8 +66,7 @@ impl Planner {
             return;
         };
         let removals = unreferenced(&draft.world, [(service, Some(&trimmed))], None);
-        let applied = draft.put_service(trimmed);
-        self.observe(&applied);
+        self.observe(&draft.put_service(trimmed));
         for removal in removals {
             draft.remove_object(removal);
         }

@@ -3,31 +3,24 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Availability, Node, NodeState, Resources, Task, TaskState};
+use skep_proto::v1::{Node, Resources, Task, TaskState};
 
 use super::Planner;
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::fit::generic::{HeldByKind, adjust_held, is_still_available};
+use super::lookup::is_active_node;
 use super::settings::rebalance_settings;
 use super::slot::orphan_deadline;
+use super::task_records::slot_key_on;
 use crate::state::SlotKey;
-
-fn global_slot_key(service_id: &str, node_id: &str) -> SlotKey {
-    SlotKey {
-        service_id: service_id.into(),
-        slot: 0,
-        node_id: node_id.into(),
-    }
-}
 
 impl Planner {
     /// Handles a service that was created, changed or removed:
     /// marks all its slots dirty, and updates the indexes.
     pub(super) fn handle_service_change(&mut self, draft: &mut Draft, service_id: &str) {
-        self.dirty
-            .slots
-            .extend(draft.world.slots_of_service(service_id).cloned());
+        let slots = draft.world.slots_of_service(service_id);
+        self.dirty.slots.extend(slots.cloned());
         for freed in self.affinities.sync(&draft.world, service_id) {
             self.queue.retry_service(&freed);
             self.queue.retry_pinned_tasks(&draft.world, &freed);
@@ -47,10 +40,8 @@ impl Planner {
         match draft.service(service_id) {
             Some(service) if service.is_global() => {
                 self.globals.insert(service_id.to_owned());
-                let keys = draft
-                    .world
-                    .nodes()
-                    .map(|n| global_slot_key(service_id, n.id()));
+                let nodes = draft.world.nodes();
+                let keys = nodes.map(|n| slot_key_on(service_id, 0, n.id()));
                 self.dirty.slots.extend(keys);
             }
             Some(_) => {}
@@ -68,12 +59,9 @@ impl Planner {
         self.dirty
             .cancel_timer(&TimerTarget::Node(node_id.to_owned()));
         let tasks: Vec<Arc<Task>> = draft.world.tasks_on_node(node_id).cloned().collect();
-        self.dirty
-            .slots
-            .extend(tasks.iter().map(|t| SlotKey::for_task(t)));
-        self.dirty
-            .slots
-            .extend(self.globals.iter().map(|id| global_slot_key(id, node_id)));
+        let own = tasks.iter().map(|t| SlotKey::for_task(t));
+        let global = self.globals.iter().map(|id| slot_key_on(id, 0, node_id));
+        self.dirty.slots.extend(own.chain(global));
         if let Some(at) = draft.world.node(node_id).and_then(|n| orphan_deadline(n))
             && at > draft.now
         {
@@ -84,8 +72,7 @@ impl Planner {
         self.mark_removed_home(draft, node_id);
         self.mark_volumes_of_node(draft, node_id);
         if let Some(node) = draft.world.node(node_id)
-            && node.state() == NodeState::Ready
-            && node.availability() == Availability::Active
+            && is_active_node(node)
         {
             let unfit = self.tasks_to_evict(draft, node, &tasks);
             self.dirty.unfit.extend(unfit);
@@ -95,10 +82,8 @@ impl Planner {
     /// Returns the tasks that may not stay on the node, because it does not
     /// meet their requirements or has less than their reservations add up to.
     fn tasks_to_evict(&mut self, draft: &Draft, node: &Node, tasks: &[Arc<Task>]) -> Vec<String> {
-        let mut live: Vec<&Arc<Task>> = tasks
-            .iter()
-            .filter(|t| t.slot != 0 && t.is_live())
-            .collect();
+        let live = tasks.iter().filter(|t| t.slot != 0 && t.is_live());
+        let mut live: Vec<&Arc<Task>> = live.collect();
         live.sort_by_key(|t| t.meta().created_at_ns);
         let capacity = node.capacity();
         let mut used = Resources::default();
@@ -122,10 +107,7 @@ impl Planner {
                 unfit.push(task.id().to_owned());
             } else {
                 adjust_held(&mut taken, &task.generic, 1);
-                used = Resources {
-                    nano_cpus: cpus,
-                    memory_bytes: memory,
-                };
+                (used.nano_cpus, used.memory_bytes) = (cpus, memory);
             }
         }
         unfit

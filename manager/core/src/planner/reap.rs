@@ -23,17 +23,21 @@ fn is_left_over(world: &World, task: &Task) -> bool {
     })
 }
 
+/// Whether a task record is of no use, not even as history.
+pub(super) fn is_obsolete(world: &World, task: &Task) -> bool {
+    let never_placed = !task.wants_to_run() && task.state() < TaskState::Assigned;
+    let node_gone = !task.node_id.is_empty() && world.node(&task.node_id).is_none();
+    let removed = task.desired() == TaskState::Remove && (is_finished(task) || node_gone);
+    // A global service has no slot on a removed node.
+    never_placed || removed || (task.slot == 0 && node_gone)
+}
+
 impl Planner {
     /// Deletes the task records that the slot does not need.
     pub(super) fn reap(&mut self, draft: &mut Draft, key: &SlotKey) {
         let mut kept: Vec<Arc<Task>> = Vec::new();
         for task in draft.slot_records(key) {
-            let never_placed = !task.wants_to_run() && task.state() < TaskState::Assigned;
-            let node_gone = !task.node_id.is_empty() && draft.world.node(&task.node_id).is_none();
-            let removed = task.desired() == TaskState::Remove && (is_finished(&task) || node_gone);
-            // A global service has no slot on a removed node.
-            let slot_gone = key.slot == 0 && node_gone;
-            if never_placed || removed || slot_gone || is_left_over(&draft.world, &task) {
+            if is_obsolete(&draft.world, &task) || is_left_over(&draft.world, &task) {
                 self.delete_record(draft, &task);
             } else {
                 kept.push(task);
@@ -44,26 +48,14 @@ impl Planner {
         };
         // At least one task record stays, because it marks the slot as taken.
         let service = draft.service(&key.service_id);
-        let is_held = |task: &Arc<Task>| {
-            service
-                .as_ref()
-                .is_some_and(|s| hold::predates_hold(s, task))
-        };
+        let is_held = |task: &Arc<Task>| service.iter().any(|s| hold::predates_hold(s, task));
         // That of a held slot also says where the next task goes on, until that one has a node.
-        let goes_on = kept.last().is_some_and(|task| !task.is_placed())
-            && kept
-                .iter()
-                .rev()
-                .take(limit.max(1).saturating_add(1))
-                .any(is_held);
-        let mut excess = kept
-            .len()
-            .saturating_sub(limit.max(1).saturating_add(usize::from(goes_on)));
+        let mut newest = kept.iter().rev().take(limit.max(1).saturating_add(1));
+        let goes_on = kept.last().is_some_and(|task| !task.is_placed()) && newest.any(is_held);
+        let limit = limit.max(1).saturating_add(usize::from(goes_on));
+        let mut excess = kept.len().saturating_sub(limit);
         for task in &kept {
-            if excess == 0 {
-                break;
-            }
-            if is_finished(task) && !task.wants_to_run() {
+            if excess > 0 && is_finished(task) && !task.wants_to_run() {
                 self.delete_record(draft, task);
                 excess -= 1;
             }
@@ -71,8 +63,7 @@ impl Planner {
     }
 
     pub(super) fn delete_record(&mut self, draft: &mut Draft, task: &Task) {
-        let applied = draft.remove_task(task.id());
-        self.observe(&applied);
+        self.observe(&draft.remove_task(task.id()));
         draft.reasons.push(Reason::Forgotten {
             task: task.short_name(),
             state: task.state(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{RestartHistory, RestartPolicy, Service, Task, TaskState};
+use skep_proto::v1::{RestartPolicy, Service, Task, TaskState};
 
 use super::backoff::is_on_probation;
 use super::draft::Draft;
@@ -37,18 +37,9 @@ impl Planner {
                 }
                 let key = slot_key(service.id(), slot);
                 let desired = Self::initial_desired_state(draft, service, &key);
-                self.create_task(
-                    draft,
-                    service,
-                    &key,
-                    NewTask {
-                        template: template_for_new_slot(&draft.world, service),
-                        desired,
-                        start_at_ns: 0,
-                        restarts: RestartHistory::default(),
-                        because: Because::Scale,
-                    },
-                );
+                let template = template_for_new_slot(&draft.world, service);
+                let new = NewTask::new(template, desired, Because::Scale);
+                self.create_task(draft, service, &key, new);
             }
         } else if occupied > replicas {
             let keep = usize::try_from(replicas).unwrap_or(usize::MAX);
@@ -86,11 +77,7 @@ fn slots_to_remove(
     let mut slots: Vec<(bool, SlotKey, String)> = keys
         .into_iter()
         .map(|key| {
-            let live: Vec<_> = draft
-                .slot_records(&key)
-                .into_iter()
-                .filter(|t| t.is_live())
-                .collect();
+            let live = draft.live_tasks(&key);
             let is_well = |t: &Arc<Task>| {
                 t.state() == TaskState::Running && !is_on_probation(policy, t, draft.now)
             };
@@ -117,9 +104,6 @@ fn slots_to_remove(
         })
         .collect();
     ranked.sort();
-    ranked
-        .into_iter()
-        .skip(keep)
-        .map(|(_, _, key)| key)
-        .collect()
+    let surplus = ranked.into_iter().skip(keep);
+    surplus.map(|(_, _, key)| key).collect()
 }

@@ -5,8 +5,7 @@
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Availability, Node, NodeState, RestartHistory, Service, Task, TaskPatch, TaskSpec, TaskState,
-    TaskStatus,
+    Availability, Node, NodeState, RestartHistory, Service, Task, TaskSpec, TaskState, TaskStatus,
 };
 
 use super::depart::{PREPARE_WAIT_NS_MAX, defers_replacement, reason_to_leave, stops_first};
@@ -14,7 +13,8 @@ use super::dirty::TimerTarget;
 use super::disconnect::{ReplacementTime, has_waited, replacement_time};
 use super::draft::Draft;
 use super::fit::filter::Requirements;
-use super::fit::{is_eligible_node, is_outdated};
+use super::fit::{is_outdated, is_slot_wanted};
+use super::lookup::template_spec;
 use super::restart_policy::{ended_at, may_restart, policy, successor_history};
 use super::task_records::{NewTask, ended_on_its_own, occupies_slot};
 use super::template_choice::{template_for_new_slot, template_for_restart};
@@ -30,8 +30,7 @@ const KILL_WAIT_NS_MAX: Nanos = 30 * SECOND_NS;
 /// Returns until when `task` waits for `before` to stop. `before` was told to stop
 /// when `task` was created or, at the latest, when its preparation ended or timed out.
 pub(crate) fn predecessor_deadline(service: &Service, task: &Task, before: &Task) -> Nanos {
-    let template = service.template(before.template_version);
-    let spec = template.and_then(|t| t.task.as_ref());
+    let spec = template_spec(service, before);
     let container = spec.and_then(|spec| spec.container.as_ref());
     let drain = container.map_or(0, |c| c.drain_period_ns.max(0));
     let grace = spec.map_or(0, TaskSpec::stop_grace_ns);
@@ -120,12 +119,7 @@ impl Planner {
             error: "assigned node no longer meets constraints".to_owned(),
             ..task.status.clone().unwrap_or_default()
         };
-        let applied = draft.patch_task(TaskPatch {
-            id: task.id().to_owned(),
-            status: Some(status),
-            ..TaskPatch::default()
-        });
-        self.observe(&applied);
+        self.patch_task(draft, task.id(), |patch| patch.status = Some(status));
     }
 
     /// Returns how long a task that has just ended ran, if it did.
@@ -140,25 +134,16 @@ impl Planner {
             return;
         };
         let records = draft.slot_records(key);
-        if key.slot == 0 && !self.is_wanted_on_node(draft, &service, key) {
+        if !is_slot_wanted(&draft.world, &service, key) {
             return;
         }
         let kept = |t: &&std::sync::Arc<Task>| occupies_slot(&service, t);
         let Some(last) = records.iter().rfind(kept) else {
             if key.slot == 0 && service.current_template().is_some() {
                 let desired = Self::initial_desired_state(draft, &service, key);
-                self.create_task(
-                    draft,
-                    &service,
-                    key,
-                    NewTask {
-                        template: template_for_new_slot(&draft.world, &service),
-                        desired,
-                        start_at_ns: 0,
-                        restarts: RestartHistory::default(),
-                        because: Because::NodeJoined,
-                    },
-                );
+                let template = template_for_new_slot(&draft.world, &service);
+                let new = NewTask::new(template, desired, Because::NodeJoined);
+                self.create_task(draft, &service, key, new);
             }
             return;
         };
@@ -204,10 +189,8 @@ impl Planner {
             because,
             Because::NodeDrained | Because::NodeUnfit | Because::NodeJoined | Because::Preempted
         ) || (because == Because::NodeDown && has_waited(&service));
-        let drained = draft
-            .world
-            .node(&last.node_id)
-            .is_some_and(|n| n.availability() == Availability::Drain);
+        let node = draft.world.node(&last.node_id);
+        let drained = node.is_some_and(|n| n.availability() == Availability::Drain);
         let ran_ns = self.run_time_ns(last);
         let restarts = if same {
             successor_history(&policy, last, by_itself, ran_ns, draft.now)
@@ -227,18 +210,9 @@ impl Planner {
         // The restart delay is for the task template that failed, not a newer one that may fix it.
         let put_off_ns = if same { last.start_at_ns } else { 0 };
         let start_at_ns = from.saturating_add(delay).max(put_off_ns);
-        self.create_task(
-            draft,
-            &service,
-            key,
-            NewTask {
-                template,
-                desired: TaskState::Ready,
-                start_at_ns,
-                restarts,
-                because,
-            },
-        );
+        let mut new = NewTask::new(template, TaskState::Ready, because);
+        (new.start_at_ns, new.restarts) = (start_at_ns, restarts);
+        self.create_task(draft, &service, key, new);
     }
 
     /// Starts a prepared task once its delay is over and the previous one has stopped.
@@ -263,13 +237,8 @@ impl Planner {
                 other.id() != task.id() && Self::is_stopping(draft, other)
             };
             let held_up = records.iter().filter(holds_up);
-            let at = match held_up
-                .map(|t| predecessor_deadline(&service, task, t))
-                .max()
-            {
-                Some(latest) => latest.max(task.start_at_ns),
-                None => task.start_at_ns,
-            };
+            let deadlines = held_up.map(|t| predecessor_deadline(&service, task, t));
+            let at = deadlines.fold(task.start_at_ns, Nanos::max);
             let at = at.max(self.await_fence(draft, &service, task));
             if at > draft.now {
                 if at < Nanos::MAX {
@@ -277,24 +246,12 @@ impl Planner {
                 }
                 continue;
             }
-            let applied = draft.patch_task(TaskPatch {
-                id: task.id().to_owned(),
-                desired: Some(task.target_state().into()),
-                start_at_ns: Some(0),
-                ..TaskPatch::default()
+            self.patch_task(draft, task.id(), |patch| {
+                patch.set_desired(task.target_state());
+                patch.start_at_ns = Some(0);
             });
-            self.observe(&applied);
-            draft.reasons.push(Reason::Started {
-                task: task.short_name(),
-            });
+            let task = task.short_name();
+            draft.reasons.push(Reason::Started { task });
         }
-    }
-
-    /// Whether a global service should run on the slot's node.
-    fn is_wanted_on_node(&self, draft: &Draft, service: &Service, key: &SlotKey) -> bool {
-        draft
-            .world
-            .node(&key.node_id)
-            .is_some_and(|node| is_eligible_node(&draft.world, service, node))
     }
 }

@@ -4,12 +4,13 @@ use skep_proto::names::NOT_STARTED;
 use skep_proto::v1::{RestartCondition, RestartHistory, RestartPolicy, Service, Task, TaskState};
 
 use super::backoff;
+use super::lookup::current_task_spec;
 use super::task_records::ended_on_its_own;
 use crate::state::Nanos;
 
 /// Returns the service's current restart policy, which applies to tasks of every template.
 pub(crate) fn policy(service: &Service) -> RestartPolicy {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
+    let task = current_task_spec(service);
     task.and_then(|t| t.restart).unwrap_or_default()
 }
 

@@ -28,10 +28,8 @@ pub(super) fn history_limit(cluster: &Cluster) -> i64 {
 
 /// Returns how many task records are kept per slot; `None` if all are.
 pub(super) fn history_limit_of(world: &World) -> Option<usize> {
-    let limit = world
-        .cluster()
-        .map_or(HISTORY_DEFAULT, |c| history_limit(c));
-    usize::try_from(limit).ok()
+    let limit = world.cluster().map(|c| history_limit(c));
+    usize::try_from(limit.unwrap_or(HISTORY_DEFAULT)).ok()
 }
 
 /// Returns the rebalancing settings, if automatic rebalancing is turned on.

@@ -4,28 +4,24 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    Availability, Meta, Node, NodeState, Service, Task, TaskPatch, TaskState, TaskStatus,
-};
+use skep_proto::v1::{Meta, Node, Service, Task, TaskPatch, TaskState};
 
 use super::depart::{defers_replacement, reason_to_leave, starts_first};
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::fit::is_outdated;
-use super::task_records::{NewTask, occupies_slot};
+use super::lookup::{is_active_node, is_down_or_gone, went_down_at};
+use super::order::PENDING;
+use super::task_records::{NewTask, new_status, occupies_slot};
 use super::{Because, Planner, Reason, hold, volumes};
-use crate::state::{Applied, Nanos, SECOND_NS, SlotKey};
+use crate::state::{Nanos, SECOND_NS, SlotKey};
 
 /// Time after which the tasks of a node that stays down count as lost.
 const DOWN_NS_MAX: Nanos = 24 * 3_600 * SECOND_NS;
 
 /// Returns when the tasks of a node that is down count as lost.
 pub(super) fn orphan_deadline(node: &Node) -> Option<Nanos> {
-    let status = node
-        .status
-        .as_ref()
-        .filter(|s| s.state() == NodeState::Down)?;
-    Some(status.since_ns.saturating_add(DOWN_NS_MAX))
+    Some(went_down_at(node)?.saturating_add(DOWN_NS_MAX))
 }
 
 impl Planner {
@@ -93,12 +89,8 @@ impl Planner {
     /// Whether no rule applies to `task`, the only one of its
     /// slot. This is the fast path for almost all evaluations.
     fn needs_no_action(&self, draft: &Draft, service: &Service, task: &Task) -> bool {
-        let node_is_well = |id: &str| {
-            id.is_empty()
-                || draft.world.node(id).is_some_and(|n| {
-                    n.state() == NodeState::Ready && n.availability() == Availability::Active
-                })
-        };
+        let node_is_well =
+            |id: &str| id.is_empty() || draft.world.node(id).is_some_and(|n| is_active_node(n));
         task.slot != 0
             && task.desired() == TaskState::Running
             && !task.is_terminal()
@@ -126,6 +118,21 @@ impl Planner {
         }
     }
 
+    /// Changes the task with this id by the fields that `fill` sets.
+    pub(super) fn patch_task(
+        &mut self,
+        draft: &mut Draft,
+        id: &str,
+        fill: impl FnOnce(&mut TaskPatch),
+    ) {
+        let mut patch = TaskPatch {
+            id: id.to_owned(),
+            ..TaskPatch::default()
+        };
+        fill(&mut patch);
+        self.observe(&draft.patch_task(patch));
+    }
+
     /// Tells a task to stop, with its record kept (SHUTDOWN) or removed (REMOVE).
     pub(super) fn stop_task(
         &mut self,
@@ -134,8 +141,7 @@ impl Planner {
         desired: TaskState,
         because: Because,
     ) {
-        let applied = draft.set_desired_state(task, desired);
-        self.observe(&applied);
+        self.patch_task(draft, task.id(), |patch| patch.set_desired(desired));
         if !task.is_terminal() || because == Because::Ended(task.state()) {
             draft.reasons.push(Reason::Stopped {
                 task: task.short_name(),
@@ -151,19 +157,7 @@ impl Planner {
         service: &Service,
         key: &SlotKey,
         new: NewTask,
-    ) -> Applied {
-        self.create_task_in_run(draft, service, key, new, 0)
-    }
-
-    /// Creates a task for a run of a job; `job_iteration` is 0 if the service is no job.
-    pub(super) fn create_task_in_run(
-        &mut self,
-        draft: &mut Draft,
-        service: &Service,
-        key: &SlotKey,
-        new: NewTask,
-        job_iteration: u64,
-    ) -> Applied {
+    ) {
         let mut task = Task {
             meta: Some(Meta {
                 id: draft.new_task_id(),
@@ -176,15 +170,9 @@ impl Planner {
             template_version: new.template,
             desired: new.desired.into(),
             start_at_ns: new.start_at_ns,
-            job_iteration,
+            job_iteration: new.job_iteration,
             restarts: Some(new.restarts),
-            status: Some(TaskStatus {
-                state: TaskState::Pending.into(),
-                at_ns: draft.now,
-                applied_at_ns: draft.now,
-                message: "pending task scheduling".to_owned(),
-                ..TaskStatus::default()
-            }),
+            status: Some(new_status(TaskState::Pending, PENDING, draft.now)),
             ..Task::default()
         };
         if service.is_on_standby() {
@@ -195,9 +183,7 @@ impl Planner {
             task: task.short_name(),
             because: new.because,
         });
-        let applied = draft.put_task(task);
-        self.observe(&applied);
-        applied
+        self.observe(&draft.put_task(task));
     }
 
     /// Marks tasks as orphaned if their node was removed, or has
@@ -223,19 +209,11 @@ impl Planner {
                 }
                 Some(_) => continue,
             };
-            let status = task.status.clone().unwrap_or_default();
-            let applied = draft.patch_task(TaskPatch {
-                id: task.id().to_owned(),
-                status: Some(TaskStatus {
-                    state: TaskState::Orphaned.into(),
-                    at_ns: draft.now,
-                    applied_at_ns: draft.now,
-                    message: message.to_owned(),
-                    ..status
-                }),
-                ..TaskPatch::default()
-            });
-            self.observe(&applied);
+            let mut status = task.status.clone().unwrap_or_default();
+            status.set_state(TaskState::Orphaned);
+            (status.at_ns, status.applied_at_ns) = (draft.now, draft.now);
+            message.clone_into(&mut status.message);
+            self.patch_task(draft, task.id(), |patch| patch.status = Some(status));
         }
     }
 
@@ -243,11 +221,7 @@ impl Planner {
     /// until that runs, the best one that has to be replaced: one with an
     /// older template or, failing that, one that has to leave its node.
     fn stop_surplus_tasks(&mut self, draft: &mut Draft, key: &SlotKey) {
-        let live: Vec<Arc<Task>> = draft
-            .slot_records(key)
-            .into_iter()
-            .filter(|t| t.is_live())
-            .collect();
+        let live = draft.live_tasks(key);
         if live.len() < 2 {
             return;
         }
@@ -287,9 +261,11 @@ impl Planner {
 
     /// Whether a task was told to stop, and may still run.
     pub(super) fn is_stopping(draft: &Draft, task: &Task) -> bool {
+        // A node that is down may never report that the task has stopped.
         !task.wants_to_run()
             && task.state() >= TaskState::Assigned
-            && !Self::is_stopped_or_lost(draft, task)
+            && !task.is_terminal()
+            && !is_down_or_gone(&draft.world, &task.node_id)
     }
 
     /// Returns the desired state of the first task in a slot. It is `Ready`
@@ -305,14 +281,5 @@ impl Planner {
         } else {
             TaskState::Running
         }
-    }
-
-    /// Whether a task has stopped, or is on a node that may never report that it has.
-    pub(super) fn is_stopped_or_lost(draft: &Draft, task: &Task) -> bool {
-        task.is_terminal()
-            || draft
-                .world
-                .node(&task.node_id)
-                .is_none_or(|n| n.state() == NodeState::Down)
     }
 }

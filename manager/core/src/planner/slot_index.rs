@@ -11,8 +11,9 @@ use super::depart::Departure;
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::fit::filter::Requirements;
-use super::fit::{is_eligible_node, is_outdated};
+use super::fit::{is_outdated, is_slot_wanted};
 use super::home::home_from_records;
+use super::lookup::applied_at;
 use super::settings::rebalance_settings;
 use super::task_records::{ended_on_its_own, occupies_slot};
 use super::{Planner, disconnect, hold, home, volumes};
@@ -121,15 +122,11 @@ impl SlotIndex {
         let count = |of: Option<&SlotSummary>, is: fn(&SlotSummary) -> bool| {
             usize::from(of.is_some_and(is))
         };
-        for (total, is) in [
-            (
-                &mut self.occupied,
-                (|s| s.occupied) as fn(&SlotSummary) -> bool,
-            ),
-            (&mut self.up, |s| s.leave.up),
-        ] {
-            *total = (*total + count(new, is)).saturating_sub(count(old, is));
-        }
+        let adjust = |total: usize, is: fn(&SlotSummary) -> bool| {
+            (total + count(new, is)).saturating_sub(count(old, is))
+        };
+        self.occupied = adjust(self.occupied, |s| s.occupied);
+        self.up = adjust(self.up, |s| s.leave.up);
         let marks = |of: Option<&SlotSummary>| of.map_or([false; 5], SlotSummary::set_memberships);
         let sets = [
             &mut self.outdated,
@@ -149,9 +146,7 @@ impl SlotIndex {
             match old.turn {
                 SlotUpdateState::Done(at) => drop(self.done.remove(&(at, key.clone()))),
                 SlotUpdateState::InFlight(at) => drop(self.in_flight.remove(&(at, key.clone()))),
-                SlotUpdateState::Current
-                | SlotUpdateState::Outdated
-                | SlotUpdateState::Unreachable => {}
+                _ => {}
             }
             if old.settled.is_some() {
                 self.settled.remove(&key.slot);
@@ -161,24 +156,20 @@ impl SlotIndex {
             match new.turn {
                 SlotUpdateState::InFlight(at) => drop(self.in_flight.insert((at, key.clone()))),
                 SlotUpdateState::Done(at) => drop(self.done.insert((at, key.clone()))),
-                SlotUpdateState::Current
-                | SlotUpdateState::Outdated
-                | SlotUpdateState::Unreachable => {}
+                _ => {}
             }
             if let Some(node) = &new.settled {
                 self.settled.insert(key.slot, node.clone());
             }
         }
-        let templates =
-            |of: Option<&'_ SlotSummary>| of.map_or(Vec::new(), |s| s.templates.clone());
-        let (old, new) = (templates(old), templates(new));
+        let [old, new] = [old, new].map(|of| of.map_or(&[][..], |s| s.templates.as_slice()));
         if old == new {
             return;
         }
-        for template in new {
+        for &template in new {
             *self.templates.entry(template).or_default() += 1;
         }
-        for template in old {
+        for &template in old {
             if let Some(count) = self.templates.get_mut(&template) {
                 *count = count.saturating_sub(1);
                 if *count == 0 {
@@ -278,7 +269,7 @@ fn slot_update_state(
                 && t.meta().created_at_ns >= began
                 && occupies_slot(service, t)
         };
-        let at = |t: &Arc<Task>| t.status.as_ref().map_or(0, |s| s.applied_at_ns);
+        let at = |t: &Arc<Task>| applied_at(t);
         // If the task was stopped before it ran, because its node was lost, the turn goes on.
         let through = |t: &&Arc<Task>| {
             ended_on_its_own(t) || (t.state() == TaskState::Running && t.wants_to_run())
@@ -291,13 +282,9 @@ fn slot_update_state(
         }
     }
     let live: Vec<&Arc<Task>> = records.iter().filter(|t| t.is_live()).collect();
-    let wanted = key.slot != 0
-        || draft
-            .world
-            .node(&key.node_id)
-            .is_some_and(|n| is_eligible_node(&draft.world, service, n));
+    let wanted = is_slot_wanted(&draft.world, service, key);
+    let last = records.iter().rfind(|t| occupies_slot(service, t));
     let Some(task) = live.first() else {
-        let last = records.iter().rfind(|t| occupies_slot(service, t));
         let behind = last.is_some_and(|t| t.template_version != service.template_version);
         return if behind && wanted {
             SlotUpdateState::Outdated
@@ -306,10 +293,8 @@ fn slot_update_state(
         };
     };
     // The new task failed for good, so the old one stays and the slot's turn is over.
-    let tried = records
-        .iter()
-        .rfind(|t| occupies_slot(service, t))
-        .is_some_and(|t| t.template_version == service.template_version && ended_on_its_own(t));
+    let tried =
+        last.is_some_and(|t| t.template_version == service.template_version && ended_on_its_own(t));
     if tried || !live.iter().all(|t| outdated(t)) || !wanted {
         return SlotUpdateState::Current;
     }

@@ -28,7 +28,7 @@ impl Planner {
         let before = tasks.len();
         tasks.retain(|task| address_in_use(&draft.world, wants, task.slot).is_none());
         if tasks.len() < before {
-            self.await_addresses(group);
+            self.addresses.waiting_groups.insert(group.clone());
             self.queue.unplaced.insert(group.clone());
         }
         tasks
@@ -77,12 +77,9 @@ impl Planner {
         let full = full_networks(&draft.world, wants);
         let mut makes_way: Vec<String> = full.map(str::to_owned).collect();
         makes_way.retain(|id| {
-            !addresses::has_static_vip(service, id)
+            addresses::static_vip_on(service, id).is_none()
                 && !addresses::has_task_on(&draft.world, service.id(), id)
-                && service
-                    .virtual_addresses
-                    .iter()
-                    .any(|a| a.network_id == *id)
+                && addresses::has_address_on(&service.virtual_addresses, id)
         });
         if makes_way.is_empty() {
             return;
@@ -90,8 +87,9 @@ impl Planner {
         let mut service = service.clone();
         let addresses = &mut service.virtual_addresses;
         addresses.retain(|address| !makes_way.contains(&address.network_id));
-        self.await_vip(service.id());
-        let applied = draft.put_service(service);
-        self.observe(&applied);
+        self.addresses
+            .waiting_services
+            .insert(service.id().to_owned());
+        self.observe(&draft.put_service(service));
     }
 }

@@ -69,7 +69,7 @@ impl Planner {
     }
 
     fn propagate_swarm_settings(&mut self, draft: &Draft) -> bool {
-        let has_work = self.dirty.take_all();
+        let has_work = std::mem::take(&mut self.dirty.all);
         if has_work {
             let ids = draft.world.services().map(|s| s.id().to_owned());
             self.dirty.changed_services.extend(ids);

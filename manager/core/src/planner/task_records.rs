@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{RestartHistory, Service, Task, TaskState};
+use skep_proto::v1::{RestartHistory, Service, Task, TaskState, TaskStatus};
 
 use super::{Because, hold};
 use crate::state::service::sleep;
@@ -12,9 +12,7 @@ use crate::state::{Nanos, SlotKey, World};
 /// Returns the task records of a slot, oldest first.
 pub(crate) fn records(world: &World, key: &SlotKey) -> Vec<Arc<Task>> {
     let mut records: Vec<Arc<Task>> = world.tasks_in_slot(key).cloned().collect();
-    if records.len() > 1 {
-        records.sort_by(|a, b| age_key(a).cmp(&age_key(b)));
-    }
+    records.sort_by(|a, b| age_key(a).cmp(&age_key(b)));
     records
 }
 
@@ -63,14 +61,55 @@ pub(super) struct NewTask {
     pub start_at_ns: Nanos,
     pub restarts: RestartHistory,
     pub because: Because,
+    /// Number of the task's run; 0 if the service is no job.
+    pub job_iteration: u64,
 }
 
-pub(super) fn slot_key(service_id: &str, slot: u64) -> SlotKey {
+impl NewTask {
+    /// Returns the values of a task without a restart history, which may start at once.
+    pub fn new(template: u64, desired: TaskState, because: Because) -> Self {
+        Self {
+            template,
+            desired,
+            start_at_ns: 0,
+            restarts: RestartHistory::default(),
+            because,
+            job_iteration: 0,
+        }
+    }
+
+    /// Returns the values of a slot's first task in a run of a job.
+    pub fn for_run(service: &Service, iteration: u64) -> Self {
+        let because = Because::Run(iteration);
+        Self {
+            job_iteration: iteration,
+            ..Self::new(service.template_version, TaskState::Complete, because)
+        }
+    }
+}
+
+/// Returns a status that the planner, and not a node, gives to a task.
+pub(super) fn new_status(state: TaskState, message: &str, now: Nanos) -> TaskStatus {
+    TaskStatus {
+        state: state.into(),
+        at_ns: now,
+        applied_at_ns: now,
+        message: message.to_owned(),
+        ..TaskStatus::default()
+    }
+}
+
+/// Returns the key of a slot. `node_id` is empty unless the service is global.
+pub(super) fn slot_key_on(service_id: &str, slot: u64, node_id: &str) -> SlotKey {
     SlotKey {
         service_id: service_id.into(),
         slot,
-        node_id: "".into(),
+        node_id: node_id.into(),
     }
+}
+
+pub(super) fn slot_key(service_id: &str, slot: u64) -> SlotKey {
+    slot_key_on(service_id, slot, "")
 }
 
 /// Whether the task has ended, or will never start.

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Affinity, Node, Service};
+use skep_proto::v1::{Affinity, Node};
 
 use super::filter::Requirements;
 use super::label::TopologyLabel;
 use super::usage::Usage;
+use crate::planner::lookup::current_placement;
 use crate::state::World;
 
 /// Affinity rules of all services, by owner and by target.
@@ -58,9 +59,8 @@ impl Affinities {
     /// the service was removed, those whose rules may have named it.
     pub(crate) fn sync(&mut self, world: &World, service_id: &str) -> BTreeSet<String> {
         let service = world.service(service_id);
-        let rules = service
-            .map(|s| service_affinities(s).to_vec())
-            .unwrap_or_default();
+        let placement = service.and_then(|s| current_placement(s));
+        let rules = placement.map(|p| p.affinities.clone()).unwrap_or_default();
         let old = self.of.remove(service_id).unwrap_or_default();
         let ended = old
             .iter()
@@ -106,11 +106,8 @@ impl Affinities {
         let mut ids: Vec<String> = about.into_iter().flatten().cloned().collect();
         let own = self.of.get(service_id).into_iter().flatten();
         let others = own.filter(|rule| is_mutual_anti_affinity(rule));
-        ids.extend(
-            others
-                .filter_map(|rule| world.service_named(&rule.service))
-                .map(|s| s.id().to_owned()),
-        );
+        let others = others.filter_map(|rule| world.service_named(&rule.service));
+        ids.extend(others.map(|s| s.id().to_owned()));
         ids
     }
 
@@ -143,11 +140,8 @@ impl Affinities {
             });
         }
         let about = self.about.get(&wants.service_name.to_lowercase());
-        for id in about
-            .into_iter()
-            .flatten()
-            .filter(|id| **id != wants.service_id)
-        {
+        let others = about.into_iter().flatten();
+        for id in others.filter(|id| **id != wants.service_id) {
             let Some(other) = world.service(id) else {
                 continue;
             };
@@ -157,14 +151,10 @@ impl Affinities {
                     continue;
                 }
                 let topology = TopologyLabel::parse(&rule.topology);
+                let (name, suffix) = (other.name(), topology_suffix(&rule.topology));
                 rules.push(AffinityRule {
-                    text: format!(
-                        "away from {}{}, as {} requires",
-                        other.name(),
-                        topology_suffix(&rule.topology),
-                        other.name()
-                    ),
-                    about: other.name().to_owned(),
+                    text: format!("away from {name}{suffix}, as {name} requires"),
+                    about: name.to_owned(),
                     away: true,
                     preferred: false,
                     places: places(&topology, id),
@@ -180,15 +170,6 @@ impl Affinities {
 /// Whether the rule also keeps the other service's tasks away from this one's.
 fn is_mutual_anti_affinity(rule: &Affinity) -> bool {
     rule.away && !rule.preferred
-}
-
-/// Returns the current rules of a service, which apply to tasks of every template.
-fn service_affinities(service: &Service) -> &[Affinity] {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    let placement = task.and_then(|t| t.placement.as_ref());
-    placement
-        .map(|p| p.affinities.as_slice())
-        .unwrap_or_default()
 }
 
 fn topology_suffix(topology: &str) -> String {

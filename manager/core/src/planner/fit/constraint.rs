@@ -7,6 +7,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::Node;
 use skep_proto::{Error, Result};
 
+use super::label::TopologyLabel;
+
 /// Keys that constraints may use, for error messages.
 pub const KEYS: &str = "node.id, node.hostname, node.ip, node.role, node.platform.os, \
                         node.platform.arch, node.labels.NAME, engine.labels.NAME";
@@ -29,8 +31,7 @@ enum Key {
     Role,
     Os,
     Arch,
-    NodeLabel(String),
-    EngineLabel(String),
+    Label(TopologyLabel),
 }
 
 impl Constraint {
@@ -88,15 +89,7 @@ impl Constraint {
                 let arch = platform().map_or("", |p| p.architecture.as_str());
                 normal_arch(arch) == normal_arch(&self.value)
             }
-            Key::NodeLabel(name) => {
-                let labels = node.spec.as_ref().map(|s| &s.labels);
-                same(labels.and_then(|l| l.get(name)).map_or("", String::as_str))
-            }
-            Key::EngineLabel(name) => {
-                let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
-                let label = engine.and_then(|e| e.labels.get(name));
-                same(label.map_or("", String::as_str))
-            }
+            Key::Label(label) => same(label.value_on(node)),
         };
         found == self.equal
     }
@@ -105,7 +98,9 @@ impl Constraint {
     /// a node meet the constraint; `None` when no label would.
     pub fn label_to_add(&self) -> Option<String> {
         match &self.key {
-            Key::NodeLabel(name) if self.equal => Some(format!("{name}={}", self.value)),
+            Key::Label(TopologyLabel::Node(name)) if self.equal => {
+                Some(format!("{name}={}", self.value))
+            }
             _ => None,
         }
     }
@@ -129,21 +124,16 @@ impl fmt::Display for Constraint {
 
 impl Key {
     fn parse(text: &str) -> Option<Self> {
-        let lower = text.to_ascii_lowercase();
-        let label = |scope: &str| {
-            let name = lower.strip_prefix(scope).and(text.get(scope.len()..))?;
-            (!name.is_empty()).then(|| name.to_owned())
-        };
-        Some(match lower.as_str() {
+        Some(match text.to_ascii_lowercase().as_str() {
             "node.id" => Self::Id,
             "node.hostname" => Self::Hostname,
             "node.ip" => Self::Ip,
             "node.role" => Self::Role,
             "node.platform.os" => Self::Os,
             "node.platform.arch" => Self::Arch,
-            _ => match label("node.labels.") {
-                Some(name) => Self::NodeLabel(name),
-                None => Self::EngineLabel(label("engine.labels.")?),
+            _ => match TopologyLabel::parse(text) {
+                TopologyLabel::Host | TopologyLabel::Unknown => return None,
+                label => Self::Label(label),
             },
         })
     }
@@ -184,13 +174,12 @@ struct IpNetwork {
 impl IpNetwork {
     fn parse(text: &str) -> Option<Self> {
         let (base, bits) = match text.split_once('/') {
-            Some((base, bits)) => (base.parse().ok()?, bits.parse().ok()?),
-            None => {
-                let base: IpAddr = text.parse().ok()?;
-                (base, if base.is_ipv4() { 32 } else { 128 })
-            }
+            Some((base, bits)) => (base, Some(bits.parse::<u32>().ok()?)),
+            None => (text, None),
         };
+        let base: IpAddr = base.parse().ok()?;
         let most = if base.is_ipv4() { 32 } else { 128 };
+        let bits = bits.unwrap_or(most);
         (bits <= most).then_some(Self { base, bits })
     }
 

@@ -1,20 +1,20 @@
 //! Node filters: decide whether a node can take a task
 //! and, if not, why. Only the first refusal is reported.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Availability, EndpointSpec, Filter, GenericResource, MountType, Node, NodePermissions,
-    NodeState, Placement, PlacementStrategy, Platform, PortConfig, PortMode, PortProtocol,
-    Resources, Service, TaskSpec,
+    Availability, Filter, GenericResource, MountType, Node, NodePermissions, NodeState, Placement,
+    PlacementStrategy, Platform, PortConfig, PortMode, PortProtocol, Resources, Service, TaskSpec,
 };
 
 use super::affinity::AffinityRule;
 use super::constraint::{Constraint, normal_arch};
 use super::generic::{GenericRequest, Shortfall, allocate_all};
 use super::usage::{HostPort, NodeUsage, host_port_key};
+use crate::planner::lookup::{current_placement, current_task_spec};
 use crate::state::Id;
 use crate::state::network::{attached_to, has_ingress_port};
 use crate::text::{format_bytes, format_cpus};
@@ -111,16 +111,10 @@ impl RefusalReason {
     }
 }
 
-/// Returns the current placement settings of a service, which apply to tasks of every template.
-fn placement(service: &Service) -> Option<&Placement> {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    task.and_then(|t| t.placement.as_ref())
-}
-
 /// Returns the user-chosen addresses of a service, by network. Like
 /// its placement settings, they apply to tasks of every template.
 fn static_addresses_by_network(service: &Service) -> BTreeMap<String, Vec<String>> {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
+    let task = current_task_spec(service);
     let attachments = task.into_iter().flat_map(|t| &t.networks);
     let chosen = attachments.filter(|a| !a.addrs.is_empty());
     chosen
@@ -141,11 +135,15 @@ pub(crate) fn meets_placement(service: &Service, node: &Node) -> bool {
 impl Requirements {
     /// Returns the requirements of `template`'s tasks, or of the newest template's if unknown.
     pub fn new(service: &Service, template: u64) -> Self {
-        let task: Option<&TaskSpec> = service
+        let found = service
             .template(template)
-            .or_else(|| service.current_template())
-            .and_then(|t| t.task.as_ref());
-        let placement = placement(service);
+            .or_else(|| service.current_template());
+        let task = found.and_then(|t| t.task.as_ref());
+        let endpoint = found.and_then(|t| t.endpoint.as_ref());
+        let ports = endpoint.into_iter().flat_map(|e| &e.ports);
+        let host_ports = ports.filter(|p| p.mode() == PortMode::Host && p.published_port != 0);
+        let networks = task.into_iter().flat_map(attached_to);
+        let placement = current_placement(service);
         let log_driver = task.and_then(|t| t.log_driver.as_ref());
         Self {
             service_id: service.id().to_owned(),
@@ -154,25 +152,19 @@ impl Requirements {
             constraints: constraints(service),
             platforms: platforms(service),
             reserved: task.map(TaskSpec::total_reservations).unwrap_or_default(),
-            host_ports: host_ports(service, template),
+            host_ports: host_ports.cloned().collect(),
             max_replicas: placement.map_or(0, |p| p.max_replicas),
             log_driver: log_driver.map(|d| d.name.clone()).unwrap_or_default(),
             volume_drivers: task.map(volume_drivers).unwrap_or_default(),
             generic: task.map(GenericRequest::from_spec).unwrap_or_default(),
             needs: task.map(required_permissions).unwrap_or_default(),
-            networks: task
-                .into_iter()
-                .flat_map(attached_to)
-                .map(str::to_owned)
-                .collect(),
+            networks: networks.map(str::to_owned).collect(),
             chosen: static_addresses_by_network(service),
-            ingress: has_ingress_port(endpoint(service, template)),
+            ingress: has_ingress_port(endpoint),
             spread_over: placement.map(|p| p.spread_over.clone()).unwrap_or_default(),
             strategy: placement.map_or(PlacementStrategy::Unspecified, Placement::strategy),
             priority: placement.map_or(0, |p| p.priority),
-            encrypted: None,
-            rules: Vec::new(),
-            any_availability: false,
+            ..Self::default()
         }
     }
 
@@ -203,19 +195,13 @@ impl Requirements {
     pub fn check_capacity(&self, node: &Node, used: &NodeUsage) -> Result<(), RefusalReason> {
         self.check_permissions(node)?;
         let capacity = node.capacity();
-        let short = |wanted: i64, used: i64, has: i64| {
-            if wanted == 0 {
-                0
-            } else {
-                (used.saturating_add(wanted)).saturating_sub(has).max(0)
-            }
+        let short = |wanted: i64, used: i64, has: i64| match wanted {
+            0 => 0,
+            _ => used.saturating_add(wanted).saturating_sub(has).max(0),
         };
-        let nano_cpus_short = short(self.reserved.nano_cpus, used.nano_cpus, capacity.nano_cpus);
-        let memory_bytes_short = short(
-            self.reserved.memory_bytes,
-            used.memory_bytes,
-            capacity.memory_bytes,
-        );
+        let (cpus, memory) = (self.reserved.nano_cpus, self.reserved.memory_bytes);
+        let nano_cpus_short = short(cpus, used.nano_cpus, capacity.nano_cpus);
+        let memory_bytes_short = short(memory, used.memory_bytes, capacity.memory_bytes);
         if nano_cpus_short > 0 || memory_bytes_short > 0 {
             return Err(RefusalReason::Resources {
                 nano_cpus_short,
@@ -223,12 +209,8 @@ impl Requirements {
             });
         }
         self.allocate_generic(node, used)?;
-        if let Some(port) = self
-            .host_ports
-            .iter()
-            .map(host_port_key)
-            .find(|p| used.ports.contains_key(p))
-        {
+        let mut ports = self.host_ports.iter().map(host_port_key);
+        if let Some(port) = ports.find(|p| used.ports.contains_key(p)) {
             return Err(RefusalReason::HostPort(port));
         }
         if self.max_replicas > 0 {
@@ -302,15 +284,12 @@ impl Requirements {
         if self.encrypted.is_none() {
             return Ok(());
         }
-        let said = node
-            .description
-            .as_ref()
-            .and_then(|d| d.encryption.as_ref());
-        match said {
-            Some(said) if !said.error.is_empty() => {
-                Err(RefusalReason::Encryption(said.error.clone()))
+        let description = node.description.as_ref();
+        match description.and_then(|d| d.encryption.as_ref()) {
+            Some(report) if !report.error.is_empty() => {
+                Err(RefusalReason::Encryption(report.error.clone()))
             }
-            Some(said) if !said.key.is_empty() => Ok(()),
+            Some(report) if !report.key.is_empty() => Ok(()),
             _ => Err(RefusalReason::Encryption(String::new())),
         }
     }
@@ -342,12 +321,10 @@ impl Requirements {
 
     /// Describes a refusal by one node, or by `many`, without names or amounts.
     pub fn describe_refusal(&self, refused: &RefusalReason, many: bool) -> String {
-        let pick = |one: &str, more: &str| {
-            if many {
-                more.to_owned()
-            } else {
-                one.to_owned()
-            }
+        let (has, does) = if many {
+            ("have", "do")
+        } else {
+            ("has", "does")
         };
         match refused {
             RefusalReason::State(NodeState::Down) => "down".to_owned(),
@@ -371,25 +348,16 @@ impl Requirements {
                 nano_cpus_short,
                 memory_bytes_short,
             } => {
-                let mut of = Vec::new();
-                if *memory_bytes_short > 0 {
-                    of.push(format!(
-                        "{} memory",
-                        format_bytes(self.reserved.memory_bytes)
-                    ));
-                }
-                if *nano_cpus_short > 0 {
-                    of.push(format!("{} CPU", format_cpus(self.reserved.nano_cpus)));
-                }
-                format!("short of {}", of.join(" and "))
+                let memory = (*memory_bytes_short > 0).then_some(self.reserved.memory_bytes);
+                let cpus = (*nano_cpus_short > 0).then_some(self.reserved.nano_cpus);
+                format!("short of {}", format_resources(memory, cpus))
             }
             RefusalReason::HostPort((protocol, port)) => format!(
                 "with host port {port}/{} in use",
                 PortProtocol::try_from(*protocol).map_or("tcp", Words::word)
             ),
             RefusalReason::MaxReplicas => format!(
-                "{} max replicas per node ({})",
-                pick("has reached", "have reached"),
+                "{has} reached max replicas per node ({})",
                 self.max_replicas
             ),
             RefusalReason::Plugin { kind, name } => format!("without {kind} driver {name}"),
@@ -403,10 +371,10 @@ impl Requirements {
                 None => "ruled out by an affinity".to_owned(),
             },
             RefusalReason::Permission("privileged") => {
-                format!("{} not allow privileged tasks", pick("does", "do"))
+                format!("{does} not allow privileged tasks")
             }
             RefusalReason::Permission(what) => {
-                format!("{} not allow tasks with {what}", pick("does", "do"))
+                format!("{does} not allow tasks with {what}")
             }
             RefusalReason::Kept => "reserved for a higher-priority task".to_owned(),
             RefusalReason::Volume { home, .. } => {
@@ -417,19 +385,21 @@ impl Requirements {
     }
 }
 
+/// Formats amounts of memory and CPU: `512 MiB memory and 2 CPU`.
+pub(super) fn format_resources(memory_bytes: Option<i64>, nano_cpus: Option<i64>) -> String {
+    let memory = memory_bytes.map(|bytes| format!("{} memory", format_bytes(bytes)));
+    let cpus = nano_cpus.map(|nano| format!("{} CPU", format_cpus(nano)));
+    Vec::from_iter(memory.into_iter().chain(cpus)).join(" and ")
+}
+
 /// Returns the volume drivers other than the engine's own.
 fn volume_drivers(task: &TaskSpec) -> Vec<String> {
     let mounts = task.containers().flat_map(|c| &c.mounts);
     let drivers = mounts
         .filter(|m| m.r#type() == MountType::Volume)
         .map(|m| m.volume_driver.as_str());
-    let mut drivers: Vec<String> = drivers
-        .filter(|driver| !driver.is_empty() && *driver != "local")
-        .map(str::to_owned)
-        .collect();
-    drivers.sort();
-    drivers.dedup();
-    drivers
+    let drivers: BTreeSet<&str> = drivers.filter(|d| !matches!(*d, "" | "local")).collect();
+    drivers.into_iter().map(str::to_owned).collect()
 }
 
 /// Returns the permissions that tasks with this spec need on their host.
@@ -441,39 +411,18 @@ fn required_permissions(task: &TaskSpec) -> NodePermissions {
     }
 }
 
-fn endpoint(service: &Service, template: u64) -> Option<&EndpointSpec> {
-    let template = service
-        .template(template)
-        .or_else(|| service.current_template());
-    template.and_then(|t| t.endpoint.as_ref())
-}
-
-/// Returns the host ports that a task of this task template needs exclusively.
-fn host_ports(service: &Service, template: u64) -> Vec<PortConfig> {
-    let ports = endpoint(service, template).map(|e| e.ports.as_slice());
-    let own = |p: &&PortConfig| p.mode() == PortMode::Host && p.published_port != 0;
-    ports
-        .unwrap_or_default()
-        .iter()
-        .filter(own)
-        .cloned()
-        .collect()
-}
-
 fn platforms(service: &Service) -> Vec<Platform> {
-    let placement = placement(service);
+    let placement = current_placement(service);
     placement.map(|p| p.platforms.clone()).unwrap_or_default()
 }
 
 /// Returns the current constraints of a service.
 fn constraints(service: &Service) -> Vec<Result<Constraint, String>> {
-    let texts = placement(service)
-        .map(|p| p.constraints.as_slice())
-        .unwrap_or_default();
-    texts
-        .iter()
-        .map(|text| Constraint::parse(text).map_err(|_| text.clone()))
-        .collect()
+    let texts = current_placement(service)
+        .into_iter()
+        .flat_map(|p| &p.constraints);
+    let parse = |text: &String| Constraint::parse(text).map_err(|_| text.clone());
+    texts.map(parse).collect()
 }
 
 fn matches_platform(node: &Node, wanted: &Platform) -> bool {
@@ -485,16 +434,7 @@ fn matches_platform(node: &Node, wanted: &Platform) -> bool {
 }
 
 fn platform_name(platform: &Platform) -> String {
-    let any = |text: &str| {
-        if text.is_empty() {
-            "any".to_owned()
-        } else {
-            text.to_owned()
-        }
-    };
-    format!(
-        "{}/{}",
-        any(&platform.os),
-        any(&normal_arch(&platform.architecture))
-    )
+    let or_any = |text: &str| String::from(if text.is_empty() { "any" } else { text });
+    let arch = normal_arch(&platform.architecture);
+    format!("{}/{}", or_any(&platform.os), or_any(&arch))
 }

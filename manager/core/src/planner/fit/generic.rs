@@ -52,17 +52,14 @@ struct Supply<'a> {
 impl GenericRequest {
     /// Returns all generic resources that a task with this spec requests.
     pub fn from_spec(task: &TaskSpec) -> Vec<Self> {
-        let mut wants: Vec<Self> = task
-            .generic_resources
-            .iter()
-            .map(|g| Self {
-                kind: g.kind.clone(),
-                amount: match g.names.as_slice() {
-                    [] => Amount::Count(g.count),
-                    names => Amount::These(names.to_vec(), g.count),
-                },
-            })
-            .collect();
+        let wants = task.generic_resources.iter().map(|g| Self {
+            kind: g.kind.clone(),
+            amount: match g.names.as_slice() {
+                [] => Amount::Count(g.count),
+                names => Amount::These(names.to_vec(), g.count),
+            },
+        });
+        let mut wants: Vec<Self> = wants.collect();
         if let Some(gpus) = &task.gpus {
             let amount = if !gpus.ids.is_empty() {
                 Amount::These(gpus.ids.clone(), 0)
@@ -71,10 +68,8 @@ impl GenericRequest {
             } else {
                 Amount::Count(gpus.count)
             };
-            wants.push(Self {
-                kind: GPU_KIND.to_owned(),
-                amount,
-            });
+            let kind = GPU_KIND.to_owned();
+            wants.push(Self { kind, amount });
         }
         wants
     }
@@ -164,10 +159,8 @@ pub(crate) fn allocate_all(
     node: &Node,
     taken: &HeldByKind,
 ) -> Result<Vec<GenericResource>, Shortfall> {
-    wants
-        .iter()
-        .map(|want| want.allocate(node, taken.get(&want.kind)))
-        .collect()
+    let allocate = |want: &GenericRequest| want.allocate(node, taken.get(&want.kind));
+    wants.iter().map(allocate).collect()
 }
 
 /// Adds the resources that a task holds to `taken`; with a negative `sign`, removes them.
@@ -177,11 +170,7 @@ pub(crate) fn adjust_held(taken: &mut HeldByKind, held: &[GenericResource], sign
         of_kind.count = of_kind.count.saturating_add(sign * resource.count);
         for name in &resource.names {
             let users = of_kind.names.entry(name.clone()).or_default();
-            *users = if sign < 0 {
-                users.saturating_sub(1)
-            } else {
-                users.saturating_add(1)
-            };
+            *users = adjust_count(*users, sign);
             if *users == 0 {
                 of_kind.names.remove(name);
             }
@@ -190,6 +179,11 @@ pub(crate) fn adjust_held(taken: &mut HeldByKind, held: &[GenericResource], sign
             taken.remove(&resource.kind);
         }
     }
+}
+
+/// Returns `count` plus one; with a negative `sign`, minus one.
+pub(super) fn adjust_count(count: u32, sign: i64) -> u32 {
+    count.saturating_add_signed(if sign < 0 { -1 } else { 1 })
 }
 
 /// Whether a node still has the resources that a task holds, besides those in `taken`.
@@ -216,9 +210,8 @@ fn node_supply<'a>(node: &'a Node, kind: &str) -> Supply<'a> {
     let all = node.description.iter().flat_map(|d| &d.generic);
     for resource in all.filter(|g| g.kind == kind) {
         supply.count = supply.count.saturating_add(resource.count.max(0));
-        supply
-            .names
-            .extend(resource.names.iter().map(String::as_str));
+        let names = resource.names.iter().map(String::as_str);
+        supply.names.extend(names);
     }
     supply
 }

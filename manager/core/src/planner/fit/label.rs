@@ -20,11 +20,8 @@ impl TopologyLabel {
     pub fn parse(text: &str) -> Self {
         let lower = text.to_ascii_lowercase();
         let name = |scope: &str| {
-            lower
-                .strip_prefix(scope)
-                .and(text.get(scope.len()..))
-                .filter(|name| !name.is_empty())
-                .map(str::to_owned)
+            let name = lower.strip_prefix(scope).and(text.get(scope.len()..))?;
+            (!name.is_empty()).then(|| name.to_owned())
         };
         if lower.is_empty() || lower == "node.hostname" || lower == "node.id" {
             return Self::Host;

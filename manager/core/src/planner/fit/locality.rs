@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Filter, Node, NodeState, Service, SwarmVolume, Task, Verdict, volume_copy::State,
-    volume_move::Stage,
+    Filter, Node, Service, SwarmVolume, Task, Verdict, volume_copy::State, volume_move::Stage,
 };
 
 use super::filter::RefusalReason;
 use super::verdict::{RefusalTally, single_refusal_verdict};
 use crate::planner::home::pinned_node;
+use crate::planner::lookup::{is_down_or_gone, node_name_or};
 use crate::state::service::current_volumes;
 use crate::state::volume::{current_node_id, is_single, unavailable_reason};
 use crate::state::volume_move::is_frozen;
 use crate::state::{Nanos, World};
-use crate::text::display_name;
 
 /// Nodes with a copy that must not be used, each with the name of such a volume.
 pub(crate) type StaleCopies = BTreeMap<String, String>;
@@ -49,10 +48,7 @@ fn bound_node<'a>(world: &'a World, volume: &'a SwarmVolume) -> Option<&'a str> 
         return None;
     }
     current_node_id(volume).or_else(|| {
-        let may_write = |id: &&str| {
-            let node = world.node(id);
-            node.is_some_and(|node| node.state() != NodeState::Down) && volume.copy_on(id).is_none()
-        };
+        let may_write = |id: &&str| !is_down_or_gone(world, id) && volume.copy_on(id).is_none();
         let tasks = world.tasks_holding(&volume.name);
         tasks.map(|task| task.node_id.as_str()).find(may_write)
     })
@@ -60,11 +56,7 @@ fn bound_node<'a>(world: &'a World, volume: &'a SwarmVolume) -> Option<&'a str> 
 
 /// Returns where a task that has no node yet may run.
 pub(crate) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
-    let host = |id: &str| {
-        world
-            .node(id)
-            .map_or_else(|| id.to_owned(), |n| display_name(n))
-    };
+    let host = |id: &str| node_name_or(world, id, id);
     let mut pin = pinned_node(world, task);
     let mut stale = StaleCopies::new();
     for volume in world.volumes_of_task(task) {
@@ -97,13 +89,15 @@ pub(crate) fn allowed_nodes(world: &World, task: &Task) -> AllowedNodes {
     }
     match pin {
         Some(node) => match stale.get(&node) {
-            Some(name) => AllowedNodes::Nowhere {
-                reason: format!(
-                    "must run on {}, which has an outdated copy of volume {name}",
-                    host(&node)
-                ),
-                remedy: format!("skep volume rm {}/{name} (deletes that copy)", host(&node)),
-            },
+            Some(name) => {
+                let node = host(&node);
+                AllowedNodes::Nowhere {
+                    reason: format!(
+                        "must run on {node}, which has an outdated copy of volume {name}"
+                    ),
+                    remedy: format!("skep volume rm {node}/{name} (deletes that copy)"),
+                }
+            }
             None => AllowedNodes::On(node),
         },
         None if stale.is_empty() => AllowedNodes::Anywhere,
@@ -137,9 +131,7 @@ pub(crate) fn unplaceable_verdict(reason: String, remedy: String, now: Nanos) ->
 /// Whether a global service leaves this node out, because it mounts a volume that is on another one.
 pub(crate) fn excludes_node(world: &World, service: &Service, node: &Node) -> bool {
     current_volumes(service, 0).any(|(name, _)| {
-        let holder = world
-            .volume(&name)
-            .and_then(|volume| current_node_id(volume));
+        let holder = world.volume(&name).and_then(|v| current_node_id(v));
         holder.is_some_and(|id| id != node.id())
     })
 }

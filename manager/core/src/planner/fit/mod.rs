@@ -20,9 +20,10 @@ pub(super) mod usage;
 pub(super) mod verdict;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Availability, Node, NodeState, Service, Task};
+use skep_proto::v1::{Node, Service, Task};
 
-use crate::state::{Nanos, World};
+use super::lookup::is_active_node;
+use crate::state::{Nanos, SlotKey, World};
 use affinity::Affinities;
 use filter::{Requirements, meets_placement};
 use locality::excludes_node;
@@ -30,10 +31,13 @@ use usage::Usage;
 
 /// Whether a node should run a task of a global service.
 pub(crate) fn is_eligible_node(world: &World, service: &Service, node: &Node) -> bool {
-    node.state() == NodeState::Ready
-        && node.availability() == Availability::Active
-        && meets_placement(service, node)
-        && !excludes_node(world, service, node)
+    is_active_node(node) && meets_placement(service, node) && !excludes_node(world, service, node)
+}
+
+/// Whether a slot should have a task: that of a global service only on an eligible node.
+pub(super) fn is_slot_wanted(world: &World, service: &Service, key: &SlotKey) -> bool {
+    let node = || world.node(&key.node_id);
+    key.slot != 0 || node().is_some_and(|node| is_eligible_node(world, service, node))
 }
 
 /// Whether a task has to be replaced for its service to be up to date, because it has an older task

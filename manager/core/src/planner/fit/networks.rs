@@ -146,27 +146,23 @@ pub(crate) fn address_in_use_verdict(
     let holder = holder.filter(|task| task.service_id == wants.service_id);
     let node = holder.and_then(|task| world.node(&task.node_id));
     let lost = node.filter(|node| node.state() == NodeState::Down);
-    let (reason, remedy) = match (holder, lost) {
+    let address = format!("address {addr} on network {network}");
+    let (reason, remedy) = match (
+        holder.map(|t| t.short_name()),
+        lost.map(|n| display_name(n)),
+    ) {
         (Some(holder), Some(node)) => (
+            format!("{address} is still held by {holder} on {node}, which is down"),
             format!(
-                "address {addr} on network {network} is still held by {} on {}, which is down",
-                holder.short_name(),
-                display_name(node)
-            ),
-            format!(
-                "bring the node back, or remove it if it is gone for good: skep node rm --force {}",
-                display_name(node)
+                "bring the node back, or remove it if it is gone for good: skep node rm --force {node}"
             ),
         ),
         (Some(holder), None) => (
-            format!(
-                "address {addr} on network {network} is held by {} until that task ends",
-                holder.short_name()
-            ),
+            format!("{address} is held by {holder} until that task ends"),
             format!("skep service ps {} shows its progress", wants.service_name),
         ),
         (None, _) => (
-            format!("address {addr} on network {network} is in use"),
+            format!("{address} is in use"),
             format!("skep network inspect --verbose {network}"),
         ),
     };

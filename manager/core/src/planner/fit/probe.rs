@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Change, Node, Service, Task, Transaction, Verdict, change};
+use skep_proto::v1::{Node, Service, Task, Transaction, Verdict};
 
 use super::affinity::Affinities;
 use super::collect_usage;
@@ -18,6 +18,7 @@ use super::networks::{address_in_use_verdict, full_network_verdict, requirements
 use super::usage::Usage;
 use super::verdict::RefusalTally;
 use crate::planner::home::with_slot_home;
+use crate::state::change::put;
 use crate::state::{Nanos, World};
 
 /// Computes verdicts for the tasks of `service`. Searches the swarm once, however many of them wait.
@@ -132,9 +133,7 @@ pub fn unfit_reason(
     let mut world = world.clone();
     world.apply(&Transaction {
         at_ns: now,
-        changes: vec![Change {
-            change: Some(change::Change::Put(Box::new(moved.clone().into()))),
-        }],
+        changes: vec![put(moved.clone())],
         outcomes: Vec::new(),
     });
     let verdict = VerdictProbe::new(&world, &moved, now).verdict(&task)?;

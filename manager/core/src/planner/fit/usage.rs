@@ -7,7 +7,8 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
 use super::filter::Requirements;
-use super::generic::{HeldByKind, adjust_held};
+use super::generic::{HeldByKind, adjust_count, adjust_held};
+use crate::planner::lookup::applied_at;
 use crate::state::{ById, Id, Nanos, SECOND_NS};
 
 /// How long a task's failure counts against its node.
@@ -139,26 +140,22 @@ impl NodeUsage {
     /// Adds the usage of one more task with these requirements, to try out a placement.
     pub fn add_hypothetical_task(&mut self, wants: &Requirements, node: &Node) {
         let generic = wants.allocate_generic(node, self).unwrap_or_default();
-        self.add(
-            &ResourceClaim {
-                node: Id::from(node.id()),
-                service: Id::from(wants.service_id.as_str()),
-                live: true,
-                nano_cpus: wants.reserved.nano_cpus,
-                memory_bytes: wants.reserved.memory_bytes,
-                ports: wants.host_ports.iter().map(host_port_key).collect(),
-                generic,
-            },
-            1,
-        );
+        let claim = ResourceClaim {
+            node: Id::from(node.id()),
+            service: Id::from(wants.service_id.as_str()),
+            live: true,
+            nano_cpus: wants.reserved.nano_cpus,
+            memory_bytes: wants.reserved.memory_bytes,
+            ports: wants.host_ports.iter().map(host_port_key).collect(),
+            generic,
+        };
+        self.add(&claim, 1);
     }
 
     /// Returns the total usage of these tasks, which are all on one node.
     pub fn from_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Self {
         let mut used = Self::default();
-        for claim in tasks.filter_map(task_claim) {
-            used.add(&claim, 1);
-        }
+        tasks.for_each(|task| used.add_task(task));
         used
     }
 }
@@ -221,11 +218,8 @@ impl Usage {
 
     /// Returns the number of live tasks of a service on one node.
     pub(crate) fn task_count_on(&self, service_id: &str, number: usize) -> u32 {
-        let spread = self.spread(service_id);
-        spread
-            .and_then(|s| s.here.get(&number))
-            .copied()
-            .unwrap_or(0)
+        let here = self.spread(service_id).and_then(|s| s.here.get(&number));
+        here.copied().unwrap_or(0)
     }
 
     /// Returns the ids of the nodes with live tasks of a service.
@@ -288,17 +282,13 @@ impl Usage {
             return;
         }
         let since = now.saturating_sub(FAILURES_WINDOW_NS);
-        let at = task.status.as_ref().map_or(0, |s| s.applied_at_ns);
+        let at = applied_at(task);
         if at <= since || task.node_id.is_empty() {
             return;
         }
         let key = (task.service_id.as_str().into(), task.template_version);
-        let times = self
-            .failures
-            .entry(key)
-            .or_default()
-            .entry(task.node_id.clone())
-            .or_default();
+        let by_node = self.failures.entry(key).or_default();
+        let times = by_node.entry(task.node_id.clone()).or_default();
         times.retain(|_, at| *at > since);
         if times.len() < FAILURES_MAX {
             times.insert(task.id().to_owned(), at);
@@ -347,14 +337,6 @@ impl Usage {
     }
 }
 
-fn adjust_count(count: u32, sign: i64) -> u32 {
-    if sign < 0 {
-        count.saturating_sub(1)
-    } else {
-        count.saturating_add(1)
-    }
-}
-
 /// Returns the resources that a task takes on its node; `None` once it has ended.
 fn task_claim(task: &Task) -> Option<ResourceClaim> {
     if !task.holds_resources() {
@@ -362,18 +344,14 @@ fn task_claim(task: &Task) -> Option<ResourceClaim> {
     }
     let bound = task.status.iter().flat_map(|s| &s.ports);
     let bound = bound.filter(|p| p.mode() == PortMode::Host && p.published_port != 0);
+    let ports = task.host_ports.iter().chain(bound);
     Some(ResourceClaim {
         node: task.node_id.as_str().into(),
         service: task.service_id.as_str().into(),
         live: task.is_live(),
         nano_cpus: task.reserved().nano_cpus,
         memory_bytes: task.reserved().memory_bytes,
-        ports: task
-            .host_ports
-            .iter()
-            .chain(bound)
-            .map(host_port_key)
-            .collect(),
+        ports: ports.map(host_port_key).collect(),
         generic: task.generic.clone(),
     })
 }

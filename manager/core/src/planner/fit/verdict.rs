@@ -9,14 +9,12 @@ use skep_proto::names::GPU_KIND;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Availability, Filter, Node, NodeState, Refusal, Task, Verdict};
 
-use super::filter::{RefusalReason, Requirements};
+use super::filter::{RefusalReason, Requirements, format_resources};
 use super::generic::Shortfall;
 use crate::planner::home::pinned_node;
 use crate::state::volume::current_node_id;
 use crate::state::{Nanos, World};
-use crate::text::{
-    count, display_name, format_bytes, format_cpus, free_disk_hint, pluralise, restart_engine_hint,
-};
+use crate::text::{count, display_name, free_disk_hint, pluralise, restart_engine_hint};
 
 /// Maximum reasons in a verdict that is stored with each waiting task: those of the most nodes.
 const REASONS_MAX: usize = 10;
@@ -49,20 +47,17 @@ pub(crate) struct RefusalTally {
     /// Whether a node would take the task.
     pub fits: bool,
     nodes: u32,
-    by_reason: BTreeMap<(FilterRank, RefusalReason), RefusalCount>,
+    /// Sorted by the protobuf number of the filter.
+    by_reason: BTreeMap<(i32, RefusalReason), RefusalCount>,
 }
-
-/// Protobuf number of a node filter, by which refusal reasons are sorted.
-type FilterRank = i32;
 
 #[derive(Debug)]
 struct RefusalCount {
-    filter: Filter,
     nodes: u32,
     /// Refusal of the node that is closest to having enough.
     nearest: RefusalReason,
-    hostname: String,
-    id: String,
+    /// Hostname of that node, or its id if it has none.
+    name: String,
 }
 
 impl RefusalTally {
@@ -117,22 +112,23 @@ impl RefusalTally {
     fn add_many(&mut self, node: &Node, refused: RefusalReason, nodes: u32) {
         self.nodes = self.nodes.saturating_add(nodes);
         let key = (refused.filter() as i32, without_amounts(&refused));
+        let name = || match node.hostname() {
+            "" => node.id().to_owned(),
+            hostname => hostname.to_owned(),
+        };
         match self.by_reason.get_mut(&key) {
             Some(count) => {
                 count.nodes = count.nodes.saturating_add(nodes);
                 if shortfall_amount(&refused) < shortfall_amount(&count.nearest) {
                     count.nearest = refused;
-                    count.hostname = node.hostname().to_owned();
-                    count.id = node.id().to_owned();
+                    count.name = name();
                 }
             }
             None => {
                 let count = RefusalCount {
-                    filter: refused.filter(),
                     nodes,
                     nearest: refused,
-                    hostname: node.hostname().to_owned(),
-                    id: node.id().to_owned(),
+                    name: name(),
                 };
                 self.by_reason.insert(key, count);
             }
@@ -160,32 +156,22 @@ impl RefusalTally {
         reasons_max: usize,
         bytes_max: usize,
     ) -> Verdict {
-        let mut refusals: Vec<Refusal> = self
-            .by_reason
-            .into_values()
-            .map(|count| to_refusal(wants, count))
-            .collect();
+        let counts = self.by_reason.into_values();
+        let mut refusals: Vec<Refusal> = counts.map(|count| to_refusal(wants, count)).collect();
         refusals.sort_by_key(|r| Reverse(r.nodes));
         let mut bytes = 0;
-        let is_told = |refusal: &&Refusal| {
-            let is_told = bytes <= bytes_max;
+        let listed = refusals.iter().take(reasons_max).take_while(|refusal| {
+            let fits = bytes <= bytes_max;
             bytes += refusal.encoded_len();
-            is_told
-        };
-        let told = refusals
-            .iter()
-            .take(reasons_max)
-            .take_while(is_told)
-            .count();
-        let others = refusals.split_off(told.min(refusals.len()));
+            fits
+        });
+        let listed = listed.count();
+        let others = refusals.split_off(listed);
         let mut lines: Vec<String> = refusals.iter().map(format_refusal).collect();
         if !others.is_empty() {
             let nodes = others.iter().map(|r| r.nodes).fold(0, u32::saturating_add);
-            lines.push(format!(
-                "{} for {}",
-                pluralise(nodes.into(), "node"),
-                pluralise(count(others.iter()), "other reason")
-            ));
+            let reasons = pluralise(count(others.iter()), "other reason");
+            lines.push(format!("{} for {reasons}", pluralise(nodes.into(), "node")));
         }
         let summary = match (lines.is_empty(), pinned) {
             (true, _) => "no suitable node: the swarm has no nodes".to_owned(),
@@ -235,24 +221,15 @@ fn shortfall_amount(refused: &RefusalReason) -> i128 {
 }
 
 fn to_refusal(wants: &Requirements, count: RefusalCount) -> Refusal {
-    let name = if count.hostname.is_empty() {
-        count.id
-    } else {
-        count.hostname
-    };
+    let name = count.name;
     let (nearest, missing) = match &count.nearest {
         RefusalReason::Resources {
             nano_cpus_short,
             memory_bytes_short,
         } => {
-            let mut short = Vec::new();
-            if *memory_bytes_short > 0 {
-                short.push(format!("{} memory", format_bytes(*memory_bytes_short)));
-            }
-            if *nano_cpus_short > 0 {
-                short.push(format!("{} CPU", format_cpus(*nano_cpus_short)));
-            }
-            (name.clone(), format!("{} short", short.join(" and ")))
+            let missing = |amount: i64| (amount > 0).then_some(amount);
+            let short = format_resources(missing(*memory_bytes_short), missing(*nano_cpus_short));
+            (name.clone(), format!("{short} short"))
         }
         RefusalReason::Generic(short) => (
             name.clone(),
@@ -272,7 +249,7 @@ fn to_refusal(wants: &Requirements, count: RefusalCount) -> Refusal {
         _ => (name.clone(), String::new()),
     };
     Refusal {
-        filter: count.filter.into(),
+        filter: count.nearest.filter().into(),
         nodes: count.nodes,
         reason: wants.describe_refusal(&count.nearest, count.nodes > 1),
         nearest,
@@ -284,26 +261,30 @@ fn to_refusal(wants: &Requirements, count: RefusalCount) -> Refusal {
 /// Formats a refusal: `2 nodes short of 512 MiB memory (nearest n2: 128 MiB memory short)`
 fn format_refusal(refusal: &Refusal) -> String {
     let nodes = pluralise(refusal.nodes.into(), "node");
-    let colon = if refusal.reason.starts_with("constraint") {
+    let Refusal {
+        reason,
+        nearest,
+        missing,
+        ..
+    } = refusal;
+    let colon = if reason.starts_with("constraint") {
         ":"
     } else {
         ""
     };
-    let mut line = format!("{nodes}{colon} {}", refusal.reason);
-    if !refusal.missing.is_empty() {
-        line.push_str(&format!(
-            " (nearest {}: {})",
-            refusal.nearest, refusal.missing
-        ));
+    if missing.is_empty() {
+        return format!("{nodes}{colon} {reason}");
     }
-    line
+    format!("{nodes}{colon} {reason} (nearest {nearest}: {missing})")
 }
+
+const ADD_NODE: &str = "add a node: skep swarm join-token worker";
 
 fn suggest_remedy(wants: &Requirements, refused: &RefusalReason, node: &str, many: bool) -> String {
     let service = &wants.service_name;
     match refused {
         RefusalReason::State(NodeState::Down) => {
-            format!("start the skep daemon on {node}, or add a node: skep swarm join-token worker")
+            format!("start the skep daemon on {node}, or {ADD_NODE}")
         }
         RefusalReason::State(_) => format!("wait for {node} to connect: skep node ls"),
         RefusalReason::Availability(Availability::Drain | Availability::Pause) => {
@@ -331,14 +312,10 @@ fn suggest_remedy(wants: &Requirements, refused: &RefusalReason, node: &str, man
             } else {
                 "--reserve-cpu"
             };
-            format!(
-                "skep service update {flag} LESS {service}, or add a node: skep swarm join-token worker"
-            )
+            format!("skep service update {flag} LESS {service}, or {ADD_NODE}")
         }
         RefusalReason::HostPort(_) => {
-            format!(
-                "skep service scale {service}=FEWER, or add a node: skep swarm join-token worker"
-            )
+            format!("skep service scale {service}=FEWER, or {ADD_NODE}")
         }
         RefusalReason::MaxReplicas => {
             format!("skep service update --replicas-max-per-node MORE {service}")
@@ -359,7 +336,7 @@ fn suggest_remedy(wants: &Requirements, refused: &RefusalReason, node: &str, man
             short.kind, short.kind
         ),
         RefusalReason::Affinity(i) => match wants.rules.get(*i) {
-            Some(rule) if rule.away => "add a node: skep swarm join-token worker".to_owned(),
+            Some(rule) if rule.away => ADD_NODE.to_owned(),
             Some(rule) => format!(
                 "skep service ps {0}, or skep service update --affinity-rm {0} {service}",
                 rule.about

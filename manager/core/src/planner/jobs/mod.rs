@@ -8,12 +8,12 @@ mod tally;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{JobRun, RestartHistory, Service, TaskState};
+use skep_proto::v1::{JobRun, Service};
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::task_records::{NewTask, slot_key};
-use super::{Because, Planner, Reason};
+use super::{Planner, Reason};
 use crate::state::service::job;
 use tally::RunTally;
 
@@ -29,11 +29,10 @@ struct RunCounts {
 
 impl RunCounts {
     fn from_tally(tally: Option<&RunTally>) -> Self {
-        let count = |of: usize| u64::try_from(of).unwrap_or(u64::MAX);
         tally.map_or_else(Self::default, |t| Self {
-            live: count(t.live.len()),
-            completed: count(t.completed.len()),
-            failed: count(t.failed.len()),
+            live: t.live.len() as u64,
+            completed: t.completed.len() as u64,
+            failed: t.failed.len() as u64,
         })
     }
 
@@ -93,8 +92,7 @@ impl Planner {
                     }
                 },
             });
-            let applied = draft.put_service(changed);
-            self.observe(&applied);
+            self.observe(&draft.put_service(changed));
             return true;
         }
         let next = service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns);
@@ -122,14 +120,7 @@ impl Planner {
                 self.dirty.services.insert(service.id().to_owned());
                 return;
             }
-            let new = NewTask {
-                template: service.template_version,
-                desired: TaskState::Complete,
-                start_at_ns: 0,
-                restarts: RestartHistory::default(),
-                because: Because::Run(iteration),
-            };
-            self.create_task_in_run(draft, service, &key, new, iteration);
+            self.create_task(draft, service, &key, NewTask::for_run(service, iteration));
         }
     }
 
@@ -176,7 +167,6 @@ impl Planner {
             *run = new;
         }
         job::trim_history(&mut service);
-        let applied = draft.put_service(service);
-        self.observe(&applied);
+        self.observe(&draft.put_service(service));
     }
 }

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{RestartCondition, RestartHistory, RestartPolicy, Service, Task, TaskState};
+use skep_proto::v1::{RestartCondition, RestartPolicy, Service, Task, TaskState};
 
 use super::tally::SlotRunState;
 use crate::planner::draft::Draft;
-use crate::planner::fit::is_eligible_node;
+use crate::planner::fit::is_slot_wanted;
+use crate::planner::reap::is_obsolete;
 use crate::planner::restart_policy::{self, may_restart, plan_restart};
 use crate::planner::settings::history_limit_of;
 use crate::planner::task_records::{NewTask, ended_on_its_own, is_finished};
@@ -109,24 +110,14 @@ impl Planner {
         let tasks = records_by_run(draft, key)
             .remove(&iteration)
             .unwrap_or_default();
-        let here = || {
-            let node = draft.world.node(&key.node_id);
-            key.slot != 0 || node.is_some_and(|n| is_eligible_node(&draft.world, service, n))
-        };
         if is_complete(&tasks)
             || tasks.iter().any(|t| t.is_live())
-            || !here()
+            || !is_slot_wanted(&draft.world, service, key)
             || service.current_template().is_none()
         {
             return;
         }
-        let mut new = NewTask {
-            template: service.template_version,
-            desired: TaskState::Complete,
-            start_at_ns: 0,
-            restarts: RestartHistory::default(),
-            because: Because::Run(iteration),
-        };
+        let mut new = NewTask::for_run(service, iteration);
         match tasks.last() {
             // For a replicated job, `fill_run` decides in which slots a job run begins.
             None if key.slot != 0 => return,
@@ -135,29 +126,23 @@ impl Planner {
             Some(last) => {
                 let by_itself = ended_on_its_own(last);
                 let ran_ns = self.run_time_ns(last);
-                let (start_at_ns, restarts) =
+                (new.start_at_ns, new.restarts) =
                     plan_restart(&policy(service), last, by_itself, ran_ns, draft.now);
                 new.desired = TaskState::Ready;
-                new.start_at_ns = start_at_ns;
-                new.restarts = restarts;
                 if by_itself {
                     new.because = Because::Ended(last.state());
                 }
             }
         }
-        self.create_task_in_run(draft, service, key, new, iteration);
+        self.create_task(draft, service, key, new);
     }
 
     /// Deletes task records that neither a job run's result nor the history of attempts needs.
     fn reap_job(&mut self, draft: &mut Draft, service: &Service, key: &SlotKey) {
         let mut kept: BTreeMap<u64, Vec<Arc<Task>>> = BTreeMap::new();
         for task in draft.slot_records(key) {
-            let never_placed = !task.wants_to_run() && task.state() < TaskState::Assigned;
-            let node_gone = !task.node_id.is_empty() && draft.world.node(&task.node_id).is_none();
-            let removed = task.desired() == TaskState::Remove && (is_finished(&task) || node_gone);
-            let slot_gone = key.slot == 0 && node_gone;
             let run_gone = is_finished(&task) && job::run(service, task.job_iteration).is_none();
-            if never_placed || removed || slot_gone || run_gone {
+            if is_obsolete(&draft.world, &task) || run_gone {
                 self.delete_record(draft, &task);
             } else {
                 kept.entry(task.job_iteration).or_default().push(task);

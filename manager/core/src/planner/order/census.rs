@@ -134,12 +134,9 @@ impl TaskCensus {
     }
 
     fn adjust_counts(&mut self, mark: TaskContribution, more: bool) {
-        let add = |of: &mut usize, counts: bool| {
-            if counts && more {
-                *of += 1;
-            } else if counts {
-                *of = of.saturating_sub(1);
-            }
+        let step: isize = if more { 1 } else { -1 };
+        let add = |total: &mut usize, counts: bool| {
+            *total = total.saturating_add_signed(if counts { step } else { 0 });
         };
         add(&mut self.live, mark.live);
         add(&mut self.started, mark.started);

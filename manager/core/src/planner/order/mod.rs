@@ -10,17 +10,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Condition, Dependency, Service, Task, TaskPatch, TaskState, TaskStatus};
+use skep_proto::v1::{Condition, Dependency, Service, Task, TaskState};
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
+use super::task_records::new_status;
 use super::{Planner, Reason};
 use crate::state::{Nanos, SECOND_NS, World};
 use census::TaskCensus;
 
 /// Prefix of the status message of a task that waits for dependencies.
 pub(super) const WAITING: &str = "waiting for ";
-const PENDING: &str = "pending task scheduling";
+/// Status message of a task that waits for a node.
+pub(super) const PENDING: &str = "pending task scheduling";
 const GAVE_UP: &str = "gave up waiting";
 
 /// Whether the task has failed because its dependencies were not met in time.
@@ -35,7 +37,7 @@ struct DependencyGate {
     on: BTreeSet<String>,
     open: bool,
     /// Status message last set on the waiting tasks; empty if none.
-    told: String,
+    message: String,
     /// Tasks that may not have the current status message yet.
     unheard: BTreeSet<String>,
 }
@@ -66,12 +68,9 @@ impl StartOrder {
         let mut freed = BTreeSet::new();
         let service = world.service(service_id);
         let name = service.map(|s| s.name().to_lowercase());
-        let on: BTreeSet<String> = service
-            .and_then(|s| s.spec.as_ref())
-            .map(|s| s.depends_on.iter().map(|d| d.service.to_lowercase()))
-            .into_iter()
-            .flatten()
-            .collect();
+        let spec = service.and_then(|s| s.spec.as_ref());
+        let dependencies = spec.into_iter().flat_map(|s| &s.depends_on);
+        let on: BTreeSet<String> = dependencies.map(|d| d.service.to_lowercase()).collect();
         if self.gates.get(service_id).is_some_and(|g| g.on != on) {
             self.forget_gate(service_id);
             let census = self.census.get(service_id).filter(|_| on.is_empty());
@@ -177,24 +176,27 @@ impl StartOrder {
     }
 
     /// Returns the waiting tasks of `service_id` that may not have
-    /// the message `told` yet, and whether the message is new.
-    fn tasks_to_notify(&mut self, service_id: &str, open: bool, told: &str) -> (Vec<String>, bool) {
+    /// `message` yet, and whether the message is new.
+    fn tasks_to_notify(
+        &mut self,
+        service_id: &str,
+        open: bool,
+        message: &str,
+    ) -> (Vec<String>, bool) {
         let (Some(gate), Some(census)) =
             (self.gates.get_mut(service_id), self.census.get(service_id))
         else {
             return (Vec::new(), false);
         };
-        let news = gate.told != told || gate.open != open;
-        told.clone_into(&mut gate.told);
+        let news = gate.message != message || gate.open != open;
+        message.clone_into(&mut gate.message);
         gate.open = open;
         let unheard = std::mem::take(&mut gate.unheard);
         let listeners: Vec<String> = if news {
             census.waiting_tasks().cloned().collect()
         } else {
-            unheard
-                .into_iter()
-                .filter(|id| census.is_waiting(id))
-                .collect()
+            let ids = unheard.into_iter();
+            ids.filter(|id| census.is_waiting(id)).collect()
         };
         #[cfg(test)]
         {
@@ -210,46 +212,41 @@ impl StartOrder {
         };
         let task = world.task(task_id).map(|t| &**t);
         if census.sync(world.service(service_id), task_id, task) {
-            if let Some(name) = self.names.get(service_id).cloned() {
-                self.mark_dependents(&name);
-            }
-            if self.gates.contains_key(service_id) {
-                self.dirty.insert(service_id.to_owned());
-            }
+            self.mark_dependents_of(service_id);
+            self.mark_gate(service_id);
         }
     }
 
-    /// Marks the services that depend on a job, because they may wait for its runs, not its tasks.
-    pub fn job_changed(&mut self, service_id: &str) {
+    /// Marks the services that depend on the one with this id: on its tasks or, for a job, its runs.
+    pub fn mark_dependents_of(&mut self, service_id: &str) {
         if let Some(name) = self.names.get(service_id).cloned() {
             self.mark_dependents(&name);
         }
     }
 
-    /// Marks a service with a task whose dependency timeout may be over.
-    pub fn mark_timeout_due(&mut self, service_id: &str) {
+    /// Marks a service, if it has dependencies, to have them and their timeouts checked again.
+    fn mark_gate(&mut self, service_id: &str) {
         if self.gates.contains_key(service_id) {
             self.dirty.insert(service_id.to_owned());
         }
+    }
+
+    fn oldest_waiting(&self, service_id: &str) -> Option<&(Nanos, String)> {
+        self.census.get(service_id)?.oldest_waiting()
     }
 
     fn is_met(&self, world: &World, dependency: &Dependency) -> bool {
         let Some(service) = world.service_named(&dependency.service) else {
             return false;
         };
-        match self.census.get(service.id()) {
-            Some(census) => is_met(service, census, dependency.condition()),
-            None => false,
-        }
+        let census = self.census.get(service.id());
+        census.is_some_and(|census| is_met(service, census, dependency.condition()))
     }
 }
 
 fn is_met(service: &Service, census: &TaskCensus, condition: Condition) -> bool {
-    let runs = service.schedule_status.as_ref().map(|s| s.runs.as_slice());
-    let last = runs
-        .unwrap_or_default()
-        .iter()
-        .rfind(|r| r.ended_at_ns != 0);
+    let mut runs = service.schedule_status.iter().flat_map(|s| &s.runs);
+    let last = runs.rfind(|r| r.ended_at_ns != 0);
     let wanted = usize::try_from(service.replicas()).unwrap_or(usize::MAX);
     match condition {
         // A job may have completed before the first check.
@@ -296,7 +293,7 @@ impl Planner {
     /// Checks the dependencies of one marked service; returns `false` when none is left.
     pub(super) fn check_next_gate(&mut self, draft: &mut Draft) -> bool {
         while let Some(id) = self.dirty.gates.pop_first() {
-            self.order.mark_timeout_due(&id);
+            self.order.mark_gate(&id);
         }
         let Some(id) = self.order.dirty.pop_first() else {
             return false;
@@ -305,21 +302,18 @@ impl Planner {
         let Some(service) = draft.service(&id) else {
             return true;
         };
-        let depends_on = service.spec.as_ref().map(|s| s.depends_on.as_slice());
-        let unmet: Vec<&Dependency> = depends_on
-            .unwrap_or_default()
-            .iter()
-            .filter(|d| !self.order.is_met(&draft.world, d))
-            .collect();
+        let depends_on = service.spec.iter().flat_map(|s| &s.depends_on);
+        let unmet = depends_on.filter(|d| !self.order.is_met(&draft.world, d));
+        let unmet: Vec<&Dependency> = unmet.collect();
         let started = self.order.census.get(&id).is_some_and(|c| c.placed > 0);
         let open = started || unmet.is_empty();
-        let told = if open {
+        let message = if open {
             PENDING.to_owned()
         } else {
             waiting_message(&unmet)
         };
         let was_open = self.order.gates.get(&id).is_some_and(|g| g.open);
-        let (listeners, news) = self.order.tasks_to_notify(&id, open, &told);
+        let (listeners, news) = self.order.tasks_to_notify(&id, open, &message);
         if was_open != open {
             let woken = listeners.iter().map(|id| id.as_str().into());
             self.dirty.tasks.extend(woken);
@@ -330,21 +324,15 @@ impl Planner {
                 continue;
             };
             let said = task.status.as_ref().map_or("", |s| s.message.as_str());
-            if said != told && (!open || said.starts_with(WAITING)) {
+            if said != message && (!open || said.starts_with(WAITING)) {
                 heard += 1;
-                self.set_waiting_message(draft, &task, &told);
+                self.set_waiting_message(draft, &task, &message);
                 self.order.recount(&draft.world, &id, &task_id);
             }
         }
         if !open {
             self.fail_timed_out_tasks(draft, &id, &unmet);
-            if self
-                .order
-                .census
-                .get(&id)
-                .and_then(TaskCensus::oldest_waiting)
-                .is_some()
-            {
+            if self.order.oldest_waiting(&id).is_some() {
                 for dependency in &unmet {
                     self.wake_dependency(draft, &dependency.service, &service);
                 }
@@ -354,7 +342,7 @@ impl Planner {
             draft.reasons.push(Reason::Held {
                 service: service.name().to_owned(),
                 tasks: heard,
-                message: told,
+                message,
             });
         }
         true
@@ -382,12 +370,7 @@ impl Planner {
             status.applied_at_ns = draft.now;
         }
         status.message = message.to_owned();
-        let applied = draft.patch_task(TaskPatch {
-            id: task.id().to_owned(),
-            status: Some(status),
-            ..TaskPatch::default()
-        });
-        self.observe(&applied);
+        self.patch_task(draft, task.id(), |patch| patch.status = Some(status));
     }
 
     /// Fails the tasks whose dependency timeout is over.
@@ -403,12 +386,7 @@ impl Planner {
             first.timeout_ns / SECOND_NS
         );
         loop {
-            let oldest = self
-                .order
-                .census
-                .get(service_id)
-                .and_then(TaskCensus::oldest_waiting);
-            let Some((since, task_id)) = oldest.cloned() else {
+            let Some((since, task_id)) = self.order.oldest_waiting(service_id).cloned() else {
                 return;
             };
             let at: Nanos = since.saturating_add(first.timeout_ns);
@@ -417,19 +395,9 @@ impl Planner {
                     .set_timer(at, TimerTarget::Gate(service_id.to_owned()));
                 return;
             }
-            let applied = draft.patch_task(TaskPatch {
-                id: task_id.clone(),
-                status: Some(TaskStatus {
-                    state: TaskState::Failed.into(),
-                    at_ns: draft.now,
-                    applied_at_ns: draft.now,
-                    message: GAVE_UP.to_owned(),
-                    error: error.clone(),
-                    ..TaskStatus::default()
-                }),
-                ..TaskPatch::default()
-            });
-            self.observe(&applied);
+            let mut status = new_status(TaskState::Failed, GAVE_UP, draft.now);
+            status.error.clone_from(&error);
+            self.patch_task(draft, &task_id, |patch| patch.status = Some(status));
             self.order.recount(&draft.world, service_id, &task_id);
         }
     }

@@ -17,14 +17,14 @@ use crate::state::{Nanos, World, update_phase};
 
 /// Returns when a node last came or went, or the service last got a task.
 fn last_change(world: &World, service: &Service) -> Nanos {
-    let nodes = world
-        .nodes()
-        .filter_map(|n| n.status.as_ref())
-        .map(|s| s.since_ns);
-    let tasks = world
-        .tasks_of_service(service.id())
-        .map(|t| t.meta().created_at_ns);
-    nodes.chain(tasks).max().unwrap_or(0)
+    let statuses = world.nodes().filter_map(|n| n.status.as_ref());
+    let tasks = world.tasks_of_service(service.id());
+    let created = tasks.map(|t| t.meta().created_at_ns);
+    statuses
+        .map(|s| s.since_ns)
+        .chain(created)
+        .max()
+        .unwrap_or(0)
 }
 
 impl Planner {
@@ -57,12 +57,10 @@ impl Planner {
             return;
         };
         // While tasks still start or move, each of their changes triggers another evaluation.
-        let settled = self
-            .slot_indexes
-            .get(&service.id().into())
-            .is_some_and(|fleet| {
-                fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
-            });
+        let fleet = self.slot_indexes.get(&service.id().into());
+        let settled = fleet.is_some_and(|fleet| {
+            fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
+        });
         let updating =
             update_phase::started_at(service).is_some() || update_phase::is_paused(service);
         if !settled || updating {
@@ -72,10 +70,8 @@ impl Planner {
             self.uneven.remove(service.id());
             return;
         }
-        let cool_down = config
-            .cool_down_ns
-            .unwrap_or(REBALANCE_COOL_DOWN_NS_DEFAULT)
-            .max(0);
+        let cool_down = config.cool_down_ns;
+        let cool_down = cool_down.unwrap_or(REBALANCE_COOL_DOWN_NS_DEFAULT).max(0);
         let due = last_change(&draft.world, service).saturating_add(cool_down);
         if due > draft.now {
             let id = service.id().to_owned();
@@ -87,8 +83,7 @@ impl Planner {
             self.crowded.insert(service.id().to_owned());
         }
         for one in found {
-            let applied = draft.patch_task(mark(service, &one, draft.now));
-            self.observe(&applied);
+            self.observe(&draft.patch_task(mark(service, &one, draft.now)));
         }
     }
 }

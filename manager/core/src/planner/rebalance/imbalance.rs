@@ -59,8 +59,8 @@ fn uneven_pair_among(
     if let (Some(most), Some(least)) = (fullest(&groups), emptiest(&groups))
         && most.count >= least.count.saturating_add(2)
     {
-        let from = pick_source(seats, most, level)?;
-        return Some((from, pick_target(seats, least, level)?));
+        let from = pick_node(seats, most, level, fullest)?;
+        return Some((from, pick_node(seats, least, level, emptiest)?));
     }
     groups
         .iter()
@@ -79,24 +79,18 @@ fn emptiest(groups: &[LabelGroup]) -> Option<&LabelGroup> {
     groups.iter().filter(|g| g.takes).min_by_key(|g| g.count)
 }
 
-fn pick_source(seats: &[NodeLoad], group: &LabelGroup, level: usize) -> Option<usize> {
-    match group.members.as_slice() {
-        [one] => Some(*one),
-        more => {
-            let inner = group_by_label(seats, more, level + 1);
-            pick_source(seats, fullest(&inner)?, level + 1)
-        }
+/// Returns the node of a group that `pick` leads to, level by level.
+fn pick_node(
+    seats: &[NodeLoad],
+    group: &LabelGroup,
+    level: usize,
+    pick: fn(&[LabelGroup]) -> Option<&LabelGroup>,
+) -> Option<usize> {
+    if let [one] = group.members.as_slice() {
+        return Some(*one);
     }
-}
-
-fn pick_target(seats: &[NodeLoad], group: &LabelGroup, level: usize) -> Option<usize> {
-    match group.members.as_slice() {
-        [one] => Some(*one),
-        more => {
-            let inner = group_by_label(seats, more, level + 1);
-            pick_target(seats, emptiest(&inner)?, level + 1)
-        }
-    }
+    let inner = group_by_label(seats, &group.members, level + 1);
+    pick_node(seats, pick(&inner)?, level + 1, pick)
 }
 
 #[cfg(test)]

@@ -11,14 +11,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    Availability, Node, NodeState, PlacementStrategy, Service, Task, TaskPatch, TaskState, Verdict,
-};
+use skep_proto::v1::{Node, PlacementStrategy, Service, Task, TaskPatch, TaskState, Verdict};
 
 use super::depart::reason_to_leave;
 use super::fit::filter::Requirements;
 use super::fit::networks::requirements_with_encryption;
 use super::fit::usage::Usage;
+use super::lookup::is_active_node;
 use crate::state::service::has_local_data;
 use crate::state::{Nanos, SlotKey, World, update_phase};
 use crate::text::display_name;
@@ -77,15 +76,13 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
     if obstacle(world, service).is_some() {
         return Vec::new();
     }
-    let most = if most == 0 {
-        MOVES_MAX
-    } else {
-        most.min(MOVES_MAX)
+    let most = match most {
+        0 => MOVES_MAX,
+        most => most.min(MOVES_MAX),
     };
     let wants = requirements_with_encryption(world, service, service.template_version);
     let mut floor = Distribution::new(world, service, &wants);
-    // Planned moves take resources, too, so they are applied to a copy of the replicated state.
-    let mut copy = world.clone();
+    // Planned moves take resources, too.
     let mut usage = Usage::default();
     let mut known: BTreeSet<String> = BTreeSet::new();
     let mut found = Vec::new();
@@ -102,10 +99,8 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
                 usage.sync(&task.id().into(), Some(&**task), now);
             }
         }
-        if wants
-            .check_fit(&target, usage.for_node(target.id()))
-            .is_err()
-        {
+        let used = usage.for_node(target.id());
+        if wants.check_fit(&target, used).is_err() {
             if let Some(seat) = floor.seats.get_mut(to) {
                 seat.open = false;
             }
@@ -123,17 +118,7 @@ pub fn moves(world: &World, service: &Service, most: u64, now: Nanos) -> Vec<Mov
             counts,
         });
         let planned = task_on_target(&task, &target, &wants, found.len());
-        let id = planned.id().to_owned();
-        copy.apply(&skep_proto::v1::Transaction {
-            at_ns: now,
-            changes: vec![skep_proto::v1::Change {
-                change: Some(skep_proto::v1::change::Change::Put(Box::new(
-                    planned.into(),
-                ))),
-            }],
-            outcomes: Vec::new(),
-        });
-        usage.sync(&id.as_str().into(), copy.task(&id).map(|t| &**t), now);
+        usage.sync(&planned.id().into(), Some(&planned), now);
     }
     found
 }
@@ -184,29 +169,18 @@ struct Distribution {
 
 impl Distribution {
     fn new(world: &World, service: &Service, wants: &Requirements) -> Self {
-        let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-        let spread_over = task
-            .and_then(|t| t.placement.as_ref())
-            .map(|p| p.spread_over.as_slice())
-            .unwrap_or_default();
         let takes = |node: &&Arc<Node>| {
-            node.state() == NodeState::Ready
-                && node.availability() == Availability::Active
+            is_active_node(node)
                 && node.engine_error().is_none()
                 && wants.check_constraints(node).is_ok()
         };
         let nodes: Vec<Arc<Node>> = world.nodes().filter(takes).cloned().collect();
-        let mut seats: Vec<NodeLoad> = nodes
-            .iter()
-            .map(|node| NodeLoad {
-                groups: spread_over
-                    .iter()
-                    .map(|over| label_value(node, over))
-                    .collect(),
-                open: true,
-                ..NodeLoad::default()
-            })
-            .collect();
+        let seats = nodes.iter().map(|node| NodeLoad {
+            groups: Vec::from_iter(wants.spread_over.iter().map(|l| label_value(node, l))),
+            open: true,
+            ..NodeLoad::default()
+        });
+        let mut seats: Vec<NodeLoad> = seats.collect();
         let places: std::collections::BTreeMap<&str, usize> =
             nodes.iter().enumerate().map(|(i, n)| (n.id(), i)).collect();
         let mut movable: Vec<Vec<Arc<Task>>> = vec![Vec::new(); nodes.len()];
@@ -231,10 +205,7 @@ impl Distribution {
             }
         }
         for tasks in &mut movable {
-            tasks.sort_by(|a, b| {
-                let age = |t: &Task| (t.meta().created_at_ns, t.slot);
-                age(a).cmp(&age(b))
-            });
+            tasks.sort_by_key(|t| (t.meta().created_at_ns, t.slot));
         }
         Self {
             nodes,

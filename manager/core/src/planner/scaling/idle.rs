@@ -62,11 +62,9 @@ impl IdleTracker {
         at: Nanos,
     ) -> Option<String> {
         self.closed = None;
-        let is_in_use = match figures.connections {
-            Some(open) => open > 0.0 || figures.new_connections > 0.0,
-            // The number of connections is unknown, so clients may be connected.
-            None => true,
-        };
+        // If the number of connections is unknown, clients may be connected.
+        let is_in_use =
+            figures.connections.is_none_or(|open| open > 0.0) || figures.new_connections > 0.0;
         // While the Prometheus query asks for tasks, the first one would be started again at once.
         let is_asked_for = rule.prometheus.is_some() && figures.prometheus.is_none_or(|n| n > 0.0);
         if current == 0 || is_in_use || is_asked_for {

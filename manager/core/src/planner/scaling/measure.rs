@@ -62,7 +62,7 @@ pub fn highest_proposal(
     });
     let connections = figures.connections.filter(|_| rule.connections > 0);
     let connections = connections.map(|open| {
-        let target = u64_to_f64(rule.connections);
+        let target = rule.connections as f64;
         let what = format!("{open:.0} connections are open, target {target} per task");
         propose_by_total(open, target, current, what)
     });
@@ -116,11 +116,9 @@ fn propose_by_usage(
         return None;
     }
     let sum: f64 = known.iter().sum();
-    let average = sum / usize_to_f64(known.len());
-    let cause = format!(
-        "{name} usage is {:.0}%, target {target_percent}%",
-        average * 100.0
-    );
+    let average = sum / known.len() as f64;
+    let percent = average * 100.0;
+    let cause = format!("{name} usage is {percent:.0}%, target {target_percent}%");
     let ratio = average / target;
     let replicas = if is_within_tolerance(ratio) {
         current
@@ -128,15 +126,15 @@ fn propose_by_usage(
         // Tasks without measurements count as idle, because they may take more load.
         let all = known.len() + missing + coming;
         let wanted = round_up(sum / target);
-        if is_within_tolerance(sum / usize_to_f64(all) / target) {
+        if is_within_tolerance(sum / all as f64 / target) {
             current
         } else {
             wanted.max(current)
         }
     } else {
         // Tasks without measurements count as busy, with use at the target.
-        let wanted = round_up((sum + usize_to_f64(missing) * target) / target);
-        wanted.saturating_add(usize_to_u64(coming)).min(current)
+        let wanted = round_up((sum + missing as f64 * target) / target);
+        wanted.saturating_add(coming as u64).min(current)
     };
     Some(Proposal {
         replicas,
@@ -148,11 +146,11 @@ fn propose_by_usage(
 /// Proposes replicas by a total for the whole service, such as its connections.
 fn propose_by_total(total: f64, target: f64, current: u64, cause: String) -> Proposal {
     let wanted = round_up(total / target);
-    let is_same = current > 0 && is_within_tolerance(total / target / u64_to_f64(current));
+    let is_same = current > 0 && is_within_tolerance(total / target / current as f64);
     Proposal {
         replicas: if is_same { current } else { wanted },
         cause,
-        is_full: total >= target * u64_to_f64(current) * FULL_RATIO,
+        is_full: total >= target * current as f64 * FULL_RATIO,
     }
 }
 
@@ -161,7 +159,7 @@ fn is_within_tolerance(ratio: f64) -> bool {
 }
 
 fn usage_ratio(used: i64, base: i64) -> Option<f64> {
-    (base > 0).then(|| i64_to_f64(used.max(0)) / i64_to_f64(base))
+    (base > 0).then(|| used.max(0) as f64 / base as f64)
 }
 
 /// Rounds up, ignoring a floating-point error just above a whole number.
@@ -169,22 +167,4 @@ fn usage_ratio(used: i64, base: i64) -> Option<f64> {
 fn round_up(replicas: f64) -> u64 {
     // `as` saturates, and turns NaN into 0.
     (replicas - 1e-9).ceil() as u64
-}
-
-#[allow(clippy::cast_precision_loss)]
-fn i64_to_f64(value: i64) -> f64 {
-    value as f64
-}
-
-#[allow(clippy::cast_precision_loss)]
-fn u64_to_f64(value: u64) -> f64 {
-    value as f64
-}
-
-fn usize_to_f64(value: usize) -> f64 {
-    u64_to_f64(usize_to_u64(value))
-}
-
-fn usize_to_u64(value: usize) -> u64 {
-    u64::try_from(value).unwrap_or(u64::MAX)
 }

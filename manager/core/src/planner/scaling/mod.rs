@@ -4,7 +4,7 @@
 //! of use and target, small deviations change nothing, missing figures are assumed to oppose a
 //! change, and replicas are removed only down to the highest number proposed within a time window.
 //! Unlike there, the window grows while load goes up and down, and short bursts are left to the
-//! capacity that tasks have left (`turns.rs`).
+//! capacity that tasks have left (`damping.rs`).
 //!
 //! Scaling to zero has its own rule: if the minimum is 0, the last task is removed once nobody has
 //! connected for a while (`idle.rs`). The next connection starts one again
@@ -83,9 +83,7 @@ impl Scaler {
         let rule = spec.scaling.as_ref().filter(|_| !spec.stopped)?;
         let current = spec.replicas();
         let peak = peaks::active_minimum(rule, clock);
-        let min = peak
-            .as_ref()
-            .map_or(rule.min, |peak| peak.min.max(rule.min));
+        let min = peak.map_or(rule.min, |peak| peak.min.max(rule.min));
         let idle = self.idle.idle_reason(rule, figures, current, at);
         if let Some(cause) = idle.filter(|_| min == 0 && !is_updating(service)) {
             self.idle.begin_closing(cause.clone(), at);
@@ -117,10 +115,8 @@ impl Scaler {
         self.turns.record_load(at, replicas > current, is_full);
         if replicas > current {
             // Tasks already wait for a node, so further ones would only wait, too.
-            if figures.tasks.iter().any(|task| task.waits_for_node) {
-                return None;
-            }
-            if !self.turns.may_add(at, window_ns) {
+            let is_stuck = figures.tasks.iter().any(|task| task.waits_for_node);
+            if is_stuck || !self.turns.may_add(at, window_ns) {
                 return None;
             }
             let step = current.max(STEP_MIN);
@@ -131,9 +127,8 @@ impl Scaler {
         if is_updating(service) || !self.turns.may_remove(at, window_ns) {
             return None;
         }
-        let replicas = self
-            .window
-            .highest(at, self.turns.retention_ns(window_ns))?;
+        let retention_ns = self.turns.retention_ns(window_ns);
+        let replicas = self.window.highest(at, retention_ns)?;
         if replicas >= current {
             return None;
         }

@@ -16,10 +16,8 @@ pub fn active_minimum(rule: &Scaling, now: Nanos) -> Option<&ScalePeak> {
         let timetable = Timetable::parse(&peak.cron, &peak.timezone).ok()?;
         last_due_time(|after| timetable.next(after), now)
     };
-    let peaks = rule
-        .peaks
-        .iter()
-        .filter_map(|peak| Some((begun(peak)?, peak)));
+    let peaks = rule.peaks.iter();
+    let peaks = peaks.filter_map(|peak| Some((begun(peak)?, peak)));
     peaks.max_by_key(|(at, _)| *at).map(|(_, peak)| peak)
 }
 

@@ -16,13 +16,8 @@ impl StabilisationWindow {
     /// Adds a recommendation.
     pub fn push(&mut self, at: Nanos, replicas: u64) {
         self.since.get_or_insert(at);
-        while self
-            .falling
-            .back()
-            .is_some_and(|(_, last)| *last <= replicas)
-        {
-            self.falling.pop_back();
-        }
+        let higher = self.falling.partition_point(|(_, other)| *other > replicas);
+        self.falling.truncate(higher);
         self.falling.push_back((at, replicas));
     }
 

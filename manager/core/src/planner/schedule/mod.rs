@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Node, Service, Task, TaskPatch, TaskState, TaskStatus, Verdict};
+use skep_proto::v1::{Node, Service, Task, TaskPatch, TaskState, Verdict};
 
 use super::draft::Draft;
 use super::fit::filter::{RefusalReason, Requirements};
@@ -28,6 +28,7 @@ use super::fit::locality::{
 };
 use super::fit::networks::address_in_use_verdict;
 use super::fit::verdict::{RefusalTally, is_same_verdict};
+use super::task_records::new_status;
 use super::{Planner, Reason};
 use crate::state::{Applied, Changed, Nanos, SlotKey};
 use crate::text::display_name;
@@ -104,7 +105,7 @@ impl Planner {
                 }
             }
         }
-        let mut looked = awaited || !dirty.is_empty() || !helped.is_empty() || !pinned.is_empty();
+        let looked = awaited || !dirty.is_empty() || !helped.is_empty() || !pinned.is_empty();
         for id in pinned {
             self.place_pinned(draft, &id);
         }
@@ -112,11 +113,10 @@ impl Planner {
         loop {
             let next = match &mut order {
                 Some(order) => order.next(),
-                None => [dirty.first(), helped.keys().next()]
-                    .into_iter()
-                    .flatten()
-                    .min()
-                    .cloned(),
+                None => {
+                    let firsts = dirty.first().into_iter().chain(helped.keys().next());
+                    firsts.min().cloned()
+                }
             };
             let Some(group) = next else { break };
             if draft.is_full() {
@@ -130,10 +130,7 @@ impl Planner {
             let only = if dirty.remove(&group) { None } else { only };
             self.place_group(draft, &group, only);
         }
-        if !looked {
-            looked = self.handle_unplaced(draft);
-        }
-        looked
+        looked || self.handle_unplaced(draft)
     }
 
     /// Returns the task groups by priority, highest first; `None` when all have the same priority.
@@ -201,8 +198,8 @@ impl Planner {
             return Vec::new();
         };
         let wants = self.current_requirements(draft, &service, group.1);
-        let told_kept = self.queue.kept.get(group);
-        let was_kept = |number: &usize| told_kept.is_some_and(|kept| kept.contains(number));
+        let recorded = self.queue.kept.get(group);
+        let was_kept = |number: &usize| recorded.is_some_and(|kept| kept.contains(number));
         let mut nodes = Vec::new();
         let (mut is_news, mut can_push) = (false, false);
         for number in hopeful {
@@ -276,13 +273,13 @@ impl Planner {
         if may_stay_on_drained_node(&draft.world, &task) {
             Arc::make_mut(&mut wants).any_availability = true;
         }
-        let mut verdict = address_in_use_verdict(&draft.world, &wants, &task, draft.now);
-        if verdict.is_none() {
+        let verdict = address_in_use_verdict(&draft.world, &wants, &task, draft.now);
+        let verdict = verdict.or_else(|| {
             let short = self.shortage_after_vip_release(draft, &service, &wants, 1);
-            verdict = short.map(|(_, verdict)| verdict);
-        }
+            short.map(|(_, verdict)| verdict)
+        });
         if let Some(verdict) = verdict {
-            self.await_address(id);
+            self.addresses.waiting_tasks.insert(id.to_owned());
             self.record_verdict(draft, &[task], &verdict);
             return;
         }
@@ -378,13 +375,7 @@ impl Planner {
         let applied = draft.patch_task(TaskPatch {
             id: task.id().to_owned(),
             node_id: Some(node.id().to_owned()),
-            status: Some(TaskStatus {
-                state: TaskState::Assigned.into(),
-                at_ns: draft.now,
-                applied_at_ns: draft.now,
-                message: message.to_owned(),
-                ..TaskStatus::default()
-            }),
+            status: Some(new_status(TaskState::Assigned, message, draft.now)),
             reservations: Some(wants.reserved),
             host_ports: wants.host_ports.clone(),
             generic,
@@ -422,23 +413,18 @@ impl Planner {
         tasks: &[Arc<Task>],
         verdict: &Verdict,
     ) {
-        let mut told = 0;
+        let mut changed = 0;
         for task in tasks {
             if is_same_verdict(task.verdict.as_ref(), verdict) {
                 continue;
             }
-            told += 1;
-            let applied = draft.patch_task(TaskPatch {
-                id: task.id().to_owned(),
-                verdict: Some(verdict.clone()),
-                ..TaskPatch::default()
-            });
-            self.observe(&applied);
+            changed += 1;
+            self.patch_task(draft, task.id(), |p| p.verdict = Some(verdict.clone()));
         }
-        if let Some(task) = tasks.first().filter(|_| told > 0) {
+        if let Some(task) = tasks.first().filter(|_| changed > 0) {
             draft.reasons.push(Reason::Unplaced {
                 service: task.service_name.clone(),
-                tasks: told,
+                tasks: changed,
                 verdict: verdict.summary.clone(),
             });
         }

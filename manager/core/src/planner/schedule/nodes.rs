@@ -5,11 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use skep_proto::v1::{Availability, Node, NodeState};
+use skep_proto::v1::Node;
 
 use crate::planner::fit::filter::Requirements;
 use crate::planner::fit::label::TopologyLabel;
 use crate::planner::fit::usage::Usage;
+use crate::planner::lookup::is_active_node;
 use crate::state::World;
 
 /// Maximum number of nodes that are ranked individually instead of walked in order.
@@ -60,8 +61,7 @@ pub(in crate::planner) struct LabelBranch {
 impl NodeClass {
     /// Whether the node meets the requirements and is in this group of label values.
     pub fn is_in_branch(&self, number: usize, branch: usize) -> bool {
-        self.suits.get(number).copied().unwrap_or(false)
-            && self.branch_of.get(number).copied().flatten() == Some(branch)
+        self.suits.get(number) == Some(&true) && self.branch_of(number) == Some(branch)
     }
 
     pub fn branch_of(&self, number: usize) -> Option<usize> {
@@ -120,13 +120,9 @@ impl NodeIndex {
         }
         let node = world.node(id).cloned();
         if let Some(place) = self.nodes.get_mut(number) {
-            let had = place.is_some();
+            self.known += usize::from(node.is_some());
+            self.known = self.known.saturating_sub(usize::from(place.is_some()));
             *place = node;
-            match (had, place.is_some()) {
-                (false, true) => self.known += 1,
-                (true, false) => self.known = self.known.saturating_sub(1),
-                _ => {}
-            }
         }
         self.changes.push(number);
         if self.changes.len() > CHANGES_MAX {
@@ -162,11 +158,8 @@ impl NodeIndex {
     }
 
     fn reindex_node(&mut self, usage: &Usage, number: usize) {
-        let usable = self.get(number).is_some_and(|node| {
-            node.state() == NodeState::Ready
-                && node.availability() == Availability::Active
-                && node.engine_error().is_none()
-        });
+        let node = self.get(number);
+        let usable = node.is_some_and(|n| is_active_node(n) && n.engine_error().is_none());
         let after = usable.then(|| usage.for_node_number(number).live);
         let Some(filed) = self.filed.get_mut(number) else {
             return;
@@ -189,11 +182,8 @@ impl NodeIndex {
         if self.classes.len() >= CLASSES_MAX && !self.classes.contains_key(&key) {
             self.classes.clear();
         }
-        let labels: Vec<TopologyLabel> = wants
-            .spread_over
-            .iter()
-            .map(|l| TopologyLabel::parse(l))
-            .collect();
+        let labels = wants.spread_over.iter().map(|l| TopologyLabel::parse(l));
+        let labels: Vec<TopologyLabel> = labels.collect();
         let class = self.classes.entry(key.clone()).or_default();
         if class.branch_of.is_empty() {
             for (number, node) in self.nodes.iter().enumerate() {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{ClusterSpec, PlacementStrategy, Resources, Task};
+use skep_proto::v1::{ClusterSpec, NodeState, PlacementStrategy, Resources, Service, Task};
 
 use super::Score;
 use super::nodes::{ClassKey, NodeClass, RANKED_MAX};
@@ -55,7 +55,7 @@ impl Planner {
         let short = self.shortage_after_vip_release(draft, &service, &wants, tasks.len());
         if let Some((enough_for, _)) = &short {
             tasks.truncate(*enough_for);
-            self.await_addresses(group);
+            self.addresses.waiting_groups.insert(group.clone());
         }
         let mut copies = UntriedCopies::default();
         tasks.retain(|task| {
@@ -194,10 +194,8 @@ impl Planner {
         candidates.sort_unstable();
         let mut heap = CandidateHeap::with_capacity(candidates.len());
         for number in candidates {
-            let tie = match look.ties.get(&number) {
-                Some(tie) => *tie,
-                None => random.next_u64(),
-            };
+            let tie = look.ties.get(&number).copied();
+            let tie = tie.unwrap_or_else(|| random.next_u64());
             if self.check_capacity(wants, number).is_ok() {
                 heap.push(Reverse(self.score(wants, number, look.binpack, now, tie)));
             }
@@ -218,11 +216,8 @@ impl Planner {
             return (Vec::new(), usize::MAX);
         };
         if let Some(only) = &look.only {
-            let here = only
-                .iter()
-                .copied()
-                .filter(|n| class.is_in_branch(*n, leaf));
-            return (here.collect(), usize::MAX);
+            let here = only.iter().filter(|n| class.is_in_branch(**n, leaf));
+            return (here.copied().collect(), usize::MAX);
         }
         let Some(branch) = class.branches.get(leaf) else {
             return (Vec::new(), usize::MAX);
@@ -260,8 +255,7 @@ impl Planner {
         let mut last = Vec::new();
         let mut take = |number: usize| {
             if class.is_in_branch(number, leaf) && self.check_capacity(wants, number).is_ok() {
-                let failing = self.usage.failures_on(failures, number, now) > 0;
-                if failing {
+                if self.usage.failures_on(failures, number, now) > 0 {
                     last.push(number);
                 } else {
                     found.push(number);
@@ -272,31 +266,26 @@ impl Planner {
         let order = &self.nodes.order;
         if binpack {
             let _ = order.iter().rev().any(|(_, n)| take(*n));
-        } else {
-            match self.usage.spread(&wants.service_id) {
-                None => {
-                    let _ = order.iter().any(|(_, n)| take(*n));
+        } else if let Some(spread) = self.usage.spread(&wants.service_id) {
+            let here = |n: &usize| spread.here.get(n).copied().unwrap_or(0);
+            let mut done = if spread.here.len() * 2 > order.len() {
+                let without = self.nodes.schedulable_except(&spread.here);
+                without.iter().any(|(_, n)| take(*n))
+            } else {
+                order.iter().any(|(_, n)| here(n) == 0 && take(*n))
+            };
+            for (level, nodes) in &spread.levels {
+                if done {
+                    break;
                 }
-                Some(spread) => {
-                    let here = |n: &usize| spread.here.get(n).copied().unwrap_or(0);
-                    let mut done = if spread.here.len() * 2 > order.len() {
-                        let without = self.nodes.schedulable_except(&spread.here);
-                        without.iter().any(|(_, n)| take(*n))
-                    } else {
-                        order.iter().any(|(_, n)| here(n) == 0 && take(*n))
-                    };
-                    for (level, nodes) in &spread.levels {
-                        if done {
-                            break;
-                        }
-                        done = if nodes.len() <= need.saturating_mul(4) {
-                            nodes.iter().filter(|n| take(**n)).count() > 0
-                        } else {
-                            order.iter().any(|(_, n)| here(n) == *level && take(*n))
-                        };
-                    }
-                }
+                done = if nodes.len() <= need.saturating_mul(4) {
+                    nodes.iter().filter(|n| take(**n)).count() > 0
+                } else {
+                    order.iter().any(|(_, n)| here(n) == *level && take(*n))
+                };
             }
+        } else {
+            let _ = order.iter().any(|(_, n)| take(*n));
         }
         let all = found.len() < need;
         if all {
@@ -312,28 +301,24 @@ impl Planner {
         number: usize,
     ) -> Result<(), RefusalReason> {
         let Some(node) = self.nodes.get(number) else {
-            return Err(RefusalReason::State(skep_proto::v1::NodeState::Unknown));
+            return Err(RefusalReason::State(NodeState::Unknown));
         };
         wants.check_fit(node, self.usage.for_node_number(number))?;
-        self.check_not_reserved(wants, number)
+        self.may_reserve(number, wants)
+            .then_some(())
+            .ok_or(RefusalReason::Kept)
     }
 
     /// Whether a node that meets the constraints has room for one more task.
     fn check_capacity(&self, wants: &Requirements, number: usize) -> Result<(), RefusalReason> {
         let Some(node) = self.nodes.get(number) else {
-            return Err(RefusalReason::State(skep_proto::v1::NodeState::Unknown));
+            return Err(RefusalReason::State(NodeState::Unknown));
         };
         wants.check_schedulable(node)?;
         wants.check_capacity(node, self.usage.for_node_number(number))?;
-        self.check_not_reserved(wants, number)
-    }
-
-    /// Refuses a node that is reserved for a task of a higher priority.
-    fn check_not_reserved(&self, wants: &Requirements, number: usize) -> Result<(), RefusalReason> {
-        match self.reservations.get(&number) {
-            Some(promise) if promise.priority > wants.priority => Err(RefusalReason::Kept),
-            _ => Ok(()),
-        }
+        self.may_reserve(number, wants)
+            .then_some(())
+            .ok_or(RefusalReason::Kept)
     }
 
     fn score(
@@ -348,11 +333,7 @@ impl Planner {
         let failures = self.usage.failures_of(&wants.service_id, wants.template);
         let failures = self.usage.failures_on(failures, number, now);
         let node = self.nodes.get(number);
-        let unmet = if wants.rules.is_empty() {
-            0
-        } else {
-            node.map_or(0, |node| wants.unmet_preferences(node))
-        };
+        let unmet = node.map_or(0, |node| wants.unmet_preferences(node));
         let (here, live) = if binpack {
             let capacity = node.map(|n| *n.capacity()).unwrap_or_default();
             let free = 1_000 - reserved_permille(used.nano_cpus, used.memory_bytes, &capacity);
@@ -376,7 +357,7 @@ impl Planner {
     pub(in crate::planner) fn current_requirements(
         &mut self,
         draft: &Draft,
-        service: &Arc<skep_proto::v1::Service>,
+        service: &Arc<Service>,
         template: u64,
     ) -> Arc<Requirements> {
         let mut wants = self.cached_requirements(service, template);

@@ -4,10 +4,9 @@
 //! they have stopped, the node is reserved ("promised") for the waiting task.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Task, TaskPatch, TaskState, TaskStatus};
+use skep_proto::v1::{Task, TaskState, TaskStatus};
 
 use super::queue::{ReservationOwner, TaskGroup};
 use super::victims::{VictimSearch, fits_empty_node, priority_of, victims_on};
@@ -29,25 +28,16 @@ pub(in crate::planner) struct NodeReservation {
 pub(in crate::planner) type NodeReservations = BTreeMap<usize, NodeReservation>;
 
 impl Planner {
-    /// Withdraws the node reservations of `owner`. Returns their nodes for `addresses_released`, which frees
+    /// Withdraws the node reservations of `owner`. Returns their nodes for `release_nodes`, which frees
     /// those that were not reserved again.
     pub(super) fn withdraw_reservations(&mut self, owner: &ReservationOwner) -> Vec<usize> {
-        if self.reservations.is_empty() {
-            return Vec::new();
-        }
-        let mine = self.reservations.iter().filter(|(_, p)| p.owner == *owner);
-        let numbers: Vec<usize> = mine.map(|(number, _)| *number).collect();
-        for number in &numbers {
-            self.reservations.remove(number);
-        }
-        numbers
+        let own = self.reservations.extract_if(.., |_, p| p.owner == *owner);
+        own.map(|(number, _)| number).collect()
     }
 
     pub(super) fn release_nodes(&mut self, numbers: Vec<usize>) {
-        let gone = numbers
-            .into_iter()
-            .filter(|n| !self.reservations.contains_key(n));
-        self.usage.freed.extend(gone);
+        let is_free = |n: &usize| !self.reservations.contains_key(n);
+        self.usage.freed.extend(numbers.into_iter().filter(is_free));
     }
 
     /// Drops reservations for tasks that do not wait any more.
@@ -59,13 +49,8 @@ impl Planner {
         let queue = &self.queue;
         let stale = self
             .reservations
-            .iter()
-            .filter(|(_, p)| !on || !queue.is_waiting(&p.owner));
-        let stale: Vec<usize> = stale.map(|(number, _)| *number).collect();
-        for number in &stale {
-            self.reservations.remove(number);
-        }
-        self.usage.freed.extend(stale);
+            .extract_if(.., |_, p| !on || !queue.is_waiting(&p.owner));
+        self.usage.freed.extend(stale.map(|(number, _)| number));
     }
 
     /// Whether tasks of a lower priority could make room on this node for one with these requirements.
@@ -101,10 +86,8 @@ impl Planner {
         }
         if !wants.chosen.is_empty() {
             let waiting = self.waiting_tasks(draft, group, usize::MAX);
-            if self
-                .tasks_with_free_addresses(draft, group, &wants, waiting)
-                .is_empty()
-            {
+            let ready = self.tasks_with_free_addresses(draft, group, &wants, waiting);
+            if ready.is_empty() {
                 return false;
             }
         }
@@ -126,9 +109,8 @@ impl Planner {
         if !is_preemption_enabled(draft) {
             return false;
         }
-        let owner = ReservationOwner::Group(group.clone());
         let mut search = VictimSearch::default();
-        let mut pushed = false;
+        let (priority, mut pushed) = (wants.priority, false);
         for task in self.waiting_tasks(draft, group, TASKS_MAX) {
             let found = self.find_capacity(draft, wants, &mut search, push);
             let Some((number, victims)) = found else {
@@ -138,33 +120,31 @@ impl Planner {
                 break;
             };
             search.record_choice(draft, wants, number, &node, &victims);
+            pushed |= !victims.is_empty();
             for victim in &victims {
-                self.preempt_task(draft, victim, &task, wants.priority);
-                pushed = true;
+                self.preempt_task(draft, victim, &task, priority);
             }
-            let promise = NodeReservation {
-                priority: wants.priority,
-                owner: owner.clone(),
-            };
-            self.reservations.insert(number, promise);
+            let owner = ReservationOwner::Group(group.clone());
+            self.reservations
+                .insert(number, NodeReservation { priority, owner });
         }
         pushed
     }
 
-    /// Makes room for a task that may run on one node only. Returns whether any task was stopped.
+    /// Makes room for a task that may run on one node only.
     pub(super) fn reserve_pinned_node(
         &mut self,
         draft: &mut Draft,
         task: &Task,
         wants: &Requirements,
         number: usize,
-    ) -> bool {
+    ) {
         if !is_preemption_enabled(draft) || !self.may_reserve(number, wants) {
-            return false;
+            return;
         }
         let node = self.nodes.get(number);
         let Some(victims) = node.and_then(|node| victims_on(draft, wants, node)) else {
-            return false;
+            return;
         };
         for victim in &victims {
             self.preempt_task(draft, victim, task, wants.priority);
@@ -174,7 +154,6 @@ impl Planner {
             owner: ReservationOwner::Task(task.id().to_owned()),
         };
         self.reservations.insert(number, promise);
-        !victims.is_empty()
     }
 
     /// Whether a node can be reserved for tasks with these requirements.
@@ -184,13 +163,7 @@ impl Planner {
             .is_none_or(|p| p.priority <= wants.priority)
     }
 
-    fn preempt_task(
-        &mut self,
-        draft: &mut Draft,
-        victim: &Arc<Task>,
-        wanted: &Task,
-        priority: i32,
-    ) {
+    fn preempt_task(&mut self, draft: &mut Draft, victim: &Task, wanted: &Task, priority: i32) {
         let own = priority_of(draft, victim);
         let status = TaskStatus {
             message: "preempted by a higher-priority task".to_owned(),
@@ -200,12 +173,7 @@ impl Planner {
             ),
             ..victim.status.clone().unwrap_or_default()
         };
-        let applied = draft.patch_task(TaskPatch {
-            id: victim.id().to_owned(),
-            status: Some(status),
-            ..TaskPatch::default()
-        });
-        self.observe(&applied);
+        self.patch_task(draft, victim.id(), |patch| patch.status = Some(status));
         self.dirty.preempted.insert(victim.id().to_owned());
         self.stop_task(draft, victim, TaskState::Shutdown, Because::Preempted);
     }

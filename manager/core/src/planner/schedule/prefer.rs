@@ -33,10 +33,8 @@ impl Planner {
         if let Some(node) = hold::held_node(world, service, task) {
             // The record that said so may go now.
             self.dirty.slots.insert(SlotKey::for_task(task));
-            if self
-                .check_fit(wants, self.usage.lookup_number(node.id()))
-                .is_ok()
-            {
+            let number = self.usage.lookup_number(node.id());
+            if self.check_fit(wants, number).is_ok() {
                 return Some(node);
             }
         }
@@ -64,10 +62,8 @@ impl Planner {
         let untried =
             untried.or_insert_with(|| world.nodes_reporting(&volume.name).cloned().collect());
         std::iter::from_fn(|| untried.pop()).find(|node| {
-            self.usage
-                .task_count_on(&wants.service_id, self.usage.lookup_number(node.id()))
-                == 0
-                && is_good(node)
+            let number = self.usage.lookup_number(node.id());
+            self.usage.task_count_on(&wants.service_id, number) == 0 && is_good(node)
         })
     }
 }

@@ -8,6 +8,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
 use crate::planner::fit::locality::{AllowedNodes, allowed_nodes};
+use crate::planner::lookup::current_placement;
 use crate::state::{ById, Id, World};
 
 /// Tasks with the same requirements: (service, task template version).
@@ -83,17 +84,13 @@ impl PendingQueue {
         }
         match &after {
             Some(QueuePosition::Group(group, slot)) => {
-                self.groups
-                    .entry(group.clone())
-                    .or_default()
-                    .insert((*slot, id.clone()));
+                let tasks = self.groups.entry(group.clone()).or_default();
+                tasks.insert((*slot, id.clone()));
                 self.dirty_groups.insert(group.clone());
             }
             Some(QueuePosition::Node(node)) => {
-                self.pinned
-                    .entry(node.clone())
-                    .or_default()
-                    .insert(id.to_string());
+                let tasks = self.pinned.entry(node.clone()).or_default();
+                tasks.insert(id.to_string());
                 self.dirty_pinned.insert(id.to_string());
             }
             None => return,
@@ -119,16 +116,9 @@ impl PendingQueue {
 
     /// Marks the pinned tasks of a service for another placement attempt.
     pub(in crate::planner) fn retry_pinned_tasks(&mut self, world: &World, service_id: &str) {
-        let of_service = world
-            .tasks_of_service(service_id)
-            .map(|t| t.id())
-            .filter(|id| {
-                matches!(
-                    self.places.get(&Id::from(*id)),
-                    Some(QueuePosition::Node(_))
-                )
-            });
-        self.dirty_pinned.extend(of_service.map(str::to_owned));
+        for task in world.tasks_of_service(service_id) {
+            self.retry_task(task.id());
+        }
     }
 
     /// Whether any task waits for a particular node.
@@ -232,9 +222,7 @@ fn queue_position(world: &World, task: &Task) -> Option<QueuePosition> {
 
 /// Returns the current priority of a service, which applies to tasks of every template.
 pub(super) fn priority(service: &Service) -> i32 {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    let placement = task.and_then(|t| t.placement.as_ref());
-    placement.map_or(0, |p| p.priority)
+    current_placement(service).map_or(0, |p| p.priority)
 }
 
 #[cfg(test)]

@@ -185,12 +185,8 @@ pub(super) fn victims_on(
     node: &Node,
 ) -> Option<Vec<Arc<Task>>> {
     let used = usage_without_stopping(draft, node.id());
-    select_victims(
-        wants,
-        node,
-        used,
-        preemptible_tasks(draft, node.id(), wants),
-    )
+    let lower = preemptible_tasks(draft, node.id(), wants);
+    select_victims(wants, node, used, lower)
 }
 
 /// Returns those of the tasks `lower` that have to stop so that another one fits on their node,

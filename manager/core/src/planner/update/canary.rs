@@ -43,42 +43,32 @@ impl Planner {
         let by_itself = config.auto_promote && failures == 0 && progress.is_settled();
         // If the service was changed to have no canaries, they count as promoted.
         if by_itself || (watching && config.canary == 0) {
-            self.set_update_status(
-                draft,
-                service,
-                UpdateStatus {
-                    state: State::Updating.into(),
-                    promoted: true,
-                    done: progress.finished_slots(status),
-                    message: "update in progress: the canaries were promoted automatically"
-                        .to_owned(),
-                    ..status.clone()
-                },
-            );
+            let status = UpdateStatus {
+                state: State::Updating.into(),
+                promoted: true,
+                done: progress.finished_slots(status),
+                message: "update in progress: the canaries were promoted automatically".to_owned(),
+                ..status.clone()
+            };
+            self.set_update_status(draft, service, status);
             return true;
         }
         if !watching {
             let name = service.name();
-            let well = match failures {
-                0 => format!("{} of {} tasks are new", progress.touched, progress.slots),
-                _ => format!(
-                    "{} of {} tasks are new, {failures} failed",
-                    progress.touched, progress.slots
+            let mut well = format!("{} of {} tasks are new", progress.touched, progress.slots);
+            if failures > 0 {
+                well.push_str(&format!(", {failures} failed"));
+            }
+            let status = UpdateStatus {
+                state: State::Canary.into(),
+                done: progress.finished_slots(status),
+                message: format!(
+                    "canary: {well}; continue with skep service promote {name}, or revert \
+                     with skep service abort {name}"
                 ),
+                ..status.clone()
             };
-            self.set_update_status(
-                draft,
-                service,
-                UpdateStatus {
-                    state: State::Canary.into(),
-                    done: progress.finished_slots(status),
-                    message: format!(
-                        "canary: {well}; continue with skep service promote {name}, or revert \
-                         with skep service abort {name}"
-                    ),
-                    ..status.clone()
-                },
-            );
+            self.set_update_status(draft, service, status);
             return true;
         }
         if let Some(at) = progress.wake_at(draft.now) {

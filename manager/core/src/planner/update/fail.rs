@@ -66,8 +66,7 @@ impl Planner {
                 status.failures = status.failures.saturating_add(counted.count);
                 status.failed_task = counted.last_task;
             }
-            let applied = draft.put_service(service);
-            self.observe(&applied);
+            self.observe(&draft.put_service(service));
         }
     }
 
@@ -126,20 +125,17 @@ impl Planner {
             self.dirty.services.insert(service.id().to_owned());
             return true;
         }
-        self.set_update_status(
-            draft,
-            service,
-            UpdateStatus {
-                state: state.into(),
-                message: format!("{what} due to failure or early termination of task {task}{why}"),
-                failures,
-                failed_task: task,
-                done: progress.finished_slots(status),
-                by_operator: false,
-                first_failure: first,
-                ..status.clone()
-            },
-        );
+        let status = UpdateStatus {
+            state: state.into(),
+            message: format!("{what} due to failure or early termination of task {task}{why}"),
+            failures,
+            failed_task: task,
+            done: progress.finished_slots(status),
+            by_operator: false,
+            first_failure: first,
+            ..status.clone()
+        };
+        self.set_update_status(draft, service, status);
         true
     }
 
@@ -151,23 +147,16 @@ impl Planner {
         status: &UpdateStatus,
         progress: &Progress,
     ) -> (String, String) {
-        let late = progress.late.as_ref().and_then(|key| {
-            let records = draft.slot_records(key);
-            records.into_iter().rfind(|t| t.is_live())
-        });
-        if let Some(task) = late {
+        let late = progress.late.as_ref();
+        if let Some(task) = late.and_then(|key| draft.live_tasks(key).pop()) {
             let limit = format_duration(progress_deadline_ns(config).unwrap_or_default());
             let what = match not_running_reason(&task) {
                 "" => task.state().word(),
                 why => why,
             };
-            return (
-                task.id().to_owned(),
-                format!(
-                    ": {} is still not running after {limit}: {what}",
-                    task.short_name()
-                ),
-            );
+            let name = task.short_name();
+            let why = format!(": {name} is still not running after {limit}: {what}");
+            return (task.id().to_owned(), why);
         }
         let task = draft.world.task(&status.failed_task);
         let why = task.map(|t| format!(": {}", describe_end(t)));
@@ -185,18 +174,10 @@ impl Planner {
         let mut service = service.clone();
         record_rollback(&mut service, &first_failure, draft.now);
         // Reuses a task template that tasks still have, so that these tasks need not be replaced.
-        let fits = |t: &&Template| {
-            let (old, new) = (
-                (t.task.as_ref(), t.endpoint.as_ref()),
-                (spec.task.as_ref(), spec.endpoint.as_ref()),
-            );
-            !replaces_tasks(old, new)
-        };
-        let version = service
-            .templates
-            .iter()
-            .rfind(fits)
-            .map_or(draft.version, |t| t.version);
+        let new = (spec.task.as_ref(), spec.endpoint.as_ref());
+        let fits = |t: &&Template| !replaces_tasks((t.task.as_ref(), t.endpoint.as_ref()), new);
+        let reused = service.templates.iter().rfind(fits);
+        let version = reused.map_or(draft.version, |t| t.version);
         service.template_version = version;
         service.templates.retain(|t| t.version != version);
         service.templates.push(Template {

@@ -15,17 +15,14 @@ mod status;
 mod stop_first_fallback;
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    RestartHistory, Service, TaskState, UpdateConfig, UpdateOrder, UpdateStatus,
-    update_status::State,
-};
+use skep_proto::v1::{Service, TaskState, UpdateConfig, UpdateOrder, UpdateStatus};
 
 use super::dirty::TimerTarget;
 use super::draft::Draft;
 use super::task_records::NewTask;
 use super::{Because, Planner};
 use crate::state::service::{UPDATE_MONITOR_NS_DEFAULT, UPDATE_PROGRESS_DEADLINE_NS_DEFAULT};
-use crate::state::update_phase::{config, is_paused};
+use crate::state::update_phase::{config, is_paused, is_updating};
 use crate::state::{Nanos, SlotKey};
 use progress::Progress;
 
@@ -33,18 +30,14 @@ pub(super) use fail::count_failure;
 
 /// Returns the monitor period, for which a new task is watched after it began to run.
 fn monitor_ns(config: &UpdateConfig) -> Nanos {
-    config
-        .monitor_ns
-        .filter(|ns| *ns > 0)
-        .unwrap_or(UPDATE_MONITOR_NS_DEFAULT)
+    let configured = config.monitor_ns.filter(|ns| *ns > 0);
+    configured.unwrap_or(UPDATE_MONITOR_NS_DEFAULT)
 }
 
 /// Returns the progress deadline, within which a new task has to run; `None` if there is none.
 fn progress_deadline_ns(config: &UpdateConfig) -> Option<Nanos> {
-    let ns = config
-        .progress_deadline_ns
-        .unwrap_or(UPDATE_PROGRESS_DEADLINE_NS_DEFAULT);
-    (ns > 0).then_some(ns)
+    let configured = config.progress_deadline_ns;
+    Some(configured.unwrap_or(UPDATE_PROGRESS_DEADLINE_NS_DEFAULT)).filter(|ns| *ns > 0)
 }
 
 impl Planner {
@@ -57,7 +50,7 @@ impl Planner {
         let Some(status) = service
             .update_status
             .clone()
-            .filter(|s| !matches!(s.state(), State::Completed | State::RollbackCompleted))
+            .filter(|_| is_updating(service))
         else {
             if behind > 0 {
                 self.begin_update(draft, service, behind);
@@ -92,7 +85,12 @@ impl Planner {
         let room = progress
             .remaining_parallelism(&config)
             .min(canary::remaining_canaries(service, &config, &progress));
-        let next: Vec<SlotKey> = next_outdated_slots(self, service, room);
+        let fleets = self.slot_indexes.get(&service.id().into()).into_iter();
+        let next: Vec<SlotKey> = fleets
+            .flat_map(|f| &f.outdated)
+            .take(room)
+            .cloned()
+            .collect();
         for key in &next {
             if draft.is_full() {
                 self.dirty.services.insert(service.id().to_owned());
@@ -116,43 +114,17 @@ impl Planner {
         key: &SlotKey,
         order: UpdateOrder,
     ) {
-        let live: Vec<_> = draft
-            .slot_records(key)
-            .into_iter()
-            .filter(|t| t.is_live())
-            .collect();
+        let live = draft.live_tasks(key);
         let start_first = order == UpdateOrder::StartFirst
             && live.iter().any(|t| t.state() == TaskState::Running);
-        if !start_first {
+        let mut new = NewTask::new(service.template_version, TaskState::Ready, Because::Update);
+        if start_first {
+            new.desired = TaskState::Running;
+        } else {
             for task in &live {
                 self.stop_task(draft, task, TaskState::Shutdown, Because::Update);
             }
         }
-        let desired = if start_first {
-            TaskState::Running
-        } else {
-            TaskState::Ready
-        };
-        self.create_task(
-            draft,
-            service,
-            key,
-            NewTask {
-                template: service.template_version,
-                desired,
-                start_at_ns: 0,
-                restarts: RestartHistory::default(),
-                because: Because::Update,
-            },
-        );
+        self.create_task(draft, service, key, new);
     }
-}
-
-/// Returns the next slots to update, at most `room`.
-fn next_outdated_slots(planner: &Planner, service: &Service, room: usize) -> Vec<SlotKey> {
-    let fleet = planner.slot_indexes.get(&service.id().into());
-    fleet
-        .into_iter()
-        .flat_map(|f| f.outdated.iter().take(room).cloned())
-        .collect()
 }

@@ -4,6 +4,7 @@ use skep_proto::v1::{UpdateConfig, UpdateStatus};
 
 use super::{monitor_ns, progress_deadline_ns};
 use crate::planner::slot_index::SlotIndex;
+use crate::planner::task_records::slot_key;
 use crate::state::{Nanos, SlotKey};
 
 /// Maximum number of times that progress is stored per update,
@@ -37,19 +38,6 @@ pub(super) struct Progress {
     late_at: Option<Nanos>,
 }
 
-fn range_start(at: Nanos) -> (Nanos, SlotKey) {
-    let first = SlotKey {
-        service_id: "".into(),
-        slot: 0,
-        node_id: "".into(),
-    };
-    (at, first)
-}
-
-fn count(of: usize) -> u64 {
-    u64::try_from(of).unwrap_or(u64::MAX)
-}
-
 impl Progress {
     pub fn new(
         fleet: &SlotIndex,
@@ -58,12 +46,9 @@ impl Progress {
         now: Nanos,
     ) -> Self {
         let monitor_ns = monitor_ns(config);
-        let since = |ns: Nanos| range_start(now.saturating_sub(ns).saturating_add(1));
-        let watched: Vec<Nanos> = fleet
-            .done
-            .range(since(monitor_ns)..)
-            .map(|(at, _)| *at)
-            .collect();
+        let since = |ns: Nanos| (now.saturating_sub(ns).saturating_add(1), slot_key("", 0));
+        let watched = fleet.done.range(since(monitor_ns)..);
+        let watched: Vec<Nanos> = watched.map(|(at, _)| *at).collect();
         let delay_ns = config.delay_ns.max(0);
         let mut resting = fleet.done.range(since(delay_ns)..).map(|(at, _)| *at);
         let resting = match delay_ns {
@@ -86,17 +71,14 @@ impl Progress {
                 let mut late = fleet.in_flight.range(..since(ns));
                 let first = late.next().map(|(_, key)| key.clone());
                 let next = fleet.in_flight.range(since(ns)..).next();
-                (
-                    usize::from(first.is_some()) + late.count(),
-                    first,
-                    next.map(|(at, _)| at.saturating_add(ns)),
-                )
+                let overdue = usize::from(first.is_some()) + late.count();
+                (overdue, first, next.map(|(at, _)| at.saturating_add(ns)))
             }
         };
         let behind = fleet.outdated.len() + fleet.unreachable.len();
         let touched = fleet.in_flight.len() + fleet.done.len();
         Self {
-            slots: count(behind + touched).max(status.slots),
+            slots: ((behind + touched) as u64).max(status.slots),
             touched,
             through: fleet.done.len() - watched.len(),
             behind,
@@ -122,7 +104,7 @@ impl Progress {
 
     /// Returns the number of failed tasks, overdue ones included.
     pub fn failures(&self, status: &UpdateStatus) -> u64 {
-        status.failures.saturating_add(count(self.overdue))
+        status.failures.saturating_add(self.overdue as u64)
     }
 
     /// Returns how many more slots may be replaced now.
@@ -135,7 +117,7 @@ impl Progress {
 
     /// Returns the exact number of finished slots.
     pub fn finished_slots(&self, status: &UpdateStatus) -> u64 {
-        count(self.through).min(status.slots)
+        (self.through as u64).min(status.slots)
     }
 
     /// Returns the number of finished slots, rounded down so that it is not stored too often.
@@ -150,16 +132,10 @@ impl Progress {
     pub fn wake_at(&self, now: Nanos) -> Option<Nanos> {
         let step = usize::try_from((self.slots / STEPS).max(1)).unwrap_or(usize::MAX);
         let to_say = step - self.through % step;
-        let through = self
-            .watched
-            .get(to_say - 1)
-            .or(self.watched.last())
-            .map(|at| at.saturating_add(self.monitor_ns));
+        let through = self.watched.get(to_say - 1).or(self.watched.last());
+        let through = through.map(|at| at.saturating_add(self.monitor_ns));
         let rested = self.resting.1.filter(|_| self.behind > 0);
-        [through, rested, self.late_at]
-            .into_iter()
-            .flatten()
-            .filter(|at| *at > now)
-            .min()
+        let times = [through, rested, self.late_at].into_iter().flatten();
+        times.filter(|at| *at > now).min()
     }
 }

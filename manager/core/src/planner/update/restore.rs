@@ -2,7 +2,7 @@
 //! because new tasks fail, so that the service is not short of tasks.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{RestartHistory, Service, Task, TaskState};
+use skep_proto::v1::{Service, Task, TaskState};
 
 use crate::planner::draft::Draft;
 use crate::planner::task_records::NewTask;
@@ -30,8 +30,7 @@ impl Planner {
             if draft.is_full() {
                 return false;
             }
-            let mut live = draft.slot_records(key);
-            live.retain(|t| t.is_live());
+            let live = draft.live_tasks(key);
             let serves = |t: &std::sync::Arc<Task>| {
                 t.template_version != service.template_version || t.state() == TaskState::Running
             };
@@ -42,13 +41,7 @@ impl Planner {
             for task in &live {
                 self.stop_task(draft, task, TaskState::Shutdown, Because::UpdatePaused);
             }
-            let new = NewTask {
-                template,
-                desired: TaskState::Ready,
-                start_at_ns: 0,
-                restarts: RestartHistory::default(),
-                because: Because::UpdatePaused,
-            };
+            let new = NewTask::new(template, TaskState::Ready, Because::UpdatePaused);
             self.create_task(draft, service, key, new);
         }
         true

@@ -10,18 +10,15 @@ use crate::state::update_phase::config;
 
 impl Planner {
     pub(super) fn begin_update(&mut self, draft: &mut Draft, service: &Service, slots: usize) {
-        self.set_update_status(
-            draft,
-            service,
-            UpdateStatus {
-                state: State::Updating.into(),
-                started_at_ns: draft.now,
-                state_since_ns: draft.now,
-                message: "update in progress".to_owned(),
-                slots: u64::try_from(slots).unwrap_or(u64::MAX),
-                ..UpdateStatus::default()
-            },
-        );
+        let status = UpdateStatus {
+            state: State::Updating.into(),
+            started_at_ns: draft.now,
+            state_since_ns: draft.now,
+            message: "update in progress".to_owned(),
+            slots: u64::try_from(slots).unwrap_or(u64::MAX),
+            ..UpdateStatus::default()
+        };
+        self.set_update_status(draft, service, status);
     }
 
     pub(super) fn complete_update(
@@ -47,24 +44,19 @@ impl Planner {
         }
         if state == State::RollbackCompleted && !status.first_failure.is_empty() {
             // Only this message explains why the service does not run its updated spec.
-            message.push_str(&format!(
-                "; the update had failed: {}",
-                status.first_failure
-            ));
+            message.push_str("; the update had failed: ");
+            message.push_str(&status.first_failure);
         }
-        self.set_update_status(
-            draft,
-            service,
-            UpdateStatus {
-                state: state.into(),
-                completed_at_ns: draft.now,
-                message,
-                failures,
-                failed_task,
-                done: progress.finished_slots(status),
-                ..status.clone()
-            },
-        );
+        let status = UpdateStatus {
+            state: state.into(),
+            completed_at_ns: draft.now,
+            message,
+            failures,
+            failed_task,
+            done: progress.finished_slots(status),
+            ..status.clone()
+        };
+        self.set_update_status(draft, service, status);
     }
 
     pub(super) fn set_update_status(
@@ -88,7 +80,6 @@ impl Planner {
         }
         let mut service = service.clone();
         service.update_status = Some(status);
-        let applied = draft.put_service(service);
-        self.observe(&applied);
+        self.observe(&draft.put_service(service));
     }
 }

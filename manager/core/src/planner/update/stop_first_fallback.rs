@@ -3,7 +3,7 @@
 //! reservations. Applied only if the new task fits once the old one has stopped.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{TaskPatch, TaskState};
+use skep_proto::v1::TaskState;
 
 use crate::planner::draft::Draft;
 use crate::planner::fit::is_outdated;
@@ -20,11 +20,7 @@ impl Planner {
         if started_at(&service).is_none() {
             return;
         }
-        let live: Vec<_> = draft
-            .slot_records(key)
-            .into_iter()
-            .filter(|t| t.is_live())
-            .collect();
+        let live = draft.live_tasks(key);
         let [old, new] = live.as_slice() else {
             return;
         };
@@ -45,11 +41,6 @@ impl Planner {
         }
         self.stop_task(draft, old, TaskState::Shutdown, Because::MakesRoom);
         // The new task starts after the old one has stopped, as with stop-first.
-        let applied = draft.patch_task(TaskPatch {
-            id: new.id().to_owned(),
-            desired: Some(TaskState::Ready.into()),
-            ..TaskPatch::default()
-        });
-        self.observe(&applied);
+        self.patch_task(draft, new.id(), |patch| patch.set_desired(TaskState::Ready));
     }
 }

@@ -20,9 +20,10 @@ use skep_proto::{Error, Result};
 
 use super::Planner;
 use super::draft::Draft;
+use super::task_records::slot_key_on;
 use crate::state::backup::{next_due, next_try, schedule};
 use crate::state::service::{SLOT_BACKUPS_MAX, varies_by_slot, volume_name_on};
-use crate::state::{Nanos, SlotKey, World};
+use crate::state::{Nanos, World};
 use crate::text::display_name;
 
 pub use crate::compat::planner_volume_backups::*;
@@ -77,19 +78,13 @@ impl<'a> SlotVolume<'a> {
         let hosts = hosts.chain(record.copies.iter().map(|copy| copy.hostname.clone()));
         let earlier = hosts.map(|host| format!("{host}-{name}")).filter(is_free);
         let owner = Some(name.to_owned()).filter(is_free);
-        (
-            owner.unwrap_or_else(|| format!("{name}.0")),
-            earlier.collect(),
-        )
+        let owner = owner.unwrap_or_else(|| format!("{name}.0"));
+        (owner, earlier.collect())
     }
 
     /// Whether the service is stopped or idle, and no task of the slot runs any more.
     pub fn is_at_rest(&self, world: &World) -> bool {
-        let key = SlotKey {
-            service_id: self.service.id().into(),
-            slot: self.slot,
-            node_id: self.backup_slot().node_id.as_str().into(),
-        };
+        let key = slot_key_on(self.service.id(), self.slot, &self.backup_slot().node_id);
         let mut tasks = world.tasks_in_slot(&key);
         !tasks.any(|task| task.wants_to_run() || task.state() == TaskState::Running)
     }
@@ -277,22 +272,12 @@ fn last_node<'a>(
     slot: u64,
     node_id: &str,
 ) -> Option<&'a Arc<Node>> {
-    let key = SlotKey {
-        service_id: service.id().into(),
-        slot,
-        node_id: node_id.into(),
-    };
+    let key = slot_key_on(service.id(), slot, node_id);
     let has_begun = |task: &&Arc<Task>| {
         task.is_placed() && task.state() >= TaskState::Ready && task.state() != TaskState::Rejected
     };
     let begun = world.tasks_in_slot(&key).filter(has_begun);
-    let age = |task: &Task| {
-        (
-            task.state() == TaskState::Running,
-            task.meta().created_at_ns,
-        )
-    };
-    let task = begun.max_by_key(|task| age(task))?;
+    let task = begun.max_by_key(|t| (t.state() == TaskState::Running, t.meta().created_at_ns))?;
     world.node(&task.node_id)
 }
 
@@ -357,18 +342,12 @@ impl Planner {
         if wanted.is_empty() && service.volume_backups.is_empty() {
             return;
         }
-        let has_place = draft
-            .world
-            .cluster()
-            .and_then(|found| schedule(found))
-            .is_some();
+        let has_place = draft.world.cluster().and_then(|c| schedule(c)).is_some();
         let fleet = self.slot_indexes.get(&service_id.into());
         let seats = fleet.into_iter().flat_map(|fleet| fleet.occupied_slots());
         let seats: Vec<BackupSlotId<'_>> = seats.map(|(slot, node)| (*slot, &**node)).collect();
-        let known: Vec<StatusBySlot<'_>> = wanted
-            .iter()
-            .map(|of| statuses_by_slot(&service, of))
-            .collect();
+        let known = wanted.iter().map(|of| statuses_by_slot(&service, of));
+        let known: Vec<StatusBySlot<'_>> = known.collect();
         let allotted = allot_slots(&known, &seats, SLOT_BACKUPS_MAX);
         let each = wanted.iter().zip(known.iter().zip(allotted));
         let planned = each.map(|(settings, (known, allotted))| {
@@ -386,11 +365,10 @@ impl Planner {
         });
         let planned: Vec<VolumeBackupStatus> = planned.collect();
         if planned != service.volume_backups {
-            let applied = draft.put_service(Service {
+            self.observe(&draft.put_service(Service {
                 volume_backups: planned,
                 ..Service::clone(&service)
-            });
-            self.observe(&applied);
+            }));
         }
     }
 }

@@ -10,18 +10,21 @@ use std::sync::Arc;
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, HealthCheck, NodeState, Task, TaskSpec, TaskState, VolumeMove, volume_copy::State,
-    volume_move::Stage,
+    Change, ContainerStatus, HealthCheck, NodeState, Task, TaskSpec, TaskState, VolumeMove,
+    volume_copy::State, volume_move::Stage,
 };
 
 use super::evacuate::must_leave;
 use crate::planner::Planner;
 use crate::planner::dirty::TimerTarget;
 use crate::planner::draft::Draft;
+use crate::planner::lookup::{
+    applied_at, is_down_or_gone, node_name_or, template_spec, went_down_at,
+};
 use crate::state::volume::{container_started, has_started};
 use crate::state::volume_move::Move;
 use crate::state::{Nanos, SECOND_NS, World};
-use crate::text::{describe_outcome, display_name, format_duration};
+use crate::text::{describe_outcome, format_duration};
 
 /// How long a node may be down before a move that has not switched yet is undone.
 const COPY_DOWN_NS_MAX: Nanos = 30 * SECOND_NS;
@@ -44,10 +47,8 @@ impl Planner {
     ) -> Vec<Change> {
         let world = &draft.world;
         let mut ids = BTreeSet::new();
-        let tasks = state
-            .volumes
-            .iter()
-            .flat_map(|name| world.tasks_mounting(name));
+        let names = state.volumes.iter();
+        let tasks = names.flat_map(|name| world.tasks_mounting(name));
         let mut step = MoveStep {
             world,
             now: draft.now,
@@ -80,15 +81,12 @@ struct MoveStep<'a> {
     wake_at: Option<Nanos>,
 }
 
-fn applied_at(task: &Task) -> Nanos {
-    task.status
-        .as_ref()
-        .map_or(0, |status| status.applied_at_ns)
+fn main_container(task: &Task) -> Option<&ContainerStatus> {
+    task.status.as_ref()?.container.as_ref()
 }
 
 fn spec<'a>(world: &'a World, task: &Task) -> Option<&'a TaskSpec> {
-    let service = world.service(&task.service_id)?;
-    service.template(task.template_version)?.task.as_ref()
+    template_spec(world.service(&task.service_id)?, task)
 }
 
 fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
@@ -98,11 +96,7 @@ fn health_check<'a>(world: &'a World, task: &Task) -> Option<&'a HealthCheck> {
 
 /// Whether the task has a health check, in its spec or in its image.
 fn has_health_check(world: &World, task: &Task) -> bool {
-    let container = task
-        .status
-        .as_ref()
-        .and_then(|status| status.container.as_ref());
-    container.is_some_and(|container| !container.health.is_empty())
+    main_container(task).is_some_and(|container| !container.health.is_empty())
         || health_check(world, task).is_some_and(|check| !check.test.is_empty())
 }
 
@@ -121,21 +115,13 @@ impl<'a> MoveStep<'a> {
         let Some(node) = self.world.node(node_id) else {
             return true;
         };
-        let down = node
-            .status
-            .as_ref()
-            .filter(|status| status.state() == NodeState::Down);
-        down.is_some_and(|status| self.is_due(status.since_ns, wait))
+        went_down_at(node).is_some_and(|since| self.is_due(since, wait))
     }
 
     fn host_name(&self, node_id: &str) -> String {
-        let recorded = || self.moving.volumes.iter().find_map(|v| v.copy_on(node_id));
-        match self.world.node(node_id) {
-            Some(node) => display_name(node),
-            None => recorded()
-                .map_or("a removed node", |copy| &copy.hostname)
-                .to_owned(),
-        }
+        let copy = self.moving.volumes.iter().find_map(|v| v.copy_on(node_id));
+        let recorded = copy.map_or("a removed node", |copy| &copy.hostname);
+        node_name_or(self.world, node_id, recorded)
     }
 
     /// Returns the names of the source and the target.
@@ -155,14 +141,15 @@ impl<'a> MoveStep<'a> {
         }
     }
 
+    /// Returns the volume that stands for the move in commands.
+    fn first_volume(&self) -> &str {
+        self.moving.state.volumes.first().map_or("", String::as_str)
+    }
+
     /// Returns the command that removes all of the move's volumes from a node.
     fn removal_command(&self, host: &str) -> String {
-        let copies = self
-            .moving
-            .state
-            .volumes
-            .iter()
-            .map(|name| format!("{host}/{name}"));
+        let names = self.moving.state.volumes.iter();
+        let copies = names.map(|name| format!("{host}/{name}"));
         format!("skep volume rm {}", copies.collect::<Vec<_>>().join(" "))
     }
 
@@ -177,17 +164,13 @@ impl<'a> MoveStep<'a> {
     fn stop_is_overdue(&mut self, tasks: &[&Arc<Task>]) -> bool {
         let period = |task: &&Arc<Task>| {
             let spec = spec(self.world, task)?;
-            let drain = spec
-                .container
-                .as_ref()
-                .map_or(0, |c| c.drain_period_ns.max(0));
+            let container = spec.container.as_ref();
+            let drain = container.map_or(0, |c| c.drain_period_ns.max(0));
             Some(spec.stop_grace_ns().saturating_add(drain))
         };
         let longest = tasks.iter().filter_map(period).max().unwrap_or(0);
-        self.is_due(
-            self.moving.state.stage_at_ns,
-            STOP_NS_MAX.saturating_add(longest),
-        )
+        let wait = STOP_NS_MAX.saturating_add(longest);
+        self.is_due(self.moving.state.stage_at_ns, wait)
     }
 
     fn advance_before_switch(&mut self) {
@@ -235,10 +218,7 @@ impl<'a> MoveStep<'a> {
     /// running before.
     fn record_use(&mut self, ran: impl Fn(&Task) -> bool) {
         for task in self.tasks_on_target() {
-            let main = task
-                .status
-                .as_ref()
-                .and_then(|status| status.container.as_ref());
+            let main = main_container(task);
             // Without a health check, a container may serve as soon as it has started.
             let served = matches!(task.state(), TaskState::Running | TaskState::Complete)
                 || ran(task)
@@ -270,30 +250,20 @@ impl<'a> MoveStep<'a> {
             return self.await_health();
         }
         let running = self.active_tasks_on(&state.to_node_id);
+        let why = &state.error;
         if state.served {
-            self.keep_both_copies(&format!(
-                "it failed there ({}) and may have newer data",
-                state.error
-            ));
+            self.keep_both_copies(&format!("it failed there ({why}) and may have newer data"));
         } else if running.is_empty() {
-            self.revert_to_source(&state.error);
+            self.revert_to_source(why);
         } else if self.stop_is_overdue(&running) {
-            self.keep_both_copies(&format!(
-                "it failed there ({}) and did not stop",
-                state.error
-            ));
+            self.keep_both_copies(&format!("it failed there ({why}) and did not stop"));
         }
     }
 
     fn await_health(&mut self) {
         let state = self.moving.state.clone();
         self.moving.set_reason("", String::new());
-        let is_down = |id: &str| {
-            self.world
-                .node(id)
-                .is_none_or(|n| n.state() == NodeState::Down)
-        };
-        if is_down(&state.to_node_id) {
+        if is_down_or_gone(self.world, &state.to_node_id) {
             return;
         }
         let has_failed = |task: &&Arc<Task>| {
@@ -301,11 +271,8 @@ impl<'a> MoveStep<'a> {
                 || (task.state() == TaskState::Complete && task.job_iteration == 0)
         };
         if let Some(task) = self.tasks_on_target().into_iter().find(has_failed) {
-            return self.begin_return(&format!(
-                "{} is {}",
-                task.short_name(),
-                describe_outcome(task)
-            ));
+            let (name, outcome) = (task.short_name(), describe_outcome(task));
+            return self.begin_return(&format!("{name} is {outcome}"));
         }
         let live: Vec<&Arc<Task>> = self.tasks.iter().copied().filter(|t| t.is_live()).collect();
         // A task whose main container has exited counts as running until its others have stopped.
@@ -327,14 +294,9 @@ impl<'a> MoveStep<'a> {
             return;
         }
         // The verdict from while the volumes were frozen is older than the stage.
-        let verdicts = live
-            .iter()
-            .filter(|task| !task.is_placed())
-            .filter_map(|task| task.verdict.as_ref());
-        let refused = verdicts
-            .filter(|verdict| verdict.nodes > 0)
-            .map(|verdict| &verdict.summary)
-            .next();
+        let unplaced = live.iter().filter(|task| !task.is_placed());
+        let mut verdicts = unplaced.filter_map(|task| task.verdict.as_ref());
+        let refused = verdicts.find(|v| v.nodes > 0).map(|v| &v.summary);
         let start_period =
             |task: &&Arc<Task>| Some(health_check(self.world, task)?.start_period_ns.max(0));
         let patience =
@@ -342,10 +304,8 @@ impl<'a> MoveStep<'a> {
         if let Some(why) = refused.filter(|_| self.is_due(state.stage_at_ns, TARGET_WAIT_NS_MAX)) {
             self.begin_return(why);
         } else if self.is_due(state.stage_at_ns, patience) {
-            self.begin_return(&format!(
-                "it was not healthy after {}",
-                format_duration(patience)
-            ));
+            let patience = format_duration(patience);
+            self.begin_return(&format!("it was not healthy after {patience}"));
         }
     }
 
@@ -362,16 +322,9 @@ impl<'a> MoveStep<'a> {
     /// Says that the tasks wait for a target that is down, because it may have newer data.
     fn await_target(&mut self) {
         let (from, to) = self.host_names();
-        let first = self
-            .moving
-            .state
-            .volumes
-            .first()
-            .cloned()
-            .unwrap_or_default();
+        let (subject, first) = (self.subject(), self.first_volume());
         let error = format!(
-            "{} has moved to {to}, which is down now; the old copy is still on {from}",
-            self.subject()
+            "{subject} has moved to {to}, which is down now; the old copy is still on {from}"
         );
         let hint = format!(
             "it is waiting for {to}; to continue with the old copy: skep volume recover --from \
@@ -390,22 +343,16 @@ impl<'a> MoveStep<'a> {
         };
         let (from, to) = self.host_names();
         // A node that is out of contact may have started a container unseen.
-        let is_ready = self
-            .world
-            .node(&state.to_node_id)
-            .is_some_and(|n| n.state() == NodeState::Ready);
+        let target = self.world.node(&state.to_node_id);
+        let is_ready = target.is_some_and(|n| n.state() == NodeState::Ready);
         let (kept, hint) = if state.started || !is_ready {
             let removal = self.removal_command(&to);
-            (
-                State::Outdated,
-                format!("{to} keeps the data written there; if it is not needed: {removal}"),
-            )
+            let hint = format!("{to} keeps the data written there; if it is not needed: {removal}");
+            (State::Outdated, hint)
         } else {
-            let first = state.volumes.first().cloned().unwrap_or_default();
-            (
-                State::Discarded,
-                format!("once that is fixed: skep volume move {first} {to}"),
-            )
+            let first = self.first_volume();
+            let hint = format!("once that is fixed: skep volume move {first} {to}");
+            (State::Discarded, hint)
         };
         let error = format!(
             "{} failed to start on {to}, and is back on {from} with its original data: {why}",
@@ -418,17 +365,9 @@ impl<'a> MoveStep<'a> {
     /// Ends the move with the target's copies current and the source's outdated.
     fn keep_both_copies(&mut self, but: &str) {
         let (from, to) = self.host_names();
-        let first = self
-            .moving
-            .state
-            .volumes
-            .first()
-            .cloned()
-            .unwrap_or_default();
-        let error = format!(
-            "{} has moved to {to}, but {but}; the old copy is still on {from}",
-            self.subject()
-        );
+        let (subject, first) = (self.subject(), self.first_volume());
+        let error =
+            format!("{subject} has moved to {to}, but {but}; the old copy is still on {from}");
         let hint = format!(
             "to move it back with its newest data: {}, then skep volume move {first} {from}; with \
              the old copy: skep volume recover --from {from} {first}",

@@ -24,25 +24,18 @@ const FAILURE_KEPT_NS: Nanos = 600 * SECOND_NS;
 /// Whether the volume has to leave the node that holds it. That of a removed service stays, and so
 /// does that of a service on standby, because another swarm may be writing to it.
 pub(super) fn must_leave(world: &World, volume: &SwarmVolume, node: &Node) -> bool {
-    let live = world
-        .tasks_mounting(&volume.name)
-        .filter(|task| task.is_live());
-    let services: Vec<_> = live
-        .filter_map(|task| world.service(&task.service_id))
-        .collect();
-    let mut services = services.into_iter().peekable();
+    let live = world.tasks_mounting(&volume.name).filter(|t| t.is_live());
+    let services: Vec<_> = live.filter_map(|t| world.service(&t.service_id)).collect();
     let owner = owner(world, volume).filter(|service| service.id() == volume.service_id);
-    if services.clone().chain(owner).any(|s| s.is_on_standby()) {
+    let all = || services.iter().copied().chain(owner);
+    if all().any(|s| s.is_on_standby()) {
         return false;
     }
     if node.availability() == Availability::Drain {
-        return services.peek().is_some() || owner.is_some();
+        return all().next().is_some();
     }
     // An owner that does not run now keeps its data where it may run.
-    services.peek().is_some()
-        && !services
-            .chain(owner)
-            .any(|service| meets_placement(service, node))
+    !services.is_empty() && !all().any(|service| meets_placement(service, node))
 }
 
 fn set_move_changes(volume: &SwarmVolume, state: Option<VolumeMove>) -> Vec<Change> {
@@ -79,11 +72,7 @@ impl Planner {
         }
         // Tried again whenever a node, a service or the use of a node changes.
         self.misplaced.insert(volume.name.clone());
-        if group
-            .volumes
-            .values()
-            .any(|other| other.active_move().is_some())
-        {
+        if group.volumes.values().any(|v| v.active_move().is_some()) {
             return Vec::new();
         }
         let failures = last.map_or(0, |last| last.failures);
@@ -91,23 +80,15 @@ impl Planner {
             (Stage::Stranded, why, String::new())
         } else {
             let wants = group.requirements(|service| {
-                Requirements::clone(&self.current_requirements(
-                    draft,
-                    service,
-                    service.template_version,
-                ))
+                let wants = self.current_requirements(draft, service, service.template_version);
+                Requirements::clone(&wants)
             });
             let shunned = last.map_or("", |last| last.to_node_id.as_str());
-            match GroupDemand::new(wants, &self.usage).best_node(
-                world,
-                &group,
-                source.id(),
-                shunned,
-            ) {
+            let demand = GroupDemand::new(wants, &self.usage);
+            match demand.best_node(world, &group, source.id(), shunned) {
                 Ok(target) => {
-                    let id = draft
-                        .seed
-                        .id("move", &format!("{}.{}", volume.name, world.version()));
+                    let subject = format!("{}.{}", volume.name, world.version());
+                    let id = draft.seed.id("move", &subject);
                     let state = VolumeMove {
                         automatic: true,
                         failures,
@@ -148,11 +129,8 @@ impl Planner {
 
     /// Drops the outcome of a move that did not succeed, once it no longer matters.
     fn expire_failed_move(&mut self, volume: &SwarmVolume, now: Nanos) -> Vec<Change> {
-        let Some(last) = volume
-            .r#move
-            .as_ref()
-            .filter(|last| last.stage() != Stage::Done)
-        else {
+        let last = volume.r#move.as_ref();
+        let Some(last) = last.filter(|last| last.stage() != Stage::Done) else {
             return Vec::new();
         };
         let is_moot = last.automatic && current_node_id(volume) == Some(&last.from_node_id);

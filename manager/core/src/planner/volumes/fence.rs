@@ -2,12 +2,11 @@
 //! by itself, and the replacement waits until it must have.
 
 use skep_proto::objects::Identified;
-use skep_proto::v1::{
-    NodeState, Service, SwarmVolume, Task, TaskPatch, TaskSpec, TaskState, VolumeKind,
-};
+use skep_proto::v1::{NodeState, Service, SwarmVolume, Task, TaskSpec, TaskState, VolumeKind};
 
 use crate::planner::Planner;
 use crate::planner::draft::Draft;
+use crate::planner::lookup::template_spec;
 use crate::planner::settings::ignores_plain_volumes;
 use crate::state::service::{STOP_GRACE_PERIOD_NS_DEFAULT, is_singleton, named_volumes};
 use crate::state::{Nanos, SECOND_NS, World};
@@ -32,8 +31,7 @@ pub(super) fn fence_after_ns(world: &World, service: &Service, task: &Task) -> N
     if policy.never_replace || !world.volumes_of_task(task).any(|v| has_one_writer(v)) {
         return 0;
     }
-    let template = service.template(task.template_version);
-    let mut mounts = named_volumes(service, template.and_then(|t| t.task.as_ref()), task.slot);
+    let mut mounts = named_volumes(service, template_spec(service, task), task.slot);
     let writes = mounts.any(|(name, mount)| {
         !mount.read_only && world.volume(&name).is_some_and(|v| has_one_writer(v))
     });
@@ -80,16 +78,12 @@ pub(crate) fn predecessor<'a>(
             .template(old.template_version)
             .or(service.current_template());
         let grace = grace_ns(template?.task.as_ref()?);
-        let wait = old
-            .fence_after_ns
-            .saturating_add(grace)
-            .saturating_add(MARGIN_NS);
+        let wait = old.fence_after_ns.saturating_add(grace);
+        let wait = wait.saturating_add(MARGIN_NS);
         Some((lost_at.saturating_add(wait).min(Nanos::MAX - 1), old))
     };
-    let others = task
-        .volumes
-        .iter()
-        .flat_map(|name| world.tasks_mounting(name));
+    let names = task.volumes.iter();
+    let others = names.flat_map(|name| world.tasks_mounting(name));
     let earlier = others.filter(|old| {
         old.fence_after_ns > 0
             && old.id() != task.id()
@@ -100,12 +94,6 @@ pub(crate) fn predecessor<'a>(
     earlier
         .filter_map(|old| stopped_by(old))
         .max_by_key(|(at, _)| *at)
-}
-
-/// Returns the time before which the task must not start, because a predecessor may still write to its
-/// volumes; 0 if there is none.
-pub(super) fn fenced_until(world: &World, service: &Service, task: &Task) -> Nanos {
-    predecessor(world, service, task).map_or(0, |(at, _)| at)
 }
 
 impl Planner {
@@ -121,12 +109,7 @@ impl Planner {
             return 0;
         };
         if old.state() == TaskState::Orphaned && at > task.start_at_ns.max(draft.now) {
-            let applied = draft.patch_task(TaskPatch {
-                id: task.id().to_owned(),
-                start_at_ns: Some(at),
-                ..TaskPatch::default()
-            });
-            self.observe(&applied);
+            self.patch_task(draft, task.id(), |patch| patch.start_at_ns = Some(at));
         }
         at
     }

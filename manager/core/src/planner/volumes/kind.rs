@@ -12,6 +12,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{Mount, Service, SwarmVolume, Task, VolumeKind, volume_copy::State};
 use skep_proto::volumes::is_shared;
 
+use crate::planner::lookup::template_spec;
 use crate::planner::settings::ignores_plain_volumes;
 use crate::state::owner::is_named_after;
 use crate::state::service::{current_volumes, is_singleton, named_volumes, varies_by_slot};
@@ -41,19 +42,13 @@ pub(super) fn volume_users<'a>(
         tasks.map(|t| (t.service_id.as_str(), t)).collect();
     let user = |task: &'a Arc<Task>| {
         let service = world.service(&task.service_id)?;
-        let own = service
-            .template(task.template_version)
-            .and_then(|t| t.task.as_ref());
-        let mounts =
-            current_volumes(service, task.slot).chain(named_volumes(service, own, task.slot));
-        let mounts = mounts
-            .filter(|(mounted, _)| mounted == name)
-            .map(|(_, mount)| mount);
-        let mounts: Vec<&Mount> = mounts.collect();
+        let own = named_volumes(service, template_spec(service, task), task.slot);
+        let mut mounts = current_volumes(service, task.slot).chain(own);
+        let (_, mount) = mounts.find(|(mounted, _)| mounted == name)?;
         Some(VolumeUser {
             service,
             slot: task.slot,
-            mount: mounts.first()?,
+            mount,
         })
     };
     by_service.into_values().filter_map(user).collect()
@@ -83,10 +78,8 @@ fn reported_shared(world: &World, volume: &SwarmVolume) -> Option<bool> {
     let name = &volume.name;
     let says = |id: &str| Some(world.node(id)?.volume(name)?.shared);
     if volume.kind() == VolumeKind::Unspecified {
-        return world
-            .nodes_reporting(name)
-            .filter_map(|node| says(node.id()))
-            .min();
+        let nodes = world.nodes_reporting(name);
+        return nodes.filter_map(|node| says(node.id())).min();
     }
     match current_node_id(volume) {
         Some(id) => says(id),
@@ -138,9 +131,7 @@ pub(super) fn update_kind(
     };
     volume.set_kind(kind);
     if kind != VolumeKind::Single {
-        volume
-            .copies
-            .retain(|copy| copy.state() == State::Discarded);
+        volume.copies.retain(|c| c.state() == State::Discarded);
     }
 }
 

@@ -57,9 +57,8 @@ impl Planner {
                     current_volumes(s, 0).any(|(name, _)| relocated.contains(&name))
                 })
             };
-            self.dirty
-                .changed_services
-                .extend(self.globals.iter().filter(follows).cloned());
+            let affected = self.globals.iter().filter(follows).cloned();
+            self.dirty.changed_services.extend(affected);
             return true;
         }
         for node_id in std::mem::take(&mut self.dirty.filled) {
@@ -104,8 +103,7 @@ impl Planner {
 
     fn apply_volume_changes(&mut self, draft: &mut Draft, changes: Vec<Change>) {
         for change in changes {
-            let applied = draft.apply_change(change);
-            self.observe(&applied);
+            self.observe(&draft.apply_change(change));
         }
     }
 
@@ -131,11 +129,7 @@ impl Planner {
     /// Marks the volumes that a node has or is about to get, after it was changed or removed.
     pub(super) fn mark_volumes_of_node(&mut self, draft: &Draft, node_id: &str) {
         let world = &draft.world;
-        let is_target = |volume: &SwarmVolume| {
-            volume
-                .active_move()
-                .is_some_and(|m| m.to_node_id == node_id)
-        };
+        let is_target = |v: &SwarmVolume| v.active_move().is_some_and(|m| m.to_node_id == node_id);
         let incoming = world.busy_volumes().filter(|v| is_target(v));
         let recorded = world.volumes_on_node(node_id).chain(incoming);
         self.dirty.volumes.extend(recorded.map(|v| v.name.clone()));
@@ -144,9 +138,8 @@ impl Planner {
         }
         let reported = world.node(node_id).into_iter().flat_map(|n| n.volumes());
         let known = reported.filter(|v| world.volume(&v.name).is_some());
-        self.dirty
-            .touched
-            .extend(known.map(|v| (v.name.clone(), String::new())));
+        let touched = known.map(|v| (v.name.clone(), String::new()));
+        self.dirty.touched.extend(touched);
     }
 
     /// Handles a task that has just got its node. If it is the first with a new volume, the others

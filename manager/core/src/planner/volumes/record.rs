@@ -14,6 +14,7 @@ use skep_proto::volumes::UNLABELLED_PREFIX;
 
 use super::kind::{self, VolumeUser, set_owner, set_stack};
 use crate::planner::home;
+use crate::planner::lookup::{applied_at, is_down_or_gone};
 use crate::planner::task_records::slot_key;
 use crate::resolve::node_name;
 use crate::state::owner::is_named_after;
@@ -90,10 +91,8 @@ fn update_owner(
     if better.is_some() {
         set_owner(volume, service);
     }
-    if tasks
-        .iter()
-        .any(|task| task.service_id == service.id() && has_used_volumes(task))
-    {
+    let mut own = tasks.iter().filter(|task| task.service_id == service.id());
+    if own.any(|task| has_used_volumes(task)) {
         service.id().clone_into(&mut volume.service_id);
     }
 }
@@ -108,10 +107,7 @@ fn is_same_copy(copy: &VolumeCopy, name: &str, node: &Node) -> bool {
 /// Gives the copies of nodes that are gone to the nodes as which their hosts have joined again.
 fn recognise_rejoined(world: &World, volume: &mut SwarmVolume) {
     for copy in volume.copies.clone() {
-        if world
-            .node(&copy.node_id)
-            .is_some_and(|node| node.state() != NodeState::Down)
-        {
+        if !is_down_or_gone(world, &copy.node_id) {
             continue;
         }
         let rejoined = world.nodes_reporting(&volume.name).find(|node| {
@@ -182,27 +178,18 @@ fn last_used_on<'a>(
     volume: &SwarmVolume,
     tasks: &[&Arc<Task>],
 ) -> Option<&'a Arc<Node>> {
-    let at = |task: &Task| {
-        task.status
-            .as_ref()
-            .map_or(0, |status| status.applied_at_ns)
-    };
     let used = tasks.iter().filter(|task| {
         has_used_volumes(task)
-            && (task.is_live() || volume.emptied_at_ns == 0 || at(task) > volume.emptied_at_ns)
+            && (task.is_live() || volume.emptied_at_ns == 0 || applied_at(task) > volume.emptied_at_ns)
             // Other services had copies of their own.
             && (!volume.was_per_node || volume.declared || task.service_name == volume.service_name)
             && volume.copy_on(&task.node_id).is_none()
             && world.node(&task.node_id).is_some()
     });
     let rank = |task: &Task| {
-        let is_service = task.job_iteration == 0;
-        (
-            task.is_live(),
-            task.is_live() && task.state() == TaskState::Running,
-            is_service,
-            at(task),
-        )
+        let (is_live, is_service) = (task.is_live(), task.job_iteration == 0);
+        let runs = is_live && task.state() == TaskState::Running;
+        (is_live, runs, is_service, applied_at(task))
     };
     world.node(&used.max_by_key(|task| rank(task))?.node_id)
 }
@@ -256,12 +243,7 @@ fn mark_outdated(world: &World, volume: &mut SwarmVolume) {
 /// Discards all copies of a volume that is to be removed, once no task can use it any more.
 fn discard_when_unused(world: &World, volume: &mut SwarmVolume, now: Nanos) {
     let name = volume.name.clone();
-    let uses = |task: &Arc<Task>| {
-        task.is_live()
-            || world
-                .node(&task.node_id)
-                .is_some_and(|n| n.state() != NodeState::Down)
-    };
+    let uses = |task: &Arc<Task>| task.is_live() || !is_down_or_gone(world, &task.node_id);
     if volume.active_move().is_some() || world.tasks_holding(&name).any(uses) {
         return;
     }

@@ -9,9 +9,10 @@ use skep_proto::v1::{
 };
 
 use crate::planner::fit::collect_usage;
-use crate::planner::fit::filter::Requirements;
+use crate::planner::fit::filter::{RefusalReason, Requirements};
 use crate::planner::fit::networks::requirements_with_encryption;
 use crate::planner::fit::usage::Usage;
+use crate::planner::lookup::is_down_or_gone;
 use crate::state::service::{current_volumes, varies_by_slot};
 use crate::state::volume::{current_node_id, owner, unavailable_reason};
 use crate::state::{Nanos, World};
@@ -58,19 +59,15 @@ impl VolumeGroup {
         let mut open = vec![first.clone()];
         while let Some(volume) = open.pop() {
             if current_node_id(&volume) != current_node_id(first) {
-                group
-                    .elsewhere
-                    .extend(current_node_id(&volume).map(str::to_owned));
+                let node = current_node_id(&volume);
+                group.elsewhere.extend(node.map(str::to_owned));
                 continue;
             }
             if group.volumes.len() > VOLUMES_MAX || group.volumes.contains_key(&volume.name) {
                 continue;
             }
             let mut beside = BTreeSet::new();
-            for task in world
-                .tasks_mounting(&volume.name)
-                .filter(|task| task.is_live())
-            {
+            for task in world.tasks_mounting(&volume.name).filter(|t| t.is_live()) {
                 beside.extend(task.volumes.iter().cloned());
                 group.add_service(world.service(&task.service_id));
                 if group.task.is_empty() {
@@ -104,11 +101,7 @@ impl VolumeGroup {
             .filter_map(|other| current_node_id(other).map(str::to_owned))
             .collect();
         group.elsewhere.extend(beside);
-        group.elsewhere.retain(|id| {
-            world
-                .node(id)
-                .is_some_and(|node| node.state() != NodeState::Down)
-        });
+        group.elsewhere.retain(|id| !is_down_or_gone(world, id));
         group.volumes.retain(|name, _| *name == volume.name);
         group
     }
@@ -161,9 +154,7 @@ impl VolumeGroup {
         let mut all: Vec<Requirements> = self.services.values().map(wants).collect();
         let comes_along = |name: &str| self.services.values().any(|s| s.name() == name);
         for wants in &mut all {
-            wants
-                .rules
-                .retain(|rule| rule.away || !comes_along(&rule.about));
+            wants.rules.retain(|r| r.away || !comes_along(&r.about));
         }
         all
     }
@@ -211,16 +202,13 @@ impl<'a> GroupDemand<'a> {
         if node.state() == NodeState::Down {
             return Some(Obstacle::Unsuitable("it is down".to_owned()));
         }
-        let refusal = |fit: &dyn Fn(&Requirements) -> _| {
-            self.wants.iter().find_map(|wants| {
-                let refused: Result<(), _> = fit(wants);
-                Some(wants.describe_refusal(&refused.err()?, false))
-            })
+        let refusal = |fit: &dyn Fn(&Requirements) -> Result<(), RefusalReason>| {
+            let mut all = self.wants.iter();
+            all.find_map(|wants| Some(wants.describe_refusal(&fit(wants).err()?, false)))
         };
         if let Some(why) = refusal(&|wants| {
-            wants
-                .check_constraints(node)
-                .and_then(|()| wants.check_permissions(node))
+            wants.check_constraints(node)?;
+            wants.check_permissions(node)
         }) {
             return Some(Obstacle::Unsuitable(why));
         }
@@ -277,10 +265,7 @@ impl<'a> GroupDemand<'a> {
             let allowed = |node: &&Arc<Node>| {
                 group.elsewhere.is_empty() || group.elsewhere.contains(node.id())
             };
-            world
-                .nodes()
-                .filter(|node| node.id() != but)
-                .filter(allowed)
+            world.nodes().filter(|n| n.id() != but).filter(allowed)
         };
         let fitting = candidates().filter(|node| self.obstacle(group, node).is_none());
         fitting.min_by_key(rank).ok_or_else(|| {

@@ -10,9 +10,10 @@ use skep_proto::v1::{
     Service, SwarmVolume, Task, TaskPatch, TaskState, volume_copy::State, volume_move::Stage,
 };
 
-use super::fence::{fence_after_ns, fenced_until};
+use super::fence::{fence_after_ns, predecessor};
 use crate::planner::draft::Draft;
 use crate::planner::fit::locality::excludes_node;
+use crate::planner::lookup::template_spec;
 use crate::planner::task_records::{NewTask, occupies_slot};
 use crate::planner::template_choice::template_for_restart;
 use crate::planner::{Because, Planner, hold};
@@ -23,8 +24,7 @@ use crate::state::{Nanos, SlotKey, World};
 
 /// Returns the sorted names of the volumes that a task mounts.
 fn mounted_volume_names(service: &Service, task: &Task) -> Vec<String> {
-    let template = service.template(task.template_version);
-    let spec = template.and_then(|template| template.task.as_ref());
+    let spec = template_spec(service, task);
     let names = named_volumes(service, spec, task.slot).map(|(name, _)| name);
     names.collect::<BTreeSet<_>>().into_iter().collect()
 }
@@ -41,7 +41,7 @@ pub(in crate::planner) fn prepare_task(
     }
     task.volumes = mounted_volume_names(service, task);
     task.fence_after_ns = fence_after_ns(world, service, task);
-    if fenced_until(world, service, task) > now {
+    if predecessor(world, service, task).map_or(0, |(at, _)| at) > now {
         task.set_desired(TaskState::Ready);
     }
 }
@@ -127,14 +127,11 @@ impl Planner {
             && hold::hold_deadline(service, key, draft.now).is_none();
         if is_wanted && !draft.slot_records(key).iter().any(|task| task.is_live()) {
             let template = template_for_restart(&draft.world, service, &task);
-            let same = template == task.template_version;
-            let new = NewTask {
-                template,
-                desired: TaskState::Ready,
-                start_at_ns: if same { task.start_at_ns } else { 0 },
-                restarts: task.restarts.clone().filter(|_| same).unwrap_or_default(),
-                because,
-            };
+            let mut new = NewTask::new(template, TaskState::Ready, because);
+            if template == task.template_version {
+                new.start_at_ns = task.start_at_ns;
+                new.restarts = task.restarts.clone().unwrap_or_default();
+            }
             self.create_task(draft, service, key, new);
         }
     }
@@ -156,8 +153,7 @@ impl Planner {
         }
         if !patch.volumes.is_empty() || patch.fence_after_ns.is_some() {
             task.id().clone_into(&mut patch.id);
-            let applied = draft.patch_task(patch);
-            self.observe(&applied);
+            self.observe(&draft.patch_task(patch));
         }
     }
 }

@@ -1,4 +1,4 @@
-use skep_proto::v1::{ServiceSpec, UpdateConfig, UpdateOrder};
+use skep_proto::v1::{ServiceSpec, UpdateConfig, UpdateOrder, change};
 
 use super::*;
 use crate::planner::testing::{Lab, SECOND};

@@ -6,12 +6,13 @@
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
-    Change, NodeState, Task, TaskPatch, TaskState, TaskStatus, Transaction, change,
-    update_status::State,
+    Change, NodeState, Task, TaskPatch, TaskState, Transaction, update_status::State,
 };
 
 use super::Planner;
-use crate::state::{Nanos, Seed, World};
+use super::task_records::new_status;
+use crate::state::change::patch_task;
+use crate::state::{Nanos, Seed, World, update_phase};
 
 /// Maximum decisions per forecast. A rolling update of
 /// ten thousand slots, one by one, takes three for each.
@@ -132,18 +133,11 @@ impl Simulation {
                     return None;
                 }
                 let state = next_state(task, job)?;
-                Some(Change {
-                    change: Some(change::Change::Task(Box::new(TaskPatch {
-                        id: task.id().to_owned(),
-                        status: Some(TaskStatus {
-                            state: state.into(),
-                            at_ns: self.now,
-                            applied_at_ns: self.now,
-                            ..TaskStatus::default()
-                        }),
-                        ..TaskPatch::default()
-                    }))),
-                })
+                Some(patch_task(TaskPatch {
+                    id: task.id().to_owned(),
+                    status: Some(new_status(state, "", self.now)),
+                    ..TaskPatch::default()
+                }))
             })
             .collect()
     }
@@ -153,24 +147,17 @@ impl Simulation {
         let Some(service) = self.world.service(service_id) else {
             return false;
         };
-        let updating = service
-            .update_status
-            .as_ref()
-            .is_some_and(|s| matches!(s.state(), State::Updating | State::RollbackStarted));
-        updating
-            || self
-                .world
-                .tasks_of_service(service_id)
+        let state = update_phase::state(service);
+        let mut tasks = self.world.tasks_of_service(service_id);
+        matches!(state, Some(State::Updating | State::RollbackStarted))
+            || tasks
                 .any(|t| t.is_live() && t.desired() == TaskState::Ready && !t.node_id.is_empty())
     }
 }
 
 /// Whether the service's update failed between these two states.
 fn has_update_failed(before: &World, after: &World, service_id: &str) -> bool {
-    let state = |world: &World| {
-        let status = world.service(service_id)?.update_status.clone()?;
-        Some(status.state())
-    };
+    let state = |world: &World| update_phase::state(world.service(service_id)?);
     let failed = [State::Paused, State::RollbackStarted, State::RollbackPaused];
     let after = state(after);
     state(before) != after && after.is_some_and(|state| failed.contains(&state))
@@ -191,5 +178,4 @@ fn next_state(task: &Task, job: bool) -> Option<TaskState> {
 }
 
 #[cfg(test)]
-#[path = "foresee_tests.rs"]
 mod tests;
