@@ -9,6 +9,7 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use skep_proto::id::{ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     EndpointMode, Kind, NetworkAddress, Node, PortConfig, PortMode, Removal, Service, Verdict,
@@ -36,8 +37,8 @@ pub(super) struct AddressAllocator {
     ranges: BTreeMap<String, (AddressRange, u32)>,
     /// Groups, pinned tasks and services without an address, retried when one is released.
     pub waiting_groups: BTreeSet<TaskGroup>,
-    pub waiting_tasks: BTreeSet<String>,
-    pub waiting_services: BTreeSet<String>,
+    pub waiting_tasks: BTreeSet<TaskId>,
+    pub waiting_services: BTreeSet<ServiceId>,
 }
 
 impl AddressAllocator {
@@ -147,9 +148,7 @@ impl Planner {
                 return has;
             }
             if chosen.parse().is_ok_and(is_given) {
-                self.addresses
-                    .waiting_services
-                    .insert(service.id().to_owned());
+                self.addresses.waiting_services.insert(service.id().into());
                 return has;
             }
             return static_address(world, id, chosen);
@@ -189,7 +188,7 @@ impl Planner {
                 service.is_some_and(|s| s.virtual_addresses.iter().any(|a| a.network_id == id))
             };
             for service in draft.world.services_on(&id).filter(on_it) {
-                self.dirty.services.insert(service.to_owned());
+                self.dirty.services.insert(service.into());
                 marked = true;
             }
             if draft.world.network(&id).is_some_and(is_empty) {
@@ -224,9 +223,7 @@ impl Planner {
                 virtual_addresses.push(address);
             } else {
                 // Without a virtual address, the service's DNS name resolves to its tasks.
-                self.addresses
-                    .waiting_services
-                    .insert(service_id.to_owned());
+                self.addresses.waiting_services.insert(service_id.into());
             }
         }
         if ports == service.ports && virtual_addresses == service.virtual_addresses {

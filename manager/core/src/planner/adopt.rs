@@ -30,7 +30,7 @@ impl Planner {
             task.desired() == TaskState::Shutdown
                 && occupies_slot(&service, task)
                 && task.state() == TaskState::Running
-                && self.dirty.returned.contains(&task.node_id)
+                && self.dirty.returned.contains(task.node_id.as_str())
                 && draft
                     .world
                     .node(&task.node_id)

@@ -160,7 +160,7 @@ impl Planner {
         let waiting: Vec<SlotKey> = fleet.leaving.iter().cloned().collect();
         for key in waiting {
             if draft.is_full() {
-                self.dirty.services.insert(service.id().to_owned());
+                self.dirty.services.insert(service.id().into());
                 return;
             }
             let records = draft.slot_records(&key);

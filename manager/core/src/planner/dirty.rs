@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
@@ -17,10 +18,10 @@ use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup, update_p
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TimerTarget {
     Slot(SlotKey),
-    Service(String),
-    Node(String),
+    Service(ServiceId),
+    Node(NodeId),
     /// Service with a task whose dependency timeout may be over.
-    Gate(String),
+    Gate(ServiceId),
     Volume(String),
     /// Workers that are down and may be gone for good.
     Absent,
@@ -30,12 +31,12 @@ pub(super) enum TimerTarget {
 #[derive(Debug, Default)]
 pub(super) struct DirtySet {
     /// Nodes whose tasks may have to move.
-    pub nodes: BTreeSet<String>,
+    pub nodes: BTreeSet<NodeId>,
     /// Services whose slots are all re-evaluated.
-    pub changed_services: BTreeSet<String>,
+    pub changed_services: BTreeSet<ServiceId>,
     pub slots: BTreeSet<SlotKey>,
     /// Services whose scaling or rolling update may continue.
-    pub services: BTreeSet<String>,
+    pub services: BTreeSet<ServiceId>,
     /// Tasks whose resource usage, or place in the queue, may have changed.
     pub tasks: BTreeSet<Id>,
     /// Volumes whose records or moves may have to change.
@@ -46,17 +47,17 @@ pub(super) struct DirtySet {
     /// Volumes whose current copy is on another node than before, or on none.
     pub relocated: BTreeSet<String>,
     /// Nodes that have got a task, and so may refuse waiting ones for another reason.
-    pub filled: BTreeSet<String>,
+    pub filled: BTreeSet<NodeId>,
     /// Whether moves that found no target may find one now.
     pub targets: bool,
     /// Nodes that may accept tasks which they refused before.
-    pub placing: BTreeSet<String>,
+    pub placing: BTreeSet<NodeId>,
     /// Nodes that were down and are back.
-    pub returned: BTreeSet<String>,
+    pub returned: BTreeSet<NodeId>,
     /// Services with tasks whose dependency timeout may be over.
-    pub gates: BTreeSet<String>,
+    pub gates: BTreeSet<ServiceId>,
     /// Tasks that no longer fit the node they are on.
-    pub unfit: BTreeSet<String>,
+    pub unfit: BTreeSet<TaskId>,
     /// Whether an address may have been released, or a removed network may be unused.
     pub addresses_released: bool,
     /// Whether workers that are down may be gone for good.
@@ -64,9 +65,9 @@ pub(super) struct DirtySet {
     /// Whether every service is to be re-evaluated, because a setting of the swarm changed.
     pub all: bool,
     /// Tasks that were preempted by one of a higher priority.
-    pub preempted: BTreeSet<String>,
+    pub preempted: BTreeSet<TaskId>,
     /// Start time of each task that ended while it was running.
-    pub ran_since: BTreeMap<String, Nanos>,
+    pub ran_since: BTreeMap<TaskId, Nanos>,
     timers: BTreeSet<(Nanos, TimerTarget)>,
     due: BTreeMap<TimerTarget, Nanos>,
 }
@@ -76,9 +77,9 @@ impl DirtySet {
     pub fn all_dirty(world: &World) -> Self {
         let down = world.nodes().filter(|n| n.state() == NodeState::Down);
         let mut dirty = Self {
-            nodes: down.map(|n| n.id().to_owned()).collect(),
-            placing: world.nodes().map(|n| n.id().to_owned()).collect(),
-            changed_services: world.services().map(|s| s.id().to_owned()).collect(),
+            nodes: down.map(|n| n.id().into()).collect(),
+            placing: world.nodes().map(|n| n.id().into()).collect(),
+            changed_services: world.services().map(|s| s.id().into()).collect(),
             slots: world.services().flat_map(|s| held_slots(s)).collect(),
             volumes: world.volumes().map(|v| v.name.clone()).collect(),
             addresses_released: true,
@@ -157,11 +158,11 @@ impl DirtySet {
             return;
         }
         self.targets = true;
-        self.nodes.insert(node.id().to_owned());
-        self.placing.insert(node.id().to_owned());
+        self.nodes.insert(node.id().into());
+        self.placing.insert(node.id().into());
         let was_down = before.is_some_and(|n| n.state() == NodeState::Down);
         if was_down && after.is_some_and(|n| n.state() == NodeState::Ready) {
-            self.returned.insert(node.id().to_owned());
+            self.returned.insert(node.id().into());
         }
     }
 
@@ -192,10 +193,10 @@ impl DirtySet {
                 && homes_unchanged(b, a)
         });
         if !same {
-            self.changed_services.insert(service.id().to_owned());
+            self.changed_services.insert(service.id().into());
             self.targets = true;
         }
-        self.services.insert(service.id().to_owned());
+        self.services.insert(service.id().into());
     }
 
     fn observe_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
@@ -213,8 +214,7 @@ impl DirtySet {
             && before.state() == TaskState::Running
             && after.is_terminal()
         {
-            self.ran_since
-                .insert(after.id().to_owned(), applied_at(before));
+            self.ran_since.insert(after.id().into(), applied_at(before));
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prost::Message;
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, ClusterSpec, Kind, Removal, Service, Task, TaskPatch, change};
 
@@ -24,7 +25,7 @@ pub(super) struct Draft {
     pub version: u64,
     pub reasons: Vec<Reason>,
     /// Failed tasks of updates that are not in the services' statuses yet, by service id.
-    pub failures: BTreeMap<String, UpdateFailures>,
+    pub failures: BTreeMap<ServiceId, UpdateFailures>,
     /// Changes in the order made; `None` where a later one undid an earlier one.
     changes: Vec<Option<PlannedChange>>,
     /// Index in `changes` of each object's change.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, SlotHome, SwarmVolume, Task, TaskState};
 
@@ -66,7 +67,7 @@ impl Planner {
         }
         let lives_there = |s: &&Arc<Service>| s.homes.iter().any(|h| h.node_id == node_id);
         let homeless = draft.world.services().filter(lives_there);
-        let ids = homeless.map(|s| s.id().to_owned());
+        let ids = homeless.map(|s| ServiceId::from(s.id()));
         self.dirty.services.extend(ids);
     }
 

@@ -61,6 +61,7 @@ pub(crate) mod volumes;
 
 use std::collections::BTreeSet;
 
+use skep_proto::id::ServiceId;
 use skep_proto::v1::Change;
 
 use crate::state::{Applied, ById, Nanos, World};
@@ -98,13 +99,13 @@ pub struct Planner {
     /// Cached placement requirements of each service's tasks.
     wants: ById<Vec<CachedRequirements>>,
     /// Ids of the global services.
-    globals: BTreeSet<String>,
+    globals: BTreeSet<ServiceId>,
     jobs: RunsByJob,
     order: StartOrder,
     /// Services whose tasks may be unevenly spread; tracked only while rebalancing is on.
-    uneven: BTreeSet<String>,
+    uneven: BTreeSet<ServiceId>,
     /// Subset of `uneven` whose moves found no node with room; retried when resources are freed.
-    crowded: BTreeSet<String>,
+    crowded: BTreeSet<ServiceId>,
     /// Volumes that have to leave their nodes and are not moving yet.
     misplaced: BTreeSet<String>,
 }

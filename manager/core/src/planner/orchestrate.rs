@@ -14,7 +14,7 @@ impl Planner {
     /// Takes the steps for one service.
     pub(super) fn orchestrate(&mut self, draft: &mut Draft, service_id: &str) {
         self.dirty
-            .cancel_timer(&TimerTarget::Service(service_id.to_owned()));
+            .cancel_timer(&TimerTarget::Service(service_id.into()));
         self.forget_failed_start(draft, service_id);
         let Some(service) = draft.service(service_id) else {
             return;
@@ -27,7 +27,7 @@ impl Planner {
         }
         if !self.dirty.slots.is_empty() {
             // The rest follows once all dirty slots are evaluated.
-            self.dirty.services.insert(service_id.to_owned());
+            self.dirty.services.insert(service_id.into());
             return;
         }
         // A job has no rolling update; that of a stopped service waits until it is started.

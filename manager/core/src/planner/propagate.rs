@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use skep_proto::id::TaskId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Node, Resources, Task, TaskState};
 
@@ -34,12 +35,12 @@ impl Planner {
         let waiting = waiting.filter(|t| t.state() < TaskState::Assigned);
         self.dirty.tasks.extend(waiting.map(|t| t.id().into()));
         if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
-            self.uneven.insert(service_id.to_owned());
+            self.uneven.insert(service_id.into());
         }
-        self.dirty.services.insert(service_id.to_owned());
+        self.dirty.services.insert(service_id.into());
         match draft.service(service_id) {
             Some(service) if service.is_global() => {
-                self.globals.insert(service_id.to_owned());
+                self.globals.insert(service_id.into());
                 let nodes = draft.world.nodes();
                 let keys = nodes.map(|n| slot_key_on(service_id, 0, n.id()));
                 self.dirty.slots.extend(keys);
@@ -56,8 +57,7 @@ impl Planner {
     /// Handles a node that was added, changed or removed: marks the slots of its
     /// tasks dirty, and the slots that global services have or should have on it.
     pub(super) fn handle_node_change(&mut self, draft: &mut Draft, node_id: &str) {
-        self.dirty
-            .cancel_timer(&TimerTarget::Node(node_id.to_owned()));
+        self.dirty.cancel_timer(&TimerTarget::Node(node_id.into()));
         let tasks: Vec<Arc<Task>> = draft.world.tasks_on_node(node_id).cloned().collect();
         let own = tasks.iter().map(|t| SlotKey::for_task(t));
         let global = self.globals.iter().map(|id| slot_key_on(id, 0, node_id));
@@ -65,8 +65,7 @@ impl Planner {
         if let Some(at) = draft.world.node(node_id).and_then(|n| orphan_deadline(n))
             && at > draft.now
         {
-            self.dirty
-                .set_timer(at, TimerTarget::Node(node_id.to_owned()));
+            self.dirty.set_timer(at, TimerTarget::Node(node_id.into()));
         }
         self.mark_all_for_rebalance(draft);
         self.mark_removed_home(draft, node_id);
@@ -81,7 +80,7 @@ impl Planner {
 
     /// Returns the tasks that may not stay on the node, because it does not
     /// meet their requirements or has less than their reservations add up to.
-    fn tasks_to_evict(&mut self, draft: &Draft, node: &Node, tasks: &[Arc<Task>]) -> Vec<String> {
+    fn tasks_to_evict(&mut self, draft: &Draft, node: &Node, tasks: &[Arc<Task>]) -> Vec<TaskId> {
         let live = tasks.iter().filter(|t| t.slot != 0 && t.is_live());
         let mut live: Vec<&Arc<Task>> = live.collect();
         live.sort_by_key(|t| t.meta().created_at_ns);
@@ -104,7 +103,7 @@ impl Planner {
                 || wants.check_permissions(node).is_err()
                 || !is_still_available(&task.generic, node, &taken)
             {
-                unfit.push(task.id().to_owned());
+                unfit.push(task.id().into());
             } else {
                 adjust_held(&mut taken, &task.generic, 1);
                 (used.nano_cpus, used.memory_bytes) = (cpus, memory);

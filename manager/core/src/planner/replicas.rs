@@ -32,7 +32,7 @@ impl Planner {
             let free = (1..).filter(|slot| taken.binary_search(slot).is_err());
             for slot in free.take(wanted) {
                 if draft.is_full() {
-                    self.dirty.services.insert(service.id().to_owned());
+                    self.dirty.services.insert(service.id().into());
                     return;
                 }
                 let key = slot_key(service.id(), slot);
@@ -56,7 +56,7 @@ impl Planner {
             };
             for key in victims {
                 if draft.is_full() {
-                    self.dirty.services.insert(service.id().to_owned());
+                    self.dirty.services.insert(service.id().into());
                     return;
                 }
                 self.remove_slot(draft, &key, Because::ScaleDown);

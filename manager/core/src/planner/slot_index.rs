@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{NodeState, Service, Task, TaskState};
 
@@ -210,9 +211,11 @@ impl Planner {
         };
         let fleet = self.slot_indexes.get_or_default(&key.service_id);
         if fleet.set_summary(key, summary) {
-            self.dirty.services.insert(key.service_id.to_string());
+            self.dirty
+                .services
+                .insert(ServiceId::from(&*key.service_id));
             if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
-                self.uneven.insert(key.service_id.to_string());
+                self.uneven.insert(ServiceId::from(&*key.service_id));
             }
         }
         if service.is_none() && fleet.summaries.is_empty() {

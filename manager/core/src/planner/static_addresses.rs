@@ -87,9 +87,7 @@ impl Planner {
         let mut service = service.clone();
         let addresses = &mut service.virtual_addresses;
         addresses.retain(|address| !makes_way.contains(&address.network_id));
-        self.addresses
-            .waiting_services
-            .insert(service.id().to_owned());
+        self.addresses.waiting_services.insert(service.id().into());
         self.observe(&draft.put_service(service));
     }
 }

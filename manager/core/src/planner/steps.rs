@@ -1,5 +1,6 @@
 //! A decision, as an ordered list of steps.
 
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Task;
 
@@ -71,7 +72,7 @@ impl Planner {
     fn propagate_swarm_settings(&mut self, draft: &Draft) -> bool {
         let has_work = std::mem::take(&mut self.dirty.all);
         if has_work {
-            let ids = draft.world.services().map(|s| s.id().to_owned());
+            let ids = draft.world.services().map(|s| ServiceId::from(s.id()));
             self.dirty.changed_services.extend(ids);
         }
         has_work

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Affinity, Node};
 
@@ -15,9 +16,9 @@ use crate::state::World;
 /// Affinity rules of all services, by owner and by target.
 #[derive(Debug, Default)]
 pub(crate) struct Affinities {
-    of: BTreeMap<String, Vec<Affinity>>,
+    of: BTreeMap<ServiceId, Vec<Affinity>>,
     /// Ids of the services whose rules name a service, by that service's lower-case name.
-    about: BTreeMap<String, BTreeSet<String>>,
+    about: BTreeMap<String, BTreeSet<ServiceId>>,
 }
 
 /// Affinity rule with the current locations of the other service's tasks.
@@ -57,7 +58,7 @@ impl Affinities {
     /// Updates the rules of a service. Returns the services that may fit
     /// on more nodes since: those that a removed rule kept away and, if
     /// the service was removed, those whose rules may have named it.
-    pub(crate) fn sync(&mut self, world: &World, service_id: &str) -> BTreeSet<String> {
+    pub(crate) fn sync(&mut self, world: &World, service_id: &str) -> BTreeSet<ServiceId> {
         let service = world.service(service_id);
         let placement = service.and_then(|s| current_placement(s));
         let rules = placement.map(|p| p.affinities.clone()).unwrap_or_default();
@@ -65,9 +66,9 @@ impl Affinities {
         let ended = old
             .iter()
             .filter(|r| is_mutual_anti_affinity(r) && !rules.contains(r));
-        let mut freed: BTreeSet<String> = ended
+        let mut freed: BTreeSet<ServiceId> = ended
             .filter_map(|rule| world.service_named(&rule.service))
-            .map(|s| s.id().to_owned())
+            .map(|s| ServiceId::from(s.id()))
             .collect();
         if service.is_none() {
             freed.extend(self.of.keys().cloned());
@@ -83,10 +84,10 @@ impl Affinities {
         }
         for new in &rules {
             let ids = self.about.entry(new.service.to_lowercase()).or_default();
-            ids.insert(service_id.to_owned());
+            ids.insert(service_id.into());
         }
         if !rules.is_empty() {
-            self.of.insert(service_id.to_owned(), rules);
+            self.of.insert(service_id.into(), rules);
         }
         freed
     }
@@ -98,16 +99,16 @@ impl Affinities {
 
     /// Returns the services whose rules name this one,
     /// and those whose tasks its own rules keep away.
-    pub fn affected_services(&self, world: &World, service_id: &str) -> Vec<String> {
+    pub fn affected_services(&self, world: &World, service_id: &str) -> Vec<ServiceId> {
         let Some(service) = world.service(service_id) else {
             return Vec::new();
         };
         let about = self.about.get(&service.name().to_lowercase());
-        let mut ids: Vec<String> = about.into_iter().flatten().cloned().collect();
+        let mut ids: Vec<ServiceId> = about.into_iter().flatten().cloned().collect();
         let own = self.of.get(service_id).into_iter().flatten();
         let others = own.filter(|rule| is_mutual_anti_affinity(rule));
         let others = others.filter_map(|rule| world.service_named(&rule.service));
-        ids.extend(others.map(|s| s.id().to_owned()));
+        ids.extend(others.map(|s| ServiceId::from(s.id())));
         ids
     }
 
@@ -125,7 +126,7 @@ impl Affinities {
                 .collect()
         };
         let mut rules = Vec::new();
-        for rule in self.of.get(&wants.service_id).into_iter().flatten() {
+        for rule in self.of.get(wants.service_id.as_str()).into_iter().flatten() {
             let target = world.service_named(&rule.service).map(|s| s.id());
             let topology = TopologyLabel::parse(&rule.topology);
             let how = if rule.away { "away from" } else { "near" };

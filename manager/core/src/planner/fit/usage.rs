@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{GenericResource, Node, PortConfig, PortMode, Task, TaskState};
 
@@ -57,7 +58,7 @@ pub(crate) struct ServiceSpread {
 }
 
 /// Failure times of one template's tasks, by node and task.
-pub(crate) type Failures = BTreeMap<String, BTreeMap<String, Nanos>>;
+pub(crate) type Failures = BTreeMap<NodeId, BTreeMap<TaskId, Nanos>>;
 
 /// Resource usage of all nodes, and recent failures.
 #[derive(Debug, Default)]
@@ -77,7 +78,7 @@ pub(crate) struct Usage {
     pub(crate) touched: Vec<usize>,
     /// Services whose tasks came or went since the scheduler last
     /// took this set; recorded only while `watch_services` is set.
-    pub(crate) moved: BTreeSet<String>,
+    pub(crate) moved: BTreeSet<ServiceId>,
     /// Nodes with tasks that were told to stop and have not yet.
     pub(crate) stopping: BTreeSet<usize>,
     pub(crate) watch_services: bool,
@@ -288,10 +289,10 @@ impl Usage {
         }
         let key = (task.service_id.as_str().into(), task.template_version);
         let by_node = self.failures.entry(key).or_default();
-        let times = by_node.entry(task.node_id.clone()).or_default();
+        let times = by_node.entry(NodeId::from(&task.node_id)).or_default();
         times.retain(|_, at| *at > since);
         if times.len() < FAILURES_MAX {
-            times.insert(task.id().to_owned(), at);
+            times.insert(task.id().into(), at);
         }
     }
 
@@ -309,7 +310,7 @@ impl Usage {
             self.touched.push(number);
             self.adjust_spread(&claim.service, number, sign);
             if self.watch_services {
-                self.moved.insert(claim.service.to_string());
+                self.moved.insert(ServiceId::from(&*claim.service));
             }
         }
         number

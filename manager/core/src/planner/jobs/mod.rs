@@ -59,7 +59,7 @@ impl Planner {
         }
         for iteration in job::active_runs(service) {
             if draft.is_full() {
-                self.dirty.services.insert(service.id().to_owned());
+                self.dirty.services.insert(service.id().into());
                 return;
             }
             let runs = self.jobs.get(service.id());
@@ -98,7 +98,7 @@ impl Planner {
         let next = service.schedule_status.as_ref().map_or(0, |s| s.next_at_ns);
         if next > 0 && !service.is_stopped() {
             self.dirty
-                .set_timer(next, TimerTarget::Service(service.id().to_owned()));
+                .set_timer(next, TimerTarget::Service(service.id().into()));
         }
         false
     }
@@ -117,7 +117,7 @@ impl Planner {
             .take(usize::try_from(room).unwrap_or(usize::MAX));
         for key in free.collect::<Vec<_>>() {
             if draft.is_full() {
-                self.dirty.services.insert(service.id().to_owned());
+                self.dirty.services.insert(service.id().into());
                 return;
             }
             self.create_task(draft, service, &key, NewTask::for_run(service, iteration));

@@ -191,9 +191,9 @@ impl Planner {
             .iter()
             .map(|(iteration, tasks)| (*iteration, standing(iteration, tasks)))
             .collect();
-        let runs = self.jobs.entry(service.id().to_owned()).or_default();
+        let runs = self.jobs.entry(service.id().into()).or_default();
         if runs.set_slot_states(key, standings) {
-            self.dirty.services.insert(service.id().to_owned());
+            self.dirty.services.insert(service.id().into());
         }
     }
 }

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::id::ServiceId;
+
 use crate::state::SlotKey;
 
 /// State of a slot in one job run.
@@ -73,7 +75,7 @@ pub(in crate::planner) struct JobRuns {
 }
 
 /// Runs of all jobs, by service id.
-pub(in crate::planner) type RunsByJob = BTreeMap<String, JobRuns>;
+pub(in crate::planner) type RunsByJob = BTreeMap<ServiceId, JobRuns>;
 
 impl JobRuns {
     /// Sets the state of a slot in each job run. Returns whether anything changed.

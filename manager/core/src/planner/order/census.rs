@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use skep_proto::id::TaskId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
@@ -50,7 +51,7 @@ fn service_epoch(service: Option<&Arc<Service>>) -> (bool, i64) {
 /// Task counts of one service.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TaskCensus {
-    marks: BTreeMap<String, TaskContribution>,
+    marks: BTreeMap<TaskId, TaskContribution>,
     /// Whether the service was stopped when it was counted, and from when its records count.
     life: (bool, i64),
     pub live: usize,
@@ -59,8 +60,8 @@ pub(super) struct TaskCensus {
     pub complete: usize,
     pub placed: usize,
     /// Waiting tasks, and since when each waits.
-    waiting: BTreeMap<String, Nanos>,
-    by_age: BTreeSet<(Nanos, String)>,
+    waiting: BTreeMap<TaskId, Nanos>,
+    by_age: BTreeSet<(Nanos, TaskId)>,
 }
 
 impl TaskCensus {
@@ -88,7 +89,7 @@ impl TaskCensus {
         let new = task.map(|task| TaskContribution::for_task(service.map(|s| &**s), task));
         self.set_waiting(id, task.filter(|_| new.is_some_and(|n| n.waiting)));
         let old = match new {
-            Some(new) => self.marks.insert(id.to_owned(), new),
+            Some(new) => self.marks.insert(id.into(), new),
             None => self.marks.remove(id),
         };
         if old == new {
@@ -100,7 +101,7 @@ impl TaskCensus {
     }
 
     /// Returns the ids of all waiting tasks.
-    pub fn waiting_tasks(&self) -> impl Iterator<Item = &String> {
+    pub fn waiting_tasks(&self) -> impl Iterator<Item = &TaskId> {
         self.waiting.keys()
     }
 
@@ -109,7 +110,7 @@ impl TaskCensus {
     }
 
     /// Returns the task that has waited longest, and since when.
-    pub fn oldest_waiting(&self) -> Option<&(Nanos, String)> {
+    pub fn oldest_waiting(&self) -> Option<&(Nanos, TaskId)> {
         self.by_age.first()
     }
 
@@ -119,17 +120,17 @@ impl TaskCensus {
         let since = |t: &Task| t.status.as_ref().map_or(Nanos::MAX, |s| s.applied_at_ns);
         let since = task.map(since);
         let before = match since {
-            Some(since) => self.waiting.insert(id.to_owned(), since),
+            Some(since) => self.waiting.insert(id.into(), since),
             None => self.waiting.remove(id),
         };
         if before == since {
             return;
         }
         if let Some(before) = before {
-            self.by_age.remove(&(before, id.to_owned()));
+            self.by_age.remove(&(before, TaskId::from(id)));
         }
         if let Some(since) = since {
-            self.by_age.insert((since, id.to_owned()));
+            self.by_age.insert((since, id.into()));
         }
     }
 

@@ -8,6 +8,7 @@ mod census;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::id::{ServiceId, TaskId};
 use skep_proto::names::Words;
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Condition, Dependency, Service, Task, TaskState};
@@ -39,23 +40,23 @@ struct DependencyGate {
     /// Status message last set on the waiting tasks; empty if none.
     message: String,
     /// Tasks that may not have the current status message yet.
-    unheard: BTreeSet<String>,
+    unheard: BTreeSet<TaskId>,
 }
 
 /// Dependencies between services, and the gates that enforce them.
 #[derive(Debug, Default)]
 pub(super) struct StartOrder {
-    gates: BTreeMap<String, DependencyGate>,
+    gates: BTreeMap<ServiceId, DependencyGate>,
     /// Ids of the services that depend on a service, by its name.
-    waiters: BTreeMap<String, BTreeSet<String>>,
+    waiters: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Task counts of services with dependencies, and of these dependencies.
-    census: BTreeMap<String, TaskCensus>,
+    census: BTreeMap<ServiceId, TaskCensus>,
     /// Lower-case names of the services in `census`.
-    names: BTreeMap<String, String>,
+    names: BTreeMap<ServiceId, String>,
     /// Service of each task counted in `census`.
-    homes: BTreeMap<String, String>,
+    homes: BTreeMap<TaskId, ServiceId>,
     /// Services whose dependencies have to be checked again.
-    dirty: BTreeSet<String>,
+    dirty: BTreeSet<ServiceId>,
     /// Number of tasks that gates evaluated; tests compare it with the number of changes.
     #[cfg(test)]
     pub looks: usize,
@@ -64,7 +65,7 @@ pub(super) struct StartOrder {
 impl StartOrder {
     /// Handles a service that was created, changed or removed. Returns the tasks
     /// that need not wait any more, because the service has no dependencies left.
-    pub fn handle_service_change(&mut self, world: &World, service_id: &str) -> BTreeSet<String> {
+    pub fn handle_service_change(&mut self, world: &World, service_id: &str) -> BTreeSet<TaskId> {
         let mut freed = BTreeSet::new();
         let service = world.service(service_id);
         let name = service.map(|s| s.name().to_lowercase());
@@ -79,14 +80,14 @@ impl StartOrder {
         if !on.is_empty() {
             for name in &on {
                 let waiters = self.waiters.entry(name.clone()).or_default();
-                waiters.insert(service_id.to_owned());
+                waiters.insert(service_id.into());
                 if let Some(service) = world.service_named(name) {
                     self.ensure_census(world, service.id(), name);
                 }
             }
-            let gate = self.gates.entry(service_id.to_owned()).or_default();
+            let gate = self.gates.entry(service_id.into()).or_default();
             gate.on = on;
-            self.dirty.insert(service_id.to_owned());
+            self.dirty.insert(service_id.into());
         }
         match name {
             Some(name) => {
@@ -118,9 +119,9 @@ impl StartOrder {
             let census = TaskCensus::new(world, service_id);
             let ids = world.tasks_of_service(service_id).map(|t| t.id());
             self.homes
-                .extend(ids.map(|id| (id.to_owned(), service_id.to_owned())));
-            self.census.insert(service_id.to_owned(), census);
-            self.names.insert(service_id.to_owned(), name.to_owned());
+                .extend(ids.map(|id| (TaskId::from(id), ServiceId::from(service_id))));
+            self.census.insert(service_id.into(), census);
+            self.names.insert(service_id.into(), name.to_owned());
         }
     }
 
@@ -153,10 +154,10 @@ impl StartOrder {
             return false;
         }
         let home = match task {
-            Some(task) if self.census.contains_key(&task.service_id) => {
-                self.homes
-                    .insert(task_id.to_owned(), task.service_id.clone());
-                Some(task.service_id.clone())
+            Some(task) if self.census.contains_key(task.service_id.as_str()) => {
+                let service_id = ServiceId::from(&task.service_id);
+                self.homes.insert(task_id.into(), service_id.clone());
+                Some(service_id)
             }
             Some(_) => None,
             None => self.homes.remove(task_id),
@@ -168,7 +169,7 @@ impl StartOrder {
             return false;
         };
         if waits {
-            gate.unheard.insert(task_id.to_owned())
+            gate.unheard.insert(task_id.into())
         } else {
             gate.unheard.remove(task_id)
         };
@@ -182,7 +183,7 @@ impl StartOrder {
         service_id: &str,
         open: bool,
         message: &str,
-    ) -> (Vec<String>, bool) {
+    ) -> (Vec<TaskId>, bool) {
         let (Some(gate), Some(census)) =
             (self.gates.get_mut(service_id), self.census.get(service_id))
         else {
@@ -192,7 +193,7 @@ impl StartOrder {
         message.clone_into(&mut gate.message);
         gate.open = open;
         let unheard = std::mem::take(&mut gate.unheard);
-        let listeners: Vec<String> = if news {
+        let listeners: Vec<TaskId> = if news {
             census.waiting_tasks().cloned().collect()
         } else {
             let ids = unheard.into_iter();
@@ -227,11 +228,11 @@ impl StartOrder {
     /// Marks a service, if it has dependencies, to have them and their timeouts checked again.
     fn mark_gate(&mut self, service_id: &str) {
         if self.gates.contains_key(service_id) {
-            self.dirty.insert(service_id.to_owned());
+            self.dirty.insert(service_id.into());
         }
     }
 
-    fn oldest_waiting(&self, service_id: &str) -> Option<&(Nanos, String)> {
+    fn oldest_waiting(&self, service_id: &str) -> Option<&(Nanos, TaskId)> {
         self.census.get(service_id)?.oldest_waiting()
     }
 
@@ -351,7 +352,7 @@ impl Planner {
     /// Updates the start order after a service was created, changed or removed.
     pub(super) fn update_start_order(&mut self, draft: &mut Draft, service_id: &str) {
         self.dirty
-            .cancel_timer(&TimerTarget::Gate(service_id.to_owned()));
+            .cancel_timer(&TimerTarget::Gate(service_id.into()));
         for id in self.order.handle_service_change(&draft.world, service_id) {
             if let Some(task) = draft.world.task(&id).cloned()
                 && dependency_wait_message(&task).is_some()
@@ -392,7 +393,7 @@ impl Planner {
             let at: Nanos = since.saturating_add(first.timeout_ns);
             if at > draft.now {
                 self.dirty
-                    .set_timer(at, TimerTarget::Gate(service_id.to_owned()));
+                    .set_timer(at, TimerTarget::Gate(service_id.into()));
                 return;
             }
             let mut status = new_status(TaskState::Failed, GAVE_UP, draft.now);

@@ -4,6 +4,7 @@
 //! The cool-down is computed from the replicated state, and counts from when a node last came or
 //! went, or the service last got a task.
 
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Service;
 
@@ -31,7 +32,7 @@ impl Planner {
     /// Marks every service's tasks as possibly unevenly spread, after a node came, went or changed.
     pub(in crate::planner) fn mark_all_for_rebalance(&mut self, draft: &Draft) {
         if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
-            let ids = || draft.world.services().map(|s| s.id().to_owned());
+            let ids = || draft.world.services().map(|s| ServiceId::from(s.id()));
             self.uneven.extend(ids());
             self.dirty.services.extend(ids());
         }
@@ -74,13 +75,13 @@ impl Planner {
         let cool_down = cool_down.unwrap_or(REBALANCE_COOL_DOWN_NS_DEFAULT).max(0);
         let due = last_change(&draft.world, service).saturating_add(cool_down);
         if due > draft.now {
-            let id = service.id().to_owned();
+            let id = ServiceId::from(service.id());
             self.dirty.set_timer(due, TimerTarget::Service(id));
             return;
         }
         let found = moves(&draft.world, service, config.max_moves.max(1), draft.now);
         if found.is_empty() {
-            self.crowded.insert(service.id().to_owned());
+            self.crowded.insert(service.id().into());
         }
         for one in found {
             self.observe(&draft.patch_task(mark(service, &one, draft.now)));

@@ -265,7 +265,7 @@ impl Planner {
             Ok(Some(node)) => node,
             Ok(None) => return,
             Err(verdict) => {
-                let promised = self.withdraw_reservations(&ReservationOwner::Task(id.to_owned()));
+                let promised = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
                 self.record_verdict(draft, &[task], &verdict);
                 return self.release_nodes(promised);
             }
@@ -279,11 +279,11 @@ impl Planner {
             short.map(|(_, verdict)| verdict)
         });
         if let Some(verdict) = verdict {
-            self.addresses.waiting_tasks.insert(id.to_owned());
+            self.addresses.waiting_tasks.insert(id.into());
             self.record_verdict(draft, &[task], &verdict);
             return;
         }
-        let promised = self.withdraw_reservations(&ReservationOwner::Task(id.to_owned()));
+        let promised = self.withdraw_reservations(&ReservationOwner::Task(id.into()));
         let number = self.usage.assign_number(node.id());
         match self.check_fit(&wants, number) {
             Ok(()) => self.assign(draft, &task, &node, number, &wants),

@@ -151,7 +151,7 @@ impl Planner {
         }
         let promise = NodeReservation {
             priority: wants.priority,
-            owner: ReservationOwner::Task(task.id().to_owned()),
+            owner: ReservationOwner::Task(task.id().into()),
         };
         self.reservations.insert(number, promise);
     }
@@ -174,7 +174,7 @@ impl Planner {
             ..victim.status.clone().unwrap_or_default()
         };
         self.patch_task(draft, victim.id(), |patch| patch.status = Some(status));
-        self.dirty.preempted.insert(victim.id().to_owned());
+        self.dirty.preempted.insert(victim.id().into());
         self.stop_task(draft, victim, TaskState::Shutdown, Because::Preempted);
     }
 }

@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Service, Task, TaskState};
 
@@ -18,14 +19,14 @@ pub(in crate::planner) type TaskGroup = (Id, u64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::planner) enum ReservationOwner {
     Group(TaskGroup),
-    Task(String),
+    Task(TaskId),
 }
 
 /// Position of a waiting task in the queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum QueuePosition {
     Group(TaskGroup, u64),
-    Node(String),
+    Node(NodeId),
 }
 
 /// Tasks that wait for a node.
@@ -35,9 +36,9 @@ pub(in crate::planner) struct PendingQueue {
     pub(super) groups: BTreeMap<TaskGroup, BTreeSet<(u64, Id)>>,
     /// Tasks that may run on one node only, by that node. Under "" are those that are placed one by one
     /// because their volumes rule out some nodes, or all.
-    pub(super) pinned: BTreeMap<String, BTreeSet<String>>,
+    pub(super) pinned: BTreeMap<NodeId, BTreeSet<TaskId>>,
     pub(super) dirty_groups: BTreeSet<TaskGroup>,
-    pub(super) dirty_pinned: BTreeSet<String>,
+    pub(super) dirty_pinned: BTreeSet<TaskId>,
     /// Task groups that fit nowhere; the reason is recorded at the end of the decision.
     pub(in crate::planner) unplaced: BTreeSet<TaskGroup>,
     /// Task groups that fit nowhere, and may get room where tasks of a lower priority stop: those of the
@@ -46,9 +47,9 @@ pub(in crate::planner) struct PendingQueue {
     /// Nodes that the verdict of each group counts as kept for tasks of a higher priority.
     pub(super) kept: BTreeMap<TaskGroup, BTreeSet<usize>>,
     /// Priorities of services, except those with the default of 0.
-    pub(super) prioritised: BTreeMap<String, i32>,
+    pub(super) prioritised: BTreeMap<ServiceId, i32>,
     /// Index of `prioritised` by priority.
-    by_priority: BTreeSet<(i32, String)>,
+    by_priority: BTreeSet<(i32, ServiceId)>,
     places: ById<QueuePosition>,
 }
 
@@ -90,8 +91,8 @@ impl PendingQueue {
             }
             Some(QueuePosition::Node(node)) => {
                 let tasks = self.pinned.entry(node.clone()).or_default();
-                tasks.insert(id.to_string());
-                self.dirty_pinned.insert(id.to_string());
+                tasks.insert(TaskId::from(&**id));
+                self.dirty_pinned.insert(TaskId::from(&**id));
             }
             None => return,
         }
@@ -110,7 +111,7 @@ impl PendingQueue {
     /// Marks a pinned task for another placement attempt, if it still waits.
     pub(in crate::planner) fn retry_task(&mut self, id: &str) {
         if matches!(self.places.get(&id.into()), Some(QueuePosition::Node(_))) {
-            self.dirty_pinned.insert(id.to_owned());
+            self.dirty_pinned.insert(id.into());
         }
     }
 
@@ -171,13 +172,14 @@ impl PendingQueue {
         let after = world.service(service_id).map_or(0, |s| priority(s));
         let before = match after {
             0 => self.prioritised.remove(service_id),
-            _ => self.prioritised.insert(service_id.to_owned(), after),
+            _ => self.prioritised.insert(service_id.into(), after),
         };
         if let Some(before) = before {
-            self.by_priority.remove(&(before, service_id.to_owned()));
+            self.by_priority
+                .remove(&(before, ServiceId::from(service_id)));
         }
         if after != 0 {
-            self.by_priority.insert((after, service_id.to_owned()));
+            self.by_priority.insert((after, service_id.into()));
         }
         if after < before.unwrap_or(0) {
             // Because its priority is lower now, its tasks may be preempted by others.
@@ -209,9 +211,9 @@ fn queue_position(world: &World, task: &Task) -> Option<QueuePosition> {
         return None;
     }
     Some(match allowed_nodes(world, task) {
-        AllowedNodes::On(node) => QueuePosition::Node(node),
+        AllowedNodes::On(node) => QueuePosition::Node(node.into()),
         AllowedNodes::Avoiding(_) | AllowedNodes::Nowhere { .. } => {
-            QueuePosition::Node(String::new())
+            QueuePosition::Node(NodeId::default())
         }
         AllowedNodes::Anywhere => {
             let group = (task.service_id.as_str().into(), task.template_version);

@@ -73,7 +73,7 @@ impl Planner {
         }
         if let Some(at) = progress.wake_at(draft.now) {
             self.dirty
-                .set_timer(at, TimerTarget::Service(service.id().to_owned()));
+                .set_timer(at, TimerTarget::Service(service.id().into()));
         }
         true
     }

@@ -41,7 +41,7 @@ pub(in crate::planner) fn count_failure(
     if !made_by_it || !is_first || !soon || task.state() == TaskState::Shutdown {
         return;
     }
-    let counted = draft.failures.entry(service.id().to_owned());
+    let counted = draft.failures.entry(service.id().into());
     let counted = counted.or_insert_with(|| UpdateFailures {
         count: 0,
         first: describe_end(task),
@@ -122,7 +122,7 @@ impl Planner {
             (false, _, _) => (State::Paused, "update paused"),
         };
         if !back && !self.restore_previous_template(draft, service) {
-            self.dirty.services.insert(service.id().to_owned());
+            self.dirty.services.insert(service.id().into());
             return true;
         }
         let status = UpdateStatus {

@@ -93,7 +93,7 @@ impl Planner {
             .collect();
         for key in &next {
             if draft.is_full() {
-                self.dirty.services.insert(service.id().to_owned());
+                self.dirty.services.insert(service.id().into());
                 return;
             }
             self.update_slot(draft, service, key, config.order());
@@ -102,7 +102,7 @@ impl Planner {
             && let Some(at) = progress.wake_at(draft.now)
         {
             self.dirty
-                .set_timer(at, TimerTarget::Service(service.id().to_owned()));
+                .set_timer(at, TimerTarget::Service(service.id().into()));
         }
     }
 

@@ -18,6 +18,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 
+use skep_proto::id::{NodeId, ServiceId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Change, Kind, SwarmVolume, Task};
 
@@ -51,7 +52,7 @@ impl Planner {
         let relocated = std::mem::take(&mut self.dirty.relocated);
         if !relocated.is_empty() {
             // Global services run where their data is.
-            let follows = |id: &&String| {
+            let follows = |id: &&ServiceId| {
                 let service = draft.world.service(id);
                 service.is_some_and(|s| {
                     current_volumes(s, 0).any(|(name, _)| relocated.contains(&name))
@@ -148,7 +149,7 @@ impl Planner {
         if self.queue.has_pinned() {
             self.dirty
                 .filled
-                .extend([node_id.to_owned(), String::new()]);
+                .extend([NodeId::from(node_id), NodeId::default()]);
         }
         self.dirty.targets = true;
         self.dirty.mark_volumes(task);
