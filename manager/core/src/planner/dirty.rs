@@ -3,9 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, NodeState, Service, Task, TaskState};
 
+use super::hold::{changed_slots, held_slots};
+use super::lookup::applied_at;
 use super::settings::{history_limit, is_absent, rebalance_settings, removal_timeout};
 use crate::state::service::{is_singleton, sleep};
 use crate::state::volume::{current_node_id, reported_changes, same_except_volumes};
@@ -15,10 +18,10 @@ use crate::state::{Applied, Changed, Id, Nanos, SlotKey, World, backup, update_p
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TimerTarget {
     Slot(SlotKey),
-    Service(String),
-    Node(String),
+    Service(ServiceId),
+    Node(NodeId),
     /// Service with a task whose dependency timeout may be over.
-    Gate(String),
+    Gate(ServiceId),
     Volume(String),
     /// Workers that are down and may be gone for good.
     Absent,
@@ -28,12 +31,12 @@ pub(super) enum TimerTarget {
 #[derive(Debug, Default)]
 pub(super) struct DirtySet {
     /// Nodes whose tasks may have to move.
-    pub nodes: BTreeSet<String>,
+    pub nodes: BTreeSet<NodeId>,
     /// Services whose slots are all re-evaluated.
-    pub changed_services: BTreeSet<String>,
+    pub changed_services: BTreeSet<ServiceId>,
     pub slots: BTreeSet<SlotKey>,
     /// Services whose scaling or rolling update may continue.
-    pub services: BTreeSet<String>,
+    pub services: BTreeSet<ServiceId>,
     /// Tasks whose resource usage, or place in the queue, may have changed.
     pub tasks: BTreeSet<Id>,
     /// Volumes whose records or moves may have to change.
@@ -44,52 +47,45 @@ pub(super) struct DirtySet {
     /// Volumes whose current copy is on another node than before, or on none.
     pub relocated: BTreeSet<String>,
     /// Nodes that have got a task, and so may refuse waiting ones for another reason.
-    pub filled: BTreeSet<String>,
+    pub filled: BTreeSet<NodeId>,
     /// Whether moves that found no target may find one now.
     pub targets: bool,
     /// Nodes that may accept tasks which they refused before.
-    pub placing: BTreeSet<String>,
+    pub placing: BTreeSet<NodeId>,
     /// Nodes that were down and are back.
-    pub returned: BTreeSet<String>,
+    pub returned: BTreeSet<NodeId>,
     /// Services with tasks whose dependency timeout may be over.
-    pub gates: BTreeSet<String>,
+    pub gates: BTreeSet<ServiceId>,
     /// Tasks that no longer fit the node they are on.
-    pub unfit: BTreeSet<String>,
+    pub unfit: BTreeSet<TaskId>,
     /// Whether an address may have been released, or a removed network may be unused.
     pub addresses_released: bool,
     /// Whether workers that are down may be gone for good.
     pub absent: bool,
+    /// Whether every service is to be re-evaluated, because a setting of the swarm changed.
+    pub all: bool,
     /// Tasks that were preempted by one of a higher priority.
-    pub preempted: BTreeSet<String>,
+    pub preempted: BTreeSet<TaskId>,
     /// Start time of each task that ended while it was running.
-    pub ran_since: BTreeMap<String, Nanos>,
+    pub ran_since: BTreeMap<TaskId, Nanos>,
     timers: BTreeSet<(Nanos, TimerTarget)>,
     due: BTreeMap<TimerTarget, Nanos>,
-    all: bool,
 }
 
 impl DirtySet {
     /// Marks every object for re-evaluation, for a new leader.
     pub fn all_dirty(world: &World) -> Self {
+        let down = world.nodes().filter(|n| n.state() == NodeState::Down);
         let mut dirty = Self {
+            nodes: down.map(|n| n.id().into()).collect(),
+            placing: world.nodes().map(|n| n.id().into()).collect(),
+            changed_services: world.services().map(|s| s.id().into()).collect(),
+            slots: world.services().flat_map(|s| held_slots(s)).collect(),
+            volumes: world.volumes().map(|v| v.name.clone()).collect(),
             addresses_released: true,
             absent: true,
             ..Self::default()
         };
-        let down = world.nodes().filter(|n| n.state() == NodeState::Down);
-        dirty.nodes.extend(down.map(|n| n.id().to_owned()));
-        dirty
-            .placing
-            .extend(world.nodes().map(|n| n.id().to_owned()));
-        dirty
-            .changed_services
-            .extend(world.services().map(|s| s.id().to_owned()));
-        for service in world.services() {
-            dirty.slots.extend(super::hold::held_slots(service));
-        }
-        dirty
-            .volumes
-            .extend(world.volumes().map(|v| v.name.clone()));
         for task in world.tasks() {
             dirty.mark_volumes(task);
             dirty.tasks.insert(task.id().into());
@@ -155,19 +151,18 @@ impl DirtySet {
         let reported = reported_changes(before, after);
         self.touched
             .extend(reported.map(|name| (name.to_owned(), String::new())));
-        let same = match (before, after) {
-            (Some(b), Some(a)) => placement_inputs_unchanged(b, a),
-            _ => false,
-        };
-        if same {
+        if before
+            .zip(after)
+            .is_some_and(|(b, a)| placement_inputs_unchanged(b, a))
+        {
             return;
         }
         self.targets = true;
-        self.nodes.insert(node.id().to_owned());
-        self.placing.insert(node.id().to_owned());
+        self.nodes.insert(node.id().into());
+        self.placing.insert(node.id().into());
         let was_down = before.is_some_and(|n| n.state() == NodeState::Down);
         if was_down && after.is_some_and(|n| n.state() == NodeState::Ready) {
-            self.returned.insert(node.id().to_owned());
+            self.returned.insert(node.id().into());
         }
     }
 
@@ -180,7 +175,7 @@ impl DirtySet {
             !before.virtual_addresses.is_empty() && before.virtual_addresses != now
         });
         if let (Some(before), Some(after)) = (before, after) {
-            self.slots.extend(super::hold::changed_slots(before, after));
+            self.slots.extend(changed_slots(before, after));
         }
         let began = update_phase::started_at;
         let task = |s: &'_ Service| s.spec.as_ref().map(|spec| spec.task.clone());
@@ -190,21 +185,18 @@ impl DirtySet {
             let order = spec.update.as_ref().map(|u| u.order);
             Some((spec.disconnect, spec.max_unavailable, order))
         };
-        let same = match (before, after) {
-            (Some(b), Some(a)) => {
-                b.template_version == a.template_version
-                    && began(b) == began(a)
-                    && (b.spec == a.spec || (task(b) == task(a) && moves(b) == moves(a)))
-                    && slot_settings_unchanged(b, a)
-                    && homes_unchanged(b, a)
-            }
-            _ => false,
-        };
+        let same = before.zip(after).is_some_and(|(b, a)| {
+            b.template_version == a.template_version
+                && began(b) == began(a)
+                && (b.spec == a.spec || (task(b) == task(a) && moves(b) == moves(a)))
+                && slot_settings_unchanged(b, a)
+                && homes_unchanged(b, a)
+        });
         if !same {
-            self.changed_services.insert(service.id().to_owned());
+            self.changed_services.insert(service.id().into());
             self.targets = true;
         }
-        self.services.insert(service.id().to_owned());
+        self.services.insert(service.id().into());
     }
 
     fn observe_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
@@ -222,8 +214,7 @@ impl DirtySet {
             && before.state() == TaskState::Running
             && after.is_terminal()
         {
-            let since = before.status.as_ref().map_or(0, |s| s.applied_at_ns);
-            self.ran_since.insert(after.id().to_owned(), since);
+            self.ran_since.insert(after.id().into(), applied_at(before));
         }
     }
 
@@ -256,42 +247,23 @@ impl DirtySet {
 
     /// Marks every object for re-evaluation whose timer is due.
     pub fn fire_timers(&mut self, now: Nanos) {
-        while let Some((at, _)) = self.timers.first()
-            && *at <= now
+        while self.next_timer().is_some_and(|at| at <= now)
+            && let Some((_, what)) = self.timers.pop_first()
         {
-            let what = self.timers.pop_first().map(|(_, what)| what);
-            if let Some(what) = &what {
-                self.due.remove(what);
-            }
+            self.due.remove(&what);
             match what {
-                Some(TimerTarget::Slot(key)) => {
-                    self.slots.insert(key);
-                }
-                Some(TimerTarget::Service(id)) => {
-                    self.services.insert(id);
-                }
-                Some(TimerTarget::Node(id)) => {
-                    self.nodes.insert(id);
-                }
-                Some(TimerTarget::Gate(id)) => {
-                    self.gates.insert(id);
-                }
-                Some(TimerTarget::Volume(name)) => {
-                    self.volumes.insert(name);
-                }
-                Some(TimerTarget::Absent) => self.absent = true,
-                None => break,
+                TimerTarget::Slot(key) => drop(self.slots.insert(key)),
+                TimerTarget::Service(id) => drop(self.services.insert(id)),
+                TimerTarget::Node(id) => drop(self.nodes.insert(id)),
+                TimerTarget::Gate(id) => drop(self.gates.insert(id)),
+                TimerTarget::Volume(name) => drop(self.volumes.insert(name)),
+                TimerTarget::Absent => self.absent = true,
             }
         }
     }
 
     pub fn next_timer(&self) -> Option<Nanos> {
         self.timers.first().map(|(at, _)| *at)
-    }
-
-    /// Returns whether every object is to be re-evaluated, and resets that.
-    pub fn take_all(&mut self) -> bool {
-        std::mem::take(&mut self.all)
     }
 
     /// Clears the marks that are only valid for the current decision.
@@ -326,10 +298,8 @@ fn slot_settings_unchanged(before: &Service, after: &Service) -> bool {
 fn homes_unchanged(before: &Service, after: &Service) -> bool {
     // Both lists are in the order of the slots.
     let mut after = after.homes.iter();
-    before
-        .homes
-        .iter()
-        .all(|home| after.any(|kept| kept == home))
+    let mut before = before.homes.iter();
+    before.all(|home| after.any(|kept| kept == home))
 }
 
 /// Whether everything that placed or waiting tasks depend on is unchanged.

@@ -30,6 +30,7 @@ pub(crate) mod foresee;
 mod hold;
 pub(crate) mod home;
 pub(crate) mod jobs;
+pub(crate) mod lookup;
 mod orchestrate;
 pub(crate) mod order;
 mod propagate;
@@ -60,6 +61,7 @@ pub(crate) mod volumes;
 
 use std::collections::BTreeSet;
 
+use skep_proto::id::ServiceId;
 use skep_proto::v1::Change;
 
 use crate::state::{Applied, ById, Nanos, World};
@@ -84,7 +86,7 @@ pub use reason::{Because, Reason};
 pub const CHANGES_MAX: usize = 4_000;
 
 /// Decision state of the leader: dirty marks, and indexes that save searching the replicated state.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Planner {
     dirty: DirtySet,
     slot_indexes: SlotIndexes,
@@ -97,13 +99,13 @@ pub struct Planner {
     /// Cached placement requirements of each service's tasks.
     wants: ById<Vec<CachedRequirements>>,
     /// Ids of the global services.
-    globals: BTreeSet<String>,
+    globals: BTreeSet<ServiceId>,
     jobs: RunsByJob,
     order: StartOrder,
     /// Services whose tasks may be unevenly spread; tracked only while rebalancing is on.
-    uneven: BTreeSet<String>,
+    uneven: BTreeSet<ServiceId>,
     /// Subset of `uneven` whose moves found no node with room; retried when resources are freed.
-    crowded: BTreeSet<String>,
+    crowded: BTreeSet<ServiceId>,
     /// Volumes that have to leave their nodes and are not moving yet.
     misplaced: BTreeSet<String>,
 }
@@ -124,20 +126,7 @@ impl Planner {
     pub fn new(world: &World) -> Self {
         Self {
             dirty: DirtySet::all_dirty(world),
-            slot_indexes: SlotIndexes::default(),
-            usage: Usage::default(),
-            queue: PendingQueue::default(),
-            nodes: NodeIndex::default(),
-            affinities: Affinities::default(),
-            reservations: NodeReservations::default(),
-            addresses: AddressAllocator::default(),
-            wants: ById::default(),
-            globals: BTreeSet::new(),
-            jobs: RunsByJob::default(),
-            order: StartOrder::default(),
-            uneven: BTreeSet::new(),
-            crowded: BTreeSet::new(),
-            misplaced: BTreeSet::new(),
+            ..Self::default()
         }
     }
 

@@ -14,12 +14,12 @@ impl Planner {
     /// Takes the steps for one service.
     pub(super) fn orchestrate(&mut self, draft: &mut Draft, service_id: &str) {
         self.dirty
-            .cancel_timer(&TimerTarget::Service(service_id.to_owned()));
+            .cancel_timer(&TimerTarget::Service(service_id.into()));
         self.forget_failed_start(draft, service_id);
         let Some(service) = draft.service(service_id) else {
             return;
         };
-        self.order.job_changed(service_id);
+        self.order.mark_dependents_of(service_id);
         if service.is_job() {
             self.orchestrate_job(draft, &service);
         } else if !service.is_global() {
@@ -27,7 +27,7 @@ impl Planner {
         }
         if !self.dirty.slots.is_empty() {
             // The rest follows once all dirty slots are evaluated.
-            self.dirty.services.insert(service_id.to_owned());
+            self.dirty.services.insert(service_id.into());
             return;
         }
         // A job has no rolling update; that of a stopped service waits until it is started.
@@ -66,8 +66,7 @@ impl Planner {
             return;
         };
         let removals = unreferenced(&draft.world, [(service, Some(&trimmed))], None);
-        let applied = draft.put_service(trimmed);
-        self.observe(&applied);
+        self.observe(&draft.put_service(trimmed));
         for removal in removals {
             draft.remove_object(removal);
         }

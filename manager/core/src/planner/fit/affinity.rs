@@ -3,20 +3,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{Affinity, Node, Service};
+use skep_proto::v1::{Affinity, Node};
 
 use super::filter::Requirements;
 use super::label::TopologyLabel;
 use super::usage::Usage;
+use crate::planner::lookup::current_placement;
 use crate::state::World;
 
 /// Affinity rules of all services, by owner and by target.
 #[derive(Debug, Default)]
 pub(crate) struct Affinities {
-    of: BTreeMap<String, Vec<Affinity>>,
+    of: BTreeMap<ServiceId, Vec<Affinity>>,
     /// Ids of the services whose rules name a service, by that service's lower-case name.
-    about: BTreeMap<String, BTreeSet<String>>,
+    about: BTreeMap<String, BTreeSet<ServiceId>>,
 }
 
 /// Affinity rule with the current locations of the other service's tasks.
@@ -56,18 +58,17 @@ impl Affinities {
     /// Updates the rules of a service. Returns the services that may fit
     /// on more nodes since: those that a removed rule kept away and, if
     /// the service was removed, those whose rules may have named it.
-    pub(crate) fn sync(&mut self, world: &World, service_id: &str) -> BTreeSet<String> {
+    pub(crate) fn sync(&mut self, world: &World, service_id: &str) -> BTreeSet<ServiceId> {
         let service = world.service(service_id);
-        let rules = service
-            .map(|s| service_affinities(s).to_vec())
-            .unwrap_or_default();
+        let placement = service.and_then(|s| current_placement(s));
+        let rules = placement.map(|p| p.affinities.clone()).unwrap_or_default();
         let old = self.of.remove(service_id).unwrap_or_default();
         let ended = old
             .iter()
             .filter(|r| is_mutual_anti_affinity(r) && !rules.contains(r));
-        let mut freed: BTreeSet<String> = ended
+        let mut freed: BTreeSet<ServiceId> = ended
             .filter_map(|rule| world.service_named(&rule.service))
-            .map(|s| s.id().to_owned())
+            .map(|s| ServiceId::from(s.id()))
             .collect();
         if service.is_none() {
             freed.extend(self.of.keys().cloned());
@@ -83,10 +84,10 @@ impl Affinities {
         }
         for new in &rules {
             let ids = self.about.entry(new.service.to_lowercase()).or_default();
-            ids.insert(service_id.to_owned());
+            ids.insert(service_id.into());
         }
         if !rules.is_empty() {
-            self.of.insert(service_id.to_owned(), rules);
+            self.of.insert(service_id.into(), rules);
         }
         freed
     }
@@ -98,19 +99,16 @@ impl Affinities {
 
     /// Returns the services whose rules name this one,
     /// and those whose tasks its own rules keep away.
-    pub fn affected_services(&self, world: &World, service_id: &str) -> Vec<String> {
+    pub fn affected_services(&self, world: &World, service_id: &str) -> Vec<ServiceId> {
         let Some(service) = world.service(service_id) else {
             return Vec::new();
         };
         let about = self.about.get(&service.name().to_lowercase());
-        let mut ids: Vec<String> = about.into_iter().flatten().cloned().collect();
+        let mut ids: Vec<ServiceId> = about.into_iter().flatten().cloned().collect();
         let own = self.of.get(service_id).into_iter().flatten();
         let others = own.filter(|rule| is_mutual_anti_affinity(rule));
-        ids.extend(
-            others
-                .filter_map(|rule| world.service_named(&rule.service))
-                .map(|s| s.id().to_owned()),
-        );
+        let others = others.filter_map(|rule| world.service_named(&rule.service));
+        ids.extend(others.map(|s| ServiceId::from(s.id())));
         ids
     }
 
@@ -128,7 +126,7 @@ impl Affinities {
                 .collect()
         };
         let mut rules = Vec::new();
-        for rule in self.of.get(&wants.service_id).into_iter().flatten() {
+        for rule in self.of.get(wants.service_id.as_str()).into_iter().flatten() {
             let target = world.service_named(&rule.service).map(|s| s.id());
             let topology = TopologyLabel::parse(&rule.topology);
             let how = if rule.away { "away from" } else { "near" };
@@ -143,11 +141,8 @@ impl Affinities {
             });
         }
         let about = self.about.get(&wants.service_name.to_lowercase());
-        for id in about
-            .into_iter()
-            .flatten()
-            .filter(|id| **id != wants.service_id)
-        {
+        let others = about.into_iter().flatten();
+        for id in others.filter(|id| **id != wants.service_id) {
             let Some(other) = world.service(id) else {
                 continue;
             };
@@ -157,14 +152,10 @@ impl Affinities {
                     continue;
                 }
                 let topology = TopologyLabel::parse(&rule.topology);
+                let (name, suffix) = (other.name(), topology_suffix(&rule.topology));
                 rules.push(AffinityRule {
-                    text: format!(
-                        "away from {}{}, as {} requires",
-                        other.name(),
-                        topology_suffix(&rule.topology),
-                        other.name()
-                    ),
-                    about: other.name().to_owned(),
+                    text: format!("away from {name}{suffix}, as {name} requires"),
+                    about: name.to_owned(),
                     away: true,
                     preferred: false,
                     places: places(&topology, id),
@@ -180,15 +171,6 @@ impl Affinities {
 /// Whether the rule also keeps the other service's tasks away from this one's.
 fn is_mutual_anti_affinity(rule: &Affinity) -> bool {
     rule.away && !rule.preferred
-}
-
-/// Returns the current rules of a service, which apply to tasks of every template.
-fn service_affinities(service: &Service) -> &[Affinity] {
-    let task = service.spec.as_ref().and_then(|s| s.task.as_ref());
-    let placement = task.and_then(|t| t.placement.as_ref());
-    placement
-        .map(|p| p.affinities.as_slice())
-        .unwrap_or_default()
 }
 
 fn topology_suffix(topology: &str) -> String {

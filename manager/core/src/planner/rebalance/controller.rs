@@ -4,6 +4,7 @@
 //! The cool-down is computed from the replicated state, and counts from when a node last came or
 //! went, or the service last got a task.
 
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::Service;
 
@@ -17,21 +18,21 @@ use crate::state::{Nanos, World, update_phase};
 
 /// Returns when a node last came or went, or the service last got a task.
 fn last_change(world: &World, service: &Service) -> Nanos {
-    let nodes = world
-        .nodes()
-        .filter_map(|n| n.status.as_ref())
-        .map(|s| s.since_ns);
-    let tasks = world
-        .tasks_of_service(service.id())
-        .map(|t| t.meta().created_at_ns);
-    nodes.chain(tasks).max().unwrap_or(0)
+    let statuses = world.nodes().filter_map(|n| n.status.as_ref());
+    let tasks = world.tasks_of_service(service.id());
+    let created = tasks.map(|t| t.meta().created_at_ns);
+    statuses
+        .map(|s| s.since_ns)
+        .chain(created)
+        .max()
+        .unwrap_or(0)
 }
 
 impl Planner {
     /// Marks every service's tasks as possibly unevenly spread, after a node came, went or changed.
     pub(in crate::planner) fn mark_all_for_rebalance(&mut self, draft: &Draft) {
         if rebalance_settings(draft.world.cluster().map(AsRef::as_ref)).is_some() {
-            let ids = || draft.world.services().map(|s| s.id().to_owned());
+            let ids = || draft.world.services().map(|s| ServiceId::from(s.id()));
             self.uneven.extend(ids());
             self.dirty.services.extend(ids());
         }
@@ -57,12 +58,10 @@ impl Planner {
             return;
         };
         // While tasks still start or move, each of their changes triggers another evaluation.
-        let settled = self
-            .slot_indexes
-            .get(&service.id().into())
-            .is_some_and(|fleet| {
-                fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
-            });
+        let fleet = self.slot_indexes.get(&service.id().into());
+        let settled = fleet.is_some_and(|fleet| {
+            fleet.up == fleet.occupied && fleet.leaving.is_empty() && fleet.moving.is_empty()
+        });
         let updating =
             update_phase::started_at(service).is_some() || update_phase::is_paused(service);
         if !settled || updating {
@@ -72,23 +71,20 @@ impl Planner {
             self.uneven.remove(service.id());
             return;
         }
-        let cool_down = config
-            .cool_down_ns
-            .unwrap_or(REBALANCE_COOL_DOWN_NS_DEFAULT)
-            .max(0);
+        let cool_down = config.cool_down_ns;
+        let cool_down = cool_down.unwrap_or(REBALANCE_COOL_DOWN_NS_DEFAULT).max(0);
         let due = last_change(&draft.world, service).saturating_add(cool_down);
         if due > draft.now {
-            let id = service.id().to_owned();
+            let id = ServiceId::from(service.id());
             self.dirty.set_timer(due, TimerTarget::Service(id));
             return;
         }
         let found = moves(&draft.world, service, config.max_moves.max(1), draft.now);
         if found.is_empty() {
-            self.crowded.insert(service.id().to_owned());
+            self.crowded.insert(service.id().into());
         }
         for one in found {
-            let applied = draft.patch_task(mark(service, &one, draft.now));
-            self.observe(&applied);
+            self.observe(&draft.patch_task(mark(service, &one, draft.now)));
         }
     }
 }
