@@ -10,7 +10,8 @@ use prost::Message;
 
 pub use crate::compat::backup::*;
 use crate::names::Words;
-use crate::v1::{BackupEnd, BackupEntry, BackupHead, BackupStatus, Kind, Object, backup_entry};
+use crate::v1::backup_entry::Entry;
+use crate::v1::{BackupEnd, BackupEntry, BackupHead, BackupStatus, Kind, Object};
 use crate::{Error, Result};
 
 /// Newest format that this version of Skep reads.
@@ -37,29 +38,23 @@ pub fn first_line_for_level(level: u32) -> String {
 
 /// Encodes the head of a backup.
 pub fn encode_head(head: BackupHead) -> Vec<u8> {
-    encode_entry(String::new(), backup_entry::Entry::Head(head))
+    encode_entry(String::new(), Entry::Head(head))
 }
 
 /// Encodes an object of the swarm for a backup.
 pub fn encode_object(object: Object) -> Vec<u8> {
     let kind = object.kind().unwrap_or(Kind::Unspecified);
-    encode_entry(kind.word().to_owned(), backup_entry::Entry::Object(object))
+    encode_entry(kind.word().to_owned(), Entry::Object(object))
 }
 
 /// Encodes the end of a backup with this many objects.
 pub fn encode_end(objects: u64) -> Vec<u8> {
-    encode_entry(
-        String::new(),
-        backup_entry::Entry::End(BackupEnd { objects }),
-    )
+    encode_entry(String::new(), Entry::End(BackupEnd { objects }))
 }
 
-fn encode_entry(kind: String, entry: backup_entry::Entry) -> Vec<u8> {
-    BackupEntry {
-        kind,
-        entry: Some(entry),
-    }
-    .encode_length_delimited_to_vec()
+fn encode_entry(kind: String, entry: Entry) -> Vec<u8> {
+    let entry = Some(entry);
+    BackupEntry { kind, entry }.encode_length_delimited_to_vec()
 }
 
 impl BackupStatus {
@@ -131,31 +126,26 @@ impl Decoder {
             .map_err(|error| damaged_error(&format!("cannot read a record: {error}")))?;
         self.at += end;
         match (self.stage, entry.entry) {
-            (DecodeStage::Head, Some(backup_entry::Entry::Head(head))) => {
+            (DecodeStage::Head, Some(Entry::Head(head))) => {
                 self.stage = DecodeStage::Objects;
                 Ok(Some(Item::Head(head)))
             }
-            (DecodeStage::Objects, Some(backup_entry::Entry::Object(object)))
-                if object.object.is_some() =>
-            {
+            (DecodeStage::Objects, Some(Entry::Object(object))) if object.object.is_some() => {
                 self.objects += 1;
                 Ok(Some(Item::Object(Box::new(object))))
             }
-            (DecodeStage::Objects, Some(backup_entry::Entry::End(end)))
-                if end.objects == self.objects =>
-            {
+            (DecodeStage::Objects, Some(Entry::End(end))) if end.objects == self.objects => {
                 self.stage = DecodeStage::Ended;
                 self.next_item()
             }
-            (DecodeStage::Objects, _) if !entry.kind.is_empty() => Err(Error::new(
-                crate::Code::Unsupported,
-                format!(
+            (DecodeStage::Objects, _) if !entry.kind.is_empty() => {
+                Err(Error::unsupported(format!(
                     "it contains an object of kind {:?}, which skep {} does not support",
                     entry.kind,
                     env!("CARGO_PKG_VERSION")
-                ),
-            )
-            .hint("use the version of skep that wrote it, or a newer one")),
+                ))
+                .hint("use the version of skep that wrote it, or a newer one"))
+            }
             _ => Err(damaged_error("its records are out of order")),
         }
     }
@@ -186,14 +176,11 @@ impl Decoder {
         let (format, version) = line.split_once(' ').ok_or_else(not_a_backup_error)?;
         let format: u32 = format.parse().map_err(|_| not_a_backup_error())?;
         if format > FORMAT {
-            return Err(Error::new(
-                crate::Code::Unsupported,
-                format!(
-                    "it has format {format}, written by skep {version}; skep {} reads formats up \
-                     to {FORMAT}",
-                    env!("CARGO_PKG_VERSION")
-                ),
-            )
+            return Err(Error::unsupported(format!(
+                "it has format {format}, written by skep {version}; skep {} reads formats up \
+                 to {FORMAT}",
+                env!("CARGO_PKG_VERSION")
+            ))
             .hint(format!("install skep {version} or newer, then try again")));
         }
         self.at = end + 1;

@@ -16,9 +16,7 @@ pub fn encode(bytes: &[u8], width: usize) -> String {
         }
         digits.push(char::from_digit(rest, RADIX).unwrap_or('0'));
     }
-    while digits.len() < width {
-        digits.push('0');
-    }
+    digits.resize(digits.len().max(width), '0');
     digits.iter().rev().collect()
 }
 

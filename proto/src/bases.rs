@@ -27,23 +27,13 @@ fn sidecar_amounts(
 }
 
 fn container_cpus(resources: Option<&ResourceRequirements>) -> Option<i64> {
-    let limit = resources
-        .and_then(|r| r.limits.as_ref())
-        .map(|l| l.nano_cpus);
-    let reserved = resources
-        .and_then(|r| r.reservations.as_ref())
-        .map(|r| r.nano_cpus);
-    first_set([reserved, limit])
+    let reserved = resources?.reservations.map(|r| r.nano_cpus);
+    first_set([reserved, resources?.limits.map(|l| l.nano_cpus)])
 }
 
 fn container_memory(resources: Option<&ResourceRequirements>) -> Option<i64> {
-    let limit = resources
-        .and_then(|r| r.limits.as_ref())
-        .map(|l| l.memory_bytes);
-    let reserved = resources
-        .and_then(|r| r.reservations.as_ref())
-        .map(|r| r.memory_bytes);
-    first_set([reserved, limit])
+    let reserved = resources?.reservations.map(|r| r.memory_bytes);
+    first_set([reserved, resources?.limits.map(|l| l.memory_bytes)])
 }
 
 fn first_set(amounts: [Option<i64>; 2]) -> Option<i64> {

@@ -13,10 +13,8 @@ pub fn encode(name: &str, bytes: &[u8]) -> String {
 /// Decodes Bech32 in lower or upper case. `None` unless the prefix is `name` (in lower case) and
 /// the checksum is correct.
 pub fn decode(name: &str, text: &str) -> Option<Vec<u8>> {
-    let bytes: Vec<u8> = CheckedHrpstring::new::<Bech32>(text)
-        .ok()?
-        .byte_iter()
-        .collect();
+    let checked = CheckedHrpstring::new::<Bech32>(text).ok()?;
+    let bytes: Vec<u8> = checked.byte_iter().collect();
     // Also rejects another prefix, and padding that is not zero.
     encode(name, &bytes)
         .eq_ignore_ascii_case(text)

@@ -42,10 +42,9 @@ impl ServiceSpec {
         let set = config.and_then(|config| config.monitor_ns);
         set.filter(|ns| *ns > 0).unwrap_or_else(|| {
             let probes = self.container().and_then(|c| c.health.as_ref()?.probes());
-            probes
-                .map_or(0, |(interval_ns, retries)| {
-                    interval_ns.saturating_mul(retries)
-                })
+            let (interval_ns, retries) = probes.unwrap_or_default();
+            interval_ns
+                .saturating_mul(retries)
                 .saturating_add(UPDATE_MONITOR_NS_DEFAULT)
                 .min(DERIVED_MONITOR_NS_MAX)
         })

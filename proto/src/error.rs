@@ -48,6 +48,16 @@ impl Error {
         Self::new(Code::Unavailable, message)
     }
 
+    /// Deadline that passed before the outcome was known.
+    pub fn timeout(message: impl Into<String>) -> Self {
+        Self::new(Code::Timeout, message)
+    }
+
+    /// Request or data that this version does not support.
+    pub fn unsupported(message: impl Into<String>) -> Self {
+        Self::new(Code::Unsupported, message)
+    }
+
     /// Request that the caller's role does not allow.
     pub fn permission(message: impl Into<String>) -> Self {
         Self::new(Code::Permission, message)

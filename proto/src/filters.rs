@@ -10,22 +10,16 @@ pub const BYTES_MAX: usize = 256 << 10;
 
 /// Fails if these are more filters than a request may have, or longer ones.
 pub fn check(terms: &[FilterTerm]) -> Result<()> {
-    if terms.len() > TERMS_MAX {
-        return Err(Error::invalid(
-            "filters",
-            format!(
-                "has {} filters; at most {TERMS_MAX} are allowed",
-                terms.len()
-            ),
-        ));
+    let count = terms.len();
+    if count > TERMS_MAX {
+        let why = format!("has {count} filters; at most {TERMS_MAX} are allowed");
+        return Err(Error::invalid("filters", why));
     }
     let sizes = terms.iter().map(|term| term.key.len() + term.value.len());
     let bytes: usize = sizes.sum();
     if bytes > BYTES_MAX {
-        return Err(Error::invalid(
-            "filters",
-            format!("the filters are {bytes} bytes long; at most {BYTES_MAX} are allowed"),
-        ));
+        let why = format!("the filters are {bytes} bytes long; at most {BYTES_MAX} are allowed");
+        return Err(Error::invalid("filters", why));
     }
     Ok(())
 }

@@ -72,8 +72,7 @@ impl ResolvedImage {
             .map(String::as_str)
             .filter(|id| !id.is_empty())
             .collect();
-        let digest = before.image.split_once('@').map(|(_, digest)| digest);
-        ids.contains(&digest.unwrap_or(&before.image_id))
+        ids.contains(&digest(&before.image).unwrap_or(&before.image_id))
     }
 
     /// Pins a task to the resolved image and its platforms. If the task ran the

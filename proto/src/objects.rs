@@ -38,7 +38,7 @@ pub trait Identified {
 }
 
 macro_rules! identified {
-    ($($type:ident => $kind:ident),+) => {$(
+    ($($type:ident as $variant:ident => $kind:ident),+) => {$(
         impl Identified for $type {
             fn meta(&self) -> &Meta {
                 self.meta.as_ref().unwrap_or(&NO_META)
@@ -51,32 +51,17 @@ macro_rules! identified {
 
         impl From<$type> for Object {
             fn from(value: $type) -> Self {
-                Object { object: Some(object::Object::$kind(value)) }
+                Object { object: Some(object::Object::$variant(value)) }
             }
         }
     )+};
 }
 
-identified!(Cluster => Cluster, Node => Node, Service => Service, Task => Task,
-    Secret => Secret, Config => Config, Network => Network, SwarmVolume => Volume);
-
-impl Identified for KubeObject {
-    fn meta(&self) -> &Meta {
-        self.meta.as_ref().unwrap_or(&NO_META)
-    }
-
-    fn kind(&self) -> Kind {
-        Kind::Config
-    }
-}
-
-impl From<KubeObject> for Object {
-    fn from(value: KubeObject) -> Self {
-        Self {
-            object: Some(object::Object::KubeObject(value)),
-        }
-    }
-}
+// Each type, with its variant of `Object` and its kind.
+identified!(Cluster as Cluster => Cluster, Node as Node => Node, Service as Service => Service,
+    Task as Task => Task, Secret as Secret => Secret, Config as Config => Config,
+    Network as Network => Network, SwarmVolume as Volume => Volume,
+    KubeObject as KubeObject => Config);
 
 impl Task {
     /// Returns the state that the node reported last, or that the managers set.
@@ -339,9 +324,7 @@ impl TaskSpec {
 impl Node {
     /// Returns the node's hostname.
     pub fn hostname(&self) -> &str {
-        self.description
-            .as_ref()
-            .map_or("", |d| d.hostname.as_str())
+        self.description.as_ref().map_or("", |d| &d.hostname)
     }
 
     /// Returns the last known state of the node.

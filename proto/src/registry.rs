@@ -22,24 +22,21 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Fields of `~/.docker/config.json` that are read.
 #[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct DockerConfig {
-    #[serde(default)]
     auths: BTreeMap<String, RegistryAuth>,
-    #[serde(default, rename = "credsStore")]
+    #[serde(rename = "credsStore")]
     store: String,
-    #[serde(default, rename = "credHelpers")]
+    #[serde(rename = "credHelpers")]
     helpers: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
 struct RegistryAuth {
-    #[serde(default)]
     auth: String,
-    #[serde(default)]
     username: String,
-    #[serde(default)]
     password: String,
-    #[serde(default)]
     identitytoken: String,
 }
 
@@ -80,16 +77,16 @@ pub fn config_path() -> Option<PathBuf> {
         .map(|dir| dir.join("config.json"))
 }
 
+fn auth_error(message: String) -> Error {
+    Error::invalid("--with-registry-auth", message)
+}
+
 fn read_config(path: &Path) -> Result<DockerConfig> {
+    let failed = |why: &dyn std::fmt::Display| auth_error(format!("{}: {why}", path.display()));
     match std::fs::read_to_string(path) {
-        Ok(text) => serde_json::from_str(&text).map_err(|e| {
-            Error::invalid("--with-registry-auth", format!("{}: {e}", path.display()))
-        }),
+        Ok(text) => serde_json::from_str(&text).map_err(|error| failed(&error)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(DockerConfig::default()),
-        Err(error) => Err(Error::invalid(
-            "--with-registry-auth",
-            format!("{}: {error}", path.display()),
-        )),
+        Err(error) => Err(failed(&error)),
     }
 }
 
@@ -105,10 +102,8 @@ async fn credentials(config: &DockerConfig, registry: &str) -> Result<Option<Str
     } else {
         run_helper(helper, registry).await?
     };
-    let Some(auth) = auth else {
-        return Ok(None);
-    };
-    encode_auth_header(auth, registry).map(Some)
+    let header = auth.map(|auth| encode_auth_header(auth, registry));
+    header.transpose()
 }
 
 /// Returns the host of a URL: `ghcr.io` for `https://ghcr.io/v2/`.
@@ -122,20 +117,12 @@ fn url_host(address: &str) -> &str {
 
 fn encode_auth_header(mut auth: RegistryAuth, registry: &str) -> Result<String> {
     if !auth.auth.is_empty() {
-        let pair = STANDARD
-            .decode(auth.auth.trim())
-            .ok()
-            .and_then(|bytes| String::from_utf8(bytes).ok());
-        let (user, password) =
-            pair.as_deref()
-                .and_then(|p| p.split_once(':'))
-                .ok_or_else(|| {
-                    Error::invalid(
-                        "--with-registry-auth",
-                        format!("cannot read the credentials for {registry}"),
-                    )
-                    .hint(format!("run docker login {registry} to store them again"))
-                })?;
+        let bytes = STANDARD.decode(auth.auth.trim()).unwrap_or_default();
+        let pair = String::from_utf8(bytes).unwrap_or_default();
+        let (user, password) = pair.split_once(':').ok_or_else(|| {
+            auth_error(format!("cannot read the credentials for {registry}"))
+                .hint(format!("run docker login {registry} to store them again"))
+        })?;
         auth.username = user.to_owned();
         auth.password = password.trim_end_matches('\0').to_owned();
     }
@@ -152,7 +139,7 @@ fn encode_auth_header(mut auth: RegistryAuth, registry: &str) -> Result<String> 
 /// Runs a credential helper; `None` if it has no credentials for this registry.
 async fn run_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>> {
     let program = format!("docker-credential-{helper}");
-    let failed = |why: String| Error::invalid("--with-registry-auth", format!("{program}: {why}"));
+    let failed = |why: String| auth_error(format!("{program}: {why}"));
     let answer = async {
         let mut child = Command::new(&program)
             .arg("get")
@@ -180,17 +167,13 @@ async fn run_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>
     }
     let secret: HelperResponse = serde_json::from_slice(&output.stdout)
         .map_err(|e| failed(format!("invalid response: {e}")))?;
-    Ok(Some(match secret.username.as_str() {
-        "<token>" => RegistryAuth {
-            identitytoken: secret.secret,
-            ..RegistryAuth::default()
-        },
-        _ => RegistryAuth {
-            username: secret.username,
-            password: secret.secret,
-            ..RegistryAuth::default()
-        },
-    }))
+    let mut auth = RegistryAuth::default();
+    if secret.username == "<token>" {
+        auth.identitytoken = secret.secret;
+    } else {
+        (auth.username, auth.password) = (secret.username, secret.secret);
+    }
+    Ok(Some(auth))
 }
 
 #[cfg(test)]

@@ -69,8 +69,7 @@ impl<T> Stream for ResponseStream<T> {
     type Item = T;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
-        let mut waiting = self.0.lock();
-        waiting.poll_recv(context)
+        self.0.lock().poll_recv(context)
     }
 }
 

@@ -12,9 +12,7 @@ use std::rc::Rc;
 use std::str::Utf8Error;
 use std::time::{Duration, Instant};
 
-use gtmpl_ng::{
-    Context, ExecError, Func, FuncError, Limits, ParseError, StructuredError, Template, Value,
-};
+use gtmpl_ng::{Context, ExecError, Func, FuncError, Limits, ParseError, Template, Value};
 
 pub use crate::compat::template::*;
 pub use source::prepare;
@@ -93,6 +91,17 @@ pub struct TemplateError {
     pub message: String,
 }
 
+impl TemplateError {
+    /// Creates an error at this position; 0 stands for the start.
+    fn new(line: usize, column: usize, message: impl Into<String>) -> Self {
+        Self {
+            line: line.max(1),
+            column: column.max(1),
+            message: message.into(),
+        }
+    }
+}
+
 /// Whether the text may contain placeholders.
 pub fn has_placeholder(text: &str) -> bool {
     text.contains("{{")
@@ -113,11 +122,8 @@ pub fn expand_name(text: &str, facts: &TemplateContext) -> Result<String, Templa
         return Ok(text.to_owned());
     }
     if text.len() > NAME_TEMPLATE_BYTES_MAX {
-        return Err(TemplateError {
-            line: 1,
-            column: 1,
-            message: format!("it is longer than {NAME_TEMPLATE_BYTES_MAX} bytes"),
-        });
+        let message = format!("it is longer than {NAME_TEMPLATE_BYTES_MAX} bytes");
+        return Err(TemplateError::new(1, 1, message));
     }
     let mut limits = limits(NAME_BYTES_MAX);
     limits.total_iterations = Some(NAME_ROUNDS_MAX);
@@ -133,8 +139,7 @@ pub fn expand_file(
 ) -> Result<Vec<u8>, TemplateError> {
     let text = std::str::from_utf8(data).map_err(|error| utf8_error(data, &error))?;
     let reading = LookupGuard::begin(contents);
-    let expanded = render_strict(text, facts, FILE_FUNCTIONS, limits(EXPANDED_BYTES_MAX));
-    match expanded {
+    match render_strict(text, facts, FILE_FUNCTIONS, limits(EXPANDED_BYTES_MAX)) {
         Ok(text) => Ok(text.into_bytes()),
         // The error message may quote a secret that a function received.
         Err(fault) if reading.saw_secret() => Err(TemplateError {
@@ -196,15 +201,11 @@ fn validate(text: &str, functions: &[(&str, Func)], bytes_max: usize) -> Result<
     limits.function_output = Some(CHECKED_RESULT_BYTES_MAX);
     limits.deadline = Some(until.saturating_duration_since(now));
     let filled = render(text, &TemplateContext::sample(), functions, limits);
-    filled.map(drop).map_err(|fault| {
-        if Instant::now() < until {
-            fault
-        } else {
-            TemplateError {
-                message: "template expansion timed out".to_owned(),
-                ..fault
-            }
+    filled.map(drop).map_err(|mut fault| {
+        if Instant::now() >= until {
+            "template expansion timed out".clone_into(&mut fault.message);
         }
+        fault
     })
 }
 
@@ -238,51 +239,32 @@ impl TemplateContext {
     fn to_value(&self) -> Value {
         let text = |text: &String| Value::String(text.clone());
         let object = |fields: Vec<(&str, Value)>| {
-            let fields = fields.into_iter();
-            Value::Object(
-                fields
-                    .map(|(name, value)| (name.to_owned(), value))
-                    .collect(),
-            )
+            let fields = fields.into_iter().map(|(name, v)| (name.to_owned(), v));
+            Value::Object(fields.collect())
         };
-        let labels: HashMap<String, Value> = self
-            .service_labels
-            .iter()
-            .map(|(key, value)| (key.clone(), text(value)))
-            .collect();
-        object(vec![
-            (
-                "Service",
-                object(vec![
-                    ("ID", text(&self.service_id)),
-                    ("Name", text(&self.service_name)),
-                    ("Labels", Value::Map(labels)),
-                ]),
-            ),
-            (
-                "Node",
-                object(vec![
-                    ("ID", text(&self.node_id)),
-                    ("Hostname", text(&self.hostname)),
-                    (
-                        "Platform",
-                        object(vec![
-                            ("Architecture", text(&self.architecture)),
-                            ("OS", text(&self.os)),
-                        ]),
-                    ),
-                ]),
-            ),
-            (
-                "Task",
-                object(vec![
-                    ("ID", text(&self.task_id)),
-                    ("Name", text(&self.task_name)),
-                    ("Slot", text(&self.slot)),
-                    ("Index", Value::String(self.task_index())),
-                ]),
-            ),
-        ])
+        let labels = self.service_labels.iter();
+        let labels: HashMap<String, Value> = labels.map(|(k, v)| (k.clone(), text(v))).collect();
+        let service = object(vec![
+            ("ID", text(&self.service_id)),
+            ("Name", text(&self.service_name)),
+            ("Labels", Value::Map(labels)),
+        ]);
+        let platform = object(vec![
+            ("Architecture", text(&self.architecture)),
+            ("OS", text(&self.os)),
+        ]);
+        let node = object(vec![
+            ("ID", text(&self.node_id)),
+            ("Hostname", text(&self.hostname)),
+            ("Platform", platform),
+        ]);
+        let task = object(vec![
+            ("ID", text(&self.task_id)),
+            ("Name", text(&self.task_name)),
+            ("Slot", text(&self.slot)),
+            ("Index", Value::String(self.task_index())),
+        ]);
+        object(vec![("Service", service), ("Node", node), ("Task", task)])
     }
 }
 
@@ -326,14 +308,9 @@ fn render_strict(
     let filled = render(text, facts, functions, limits)?;
     // Implements Go's option `missingkey=error` for labels.
     if filled.contains(NO_VALUE) && !text.contains(NO_VALUE) {
-        return Err(TemplateError {
-            line: 1,
-            column: 1,
-            message:
-                "the template reads a label that the service does not have; index .Service.Labels \
-                 \"KEY\" returns an empty string instead"
-                    .to_owned(),
-        });
+        let message = "the template reads a label that the service does not have; index \
+                       .Service.Labels \"KEY\" returns an empty string instead";
+        return Err(TemplateError::new(1, 1, message));
     }
     Ok(filled)
 }
@@ -400,15 +377,11 @@ fn look_up(
             "{function} takes one quoted name"
         )));
     };
-    let found = READING.with_borrow_mut(|state| {
-        let state = state.as_mut()?;
-        Some(get(state, name))
-    });
-    match found {
-        Some(Some(bytes)) => String::from_utf8(bytes)
+    match READING.with_borrow_mut(|state| get(state.as_mut()?, name)) {
+        Some(bytes) => String::from_utf8(bytes)
             .map(Value::String)
             .map_err(|_| FuncError::Generic(format!("{function} {name:?} is not text"))),
-        _ => Err(FuncError::Generic(format!(
+        None => Err(FuncError::Generic(format!(
             "{function} {name:?}: the task has no {function} with this target"
         ))),
     }
@@ -459,42 +432,20 @@ fn error_at(data: &[u8], at: usize, message: &str) -> TemplateError {
     let before = data.get(..at).unwrap_or_default();
     let line = before.iter().filter(|b| **b == b'\n').count();
     let column = before.iter().rev().take_while(|b| **b != b'\n').count();
-    TemplateError {
-        line: line + 1,
-        column: column + 1,
-        message: message.to_owned(),
-    }
+    TemplateError::new(line + 1, column + 1, message)
 }
 
 fn from_parse_error(error: &ParseError) -> TemplateError {
     match error {
-        ParseError::WithContext(context, message) => TemplateError {
-            line: context.line.max(1),
-            column: context.col.max(1),
-            message: message.clone(),
-        },
-        other => TemplateError {
-            line: 1,
-            column: 1,
-            message: other.to_string(),
-        },
+        ParseError::WithContext(at, message) => TemplateError::new(at.line, at.col, message),
+        other => TemplateError::new(1, 1, other.to_string()),
     }
 }
 
 fn from_exec_error(error: &ExecError) -> TemplateError {
     match error.as_structured() {
-        Some(StructuredError {
-            context, message, ..
-        }) => TemplateError {
-            line: context.line.max(1),
-            column: context.col.max(1),
-            message: message.clone(),
-        },
-        None => TemplateError {
-            line: 1,
-            column: 1,
-            message: error.to_string(),
-        },
+        Some(at) => TemplateError::new(at.context.line, at.context.col, &at.message),
+        None => TemplateError::new(1, 1, error.to_string()),
     }
 }
 

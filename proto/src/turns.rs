@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use crate::compat::turns::*;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -52,7 +52,7 @@ impl MergeOrder {
 
     /// Adds a source, for which the others wait from then on.
     pub fn join(&self, id: &str) {
-        let mut sources = self.lock();
+        let mut sources = self.sources.lock();
         if !sources.states.contains_key(id) {
             let (id, state) = (Arc::<str>::from(id), SourceState::Empty(Instant::now()));
             sources.states.insert(id.clone(), state);
@@ -62,14 +62,14 @@ impl MergeOrder {
 
     /// Removes a source that has ended.
     pub fn leave(&self, id: &str) {
-        let mut sources = self.lock();
+        let mut sources = self.sources.lock();
         sources.remove(id);
         sources.wake_next();
     }
 
     /// Removes all sources that `keep` rejects.
     pub fn retain(&self, keep: impl Fn(&str) -> bool) {
-        let mut sources = self.lock();
+        let mut sources = self.sources.lock();
         let all = sources.states.keys();
         let gone: Vec<Arc<str>> = all.filter(|id| !keep(id)).cloned().collect();
         for id in gone {
@@ -106,7 +106,7 @@ impl MergeOrder {
     /// Changes a source's state. Returns the signal that wakes it; `None` if it is not part of the
     /// order.
     fn set_state(&self, id: &str, state: SourceState) -> Option<Arc<Notify>> {
-        let mut sources = self.lock();
+        let mut sources = self.sources.lock();
         let (id, before) = sources.states.remove_entry(id)?;
         let woken = sources.order.remove(&(before, id.clone()))?;
         sources.states.insert(id.clone(), state);
@@ -116,7 +116,7 @@ impl MergeOrder {
     }
 
     fn check_turn(&self, id: &str, at_ns: i64) -> TurnStatus {
-        let sources = self.lock();
+        let sources = self.sources.lock();
         if sources.states.get(id) != Some(&SourceState::Full(at_ns)) {
             return TurnStatus::Now(i64::MAX);
         }
@@ -137,10 +137,6 @@ impl MergeOrder {
             // Allows nothing newer, because an empty source may get an older item at any moment.
             Some(_) => TurnStatus::Now(at_ns),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Sources> {
-        self.sources.lock()
     }
 }
 

@@ -61,13 +61,9 @@ impl LimitedBody {
             self.rest = usize::try_from(value & u64::from(u32::MAX)).unwrap_or(usize::MAX);
             let limit = self.method.message_bytes_max;
             if self.rest > limit {
-                return Err(Error::invalid(
-                    "message",
-                    format!(
-                        "has {} bytes; {} accepts at most {limit}",
-                        self.rest, self.method.path
-                    ),
-                ));
+                let (bytes, path) = (self.rest, self.method.path);
+                let why = format!("has {bytes} bytes; {path} accepts at most {limit}");
+                return Err(Error::invalid("message", why));
             }
             self.nested.restart();
         }

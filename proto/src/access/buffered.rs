@@ -18,8 +18,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::body::bytes_with_guard;
+use crate::Error;
 use crate::response_queue::{ResponseStream, queue};
-use crate::{Code, Error};
 
 /// Maximum size of a request that is copied, bytes. A longer one, such as a large dry run, is refused at
 /// once if there is no room for its answer.
@@ -217,11 +217,8 @@ impl http_body::Body for ChunkedBody {
 
 /// Returns the end of an answer that was dropped.
 fn dropped_response_frame() -> Result<Frame<Bytes>, Status> {
-    let error = Error::new(
-        Code::Timeout,
-        "the response was dropped because it was not read in time",
-    )
-    .hint("retry, and read the response promptly");
+    let error = Error::timeout("the response was dropped because it was not read in time")
+        .hint("retry, and read the response promptly");
     let mut trailers = HeaderMap::new();
     Status::from(error).add_header(&mut trailers)?;
     Ok(Frame::trailers(trailers))

@@ -1,7 +1,6 @@
 //! Middleware that enforces the access table on a gRPC server.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,7 +16,7 @@ use super::table::{AllowedCallers, Method, method};
 use super::unread::{MethodBudget, ResponseBudgets};
 use super::usage::{OpenCall, RateLimiter};
 use crate::transport::{Caller, Peer, PeerRole, caller_from_extensions};
-use crate::{Code, Error, Result};
+use crate::{Error, Result};
 
 /// Function that refuses certificates for all methods, such as that of a removed node.
 type CertificateFilter = Arc<dyn Fn(&Peer) -> Result<()> + Send + Sync>;
@@ -49,35 +48,26 @@ impl AccessLayer {
     }
 
     fn admit(&self, request: &Request<Body>) -> Result<(&'static Method, Option<CallLimits>)> {
-        let path = request.uri().path();
-        let method = method(path).ok_or_else(|| {
-            Error::new(
-                Code::Unsupported,
-                "this version does not support the method",
-            )
-        })?;
+        let method = method(request.uri().path())
+            .ok_or_else(|| Error::unsupported("this version does not support the method"))?;
         let caller = caller_from_extensions(request.extensions())?;
         method.who.admit(&caller)?;
-        match &caller {
-            Caller::Certified(peer, _) if method.who != AllowedCallers::Anyone => {
-                (self.refuse)(peer)?
-            }
-            _ => {}
+        if let Caller::Certified(peer, _) = &caller
+            && method.who != AllowedCallers::Anyone
+        {
+            (self.refuse)(peer)?;
         }
         let forwards = match &caller {
             Caller::Local => true,
             Caller::Certified(peer, _) => peer.role == PeerRole::Manager,
             Caller::Unknown(_) => false,
         };
-        let counts = if forwards {
-            None
-        } else {
-            Some(CallLimits {
-                open: self.usage.begin_call(method, &caller, Instant::now())?,
-                room: self.unread.budget_for(method, &caller),
-            })
-        };
-        Ok((method, counts))
+        if forwards {
+            return Ok((method, None));
+        }
+        let open = self.usage.begin_call(method, &caller, Instant::now())?;
+        let room = self.unread.budget_for(method, &caller);
+        Ok((method, Some(CallLimits { open, room })))
     }
 }
 

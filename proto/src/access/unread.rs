@@ -143,10 +143,8 @@ impl Budget {
         if Instant::now() >= give_up_at {
             return None;
         }
-        let place = self
-            .free
-            .clone()
-            .acquire_many_owned(self.permits_for(bytes));
+        let free = self.free.clone();
+        let place = free.acquire_many_owned(self.permits_for(bytes));
         timeout_at(give_up_at, place).await.ok()?.ok()
     }
 }
@@ -238,13 +236,9 @@ impl MethodBudget {
         answer: BufferedResponse,
         place: OwnedSemaphorePermit,
     ) -> Response<Body> {
-        if answer.size_bytes() > self.limits.short_bytes_max {
-            chunked_response(
-                answer,
-                place,
-                self.limits.short_bytes_max,
-                self.limits.pause,
-            )
+        let short_bytes_max = self.limits.short_bytes_max;
+        if answer.size_bytes() > short_bytes_max {
+            chunked_response(answer, place, short_bytes_max, self.limits.pause)
         } else {
             answer.into_response(place)
         }

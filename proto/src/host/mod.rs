@@ -11,7 +11,6 @@ mod net;
 pub(crate) mod socket;
 
 use std::cell::RefCell;
-use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;

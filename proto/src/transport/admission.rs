@@ -128,10 +128,8 @@ impl Admission {
                     tracing::debug!(%remote, "too many clients without a certificate");
                     return None;
                 };
-                (
-                    Some(AnonymousTimeouts::new(self.options.stranger_timeout)),
-                    places,
-                )
+                let timeouts = AnonymousTimeouts::new(self.options.stranger_timeout);
+                (Some(timeouts), places)
             }
         };
         Some(TlsConnection {
@@ -170,12 +168,8 @@ impl Admission {
         source: IpAddr,
     ) -> Option<(OwnedSemaphorePermit, SemaphorePermit<'_>)> {
         let turn = async {
-            let share = self
-                .handshakes_of
-                .semaphore_for(source)
-                .acquire_owned()
-                .await
-                .ok()?;
+            let share = self.handshakes_of.semaphore_for(source);
+            let share = share.acquire_owned().await.ok()?;
             Some((share, self.handshakes.acquire().await.ok()?))
         };
         let turn = timeout(self.options.turn_timeout, turn).await.ok()??;
@@ -185,12 +179,8 @@ impl Admission {
 
     /// Waits until the limits admit another client without a certificate.
     async fn admit_anonymous(&self, source: IpAddr) -> Option<Vec<OwnedSemaphorePermit>> {
-        let share = self
-            .strangers_of
-            .semaphore_for(source)
-            .acquire_owned()
-            .await
-            .ok()?;
+        let share = self.strangers_of.semaphore_for(source);
+        let share = share.acquire_owned().await.ok()?;
         let place = self.strangers.clone().acquire_owned().await.ok()?;
         Some(vec![share, place])
     }
@@ -241,11 +231,7 @@ fn has_expired(peer: &Peer) -> bool {
 }
 
 fn peer_info(stream: &TlsStream<Stream>, remote: SocketAddr) -> PeerInfo {
-    let peer = stream
-        .get_ref()
-        .1
-        .peer_certificates()
-        .and_then(|chain| chain.first())
-        .and_then(Peer::from_certificate);
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let peer = chain.first().and_then(Peer::from_certificate);
     PeerInfo { peer, remote }
 }

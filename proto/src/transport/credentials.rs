@@ -65,9 +65,8 @@ impl Credentials {
     /// Creates credentials from PEM: the certificate with its chain up to the root, its private
     /// key, and the roots to trust.
     pub fn from_pem(cert: &[u8], key: &[u8], roots: &[u8]) -> Result<Self, CredentialError> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(parse_material(
-            cert, key, roots,
-        )?))))
+        let material = parse_material(cert, key, roots)?;
+        Ok(Self(Arc::new(ArcSwap::from_pointee(material))))
     }
 
     /// Replaces the credentials; open connections keep the old ones.
@@ -91,7 +90,8 @@ impl Credentials {
         self.0.load().cert_pem.clone()
     }
 
-    /// Signs a request to renew this certificate once it has expired; [`super::Expired`] verifies it.
+    /// Signs a request to renew this certificate once it has expired; [`super::ExpiredCertificate`]
+    /// verifies it.
     pub fn sign_renewal(&self, csr_pem: &[u8]) -> Result<Vec<u8>, CredentialError> {
         let key = self.0.load().key.clone();
         let signer = key

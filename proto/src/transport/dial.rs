@@ -68,29 +68,18 @@ impl Default for DialOptions {
 
 impl Trust {
     pub(super) fn client_config(&self, addr: &str) -> Result<Arc<ClientConfig>, CredentialError> {
-        match self {
-            Self::Credentials(credentials) => Ok(credentials.client_config(addr)),
-            Self::Root(pem) => {
-                let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-                    .with_safe_default_protocol_versions()?
-                    .dangerous()
-                    .with_custom_certificate_verifier(ServerVerifier::from_roots(Arc::new(
-                        root_store(pem)?,
-                    ))?)
-                    .with_no_client_auth();
-                config.alpn_protocols = vec![b"h2".to_vec()];
-                Ok(Arc::new(config))
-            }
-            Self::Nobody => {
-                let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-                    .with_safe_default_protocol_versions()?
-                    .dangerous()
-                    .with_custom_certificate_verifier(Arc::new(AcceptAnyServer))
-                    .with_no_client_auth();
-                config.alpn_protocols = vec![b"h2".to_vec()];
-                Ok(Arc::new(config))
-            }
-        }
+        let verifier: Arc<dyn ServerCertVerifier> = match self {
+            Self::Credentials(credentials) => return Ok(credentials.client_config(addr)),
+            Self::Root(pem) => ServerVerifier::from_roots(Arc::new(root_store(pem)?))?,
+            Self::Nobody => Arc::new(AcceptAnyServer),
+        };
+        let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_no_client_auth();
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Arc::new(config))
     }
 }
 
@@ -124,10 +113,8 @@ impl Connector {
 
     /// Makes one attempt to connect, with TCP and TLS.
     async fn open(self) -> io::Result<TokioIo<TlsStream<Stream>>> {
-        let config = self
-            .trust
-            .client_config(&self.addr)
-            .map_err(io::Error::other)?;
+        let config = self.trust.client_config(&self.addr);
+        let config = config.map_err(io::Error::other)?;
         let name = match self.options.node_id {
             Some(node_id) => ServerName::try_from(node_id).map_err(io::Error::other)?,
             None => ServerName::try_from(PeerRole::Manager.unit()).map_err(io::Error::other)?,
@@ -147,14 +134,10 @@ impl Connector {
             Some(own) => (own, tokio::time::Instant::now() + own),
             None => (limit, began + limit),
         };
+        let why = "the port is open, but the server does not speak TLS or is overloaded";
         let stream = tokio::time::timeout_at(deadline, handshake)
             .await
-            .map_err(|_| {
-                late(
-                    limit,
-                    "the port is open, but the server does not speak TLS or is overloaded",
-                )
-            })??;
+            .map_err(|_| late(limit, why))??;
         Ok(TokioIo::new(stream))
     }
 }
@@ -215,12 +198,8 @@ impl ServerCertVerifier for AcceptAnyServer {
         cert: &CertificateDer<'_>,
         dss: &rustls::DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(
-            message,
-            cert,
-            dss,
-            &default_provider().signature_verification_algorithms,
-        )
+        let algorithms = default_provider().signature_verification_algorithms;
+        rustls::crypto::verify_tls12_signature(message, cert, dss, &algorithms)
     }
 
     fn verify_tls13_signature(
@@ -229,12 +208,8 @@ impl ServerCertVerifier for AcceptAnyServer {
         cert: &CertificateDer<'_>,
         dss: &rustls::DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(
-            message,
-            cert,
-            dss,
-            &default_provider().signature_verification_algorithms,
-        )
+        let algorithms = default_provider().signature_verification_algorithms;
+        rustls::crypto::verify_tls13_signature(message, cert, dss, &algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {

@@ -97,15 +97,12 @@ impl Peer {
         let text = |value: Option<&x509_parser::x509::AttributeTypeAndValue<'_>>| {
             value.and_then(|v| v.as_str().ok()).map(str::to_owned)
         };
+        let not_after = certificate.validity().not_after.timestamp();
         Some(Self {
             node_id: text(subject.iter_common_name().next())?,
             role: PeerRole::from_unit(&text(subject.iter_organizational_unit().next())?)?,
             cluster_id: text(subject.iter_organization().next())?,
-            not_after_ns: certificate
-                .validity()
-                .not_after
-                .timestamp()
-                .saturating_mul(1_000_000_000),
+            not_after_ns: not_after.saturating_mul(1_000_000_000),
         })
     }
 }

@@ -78,13 +78,8 @@ pub fn accept_with(
         members: sender.clone(),
         strangers: sender,
     };
-    accept_loop(
-        listener.into(),
-        credentials,
-        options,
-        ways,
-        Handle::current(),
-    );
+    let threads = Handle::current();
+    accept_loop(listener.into(), credentials, options, ways, threads);
     ReceiverStream::new(connections)
 }
 
