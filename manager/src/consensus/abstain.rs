@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_proto::v1::RaftLogId;
 use skep_proto::{Result, host};
 use tokio::sync::{Notify, watch};
@@ -69,7 +69,7 @@ impl Eligibility {
 
     /// Returns the highest committed entry that a member is known to have had.
     pub(super) fn acknowledged(&self, id: RaftId) -> Option<RaftLogId> {
-        self.positions().get(&id).map(log_id_to_proto)
+        self.acknowledged.lock().get(&id).map(log_id_to_proto)
     }
 
     /// Returns the same for all members, and forgets former ones.
@@ -77,7 +77,7 @@ impl Eligibility {
         &self,
         is_member: impl Fn(&RaftId) -> bool,
     ) -> BTreeMap<RaftId, RaftLogId> {
-        let mut positions = self.positions();
+        let mut positions = self.acknowledged.lock();
         positions.retain(|id, _| *id == self.me || is_member(id));
         let all = positions.iter();
         all.map(|(id, at)| (*id, log_id_to_proto(at))).collect()
@@ -85,7 +85,7 @@ impl Eligibility {
 
     /// Records that a member had the committed entry `at` on its disk.
     pub(super) fn record_acknowledged(&self, id: RaftId, at: LogId) {
-        let mut positions = self.positions();
+        let mut positions = self.acknowledged.lock();
         let known = positions.entry(id).or_insert(at);
         *known = at.max(*known);
     }
@@ -123,11 +123,7 @@ impl Eligibility {
     }
 
     fn own_position(&self) -> Option<LogId> {
-        self.positions().get(&self.me).copied()
-    }
-
-    fn positions(&self) -> MutexGuard<'_, BTreeMap<RaftId, LogId>> {
-        self.acknowledged.lock()
+        self.acknowledged.lock().get(&self.me).copied()
     }
 }
 
@@ -173,7 +169,7 @@ impl Core {
             let error = match host::spawn_blocking(move || work(&store)).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error.to_string(),
-                Err(error) => stopped_error(&error).message,
+                Err(error) => stopped_error(error).message,
             };
             if std::mem::take(&mut is_first) {
                 tracing::warn!(error, "cannot persist this manager's voting eligibility");

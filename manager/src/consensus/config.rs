@@ -8,7 +8,7 @@ use openraft::{SnapshotPolicy, StepDownPolicy};
 use skep_proto::transport::Credentials;
 use skep_proto::{Error, Result, host};
 
-use super::types::RaftId;
+use super::types::{Member, RaftId};
 use crate::keys::ManagerKeys;
 
 /// Log entries after which a snapshot is written.
@@ -95,16 +95,21 @@ impl Config {
         }
     }
 
+    /// Returns this manager as a member of the Raft group.
+    pub(super) fn member(&self) -> Member {
+        Member {
+            node_id: self.node_id.clone(),
+            addr: self.addr.clone(),
+        }
+    }
+
     pub(super) fn to_openraft(&self) -> Result<openraft::Config> {
-        let (heartbeat, min, max) = (
-            millis(self.timers.heartbeat),
-            millis(self.timers.election_min),
-            millis(self.timers.election_max),
-        );
+        let heartbeat = millis(self.timers.heartbeat);
+        let max = millis(self.timers.election_max);
         let config = openraft::Config {
             cluster_name: "skep".into(),
             heartbeat_interval: heartbeat,
-            election_timeout_min: min,
+            election_timeout_min: millis(self.timers.election_min),
             election_timeout_max: max,
             enable_pre_vote: Some(true),
             // A restarted leader has to be elected again, because others may have led since.

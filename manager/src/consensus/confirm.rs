@@ -16,7 +16,6 @@ use skep_proto::v1::RaftConfirmRequest;
 
 use super::convert::vote_to_proto;
 use super::core::{Core, is_quorum, stopped_error};
-use super::network::TrafficClass;
 use super::types::{LogId, RaftId, Vote};
 
 /// Delay before another manager is asked as well (hedged request).
@@ -26,7 +25,7 @@ impl Core {
     /// Returns this manager's vote: the leader that it follows, or itself.
     pub(super) async fn vote(&self) -> Result<Vote> {
         let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
-        vote.map_err(|fatal| stopped_error(&fatal))
+        vote.map_err(stopped_error)
     }
 
     /// Returns the log index that a reader must have applied, if a majority follows this manager.
@@ -40,7 +39,7 @@ impl Core {
             let group = state.membership_state.effective().membership().clone();
             (*state.vote_ref(), state.cluster_committed().copied(), group)
         });
-        let (vote, committed, group) = state.await.map_err(|fatal| stopped_error(&fatal))?;
+        let (vote, committed, group) = state.await.map_err(stopped_error)?;
         let me = self.me.raft_id;
         let leads = vote.committed && vote.leader_id.node_id == me;
         // A leader knows all writes acknowledged before its term only once it has committed an
@@ -82,7 +81,7 @@ impl Core {
         let Some(member) = self.member(id) else {
             return false;
         };
-        let mut client = self.peers.client(id, &member.addr, TrafficClass::Control);
+        let mut client = self.peers.control(id, &member.addr);
         let question = RaftConfirmRequest {
             to: id,
             leader: Some(vote_to_proto(&vote)),

@@ -47,44 +47,34 @@ pub(super) fn vote_from_proto(vote: &RaftVote) -> Vote {
     }
 }
 
+pub(super) fn member_to_proto(raft_id: RaftId, member: &Member) -> RaftMember {
+    RaftMember {
+        raft_id,
+        node_id: member.node_id.clone(),
+        addr: member.addr.clone(),
+    }
+}
+
+pub(super) fn member_from_proto(member: RaftMember) -> (RaftId, Member) {
+    let (node_id, addr) = (member.node_id, member.addr);
+    (member.raft_id, Member { node_id, addr })
+}
+
 pub(super) fn group_to_proto(group: &Group) -> RaftMembership {
+    let voters = group.get_joint_config().iter().map(|voters| RaftVoters {
+        raft_ids: voters.iter().copied().collect(),
+    });
+    let members = group.nodes().map(|(id, node)| member_to_proto(*id, node));
     RaftMembership {
-        voters: group
-            .get_joint_config()
-            .iter()
-            .map(|voters| RaftVoters {
-                raft_ids: voters.iter().copied().collect(),
-            })
-            .collect(),
-        members: group
-            .nodes()
-            .map(|(raft_id, member)| RaftMember {
-                raft_id: *raft_id,
-                node_id: member.node_id.clone(),
-                addr: member.addr.clone(),
-            })
-            .collect(),
+        voters: voters.collect(),
+        members: members.collect(),
     }
 }
 
 pub(super) fn group_from_proto(group: RaftMembership) -> io::Result<Group> {
-    let voters: Vec<BTreeSet<RaftId>> = group
-        .voters
-        .into_iter()
-        .map(|voters| voters.raft_ids.into_iter().collect())
-        .collect();
-    let members: BTreeMap<RaftId, Member> = group
-        .members
-        .into_iter()
-        .map(|member| {
-            let RaftMember {
-                raft_id,
-                node_id,
-                addr,
-            } = member;
-            (raft_id, Member { node_id, addr })
-        })
-        .collect();
+    let voters = group.voters.into_iter();
+    let voters: Vec<BTreeSet<RaftId>> = voters.map(|v| v.raft_ids.into_iter().collect()).collect();
+    let members: BTreeMap<_, _> = group.members.into_iter().map(member_from_proto).collect();
     if voters.is_empty() && members.is_empty() {
         return Ok(Group::default());
     }
@@ -108,11 +98,9 @@ pub(super) fn entry_to_proto(entry: &Entry) -> RaftEntry {
 }
 
 pub(super) fn entry_from_proto(entry: RaftEntry) -> io::Result<Entry> {
-    let log_id = entry
-        .log_id
-        .as_ref()
-        .map(log_id_from_proto)
-        .ok_or_else(|| malformed_error("log entry has no log id"))?;
+    let Some(log_id) = entry.log_id.as_ref().map(log_id_from_proto) else {
+        return Err(malformed_error("log entry has no log id"));
+    };
     let payload = match entry.payload {
         None => EntryPayload::Blank,
         Some(raft_entry::Payload::Transaction(bytes)) => EntryPayload::Normal(Proposal(bytes)),
@@ -139,14 +127,11 @@ pub(super) fn append_to_proto(
 pub(super) fn append_from_proto(
     request: RaftAppend,
 ) -> io::Result<AppendEntriesRequest<TypeConfig>> {
+    let entries = request.entries.into_iter().map(entry_from_proto);
     Ok(AppendEntriesRequest {
         vote: required_vote(request.vote.as_ref())?,
         prev_log_id: request.prev.as_ref().map(log_id_from_proto),
-        entries: request
-            .entries
-            .into_iter()
-            .map(entry_from_proto)
-            .collect::<io::Result<_>>()?,
+        entries: entries.collect::<io::Result<_>>()?,
         leader_commit: request.commit.as_ref().map(log_id_from_proto),
     })
 }
@@ -193,12 +178,10 @@ pub(super) fn header_to_proto(meta: &SnapshotMeta) -> RaftSnapshotHeader {
 
 pub(super) fn header_from_proto(header: RaftSnapshotHeader) -> io::Result<SnapshotMeta> {
     let group = group_from_proto(header.membership.unwrap_or_default())?;
+    let at = header.membership_at.as_ref().map(log_id_from_proto);
     Ok(SnapshotMeta {
         last_log_id: header.last.as_ref().map(log_id_from_proto),
-        last_membership: StoredGroup::new(
-            header.membership_at.as_ref().map(log_id_from_proto),
-            group,
-        ),
+        last_membership: StoredGroup::new(at, group),
     })
 }
 

@@ -1,6 +1,6 @@
 //! State shared by all modules of a running consensus.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
@@ -27,8 +27,7 @@ use crate::seam::Leadership;
 #[derive(Debug, Clone)]
 pub(super) struct LocalMember {
     pub raft_id: RaftId,
-    pub node_id: String,
-    pub addr: String,
+    pub member: Member,
     /// Random number of this process, drawn at its start; tells a restart from a reconnect.
     pub boot: u64,
 }
@@ -100,7 +99,7 @@ impl Core {
         self.raft
             .with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()))
             .await
-            .map_err(|fatal| stopped_error(&fatal))
+            .map_err(stopped_error)
     }
 
     /// Returns the effective membership, which counts for elections and commits.
@@ -108,7 +107,7 @@ impl Core {
         self.raft
             .with_raft_state(|state| state.membership_state.effective().membership().clone())
             .await
-            .map_err(|fatal| stopped_error(&fatal))
+            .map_err(stopped_error)
     }
 
     /// Whether `id` is this manager, or one with an open connection to it.
@@ -132,18 +131,18 @@ impl Core {
     }
 }
 
-pub(super) fn stopped_error(error: &dyn std::fmt::Display) -> Error {
+pub(super) fn stopped_error(error: impl std::fmt::Display) -> Error {
     Error::unavailable(format!("consensus has stopped on this manager: {error}"))
         .hint("see the daemon's log; the other managers continue without it")
 }
 
 /// Whether `those` are a majority in each voter set of the (joint) membership.
 pub(super) fn is_quorum(group: &Group, those: impl Fn(RaftId) -> bool) -> bool {
-    let groups = group.get_joint_config();
-    !groups.is_empty()
-        && groups
-            .iter()
-            .all(|voters| voters.iter().filter(|id| those(**id)).count() > voters.len() / 2)
+    let sets = group.get_joint_config();
+    let has_majority = |voters: &BTreeSet<RaftId>| {
+        voters.iter().filter(|id| those(**id)).count() > voters.len() / 2
+    };
+    !sets.is_empty() && sets.iter().all(has_majority)
 }
 
 #[cfg(test)]

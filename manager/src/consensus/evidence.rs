@@ -60,14 +60,8 @@ impl PeerObservations {
 }
 
 /// Shared observations, with notification of changes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PeerEvidence(watch::Sender<PeerObservations>);
-
-impl Default for PeerEvidence {
-    fn default() -> Self {
-        Self(watch::Sender::new(PeerObservations::default()))
-    }
-}
 
 impl PeerEvidence {
     /// Returns a receiver for the current observations and their changes.
@@ -102,13 +96,10 @@ impl PeerEvidence {
     pub(super) fn link_up(&self, id: RaftId, boot: u64) {
         self.0.send_modify(|seen| {
             seen.up.insert(id, boot);
-            match seen.last.insert(id, boot) {
-                Some(before) if before != boot => {
-                    seen.gone.insert(id, GoneReason::Restarted(Instant::now()));
-                }
-                _ => {
-                    seen.gone.remove(&id);
-                }
+            if seen.last.insert(id, boot).is_some_and(|last| last != boot) {
+                seen.gone.insert(id, GoneReason::Restarted(Instant::now()));
+            } else {
+                seen.gone.remove(&id);
             }
         });
     }
@@ -164,9 +155,8 @@ impl PeerEvidence {
         is: impl FnMut(&PeerObservations) -> bool,
     ) -> bool {
         let mut seen = self.watch();
-        tokio::time::timeout(patience, seen.wait_for(is))
-            .await
-            .is_ok_and(|seen| seen.is_ok())
+        let waited = tokio::time::timeout(patience, seen.wait_for(is)).await;
+        waited.is_ok_and(|seen| seen.is_ok())
     }
 }
 

@@ -202,12 +202,11 @@ impl Core {
                 (false, None) => Some(Problem::Unreachable.to_string()),
                 (false, Some(last)) => Some(format!("it is offline, and last reported: {last}")),
                 (true, Some(problem)) => Some(problem),
-                (true, None) => tenure
-                    .and_then(|tenure| {
-                        let silence = time_since_response(&metrics, id);
-                        tenure.problem(id, matched_log_id(&metrics, id), silence, now)
-                    })
-                    .map(|problem| problem.to_string()),
+                (true, None) => tenure.and_then(|tenure| {
+                    let silence = time_since_response(&metrics, id);
+                    let problem = tenure.problem(id, matched_log_id(&metrics, id), silence, now)?;
+                    Some(problem.to_string())
+                }),
             };
             problems.extend(problem.map(|problem| (id, problem)));
         }

@@ -10,13 +10,12 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::VoteRequest;
 use skep_proto::v1::{
-    RaftAddMemberRequest, RaftHelloRequest, RaftMember, RaftRemoveMemberRequest,
-    RaftStepDownRequest,
+    RaftAddMemberRequest, RaftHelloRequest, RaftRemoveMemberRequest, RaftStepDownRequest,
 };
 use skep_proto::{Code, Error, Result};
 
+use super::convert::member_to_proto;
 use super::core::{Core, stopped_error};
-use super::network::TrafficClass;
 use super::types::{Group, LogId, Member, RaftId, TypeConfig, Vote};
 use crate::seam::Leader;
 
@@ -95,10 +94,8 @@ impl Core {
     ) -> Result<()> {
         let mut last = Error::unavailable("the swarm currently has no leader");
         loop {
-            let led = self
-                .wait_for_leadership(deadline, |l| l.is_self || l.leader.is_some())
-                .await;
-            let Some(now) = led else {
+            let led = self.wait_for_leadership(deadline, |l| l.is_self || l.leader.is_some());
+            let Some(now) = led.await else {
                 return Err(last);
             };
             let attempt = async {
@@ -125,30 +122,23 @@ impl Core {
         deadline: Instant,
     ) -> Result<()> {
         let (to, deadline_ns) = (leader.raft_id, remaining_ns(deadline));
-        let mut client = self.peers.client(to, &leader.addr, TrafficClass::Control);
+        let mut client = self.peers.control(to, &leader.addr);
         match change {
             MembershipChange::Add(raft_id, member) => {
-                let member = RaftMember {
-                    raft_id: *raft_id,
-                    node_id: member.node_id.clone(),
-                    addr: member.addr.clone(),
+                let request = RaftAddMemberRequest {
+                    to,
+                    member: Some(member_to_proto(*raft_id, member)),
+                    deadline_ns,
                 };
-                client
-                    .add_member(RaftAddMemberRequest {
-                        to,
-                        member: Some(member),
-                        deadline_ns,
-                    })
-                    .await?;
+                client.add_member(request).await?;
             }
             MembershipChange::Remove(raft_id) => {
-                client
-                    .remove_member(RaftRemoveMemberRequest {
-                        to,
-                        raft_id: *raft_id,
-                        deadline_ns,
-                    })
-                    .await?;
+                let request = RaftRemoveMemberRequest {
+                    to,
+                    raft_id: *raft_id,
+                    deadline_ns,
+                };
+                client.remove_member(request).await?;
             }
         }
         Ok(())
@@ -173,11 +163,8 @@ impl Core {
             MembershipChange::Remove(_) => {}
         }
         let busy = || {
-            Error::new(
-                Code::Timeout,
-                "timed out waiting for another membership change",
-            )
-            .hint("a majority of the managers must be reachable: see `skep node ls`")
+            Error::timeout("timed out waiting for another membership change")
+                .hint("a majority of the managers must be reachable: see `skep node ls`")
         };
         let turn = tokio::time::timeout_at(deadline.into(), self.changing.lock());
         let _turn = turn.await.map_err(|_| busy())?;
@@ -246,15 +233,15 @@ impl Core {
         if raft_id == self.me.raft_id {
             return Ok(());
         }
+        let addr = &member.addr;
         let unreachable = |why: String| {
             Error::precondition(format!(
-                "the leader cannot reach the new manager at {}: {why}",
-                member.addr
+                "the leader cannot reach the new manager at {addr}: {why}"
             ))
             .at("advertise_addr")
             .hint("use an --advertise-addr that the other managers can reach, and open its port")
         };
-        let mut client = self.peers.dial(&member.addr);
+        let mut client = self.peers.dial(addr);
         let hello = tokio::time::timeout(DIAL_BACK_TIMEOUT, client.hello(RaftHelloRequest {}));
         let answer = hello
             .await
@@ -262,17 +249,14 @@ impl Core {
             .map_err(|status| unreachable(status.message().to_owned()))?
             .into_inner();
         if answer.raft_id != raft_id || answer.node_id != member.node_id {
-            return Err(unreachable(format!(
-                "that address belongs to node {}",
-                answer.node_id
-            )));
+            let why = format!("that address belongs to node {}", answer.node_id);
+            return Err(unreachable(why));
         }
         let needed = self.published.world.load().level();
         if answer.level.max(1) < needed {
             return Err(Error::precondition(format!(
-                "the new manager at {} runs an older version of Skep that does not support state \
-                 level {needed}",
-                member.addr
+                "the new manager at {addr} runs an older version of Skep that does not support \
+                 state level {needed}"
             ))
             .hint("install the same version as on the other managers, then try again"));
         }
@@ -297,30 +281,23 @@ impl Core {
                     }
                 }
                 if metrics.changed().await.is_err() {
-                    return Err(stopped_error(&"shutting down"));
+                    return Err(stopped_error("shutting down"));
                 }
             }
         };
-        tokio::time::timeout_at(deadline.into(), caught_up)
-            .await
-            .unwrap_or_else(|_| {
-                Err(Error::new(
-                    Code::Timeout,
-                    format!(
-                        "the new manager at {} did not catch up in time",
-                        member.addr
-                    ),
-                )
-                .hint("it is still catching up: try again later"))
-            })
+        let waited = tokio::time::timeout_at(deadline.into(), caught_up).await;
+        waited.unwrap_or_else(|_| {
+            let addr = &member.addr;
+            let text = format!("the new manager at {addr} did not catch up in time");
+            Err(Error::timeout(text).hint("it is still catching up: try again later"))
+        })
     }
 
     fn check_quorum_without(&self, group: &Group, leaving: RaftId) -> Result<()> {
-        let voters: BTreeSet<RaftId> = group.voter_ids().collect();
-        if !voters.contains(&leaving) {
+        let mut stay: BTreeSet<RaftId> = group.voter_ids().collect();
+        if !stay.remove(&leaving) {
             return Ok(());
         }
-        let stay: BTreeSet<RaftId> = voters.iter().copied().filter(|id| *id != leaving).collect();
         if stay.is_empty() {
             return Err(
                 Error::precondition("the last manager cannot leave the swarm")
@@ -360,22 +337,14 @@ impl Core {
         };
         let (me, vote) = (self.me.raft_id, self.vote().await?);
         tracing::info!(successor, "transferring leadership");
-        self.raft
-            .trigger()
-            .transfer_leader(successor)
-            .await
-            .map_err(|fatal| stopped_error(&fatal))?;
+        let triggered = self.raft.trigger().transfer_leader(successor).await;
+        triggered.map_err(stopped_error)?;
         let elsewhere = self.wait_for_leadership(deadline, |now| {
-            !now.is_self
-                && now
-                    .leader
-                    .as_ref()
-                    .is_some_and(|leader| leader.raft_id != me)
+            !now.is_self && now.leader.as_ref().is_some_and(|l| l.raft_id != me)
         });
         let Some(now) = elsewhere.await else {
             self.resign(vote).await?;
-            return Err(Error::new(
-                Code::Timeout,
+            return Err(Error::timeout(
                 "timed out waiting for another manager to take over",
             ));
         };
@@ -404,7 +373,7 @@ impl Core {
         request.leadership_transfer = true;
         let voted = tokio::time::timeout(RESIGN_TIMEOUT, self.raft.vote(request)).await;
         match voted {
-            Ok(Err(fatal)) => Err(stopped_error(&fatal)),
+            Ok(Err(fatal)) => Err(stopped_error(fatal)),
             Ok(Ok(_)) | Err(_) => Ok(()),
         }
     }
@@ -424,9 +393,7 @@ impl Core {
 
     /// Asks the leader to transfer its leadership.
     pub(super) async fn request_step_down(&self, leader: &Leader, deadline: Instant) -> Result<()> {
-        let mut client = self
-            .peers
-            .client(leader.raft_id, &leader.addr, TrafficClass::Control);
+        let mut client = self.peers.control(leader.raft_id, &leader.addr);
         let request = RaftStepDownRequest {
             to: leader.raft_id,
             deadline_ns: remaining_ns(deadline),
@@ -434,10 +401,7 @@ impl Core {
         let asked = tokio::time::timeout_at(deadline.into(), client.step_down(request));
         match asked.await {
             Ok(answer) => Ok(answer.map(|_| ())?),
-            Err(_) => Err(Error::new(
-                Code::Timeout,
-                "timed out waiting for the leader",
-            )),
+            Err(_) => Err(Error::timeout("timed out waiting for the leader")),
         }
     }
 }
@@ -484,7 +448,7 @@ fn map_change_result<T>(result: Result<T, WriteError>) -> Result<()> {
         Err(RaftError::APIError(error)) => Err(Error::unavailable(format!(
             "the leader changed during the membership change: {error}"
         ))),
-        Err(RaftError::Fatal(fatal)) => Err(stopped_error(&fatal)),
+        Err(RaftError::Fatal(fatal)) => Err(stopped_error(fatal)),
     }
 }
 

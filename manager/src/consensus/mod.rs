@@ -3,13 +3,13 @@
 //!
 //! - [`store`]: the log, the vote and the state on disk; snapshots.
 //! - `network`: Raft's calls between managers, and the links that detect a dead process.
-//! - `pace`: a leader's heartbeats, and when Raft checks its clock.
+//! - `ticker`: a leader's heartbeats, and when Raft checks its clock.
 //! - `takeover`: replacing a dead leader without waiting for timeouts.
 //! - `members`: membership changes and leadership transfer.
 //! - `health`: which managers a quorum can count on; `disk`: the state of this one's disk;
 //!   `monitor`: exchanging both with the others, and the handover of an unhealthy leader.
 //! - `abstain`: no vote from a manager that lost acknowledged entries.
-//! - `figures`: metrics for monitoring.
+//! - `metrics`: metrics for monitoring.
 //! - `reads`: linearizable reads; `confirm`: the check that this manager still leads, which they
 //!   need.
 //!
@@ -48,7 +48,7 @@ use openraft::impls::ProgressResponder;
 use openraft::vote::RaftLeaderId;
 use skep_proto::v1::Transaction;
 use skep_proto::v1::raft_server::RaftServer;
-use skep_proto::{Code, Error, Result, host};
+use skep_proto::{Error, Result, host};
 use tokio::sync::{broadcast, mpsc, watch};
 
 pub use config::{Config, Timers};
@@ -63,11 +63,10 @@ use skep_core::state::{Applied, World};
 
 use self::core::{Core, stopped_error};
 use self::members::MembershipChange;
-use self::types::{LeaderId, Proposal, Response};
+use self::network::MESSAGE_BYTES_MAX;
+use self::types::{LeaderId, Proposal};
 use crate::seam::{Follow, Leadership};
 
-/// Maximum message size of the Raft service, bytes.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// Time that a failed manager gets to tell the others why.
 const LAST_REPORT: Duration = Duration::from_millis(50);
 
@@ -106,51 +105,36 @@ impl Consensus {
     /// The store must not contain a group yet.
     pub async fn found(&self, initial: Transaction, deadline: Instant) -> Result<Arc<Applied>> {
         let proposal = Proposal::new(&initial)?;
-        let me = start::own_member(&self.core);
-        match self
-            .core
-            .raft
-            .initialize(BTreeMap::from([(self.core.me.raft_id, me)]))
-            .await
-        {
+        let members = BTreeMap::from([(self.core.me.raft_id, self.core.me.member.clone())]);
+        match self.core.raft.initialize(members).await {
             Ok(()) => {}
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 return Err(Error::precondition("this node is already part of a swarm")
                     .hint("run `skep swarm leave` first"));
             }
             Err(RaftError::APIError(error)) => return Err(Error::internal(error.to_string())),
-            Err(RaftError::Fatal(fatal)) => return Err(stopped_error(&fatal)),
+            Err(RaftError::Fatal(fatal)) => return Err(stopped_error(fatal)),
         }
-        let led = self
-            .core
-            .wait_for_leadership(deadline, |leadership| leadership.is_self)
-            .await;
-        let term = led
-            .ok_or_else(|| Error::new(Code::Timeout, "this manager did not become the leader"))?
-            .term;
-        self.enqueue(proposal, term).await?.applied().await
+        let Some(led) = self.core.wait_for_leadership(deadline, |l| l.is_self).await else {
+            return Err(Error::timeout("this manager did not become the leader"));
+        };
+        self.enqueue(proposal, led.term).await?.applied().await
     }
 
     /// Creates a store with this state for a Raft group whose only member is this manager, and
     /// whose log begins after `term`. The folder must hold no store. Blocks; [`Consensus::start`]
     /// comes next.
     pub fn restore(config: &Config, term: u64, world: &World) -> Result<()> {
-        let me = Member {
-            node_id: config.node_id.clone(),
-            addr: config.addr.clone(),
-        };
-        let keys = config.keys.clone();
-        store::create(&config.dir, keys, (config.raft_id, me), term, world)
+        store::create(config, term, world)
     }
 
     /// Whether this manager belongs to a Raft group, or is being added to one.
     pub async fn is_member(&self) -> Result<bool> {
-        let initialized = self.core.raft.is_initialized().await;
-        initialized.map_err(|fatal| stopped_error(&fatal))
+        self.core.raft.is_initialized().await.map_err(stopped_error)
     }
 
     /// Commits and applies a transaction, but only while this manager leads in `term`. After a
-    /// [`Code::Unavailable`] error it may have been applied all the same, unless the message says
+    /// retryable error it may have been applied all the same, unless the message says
     /// that it was not proposed.
     pub async fn propose(&self, transaction: &Transaction, term: u64) -> Result<Arc<Applied>> {
         self.submit(transaction, term).await?.applied().await
@@ -170,12 +154,12 @@ impl Consensus {
             .with_leader(LeaderId::new(term, self.core.me.raft_id))
             .responder(responder)
             .await
-            .map_err(|fatal| stopped_error(&fatal))?;
+            .map_err(stopped_error)?;
         Ok(Proposed(Box::pin(async move {
             match completed.await {
                 Ok(Ok(done)) => {
                     commits.record(start.elapsed());
-                    let Response { applied } = done.data;
+                    let applied = done.data.applied;
                     applied.ok_or_else(|| Error::internal("log entry has no transaction"))
                 }
                 Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(Error::unavailable(
@@ -184,7 +168,7 @@ impl Consensus {
                 Ok(Err(error)) => Err(Error::unavailable(format!(
                     "the leader changed before the commit was confirmed: {error}"
                 ))),
-                Err(_) => Err(stopped_error(&"the change was still in flight")),
+                Err(_) => Err(stopped_error("the change was still in flight")),
             }
         })))
     }
@@ -250,25 +234,21 @@ impl Consensus {
     /// once the other one leads. For an orderly shutdown, a demotion or a leave.
     pub async fn transfer_away(&self, deadline: Instant) -> Result<()> {
         let core = self.core.clone();
-        self.threads
-            .run(async move { core.transfer_leadership(deadline).await })
-            .await?
+        let transfer = async move { core.transfer_leadership(deadline).await };
+        self.threads.run(transfer).await?
     }
 
     /// Asks the leader to transfer its leadership to another manager.
     pub async fn step_down_leader(&self, deadline: Instant) -> Result<()> {
         let core = self.core.clone();
         let leader = core.leadership.borrow().leader.clone();
-        self.threads
-            .run(async move {
-                match leader {
-                    Some(leader) if leader.raft_id != core.me.raft_id => {
-                        core.request_step_down(&leader, deadline).await
-                    }
-                    _ => core.transfer_leadership(deadline).await,
-                }
-            })
-            .await?
+        let step_down = async move {
+            match leader.filter(|leader| leader.raft_id != core.me.raft_id) {
+                Some(leader) => core.request_step_down(&leader, deadline).await,
+                None => core.transfer_leadership(deadline).await,
+            }
+        };
+        self.threads.run(step_down).await?
     }
 
     /// Re-encrypts the data on disk with the newest data key, without interrupting service, and
@@ -282,13 +262,10 @@ impl Consensus {
             };
             store.reencrypt_all(&|| core.stop.is_cancelled())
         });
-        sealed
-            .await
-            .map_err(|error| stopped_error(&error))?
-            .map_err(|error| {
-                Error::internal(format!("failed to re-encrypt the store: {error}"))
-                    .hint("free up disk space; re-encryption is retried when the manager starts")
-            })
+        sealed.await.map_err(stopped_error)?.map_err(|error| {
+            Error::internal(format!("failed to re-encrypt the store: {error}"))
+                .hint("free up disk space; re-encryption is retried when the manager starts")
+        })
     }
 
     /// Returns an error once this manager can no longer take part in consensus because its disk
@@ -304,14 +281,13 @@ impl Consensus {
         let error = fatal.borrow().clone();
         let _ = tokio::time::timeout(LAST_REPORT, self.core.disk.probe()).await;
         tokio::time::sleep(LAST_REPORT).await;
-        error.unwrap_or_else(|| stopped_error(&"shutting down"))
+        error.unwrap_or_else(|| stopped_error("shutting down"))
     }
 
     /// Stops consensus and closes the store. Transfer the leadership first; otherwise the others
     /// have to detect the failure.
     pub async fn shutdown(&self) -> Result<()> {
-        let core = self.core.clone();
-        self.threads.run(start::stop(core)).await?
+        self.threads.run(start::stop(self.core.clone())).await?
     }
 }
 

@@ -12,7 +12,6 @@ use tonic::Code;
 use super::convert::log_id_from_proto;
 use super::core::{Core, is_quorum};
 use super::health::{HealthAssessment, Problem, Problems, STALL, matched_log_id};
-use super::network::TrafficClass;
 use super::types::{Member, RaftId};
 
 /// Interval between a leader's assessments.
@@ -73,10 +72,8 @@ pub(super) async fn hand_over_if_unhealthy(core: Arc<Core>) {
             continue;
         }
         tracing::warn!(problem, "this leader is unhealthy: transferring leadership");
-        if let Err(error) = core
-            .transfer_leadership(Instant::now() + HANDOVER_TIMEOUT)
-            .await
-        {
+        let deadline = Instant::now() + HANDOVER_TIMEOUT;
+        if let Err(error) = core.transfer_leadership(deadline).await {
             tracing::info!(%error, "leadership transfer was not confirmed");
         }
         tokio::time::sleep(HANDOVER_PAUSE).await;
@@ -166,7 +163,7 @@ impl Core {
         if id == self.me.raft_id {
             return self.probe_local_disk().await;
         }
-        let mut client = self.peers.client(id, &member.addr, TrafficClass::Control);
+        let mut client = self.peers.control(id, &member.addr);
         let answer = client.probe(RaftProbeRequest { to: id });
         match tokio::time::timeout(PROBE_TIMEOUT, answer).await {
             Ok(Ok(answer)) if answer.get_ref().problem.is_empty() => None,

@@ -37,7 +37,10 @@ pub(super) async fn publish(core: Arc<Core>, timers: Timers) {
         }
         publish_members(&core, &now);
         let heard_for = publish_leadership(&core, &now, unheard_max);
-        core.snapshot_if_large().await;
+        // The log since the last snapshot may have few entries but many bytes.
+        if core.place.take_large_log() {
+            let _ = core.raft.trigger().snapshot().await;
+        }
         if let Err(fatal) = &figures.borrow_watched().running_state {
             publish_fatal(&core, fatal);
         }
@@ -121,11 +124,8 @@ fn publish_leadership(core: &Core, server: &ServerMetrics, unheard_max: Duration
 }
 
 fn publish_members(core: &Core, server: &ServerMetrics) {
-    let new: BTreeMap<_, _> = server
-        .membership_config
-        .nodes()
-        .map(|(id, member)| (*id, member.clone()))
-        .collect();
+    let nodes = server.membership_config.nodes();
+    let new: BTreeMap<_, _> = nodes.map(|(id, member)| (*id, member.clone())).collect();
     core.members.send_if_modified(|old| {
         let differs = *old != new;
         if differs {
@@ -134,15 +134,6 @@ fn publish_members(core: &Core, server: &ServerMetrics) {
         *old = new;
         differs
     });
-}
-
-impl Core {
-    /// Triggers a snapshot if the log since the last one has few entries but many bytes.
-    async fn snapshot_if_large(&self) {
-        if self.place.take_large_log() {
-            let _ = self.raft.trigger().snapshot().await;
-        }
-    }
 }
 
 fn publish_fatal(core: &Core, fatal: &Fatal<TypeConfig>) {

@@ -16,12 +16,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::convert::{log_id_from_proto, vote_to_proto};
 use super::core::{Core, stopped_error};
-use super::network::TrafficClass;
 use super::types::{LogId, RaftId, Vote};
 use crate::seam::wait_for_new_leader;
 
 /// Maximum linearizable reads waiting for the next leadership check.
-const READERS_MAX: usize = 4096;
+pub(super) const READERS_MAX: usize = 4096;
 /// Timeout of one attempt, after which the leader is looked up again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between two attempts of a read, unless the leader changes before that.
@@ -33,11 +32,6 @@ pub(super) struct PendingRead {
     answer: oneshot::Sender<Result<Arc<World>>>,
 }
 
-/// Creates the queue of reads for the next leadership check.
-pub(super) fn queue() -> (mpsc::Sender<PendingRead>, mpsc::Receiver<PendingRead>) {
-    mpsc::channel(READERS_MAX)
-}
-
 /// Waits for the next leadership check and returns the state that it confirmed.
 pub(super) async fn read(
     queue: &mpsc::Sender<PendingRead>,
@@ -45,24 +39,17 @@ pub(super) async fn read(
 ) -> Result<Arc<World>> {
     let (answer, answered) = oneshot::channel();
     let reader = PendingRead { deadline, answer };
-    let waited = tokio::time::timeout_at(deadline.into(), async {
-        queue
-            .send(reader)
-            .await
-            .map_err(|_| stopped_error(&"shutting down"))?;
-        answered
-            .await
-            .unwrap_or_else(|_| Err(stopped_error(&"shutting down")))
-    });
-    waited.await.unwrap_or_else(|_| Err(timeout_error()))
+    let exchange = async {
+        queue.send(reader).await.ok()?;
+        answered.await.ok()
+    };
+    let waited = tokio::time::timeout_at(deadline.into(), exchange).await;
+    let answer = waited.map_err(|_| timeout_error())?;
+    answer.unwrap_or_else(|| Err(stopped_error("shutting down")))
 }
 
 fn timeout_error() -> Error {
-    Error::new(
-        Code::Unavailable,
-        "timed out waiting for a leader to confirm the latest state",
-    )
-    .hint(
+    Error::unavailable("timed out waiting for a leader to confirm the latest state").hint(
         "a majority of the managers must be reachable; `skep node ls` on any manager shows which \
          are",
     )
@@ -79,7 +66,7 @@ pub(super) async fn serve(core: Arc<Core>, mut readers: mpsc::Receiver<PendingRe
         let latest = round.iter().map(|reader| reader.deadline).max();
         let result = tokio::select! {
             result = confirmed_world(&core, latest.unwrap_or_else(Instant::now)) => result,
-            () = core.stop.cancelled() => Err(stopped_error(&"shutting down")),
+            () = core.stop.cancelled() => Err(stopped_error("shutting down")),
         };
         for reader in round.drain(..) {
             let _ = reader.answer.send(result.clone());
@@ -104,7 +91,7 @@ pub(super) async fn confirmed_world(core: &Core, deadline: Instant) -> Result<Ar
                 let applied = reached.wait_for(|at| at.is_some_and(|at| at.index >= index.index));
                 return match tokio::time::timeout_at(deadline.into(), applied).await {
                     Ok(Ok(_)) => Ok(core.published.world.load_full()),
-                    Ok(Err(_)) => Err(stopped_error(&"shutting down")),
+                    Ok(Err(_)) => Err(stopped_error("shutting down")),
                     Err(_) => Err(timeout_error()),
                 };
             }
@@ -129,9 +116,7 @@ impl Core {
         if leader.raft_id == self.me.raft_id {
             return self.read_index_as_leader(None).await;
         }
-        let mut client = self
-            .peers
-            .client(leader.raft_id, &leader.addr, TrafficClass::Control);
+        let mut client = self.peers.control(leader.raft_id, &leader.addr);
         // The leader counts a caller that names itself towards its quorum.
         let confirms = !self.eligibility.is_abstaining();
         let question = RaftReadIndexRequest {
@@ -139,13 +124,9 @@ impl Core {
             from: if confirms { self.me.raft_id } else { 0 },
             leader: Some(vote_to_proto(&self.vote().await?)),
         };
-        let answer = client
-            .read_index(question)
-            .await
-            .map_err(to_retryable_error)?;
-        answer
-            .into_inner()
-            .log_id
+        let answer = client.read_index(question).await;
+        let log_id = answer.map_err(to_retryable_error)?.into_inner().log_id;
+        log_id
             .as_ref()
             .map(log_id_from_proto)
             .ok_or_else(|| Error::internal("the read index has no log position"))
@@ -167,7 +148,7 @@ impl Core {
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(
                 Error::unavailable("the leader cannot reach a majority of the managers"),
             ),
-            Err(RaftError::Fatal(fatal)) => Err(stopped_error(&fatal)),
+            Err(RaftError::Fatal(fatal)) => Err(stopped_error(fatal)),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Starts and stops consensus.
 
-use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -10,7 +9,7 @@ use futures_util::FutureExt;
 use skep_core::state::node::newer_term;
 use skep_proto::{Error, Result, host};
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::abstain::Eligibility;
@@ -18,7 +17,7 @@ use super::core::{Core, LocalMember, stopped_error};
 use super::evidence::PeerEvidence;
 use super::network::{Network, Peers, maintain_links};
 use super::store::{self, OpenedStore, Published};
-use super::types::{Member, Raft};
+use super::types::Raft;
 use super::{Config, Consensus, abstain, disk, members, monitor, publish, reads, takeover, ticker};
 
 /// Threads reserved for consensus.
@@ -69,7 +68,7 @@ impl ConsensusRuntime {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T> {
         let task = self.handle.spawn(work);
-        task.await.map_err(|error| stopped_error(&error))
+        task.await.map_err(stopped_error)
     }
 }
 
@@ -90,7 +89,7 @@ pub(super) async fn start(config: Config) -> Result<Consensus> {
     let timers = config.timers;
     let core = threads.run(assemble(config, peers, stop)).await??;
     core.publish_report(core.assess_health());
-    let (readers, waiting) = reads::queue();
+    let (readers, waiting) = mpsc::channel(reads::READERS_MAX);
     let handle = threads.handle();
     handle.spawn(publish::publish(core.clone(), timers));
     handle.spawn(ticker::send_heartbeats(core.clone(), timers.heartbeat));
@@ -118,22 +117,14 @@ pub(super) async fn start(config: Config) -> Result<Consensus> {
 async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) -> Result<Arc<Core>> {
     let raft_config = Arc::new(config.to_openraft()?);
     let published = Arc::new(Published::default());
-    let (opened, config) = {
-        let published = published.clone();
-        host::spawn_blocking(move || open_store(config, published))
-            .await
-            .map_err(|error| stopped_error(&error))??
-    };
-    let OpenedStore {
-        store,
-        log,
-        machine,
-        lost_writes,
-    } = opened;
-    let (place, weak) = (store.location().clone(), store.weak());
-    drop(store);
+    let outputs = published.clone();
+    let opened = host::spawn_blocking(move || open_store(config, outputs)).await;
+    let (opened, config) = opened.map_err(stopped_error)??;
+    let (place, weak) = (opened.store.location().clone(), opened.store.weak());
+    let (log, machine) = (opened.log, opened.machine);
+    drop(opened.store);
     let evidence = Arc::new(PeerEvidence::default());
-    let eligibility = Arc::new(Eligibility::new(config.raft_id, lost_writes));
+    let eligibility = Arc::new(Eligibility::new(config.raft_id, opened.lost_writes));
     let network = Network {
         peers: peers.clone(),
         evidence: evidence.clone(),
@@ -148,8 +139,7 @@ async fn assemble(config: Config, peers: Arc<Peers>, stop: CancellationToken) ->
     Ok(Arc::new(Core {
         me: LocalMember {
             raft_id: config.raft_id,
-            node_id: config.node_id,
-            addr: config.addr,
+            member: config.member(),
             boot: rand::random(),
         },
         raft,
@@ -185,35 +175,21 @@ fn open_store(mut config: Config, published: Arc<Published>) -> Result<(OpenedSt
         .load_or_init_raft_id(config.raft_id)
         .map_err(|error| failed("store this manager's Raft id", error))?;
     if force {
-        let me = Member {
-            node_id: config.node_id.clone(),
-            addr: config.addr.clone(),
-        };
         let world = published.world.load();
         let reported = world.nodes().filter_map(|node| newer_term(node)).max();
         opened
             .store
-            .force_single_member(config.raft_id, me, reported.unwrap_or(0))
+            .force_single_member(config.raft_id, config.member(), reported.unwrap_or(0))
             .map_err(|error| failed("force a new single-manager cluster", error))?;
         opened.lost_writes = false;
     }
     Ok((opened, config))
 }
 
-pub(super) fn own_member(core: &Core) -> Member {
-    Member {
-        node_id: core.me.node_id.clone(),
-        addr: core.me.addr.clone(),
-    }
-}
-
 /// Stops Raft and waits until the store is closed.
 pub(super) async fn stop(core: Arc<Core>) -> Result<()> {
     core.stop.cancel();
-    core.raft
-        .shutdown()
-        .await
-        .map_err(|error| stopped_error(&error))?;
+    core.raft.shutdown().await.map_err(stopped_error)?;
     let closed = tokio::time::timeout(CLOSE_TIMEOUT, core.place.closed());
     if closed.await.is_err() {
         tracing::warn!("stopped while the Raft store is still in use");

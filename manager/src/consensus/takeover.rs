@@ -17,7 +17,6 @@ use skep_proto::v1::RaftEvidenceRequest;
 
 use super::convert::{log_id_from_proto, vote_from_proto};
 use super::core::{Core, is_quorum};
-use super::network::TrafficClass;
 use super::types::{LogId, Member, RaftId, Vote};
 
 /// Timeout for the other voters' answers.
@@ -80,16 +79,15 @@ async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>)
         return true;
     }
     let started = Instant::now();
-    let others: Vec<(RaftId, Member)> = group
+    let is_other_voter =
+        |id: RaftId| id != me && id != leader && group.voter_ids().any(|v| v == id);
+    let mut asked: FuturesUnordered<_> = group
         .nodes()
-        .filter(|(id, _)| **id != me && **id != leader)
-        .filter(|(id, _)| group.voter_ids().any(|voter| voter == **id))
-        .map(|(id, member)| (*id, member.clone()))
-        .collect();
-    let mut asked: FuturesUnordered<_> = others
-        .iter()
+        .filter(|(id, _)| is_other_voter(**id))
         .map(|(id, member)| poll_voter(core, *id, member, leader))
         .collect();
+    let is_majority =
+        |ranks: &[CandidateRank]| is_quorum(&group, |id| ranks.iter().any(|rank| rank.1 == id));
     let mut agreeing: Vec<CandidateRank> = vec![(last, me)];
     let mut campaigns = false;
     let mut until = started + ASK_TIMEOUT;
@@ -99,9 +97,7 @@ async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>)
         };
         campaigns |= their_vote > vote;
         agreeing.push(standing);
-        if is_quorum(&group, |id| {
-            agreeing.iter().any(|(_, agrees)| *agrees == id)
-        }) {
+        if is_majority(&agreeing) {
             until = until.min(Instant::now() + STRAGGLERS);
         }
     }
@@ -109,9 +105,7 @@ async fn replace_leader(core: &Core, vote: Vote, recent: &mut VecDeque<Instant>)
         // Another voter already campaigns; its election will reach this one.
         return true;
     }
-    if !is_quorum(&group, |id| {
-        agreeing.iter().any(|(_, agrees)| *agrees == id)
-    }) {
+    if !is_majority(&agreeing) {
         return false;
     }
     let before_us = agreeing.iter().filter(|other| **other > (last, me)).count();
@@ -154,12 +148,11 @@ async fn poll_voter(
     member: &Member,
     leader: RaftId,
 ) -> Option<(CandidateRank, Vote)> {
-    let mut client = core.peers.client(id, &member.addr, TrafficClass::Control);
+    let mut client = core.peers.control(id, &member.addr);
     let question = client.evidence(RaftEvidenceRequest { to: id, leader });
     let answer = tokio::time::timeout(ASK_TIMEOUT, question).await.ok()?;
     let answer = answer.ok()?.into_inner();
     let vote = answer.vote.as_ref().map(vote_from_proto)?;
-    answer
-        .gone
-        .then(|| ((answer.last.as_ref().map(log_id_from_proto), id), vote))
+    let last = answer.last.as_ref().map(log_id_from_proto);
+    answer.gone.then_some(((last, id), vote))
 }

@@ -1,6 +1,5 @@
 //! Raft's client calls to the other managers.
 
-use std::future::Future;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,36 +70,6 @@ impl Network {
             beats: HeartbeatStream::default(),
         }
     }
-
-    /// Refuses to send the state to a manager of an older version, which would lose parts of it: one
-    /// that was away when the state's level was raised. Asks a manager without an open link, because
-    /// its process may be another than the last known one.
-    async fn check_level(
-        &self,
-        target: RaftId,
-        addr: &str,
-        client: &mut RaftClient<Channel>,
-    ) -> Result<(), RpcError> {
-        let needed = self.published.world.load().level();
-        if needed <= 1 {
-            return Ok(());
-        }
-        let known = match self.evidence.level(target) {
-            Some(level) if self.evidence.is_up(target) => level,
-            _ => {
-                call_with_timeout(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}))
-                    .await?
-                    .level
-            }
-        };
-        if known.max(1) >= needed {
-            return Ok(());
-        }
-        Err(status_to_rpc_error(Status::failed_precondition(format!(
-            "the manager at {addr} runs an older version of Skep that does not support state \
-             level {needed}: upgrade it"
-        ))))
-    }
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -118,6 +87,32 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 impl PeerClient {
     fn client(&self, lane: TrafficClass) -> RaftClient<Channel> {
         self.network.peers.client(self.target, &self.addr, lane)
+    }
+
+    /// Refuses to send the state to a manager of an older version, which would lose parts of it: one
+    /// that was away when the state's level was raised. Asks a manager without an open link, because
+    /// its process may be another than the last known one.
+    async fn check_level(&self, client: &mut RaftClient<Channel>) -> Result<(), RpcError> {
+        let (network, target, addr) = (&self.network, self.target, &self.addr);
+        let needed = network.published.world.load().level();
+        if needed <= 1 {
+            return Ok(());
+        }
+        let known = match network.evidence.level(target) {
+            Some(level) if network.evidence.is_up(target) => level,
+            _ => {
+                call(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}))
+                    .await?
+                    .level
+            }
+        };
+        if known.max(1) >= needed {
+            return Ok(());
+        }
+        Err(status_to_rpc_error(Status::failed_precondition(format!(
+            "the manager at {addr} runs an older version of Skep that does not support state \
+             level {needed}: upgrade it"
+        ))))
     }
 
     fn vote_request_to_proto(&self, request: &VoteRequest<TypeConfig>) -> RaftVoteRequest {
@@ -168,26 +163,17 @@ fn decode_error(error: io::Error) -> RpcError {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
-/// Makes a unary call with Raft's own timeout.
+/// Waits up to `patience` for the response to a call.
 async fn call<T>(
-    option: &RPCOption,
-    answer: impl Future<Output = Result<tonic::Response<T>, Status>>,
-) -> Result<T, RpcError> {
-    call_with_timeout(option.hard_ttl(), answer).await
-}
-
-async fn call_with_timeout<T>(
     patience: Duration,
     answer: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, RpcError> {
-    match tokio::time::timeout(patience, answer).await {
-        Ok(answer) => answer
-            .map(tonic::Response::into_inner)
-            .map_err(status_to_rpc_error),
-        Err(_) => Err(status_to_rpc_error(Status::deadline_exceeded(format!(
-            "no response within {patience:?}"
-        )))),
-    }
+    let status = match tokio::time::timeout(patience, answer).await {
+        Ok(Ok(response)) => return Ok(response.into_inner()),
+        Ok(Err(status)) => status,
+        Err(_) => Status::deadline_exceeded(format!("no response within {patience:?}")),
+    };
+    Err(status_to_rpc_error(status))
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerClient {
@@ -233,13 +219,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 let answer = append_result_from_proto(&answer).map_err(decode_error)?;
                 return Ok(futures_util::stream::iter([Ok(answer)]).boxed());
             }
-            self.network
-                .check_level(self.target, &self.addr, &mut client)
-                .await?;
+            self.check_level(&mut client).await?;
             let requests = futures_util::stream::iter([first])
                 .chain(input)
                 .map(move |request| append_to_proto(target, &request));
-            let answers = call_with_timeout(OPEN_TIMEOUT, client.append(requests)).await?;
+            let answers = call(OPEN_TIMEOUT, client.append(requests)).await?;
             let answers = answers.map(|answer| match answer {
                 Ok(answer) => append_result_from_proto(&answer).map_err(decode_error),
                 Err(status) => Err(status_to_rpc_error(status)),
@@ -253,12 +237,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let (message, mut client) = (
-            self.vote_request_to_proto(&request),
-            self.client(TrafficClass::Control),
-        );
-        self.request_vote(&request, call(&option, client.vote(message)))
-            .await
+        let message = self.vote_request_to_proto(&request);
+        let mut client = self.client(TrafficClass::Control);
+        let ask = call(option.hard_ttl(), client.vote(message));
+        self.request_vote(&request, ask).await
     }
 
     async fn pre_vote(
@@ -266,12 +248,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let (message, mut client) = (
-            self.vote_request_to_proto(&request),
-            self.client(TrafficClass::Control),
-        );
-        self.request_vote(&request, call(&option, client.pre_vote(message)))
-            .await
+        let message = self.vote_request_to_proto(&request);
+        let mut client = self.client(TrafficClass::Control);
+        let ask = call(option.hard_ttl(), client.pre_vote(message));
+        self.request_vote(&request, ask).await
     }
 
     async fn full_snapshot(
@@ -282,11 +262,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client(TrafficClass::Bulk);
-        self.network
-            .check_level(self.target, &self.addr, &mut client)
-            .await?;
+        self.check_level(&mut client).await?;
         let chunks = snapshot_chunks(self.target, vote, snapshot.snapshot);
-        let sent = call(&option, client.install_snapshot(chunks));
+        let sent = call(option.hard_ttl(), client.install_snapshot(chunks));
         tokio::select! {
             answer = sent => {
                 let answer = answer?;
@@ -303,20 +281,16 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         // This manager, too, has to allow the successor's election.
-        self.network
-            .evidence
-            .record_handover(*request.from_leader());
+        let leader = *request.from_leader();
+        self.network.evidence.record_handover(leader);
         let message = RaftTransferRequest {
             to: self.target,
-            from_leader: Some(vote_to_proto(request.from_leader())),
+            from_leader: Some(vote_to_proto(&leader)),
             successor: *request.to_node_id(),
             last: request.last_log_id().map(log_id_to_proto),
         };
-        let answer = call(
-            &option,
-            self.client(TrafficClass::Control).transfer_leader(message),
-        )
-        .await?;
+        let mut client = self.client(TrafficClass::Control);
+        let answer = call(option.hard_ttl(), client.transfer_leader(message)).await?;
         if answer.refused.is_empty() {
             return Ok(Ok(()));
         }
@@ -336,15 +310,11 @@ fn snapshot_chunks(
         async move {
             let offset = offset.filter(|offset| *offset < length)?;
             let read = host::spawn_blocking(move || file.chunk(offset, CHUNK_BYTES)).await;
-            let data = match read {
-                Ok(Ok(data)) => data,
-                // Ends the stream; the receiver notices that it got less than announced.
-                Ok(Err(error)) => {
-                    tracing::warn!(%error, "cannot read the outgoing snapshot");
-                    return None;
-                }
-                Err(_) => return None,
-            };
+            // An error ends the stream; the receiver notices that it got less than announced.
+            let data = read
+                .ok()?
+                .inspect_err(|error| tracing::warn!(%error, "cannot read the outgoing snapshot"))
+                .ok()?;
             let next = offset + data.len() as u64;
             let chunk = SnapshotChunk {
                 data,

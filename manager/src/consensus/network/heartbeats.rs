@@ -42,26 +42,25 @@ impl HeartbeatStream {
         let open = self.open.take();
         let exchanged = async {
             let mut open = match open {
-                Some(open) => open.send(beat).await?,
+                Some(open) => {
+                    open.requests
+                        .send(beat)
+                        .await
+                        .map_err(|_| closed_status())?;
+                    open
+                }
                 None => OpenStream::connect(client, beat).await?,
             };
-            let answer = open.answers.message().await?;
-            let answer = answer.ok_or_else(|| Status::unavailable("heartbeat stream closed"))?;
+            let answer = open.answers.message().await?.ok_or_else(closed_status)?;
             // The other side closes the stream after a refusal.
             let goes_on = matches!(answer.result, Some(Answer::Matched(_)));
-            Ok((goes_on.then_some(open), answer))
+            Ok::<_, Status>((goes_on.then_some(open), answer))
         };
-        match exchanged.await {
-            Ok((open, answer)) => {
-                self.open = open;
-                self.failed_at = None;
-                Ok(answer)
-            }
-            Err(status) => {
-                self.failed_at = Some(Instant::now());
-                Err(status)
-            }
-        }
+        let exchanged = exchanged.await;
+        self.failed_at = exchanged.is_err().then(Instant::now);
+        let (open, answer) = exchanged?;
+        self.open = open;
+        Ok(answer)
     }
 
     #[cfg(test)]
@@ -74,21 +73,15 @@ impl OpenStream {
     async fn connect(mut client: RaftClient<Channel>, first: RaftAppend) -> Result<Self, Status> {
         let (requests, stream) = mpsc::channel(1);
         let opening = client.append(ReceiverStream::new(stream));
-        let sent = async {
-            let sent = requests.send(first).await;
-            sent.map_err(|_| Status::unavailable("heartbeat stream closed"))
-        };
+        let sent = async { requests.send(first).await.map_err(|_| closed_status()) };
         let (response, ()) = futures_util::future::try_join(opening, sent).await?;
         Ok(Self {
             requests,
             answers: response.into_inner(),
         })
     }
+}
 
-    async fn send(self, beat: RaftAppend) -> Result<Self, Status> {
-        match self.requests.send(beat).await {
-            Ok(()) => Ok(self),
-            Err(_) => Err(Status::unavailable("heartbeat stream closed")),
-        }
-    }
+fn closed_status() -> Status {
+    Status::unavailable("heartbeat stream closed")
 }

@@ -92,10 +92,7 @@ impl LinkMonitor {
 
     /// Reads a failure detection stream to its end. Returns whether it could be opened.
     async fn read_link(&self, is_news: bool) -> bool {
-        let mut client = self
-            .core
-            .peers
-            .client(self.id, &self.addr, TrafficClass::Control);
+        let mut client = self.core.peers.control(self.id, &self.addr);
         let hello = futures_util::stream::once(futures_util::future::ready(self.core.link_beat()))
             .chain(futures_util::future::pending().into_stream());
         let opened = tokio::time::timeout(OPEN_TIMEOUT, async {
@@ -116,29 +113,17 @@ impl LinkMonitor {
             Ok(Ok((_, first))) => {
                 let other = first.map(|beat| beat.raft_id);
                 let (addr, expected) = (&self.addr, self.id);
+                let text = "a different manager is listening at this address";
                 if is_news {
-                    tracing::warn!(
-                        addr,
-                        ?other,
-                        expected,
-                        "a different manager is listening at this address"
-                    );
+                    tracing::warn!(addr, ?other, expected, "{text}");
                 } else {
-                    tracing::debug!(
-                        addr,
-                        ?other,
-                        expected,
-                        "a different manager is listening at this address"
-                    );
+                    tracing::debug!(addr, ?other, expected, "{text}");
                 }
                 return false;
             }
             Ok(Err(error)) => {
-                tracing::debug!(
-                    addr = self.addr,
-                    error = error.message(),
-                    "cannot establish link"
-                );
+                let error = error.message();
+                tracing::debug!(addr = self.addr, error, "cannot establish link");
                 return false;
             }
             Err(_) => return false,
@@ -163,10 +148,7 @@ impl LinkMonitor {
     async fn fetch_report(&self, beat: RaftLinkBeat) -> bool {
         let mut report = None;
         if beat.has_report {
-            let mut client = self
-                .core
-                .peers
-                .client(self.id, &self.addr, TrafficClass::Control);
+            let mut client = self.core.peers.control(self.id, &self.addr);
             let asked = client.report(RaftReportRequest { to: self.id });
             let Ok(Ok(answer)) = tokio::time::timeout(OPEN_TIMEOUT, asked).await else {
                 return false;
@@ -180,17 +162,12 @@ impl LinkMonitor {
     /// Opens the connection for log entries ahead of time, because a new leader is effective only
     /// once others have its first entry.
     async fn preconnect(&self) {
-        let mut client = self
-            .core
-            .peers
-            .client(self.id, &self.addr, TrafficClass::Log);
+        let (peers, addr) = (&self.core.peers, &self.addr);
+        let mut client = peers.client(self.id, addr, TrafficClass::Log);
         let hello = tokio::time::timeout(OPEN_TIMEOUT, client.hello(RaftHelloRequest {}));
         if let Ok(Err(error)) = hello.await {
-            tracing::debug!(
-                addr = self.addr,
-                error = error.message(),
-                "cannot pre-open the replication connection"
-            );
+            let error = error.message();
+            tracing::debug!(addr, error, "cannot pre-open the replication connection");
         }
     }
 

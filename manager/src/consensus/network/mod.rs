@@ -16,4 +16,4 @@ pub use server::RaftService;
 
 /// Maximum message size, sent or received: about a MiB of entries, one entry of any size beyond
 /// that, and room for the rest.
-const MESSAGE_BYTES_MAX: usize = 4 << 20;
+pub(super) const MESSAGE_BYTES_MAX: usize = 4 << 20;

@@ -52,9 +52,7 @@ impl Peers {
 
     /// Records the members' addresses, which [`Self::client`] dials from now on.
     pub(in crate::consensus) fn update_addresses(&self, members: &BTreeMap<RaftId, Member>) {
-        let addrs = members
-            .iter()
-            .map(|(id, member)| (*id, member.addr.clone()));
+        let addrs = members.iter().map(|(id, node)| (*id, node.addr.clone()));
         *self.addrs.lock() = addrs.collect();
     }
 
@@ -77,15 +75,18 @@ impl Peers {
             return known.client.clone();
         }
         let client = self.dial_for(lane, addr);
-        connections.insert(
-            (id, lane),
-            Connection {
-                addr: addr.to_owned(),
-                certificate,
-                client: client.clone(),
-            },
-        );
+        let connection = Connection {
+            addr: addr.to_owned(),
+            certificate,
+            client: client.clone(),
+        };
+        connections.insert((id, lane), connection);
         client
+    }
+
+    /// Returns the [`Self::client`] for control traffic.
+    pub(in crate::consensus) fn control(&self, id: RaftId, addr: &str) -> RaftClient<Channel> {
+        self.client(id, addr, TrafficClass::Control)
     }
 
     /// Returns a client on a separate, uncached connection.

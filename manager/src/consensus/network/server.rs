@@ -22,14 +22,14 @@ use skep_proto::{Error, LEVEL, host};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::consensus::convert::{
-    append_from_proto, append_result_to_proto, log_id_from_proto, log_id_to_proto, required_vote,
-    vote_to_proto,
+    append_from_proto, append_result_to_proto, log_id_from_proto, log_id_to_proto,
+    member_from_proto, required_vote, vote_to_proto,
 };
 use crate::consensus::core::Core;
 use crate::consensus::health::Problem;
 use crate::consensus::members::MembershipChange;
 use crate::consensus::store::{SNAPSHOT_BYTES_MAX, SealedWriter, SnapshotFile};
-use crate::consensus::types::{Member, RaftId, Snapshot, TypeConfig, Vote};
+use crate::consensus::types::{RaftId, Snapshot, TypeConfig, Vote};
 use crate::identity::authorize_member;
 
 /// How long to wait for this manager's own evidence of a failure that a caller reports.
@@ -54,15 +54,19 @@ impl RaftService {
         Ok(authorize_member(&world, &caller)?.clone())
     }
 
+    /// Returns the message of a manager, if the addressee that `to` reads from it is this one.
+    fn admit<T>(&self, request: Request<T>, to: impl Fn(&T) -> RaftId) -> Result<T, Status> {
+        self.authorize_manager(&request)?;
+        self.check_target(to(request.get_ref()))?;
+        Ok(request.into_inner())
+    }
+
     fn check_target(&self, to: RaftId) -> Result<(), Status> {
-        if to == self.0.me.raft_id {
+        let me = self.0.me.raft_id;
+        if to == me {
             return Ok(());
         }
-        Err(Error::precondition(format!(
-            "the manager at this address is {}, not {to}",
-            self.0.me.raft_id
-        ))
-        .into())
+        Err(Error::precondition(format!("the manager at this address is {me}, not {to}")).into())
     }
 
     /// Whether an election may ignore the leader's valid lease, because this manager has evidence
@@ -71,12 +75,10 @@ impl RaftService {
         if !request.leadership_transfer {
             return false;
         }
+        let evidence = &self.0.evidence;
         match self.0.vote_and_last_log_id().await {
             Ok((vote, _)) if vote.committed => {
-                self.0
-                    .evidence
-                    .may_ignore_lease(vote, EVIDENCE_PATIENCE)
-                    .await
+                evidence.may_ignore_lease(vote, EVIDENCE_PATIENCE).await
             }
             _ => false,
         }
@@ -94,7 +96,7 @@ impl RaftService {
             let (vote, last) = core.vote_and_last_log_id().await?;
             VoteResponse::new(vote, last, false)
         } else {
-            decision.await.map_err(|e| stopped_status(&e))?
+            decision.await.map_err(stopped_status)?
         };
         let candidate = request.vote.as_ref().map(|vote| vote.node);
         Ok(Response::new(RaftVoteResponse {
@@ -116,13 +118,14 @@ impl RaftService {
 }
 
 fn vote_request_from_proto(request: &RaftVoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+    let last = request.last.as_ref().map(log_id_from_proto);
     Ok(VoteRequest::new(
         required_vote(request.vote.as_ref())?,
-        request.last.as_ref().map(log_id_from_proto),
+        last,
     ))
 }
 
-fn stopped_status(error: &dyn std::fmt::Display) -> Status {
+fn stopped_status(error: impl std::fmt::Display) -> Status {
     Error::unavailable(format!("consensus has stopped on this manager: {error}")).into()
 }
 
@@ -162,14 +165,11 @@ impl RaftRpc for RaftService {
                 });
                 futures_util::future::ready(request.ok())
             });
-        let answers = self
-            .0
-            .raft
-            .stream_append(requests)
-            .map(|answer| match answer {
-                Ok(answer) => Ok(append_result_to_proto(&answer)),
-                Err(fatal) => Err(stopped_status(&fatal)),
-            });
+        let answers = self.0.raft.stream_append(requests);
+        let answers = answers.map(|answer| match answer {
+            Ok(answer) => Ok(append_result_to_proto(&answer)),
+            Err(fatal) => Err(stopped_status(fatal)),
+        });
         let last = futures_util::stream::once(async move { refusal.get().cloned() })
             .filter_map(|refusal| futures_util::future::ready(refusal.map(Err)));
         let open = answers
@@ -179,18 +179,14 @@ impl RaftRpc for RaftService {
     }
 
     async fn vote(&self, request: Request<RaftVoteRequest>) -> RpcResult<RaftVoteResponse> {
-        self.authorize_manager(&request)?;
-        let message = request.into_inner();
-        self.check_target(message.to)?;
+        let message = self.admit(request, |message| message.to)?;
         let mut vote = vote_request_from_proto(&message)?;
         vote.leadership_transfer = self.may_ignore_lease(&message).await;
         self.respond_to_vote(&message, self.0.raft.vote(vote)).await
     }
 
     async fn pre_vote(&self, request: Request<RaftVoteRequest>) -> RpcResult<RaftVoteResponse> {
-        self.authorize_manager(&request)?;
-        let message = request.into_inner();
-        self.check_target(message.to)?;
+        let message = self.admit(request, |message| message.to)?;
         let vote = vote_request_from_proto(&message)?;
         self.respond_to_vote(&message, self.0.raft.pre_vote(vote))
             .await
@@ -216,7 +212,7 @@ impl RaftRpc for RaftService {
         let last = message.last.as_ref().map(log_id_from_proto);
         let request = TransferLeaderRequest::new(vote, message.successor, last);
         let answer = self.0.raft.handle_transfer_leader(request).await;
-        let refused = match answer.map_err(|e| stopped_status(&e))? {
+        let refused = match answer.map_err(stopped_status)? {
             Ok(()) => String::new(),
             Err(error) => error.to_string(),
         };
@@ -231,7 +227,7 @@ impl RaftRpc for RaftService {
         let (vote, snapshot) = self.receive_snapshot(request.into_inner()).await?;
         self.check_leader(&vote)?;
         let installed = self.0.raft.install_full_snapshot(vote, snapshot).await;
-        let installed = installed.map_err(|e| stopped_status(&e))?;
+        let installed = installed.map_err(stopped_status)?;
         Ok(Response::new(RaftSnapshotResponse {
             vote: Some(vote_to_proto(&installed.vote)),
         }))
@@ -241,9 +237,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftConfirmRequest>,
     ) -> RpcResult<RaftConfirmResponse> {
-        self.authorize_manager(&request)?;
-        let message = request.into_inner();
-        self.check_target(message.to)?;
+        let message = self.admit(request, |message| message.to)?;
         let leader = required_vote(message.leader.as_ref())?.leader_id;
         Ok(Response::new(RaftConfirmResponse {
             follows: self.0.vote().await?.leader_id == leader
@@ -272,9 +266,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftEvidenceRequest>,
     ) -> RpcResult<RaftEvidenceResponse> {
-        self.authorize_manager(&request)?;
-        let message = request.into_inner();
-        self.check_target(message.to)?;
+        let message = self.admit(request, |message| message.to)?;
         let evidence = &self.0.evidence;
         let gone = evidence.wait_gone(message.leader, EVIDENCE_PATIENCE).await;
         let (vote, last) = self.0.vote_and_last_log_id().await?;
@@ -311,20 +303,18 @@ impl RaftRpc for RaftService {
         self.authorize_manager(&request)?;
         Ok(Response::new(RaftHelloResponse {
             raft_id: self.0.me.raft_id,
-            node_id: self.0.me.node_id.clone(),
+            node_id: self.0.me.member.node_id.clone(),
             level: LEVEL,
         }))
     }
 
     async fn report(&self, request: Request<RaftReportRequest>) -> RpcResult<RaftReport> {
-        self.authorize_manager(&request)?;
-        self.check_target(request.get_ref().to)?;
+        self.admit(request, |message| message.to)?;
         Ok(Response::new(self.0.report.borrow().clone()))
     }
 
     async fn probe(&self, request: Request<RaftProbeRequest>) -> RpcResult<RaftProbeResponse> {
-        self.authorize_manager(&request)?;
-        self.check_target(request.get_ref().to)?;
+        self.admit(request, |message| message.to)?;
         let problem = self.0.probe_local_disk().await.unwrap_or_default();
         Ok(Response::new(RaftProbeResponse { problem }))
     }
@@ -333,20 +323,12 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftAddMemberRequest>,
     ) -> RpcResult<RaftMemberResponse> {
-        self.authorize_manager(&request)?;
-        let message = request.into_inner();
-        self.check_target(message.to)?;
-        let member = message
-            .member
-            .ok_or_else(|| Error::invalid("member", "is missing"))?;
-        let (raft_id, by) = (member.raft_id, deadline(message.deadline_ns));
-        let member = Member {
-            node_id: member.node_id,
-            addr: member.addr,
-        };
-        self.0
-            .change_as_leader(&MembershipChange::Add(raft_id, member), by)
-            .await?;
+        let message = self.admit(request, |message| message.to)?;
+        let member = message.member.map(member_from_proto);
+        let (raft_id, member) = member.ok_or_else(|| Error::invalid("member", "is missing"))?;
+        let by = deadline(message.deadline_ns);
+        let change = MembershipChange::Add(raft_id, member);
+        self.0.change_as_leader(&change, by).await?;
         Ok(Response::new(RaftMemberResponse {}))
     }
 
@@ -354,13 +336,10 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftRemoveMemberRequest>,
     ) -> RpcResult<RaftMemberResponse> {
-        self.authorize_manager(&request)?;
-        let message = request.into_inner();
-        self.check_target(message.to)?;
+        let message = self.admit(request, |message| message.to)?;
         let by = deadline(message.deadline_ns);
-        self.0
-            .change_as_leader(&MembershipChange::Remove(message.raft_id), by)
-            .await?;
+        let change = MembershipChange::Remove(message.raft_id);
+        self.0.change_as_leader(&change, by).await?;
         Ok(Response::new(RaftMemberResponse {}))
     }
 
@@ -368,12 +347,9 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<RaftStepDownRequest>,
     ) -> RpcResult<RaftStepDownResponse> {
-        self.authorize_manager(&request)?;
-        let message = request.into_inner();
-        self.check_target(message.to)?;
-        self.0
-            .transfer_leadership(deadline(message.deadline_ns))
-            .await?;
+        let message = self.admit(request, |message| message.to)?;
+        let by = deadline(message.deadline_ns);
+        self.0.transfer_leadership(by).await?;
         Ok(Response::new(RaftStepDownResponse {}))
     }
 }
@@ -394,11 +370,8 @@ impl RaftService {
             let text = format!("snapshot is too large: {total} bytes");
             return Err(Error::invalid("snapshot.total_bytes", text).into());
         }
-        let path = self
-            .0
-            .place
-            .snapshots()
-            .join(format!("{}.part", rand::random::<u64>()));
+        let name = format!("{}.part", rand::random::<u64>());
+        let path = self.0.place.snapshots().join(name);
         let mut file = run_blocking({
             let (path, sealer) = (path.clone(), self.0.place.sealer().clone());
             move || SealedWriter::create(&path, &sealer)
@@ -418,11 +391,9 @@ impl RaftService {
         let checked = run_blocking(move || {
             file.finish()?;
             let file = SnapshotFile::open(&path, &sealer)?;
-            if file.length() != total {
-                let text = format!(
-                    "incomplete snapshot: received {} of {total} bytes",
-                    file.length()
-                );
+            let length = file.length();
+            if length != total {
+                let text = format!("incomplete snapshot: received {length} of {total} bytes");
                 let _ = std::fs::remove_file(&path);
                 return Err(std::io::Error::other(text));
             }

@@ -68,11 +68,8 @@ impl Store {
             options.set_iterate_upper_bound(end.to_be_bytes());
         }
         let from = start.to_be_bytes();
-        let iterator = self.db().iterator_cf_opt(
-            self.family(LOG)?,
-            options,
-            IteratorMode::From(&from, Direction::Forward),
-        );
+        let mode = IteratorMode::From(&from, Direction::Forward);
+        let iterator = self.db().iterator_cf_opt(self.family(LOG)?, options, mode);
         Ok(iterator.map(|item| {
             let (key, value) = item.map_err(|error| self.io_error("read", error))?;
             Ok((index_from_key(&key)?, value))
@@ -80,14 +77,12 @@ impl Store {
     }
 
     pub(super) fn last_entry(&self) -> io::Result<Option<Entry>> {
-        self.db()
-            .iterator_cf(self.family(LOG)?, IteratorMode::End)
-            .next()
-            .map(|item| {
-                let (key, value) = item.map_err(|error| self.io_error("read", error))?;
-                self.decode_entry(&key, &value)
-            })
-            .transpose()
+        let mut backwards = self.db().iterator_cf(self.family(LOG)?, IteratorMode::End);
+        let Some(item) = backwards.next() else {
+            return Ok(None);
+        };
+        let (key, value) = item.map_err(|error| self.io_error("read", error))?;
+        self.decode_entry(&key, &value).map(Some)
     }
 
     /// Returns the id of the last log entry, even if it has been purged.
@@ -131,11 +126,8 @@ fn index_from_key(key: &[u8]) -> io::Result<u64> {
 }
 
 pub(super) fn put_entry(batch: &mut Batch, entry: &Entry) {
-    batch.put(
-        LOG,
-        entry.log_id.index.to_be_bytes(),
-        entry_to_proto(entry).encode_to_vec(),
-    );
+    let key = entry.log_id.index.to_be_bytes();
+    batch.put(LOG, key, entry_to_proto(entry).encode_to_vec());
 }
 
 impl RaftLogReader<TypeConfig> for LogReader {
@@ -211,14 +203,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let log_bytes = &self.store.location().log_bytes;
         log_bytes.fetch_add(batch.size_bytes(), Ordering::Relaxed);
-        let written = self.store.write(batch);
-        match written {
-            Ok(()) => self.flusher.notify_when_flushed(callback).await,
-            Err(error) => {
-                callback.io_completed(Err(io::Error::new(error.kind(), error.to_string())));
-                Err(error)
-            }
+        if let Err(error) = self.store.write(batch) {
+            callback.io_completed(Err(io::Error::new(error.kind(), error.to_string())));
+            return Err(error);
         }
+        self.flusher.notify_when_flushed(callback).await
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {

@@ -132,17 +132,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let (place, at, world) = (
-            self.store.location().clone(),
-            self.at.clone(),
-            std::mem::take(&mut self.world),
-        );
+        let (place, at) = (self.store.location().clone(), self.at.clone());
+        let world = std::mem::take(&mut self.world);
         let file = run_blocking(move || snapshot::write(&place, &at, &world)).await?;
         let mut newest = self.newest.lock();
-        if newest
-            .as_ref()
-            .is_none_or(|(other, _)| other.last_log_id <= self.at.last_log_id)
-        {
+        let known = newest.as_ref().and_then(|(at, _)| at.last_log_id);
+        if known <= self.at.last_log_id {
             *newest = Some((self.at.clone(), file.clone()));
         }
         Ok(Snapshot {
@@ -229,7 +224,5 @@ impl RaftStateMachine<TypeConfig> for Machine {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    host::spawn_blocking(work)
-        .await
-        .unwrap_or_else(|error| Err(io::Error::other(error)))
+    host::spawn_blocking(work).await.map_err(io::Error::other)?
 }

@@ -42,18 +42,14 @@ impl Store {
     }
 
     pub(super) fn vote(&self) -> io::Result<Option<Vote>> {
-        Ok(self
-            .read_meta::<RaftVote>(VOTE)?
-            .as_ref()
-            .map(vote_from_proto))
+        let vote = self.read_meta::<RaftVote>(VOTE)?;
+        Ok(vote.as_ref().map(vote_from_proto))
     }
 
     /// Returns the id of the last purged log entry, which a snapshot covers.
     pub(super) fn last_purged(&self) -> io::Result<Option<LogId>> {
-        Ok(self
-            .read_meta::<RaftLogId>(PURGED)?
-            .as_ref()
-            .map(log_id_from_proto))
+        let purged = self.read_meta::<RaftLogId>(PURGED)?;
+        Ok(purged.as_ref().map(log_id_from_proto))
     }
 
     /// Returns the log position and membership that the stored state corresponds to.
@@ -65,18 +61,14 @@ impl Store {
     }
 
     fn read_meta<M: Message + Default>(&self, key: &[u8]) -> io::Result<Option<M>> {
-        let value = self
-            .db()
-            .get_pinned_cf(self.family(META)?, key)
-            .map_err(|error| self.io_error("read", error))?;
-        value
-            .map(|sealed| {
-                let bytes = self.decrypt_value(META, key, &sealed)?;
-                M::decode(bytes.as_slice()).map_err(|error| {
-                    malformed_error(format!("{}: {error}", String::from_utf8_lossy(key)))
-                })
-            })
-            .transpose()
+        let value = self.db().get_pinned_cf(self.family(META)?, key);
+        let Some(sealed) = value.map_err(|error| self.io_error("read", error))? else {
+            return Ok(None);
+        };
+        let bytes = self.decrypt_value(META, key, &sealed)?;
+        M::decode(bytes.as_slice())
+            .map(Some)
+            .map_err(|error| malformed_error(format!("{}: {error}", String::from_utf8_lossy(key))))
     }
 }
 

@@ -213,13 +213,9 @@ impl Store {
 
     fn family(&self, name: &str) -> io::Result<&ColumnFamily> {
         self.db().cf_handle(name).ok_or_else(|| {
-            io::Error::new(
-                io::ErrorKind::NotFound,
-                format!(
-                    "column family {name} is missing in {}",
-                    self.place.dir.display()
-                ),
-            )
+            let dir = self.place.dir.display();
+            let text = format!("column family {name} is missing in {dir}");
+            io::Error::new(io::ErrorKind::NotFound, text)
         })
     }
 
@@ -260,10 +256,9 @@ impl Store {
 
     fn check_not_broken(&self) -> io::Result<()> {
         if let Some(cause) = self.place.broken.get() {
-            return Err(io::Error::other(format!(
-                "an earlier write to {} failed: {cause}",
-                self.place.dir.display()
-            )));
+            let dir = self.place.dir.display();
+            let text = format!("an earlier write to {dir} failed: {cause}");
+            return Err(io::Error::other(text));
         }
         Ok(())
     }
@@ -274,9 +269,7 @@ impl Store {
     }
 
     fn io_error(&self, verb: &str, error: rocksdb::Error) -> io::Error {
-        io::Error::other(format!(
-            "cannot {verb} {}: {error}",
-            self.place.dir.display()
-        ))
+        let dir = self.place.dir.display();
+        io::Error::other(format!("cannot {verb} {dir}: {error}"))
     }
 }

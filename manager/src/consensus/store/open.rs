@@ -41,7 +41,7 @@ pub struct OpenedStore {
     /// The state machine, with the state loaded.
     pub machine: Machine,
     /// Whether writes are missing that this manager acknowledged, log entries or votes. Stays set
-    /// across restarts until [`super::Place::clear_lost_writes`].
+    /// across restarts until [`super::StoreLocation::clear_lost_writes`].
     pub lost_writes: bool,
 }
 

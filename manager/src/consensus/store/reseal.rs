@@ -66,11 +66,8 @@ impl Store {
         let (mut batch, mut bytes) = (WriteBatch::default(), 0);
         let mut next = None;
         let mode = IteratorMode::From(from, Direction::Forward);
-        for (seen, item) in self
-            .db()
-            .iterator_cf(self.family(family)?, mode)
-            .enumerate()
-        {
+        let items = self.db().iterator_cf(self.family(family)?, mode);
+        for (seen, item) in items.enumerate() {
             let (key, value) = item.map_err(|error| self.io_error("read", error))?;
             if seen >= VALUES_MAX || bytes >= BYTES_MAX {
                 next = Some(key.into_vec());
@@ -82,8 +79,8 @@ impl Store {
                 _ => self.decrypt_value(family, &key, &value)?,
             };
             bytes += content.len();
-            let anew = sealer.seal(&associated_data(family, &key), &content)?;
-            batch.put_cf(self.family(family)?, key, anew);
+            let sealed = sealer.seal(&associated_data(family, &key), &content)?;
+            batch.put_cf(self.family(family)?, key, sealed);
         }
         let count = batch.len();
         self.db()
@@ -105,12 +102,9 @@ impl Store {
                 .map_err(|error| self.io_error("flush", error))?;
         }
         for family in FAMILIES {
-            self.db().compact_range_cf_opt(
-                self.family(family)?,
-                None::<&[u8]>,
-                None::<&[u8]>,
-                &compact,
-            );
+            let (family, unbounded) = (self.family(family)?, None::<&[u8]>);
+            self.db()
+                .compact_range_cf_opt(family, unbounded, unbounded, &compact);
         }
         Ok(())
     }

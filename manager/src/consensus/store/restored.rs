@@ -3,8 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
-use std::sync::Arc;
 
 use openraft::Membership;
 use openraft::vote::RaftLeaderId;
@@ -15,34 +13,22 @@ use super::meta::{put_applied, put_purged, put_vote};
 use super::open::open_database;
 use super::state::put_world;
 use super::{Batch, Store, snapshot};
-use crate::consensus::types::{LeaderId, LogId, Member, RaftId, SnapshotMeta, StoredGroup, Vote};
-use crate::keys::ManagerKeys;
+use crate::consensus::Config;
+use crate::consensus::types::{LeaderId, LogId, SnapshotMeta, StoredGroup, Vote};
 
-/// Creates the store in `dir`, which holds none, and closes it. Its log begins after `term`.
+/// Creates the store in `config.dir`, which holds none, and closes it. Its log begins after `term`.
 /// Blocks.
-pub fn create(
-    dir: &Path,
-    keys: Arc<ManagerKeys>,
-    (me, member): (RaftId, Member),
-    term: u64,
-    world: &World,
-) -> Result<()> {
-    let store = open_database(dir, keys, false)?;
-    write_initial_state(&store, (me, member), term, world).map_err(|error| {
-        Error::precondition(format!(
-            "cannot write the state to {}: {error}",
-            dir.display()
-        ))
-        .hint("free up disk space, then try again")
+pub fn create(config: &Config, term: u64, world: &World) -> Result<()> {
+    let store = open_database(&config.dir, config.keys.clone(), false)?;
+    write_initial_state(&store, config, term, world).map_err(|error| {
+        let dir = config.dir.display();
+        Error::precondition(format!("cannot write the state to {dir}: {error}"))
+            .hint("free up disk space, then try again")
     })
 }
 
-fn write_initial_state(
-    store: &Store,
-    (me, member): (RaftId, Member),
-    term: u64,
-    world: &World,
-) -> io::Result<()> {
+fn write_initial_state(store: &Store, config: &Config, term: u64, world: &World) -> io::Result<()> {
+    let (me, member) = (config.raft_id, config.member());
     store.load_or_init_raft_id(me)?;
     let at = LogId::new(LeaderId::new(term, me), 1);
     let group = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, member)]))

@@ -89,14 +89,11 @@ impl SealedFile {
         let mut sealed = vec![0; size];
         let at = HEAD_BYTES as u64 + index.saturating_mul(SEALED_FRAME_BYTES as u64);
         self.file.read_exact_at(&mut sealed, at)?;
-        self.key
-            .open(&associated_data(&self.id, index, last), &sealed)
-            .ok_or_else(|| {
-                malformed_error(format!(
-                    "{} was modified, truncated or damaged: integrity check failed",
-                    self.path.display()
-                ))
-            })
+        let place = associated_data(&self.id, index, last);
+        self.key.open(&place, &sealed).ok_or_else(|| {
+            let why = "was modified, truncated or damaged: integrity check failed";
+            malformed_error(format!("{} {why}", self.path.display()))
+        })
     }
 
     /// Reads from `offset` to the end of its frame, or as much as fits. 0: end of the file.
@@ -162,10 +159,8 @@ impl SealedWriter {
 
     fn write_frame(&mut self, last: bool) -> io::Result<()> {
         let place = associated_data(&self.id, self.frames, last);
-        let sealed = self
-            .key
-            .seal(&place, &self.content)
-            .map_err(io::Error::other)?;
+        let sealed = self.key.seal(&place, &self.content);
+        let sealed = sealed.map_err(io::Error::other)?;
         self.content.clear();
         self.frames += 1;
         self.file.write_all(&sealed)

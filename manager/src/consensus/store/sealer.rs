@@ -13,14 +13,14 @@ use crate::keys::ManagerKeys;
 pub struct Sealer {
     keys: Arc<ManagerKeys>,
     /// Read lock: ordinary writes. Write lock: re-encryption of existing data.
-    anew: Arc<RwLock<()>>,
+    reencrypting: Arc<RwLock<()>>,
 }
 
 impl Sealer {
     pub(super) fn new(keys: Arc<ManagerKeys>) -> Self {
         Self {
             keys,
-            anew: Arc::default(),
+            reencrypting: Arc::default(),
         }
     }
 
@@ -31,12 +31,12 @@ impl Sealer {
 
     /// Blocks re-encryption while a value is encrypted and written.
     pub(super) fn lock_shared(&self) -> RwLockReadGuard<'_, ()> {
-        self.anew.read()
+        self.reencrypting.read()
     }
 
     /// Blocks all other writes.
     pub(super) fn lock_exclusive(&self) -> RwLockWriteGuard<'_, ()> {
-        self.anew.write()
+        self.reencrypting.write()
     }
 
     /// Returns the key that encrypts new data.
@@ -50,17 +50,15 @@ impl Sealer {
         let id = sealed_with(sealed).ok_or(
             "is not encrypted, although the store is: it was added from outside or damaged",
         )?;
-        keys.all()
-            .find(|key| key.id() == id)
-            .cloned()
-            .ok_or_else(|| {
-                format!(
-                    "is encrypted with key {}, which is not in {}: restore that file from the \
-                     same backup",
-                    seal::format_key_id(id),
-                    self.keys.path().display()
-                )
-            })
+        let key = keys.all().find(|key| key.id() == id).cloned();
+        key.ok_or_else(|| {
+            format!(
+                "is encrypted with key {}, which is not in {}: restore that file from the same \
+                 backup",
+                seal::format_key_id(id),
+                self.keys.path().display()
+            )
+        })
     }
 
     pub(super) fn seal(&self, place: &[u8], content: &[u8]) -> io::Result<Vec<u8>> {

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use prost::Message;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use skep_core::state::World;
+use skep_proto::Error;
 use skep_proto::v1::{RaftSnapshotHeader, Record};
-use skep_proto::{Code, Error};
 
 use super::sealed_file::{FRAME_BYTES, SealedFile, SealedWriter};
 use super::{Sealer, StoreLocation};
@@ -75,10 +75,8 @@ impl SnapshotFile {
         let mut expected = [0; SHA256_OUTPUT_LEN];
         self.file.read_exact_at(&mut expected, body)?;
         if sum.finish().as_ref() != expected {
-            return Err(malformed_error(format!(
-                "snapshot {}: checksum mismatch",
-                self.path.display()
-            )));
+            let text = format!("snapshot {}: checksum mismatch", self.path.display());
+            return Err(malformed_error(text));
         }
         Ok(self.read_header()?.0)
     }
@@ -124,14 +122,11 @@ impl SnapshotFile {
         if !MARK.starts_with(&name) {
             return Err(malformed_error(format!("{path} is not a snapshot")));
         }
-        let newer = Error::new(
-            Code::Unsupported,
-            format!(
-                "{path} is a snapshot of format {}; skep {} supports formats up to 1",
-                char::from(format).escape_default(),
-                env!("CARGO_PKG_VERSION")
-            ),
-        );
+        let newer = Error::unsupported(format!(
+            "{path} is a snapshot of format {}; skep {} supports formats up to 1",
+            char::from(format).escape_default(),
+            env!("CARGO_PKG_VERSION")
+        ));
         Err(io::Error::other(newer.hint(
             "nothing was changed: install the version of skep that wrote it, or a newer one",
         )))
@@ -218,9 +213,8 @@ pub fn write(
     meta: &SnapshotMeta,
     world: &World,
 ) -> io::Result<SnapshotFile> {
-    let unfinished = place
-        .snapshots()
-        .join(format!("{}.part", snapshot_file_name(meta)));
+    let name = format!("{}.part", snapshot_file_name(meta));
+    let unfinished = place.snapshots().join(name);
     let mut out = ChecksumWriter {
         inner: SealedWriter::create(&unfinished, place.sealer())?,
         sum: Context::new(&SHA256),
@@ -230,10 +224,8 @@ pub fn write(
     for record in world.records() {
         out.put(&record.encode_length_delimited_to_vec())?;
     }
-    let sum = out.sum.finish();
-    let mut file = out.inner;
-    file.write_all(sum.as_ref())?;
-    file.finish()?;
+    out.inner.write_all(out.sum.finish().as_ref())?;
+    out.inner.finish()?;
     let whole = SnapshotFile::open(&unfinished, place.sealer())?;
     adopt(place, &whole, meta)
 }

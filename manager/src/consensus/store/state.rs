@@ -34,10 +34,8 @@ fn record_key(record: &record::Record) -> Option<Vec<u8>> {
 }
 
 fn encode_record(record: record::Record) -> Vec<u8> {
-    Record {
-        record: Some(record),
-    }
-    .encode_to_vec()
+    let record = Some(record);
+    Record { record }.encode_to_vec()
 }
 
 impl Store {
@@ -55,10 +53,8 @@ impl Store {
     /// Loads the replicated state from disk.
     pub(super) fn load_world(&self) -> io::Result<World> {
         let mut world = World::default();
-        for item in self
-            .db()
-            .iterator_cf(self.family(STATE)?, IteratorMode::Start)
-        {
+        let family = self.family(STATE)?;
+        for item in self.db().iterator_cf(family, IteratorMode::Start) {
             let (key, value) = item.map_err(|error| self.io_error("read", error))?;
             let value = self.decrypt_value(STATE, &key, &value)?;
             let record = Record::decode(value.as_slice()).map_err(|error| {
