@@ -66,8 +66,7 @@ impl Batch {
         // A seed per request, so that no two requests in an entry generate the same ids.
         self.requests += 1;
         let seed = Seed(self.seed.0.wrapping_add(self.requests));
-        let executed = execute(&self.world, &request, self.at_ns, seed);
-        match executed {
+        match execute(&self.world, &request, self.at_ns, seed) {
             Ok(execution) => {
                 let mut response = execution.response;
                 // A report may have fields that a manager of an older version does not know.

@@ -61,8 +61,8 @@ impl Clock {
         let steady = self.last.saturating_add(passed);
         let off = host.saturating_sub(steady);
         let next = if off.saturating_abs() > SKEW_NS_MAX {
-            let told = self.astray.filter(|(_, by)| is_near(*by, off));
-            self.astray = Some(told.unwrap_or((at, off)));
+            let earlier = self.astray.filter(|(_, by)| is_near(*by, off));
+            self.astray = Some(earlier.unwrap_or((at, off)));
             steady
         } else {
             self.astray = None;

@@ -45,10 +45,8 @@ impl Forwarder {
         request: WriteRequest,
         deadline: Instant,
     ) -> Result<WriteResponse> {
-        let Connection {
-            number, channel, ..
-        } = self.connection(&leader.addr).await;
-        let mut client = ControlClient::new(channel)
+        let used = self.connection(&leader.addr).await;
+        let mut client = ControlClient::new(used.channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let mut request = tonic::Request::new(request);
@@ -58,10 +56,8 @@ impl Forwarder {
         request.set_timeout(left.saturating_sub(Duration::from_millis(20)));
         // The leader must not forward again, because two managers that take each other for the
         // leader would send a request back and forth.
-        request.metadata_mut().insert(
-            FORWARDED_METADATA,
-            tonic::metadata::MetadataValue::from_static("1"),
-        );
+        let one = tonic::metadata::MetadataValue::from_static("1");
+        request.metadata_mut().insert(FORWARDED_METADATA, one);
         match client.write(request).await {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => {
@@ -71,7 +67,7 @@ impl Forwarder {
                 let error = Error::from(status);
                 if broken && error.is_retryable() {
                     let mut connection = self.connection.lock().await;
-                    connection.take_if(|now| now.number == number);
+                    connection.take_if(|now| now.number == used.number);
                 }
                 Err(error)
             }
@@ -80,26 +76,20 @@ impl Forwarder {
 
     async fn connection(&self, addr: &str) -> Connection {
         let mut connection = self.connection.lock().await;
-        if let Some(now) = connection.as_ref()
-            && now.addr == addr
-        {
+        if let Some(now) = connection.as_ref().filter(|now| now.addr == addr) {
             return now.clone();
         }
         let options = DialOptions {
             connect_timeout: Duration::from_millis(500),
             ..DialOptions::default()
         };
-        let channel = dial_lazy(
-            addr,
-            &Trust::Credentials(self.credentials.clone()),
-            &options,
-        );
+        let trust = Trust::Credentials(self.credentials.clone());
+        let channel = dial_lazy(addr, &trust, &options);
         let new = Connection {
             number: self.dialled.fetch_add(1, Ordering::Relaxed),
             addr: addr.to_owned(),
             channel,
         };
-        *connection = Some(new.clone());
-        new
+        connection.insert(new).clone()
     }
 }

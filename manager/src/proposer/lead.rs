@@ -139,11 +139,8 @@ impl LeaderLoop {
                     batch.add_request(queued, &mut planner);
                 }
                 count += 1;
-                next = if count < REQUESTS_MAX && !batch.is_full() {
-                    self.requests.try_recv().ok()
-                } else {
-                    None
-                };
+                let has_room = count < REQUESTS_MAX && !batch.is_full();
+                next = has_room.then(|| self.requests.try_recv().ok()).flatten();
             }
             wake_at = batch.add_decision(&mut planner);
             let (transaction, answers) = batch.finish();
@@ -244,41 +241,27 @@ impl LeaderLoop {
 /// Splits a transaction into parts of at most `bytes_max` bytes of changes; a single larger
 /// change is a part of its own. The last part has the outcomes.
 fn split_transaction(transaction: Transaction, bytes_max: usize) -> Vec<Transaction> {
-    let Transaction {
-        at_ns,
-        changes,
-        outcomes,
-    } = transaction;
-    let mut parts = vec![Transaction {
-        at_ns,
+    let new_part = || Transaction {
+        at_ns: transaction.at_ns,
         ..Transaction::default()
-    }];
-    let mut bytes = 0;
-    for change in changes {
+    };
+    let (mut parts, mut part, mut bytes) = (Vec::new(), new_part(), 0);
+    for change in transaction.changes {
         let more = change.encoded_len();
         if bytes > 0 && bytes + more > bytes_max {
-            parts.push(Transaction {
-                at_ns,
-                ..Transaction::default()
-            });
+            parts.push(std::mem::replace(&mut part, new_part()));
             bytes = 0;
         }
         bytes += more;
-        if let Some(part) = parts.last_mut() {
-            part.changes.push(change);
-        }
+        part.changes.push(change);
     }
     // A large config and its remembered response may not fit into one log entry.
-    let more: usize = outcomes.iter().map(Message::encoded_len).sum();
+    let more: usize = transaction.outcomes.iter().map(Message::encoded_len).sum();
     if bytes > 0 && bytes + more > bytes_max {
-        parts.push(Transaction {
-            at_ns,
-            ..Transaction::default()
-        });
+        parts.push(std::mem::replace(&mut part, new_part()));
     }
-    if let Some(part) = parts.last_mut() {
-        part.outcomes = outcomes;
-    }
+    part.outcomes = transaction.outcomes;
+    parts.push(part);
     parts
 }
 

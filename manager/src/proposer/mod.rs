@@ -25,7 +25,7 @@ use skep_core::state::{Applied, World};
 use skep_proto::transport::Credentials;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{RaiseLevel, Transaction, WriteRequest, WriteResponse};
-use skep_proto::{Code, Error, LEVEL, Result};
+use skep_proto::{Error, LEVEL, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -129,10 +129,7 @@ impl Proposer {
                 // Nothing was changed, so it can be executed again.
                 answer = self.enqueue(request.clone()).await?;
             }
-            if answer
-                .unconfirmed_at
-                .is_some_and(|version| version < newest)
-            {
+            if answer.unconfirmed_at.is_some_and(|at| at < newest) {
                 return Err(Error::unavailable("the leader changed"));
             }
         }
@@ -224,11 +221,8 @@ impl Write for Proposer {
 
 /// Timeout error. Whether the last attempt was applied is unknown.
 fn timeout_error(last: &Error) -> Error {
-    Error::new(
-        Code::Timeout,
-        format!("timed out waiting for the swarm's leader: {}", last.message),
-    )
-    .hint(
+    let text = format!("timed out waiting for the swarm's leader: {}", last.message);
+    Error::timeout(text).hint(
         "more than half of the managers must be online; `skep node ls` on any manager shows which \
          are. It is safe to retry: the same request is applied only once",
     )
@@ -236,8 +230,6 @@ fn timeout_error(last: &Error) -> Error {
 
 impl Propose for crate::consensus::Consensus {
     fn propose(&self, transaction: Transaction, term: u64) -> BoxFuture<'_, Result<Arc<Applied>>> {
-        Box::pin(
-            async move { crate::consensus::Consensus::propose(self, &transaction, term).await },
-        )
+        Box::pin(async move { Self::propose(self, &transaction, term).await })
     }
 }
