@@ -29,13 +29,11 @@ pub fn authorize<'a>(world: &World, caller: &'a Caller, roles: &[PeerRole]) -> R
             peer.role
         }
         PeerRole::Worker | PeerRole::Manager => {
-            let node = world.node(&peer.node_id).ok_or_else(|| {
-                Error::unavailable(format!(
-                    "node {} is not known to this manager yet",
-                    peer.node_id
-                ))
-                .on(format!("node {}", peer.node_id))
-                .hint("try again in a moment, or use another manager")
+            let id = &peer.node_id;
+            let node = world.node(id).ok_or_else(|| {
+                Error::unavailable(format!("node {id} is not known to this manager yet"))
+                    .on(format!("node {id}"))
+                    .hint("try again in a moment, or use another manager")
             })?;
             // An open connection still presents its first certificate, so the expiry of the newest
             // one issued to the node counts, too.
@@ -70,7 +68,7 @@ pub fn authorize_expired<'a>(world: &'a World, expired: &ExpiredCertificate) -> 
     let peer = &expired.peer;
     check_membership(world, require_cluster(world)?, peer)?;
     if peer.role.context().is_some() {
-        return Err(self::expired_error(peer));
+        return Err(expired_error(peer));
     }
     let hint = "on that host, run skep swarm leave --force, then join again";
     let node = world.node(&peer.node_id).ok_or_else(|| {
@@ -198,13 +196,10 @@ fn check_membership(world: &World, cluster: &Cluster, peer: &Peer) -> Result<()>
             "" => String::new(),
             why => format!(": {why}"),
         };
-        return Err(
-            Error::permission(format!("{}{why}", removal_message(&peer.node_id)))
-                .on(format!("node {}", peer.node_id))
-                .hint(
-                    "on that host, run skep swarm leave --force, then join again with a new token",
-                ),
-        );
+        let id = &peer.node_id;
+        return Err(Error::permission(format!("{}{why}", removal_message(id)))
+            .on(format!("node {id}"))
+            .hint("on that host, run skep swarm leave --force, then join again with a new token"));
     }
     Ok(())
 }

@@ -13,12 +13,10 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use skep_proto::token::root_digest;
 use skep_proto::transport::{CERT_BACKDATE_NS, PeerRole};
-use skep_proto::v1::RootCa;
-use skep_proto::{Error, Result};
+use skep_proto::v1::{Cluster, RootCa};
+use skep_proto::{Error, Result, seal};
 use x509_parser::der_parser::asn1_rs::Tag;
 use x509_parser::extensions::ParsedExtension;
-
-use super::random::random_bytes;
 
 /// Common name of the root, and an additional DNS name in managers' certificates.
 pub const ROOT_NAME: &str = "swarm-ca";
@@ -86,8 +84,24 @@ impl std::fmt::Debug for RootAuthority {
     }
 }
 
-fn rcgen_error(what: &str) -> impl Fn(rcgen::Error) -> Error {
-    let what = what.to_owned();
+/// Returns the root that the cluster stores.
+pub(super) fn require_root(cluster: &Cluster) -> Result<&RootCa> {
+    let root = cluster.root_ca.as_ref();
+    root.ok_or_else(|| Error::internal("the cluster has no root certificate").on("cluster"))
+}
+
+/// Generates a private key, PEM, and a certificate signing request for it.
+pub(super) fn generate_key_and_csr() -> Result<(Vec<u8>, Csr)> {
+    let key = KeyPair::generate().map_err(rcgen_error("generate a key"))?;
+    let request = CertificateParams::default()
+        .serialize_request(&key)
+        .and_then(|request| request.pem())
+        .map_err(rcgen_error("create a certificate request"))?;
+    let csr = Csr::parse(request.as_bytes())?;
+    Ok((key.serialize_pem().into_bytes(), csr))
+}
+
+fn rcgen_error(what: &'static str) -> impl Fn(rcgen::Error) -> Error {
     move |e| Error::internal(format!("cannot {what}: {e}"))
 }
 
@@ -117,14 +131,11 @@ impl RootAuthority {
                 .on("cluster")
                 .hint("restore it from another manager: every manager has a copy")
         };
-        let key = std::str::from_utf8(&root.key_pem)
-            .map_err(|e| damaged("root key", &e))
-            .and_then(|pem| KeyPair::from_pem(pem).map_err(|e| damaged("root key", &e)))?;
-        let issuer = std::str::from_utf8(&root.cert_pem)
-            .map_err(|e| damaged("root certificate", &e))
-            .and_then(|pem| {
-                Issuer::from_ca_cert_pem(pem, key).map_err(|e| damaged("root certificate", &e))
-            })?;
+        let key = std::str::from_utf8(&root.key_pem).map_err(|e| damaged("root key", &e))?;
+        let key = KeyPair::from_pem(key).map_err(|e| damaged("root key", &e))?;
+        let what = "root certificate";
+        let cert = std::str::from_utf8(&root.cert_pem).map_err(|e| damaged(what, &e))?;
+        let issuer = Issuer::from_ca_cert_pem(cert, key).map_err(|e| damaged(what, &e))?;
         Ok(Self {
             root: root.clone(),
             issuer,
@@ -211,22 +222,14 @@ impl RootAuthority {
     /// Verifies that a node that trusts `roots` (PEM) accepts certificates signed by this root.
     pub(super) fn verify_trusted_by(&self, roots: &[u8], now_ns: i64) -> Result<()> {
         let not = |e: &dyn std::fmt::Display| Error::internal(e.to_string());
-        let key = KeyPair::generate().map_err(rcgen_error("generate a key"))?;
-        let request = CertificateParams::default()
-            .serialize_request(&key)
-            .and_then(|request| request.pem())
-            .map_err(rcgen_error("create a certificate request"))?;
+        let (_, csr) = generate_key_and_csr()?;
         let subject = Subject {
             name: "probe".to_owned(),
             role: PeerRole::Manager,
             cluster_id: "probe".to_owned(),
         };
-        let signed = self.sign(
-            &Csr::parse(request.as_bytes())?,
-            &subject,
-            now_ns,
-            now_ns.saturating_add(CERT_BACKDATE_NS),
-        )?;
+        let not_after_ns = now_ns.saturating_add(CERT_BACKDATE_NS);
+        let signed = self.sign(&csr, &subject, now_ns, not_after_ns)?;
         let chain = parse_certificates(&signed)?;
         let Some((leaf, intermediates)) = chain.split_first() else {
             return Err(Error::internal("signing produced no certificate"));
@@ -323,7 +326,7 @@ fn set_validity(params: &mut CertificateParams, now_ns: i64, not_after_ns: i64) 
 }
 
 fn random_serial() -> Result<SerialNumber> {
-    let mut bytes = random_bytes::<16>()?;
+    let mut bytes = seal::random::<16>()?;
     // X.509 requires a positive number without a leading zero.
     if let Some(first) = bytes.first_mut() {
         *first = (*first & 0x7f) | 0x40;

@@ -1,15 +1,14 @@
 //! Founds a swarm: creates its root, its join tokens and its first node.
 
-use rcgen::{CertificateParams, KeyPair};
 use skep_proto::token::root_digest;
 use skep_proto::transport::PeerRole;
 use skep_proto::v1::{
     Availability, Cluster, ClusterSpec, InitCluster, JoinTokens, ManagerStatus, Meta, Node,
     NodeDescription, NodeSpec, NodeState, NodeStatus, Role, WriteRequest, write_request::Verb,
 };
-use skep_proto::{Error, Result, seal};
+use skep_proto::{Result, seal};
 
-use super::ca::{Csr, RootAuthority, Subject};
+use super::ca::{RootAuthority, Subject, generate_key_and_csr};
 use super::random::{join_token, random_id};
 use super::restore::HostOptions;
 use super::{CERT_EXPIRY_NS, cert_expiry_ns};
@@ -169,20 +168,6 @@ fn with_defaults(mut spec: ClusterSpec) -> ClusterSpec {
     spec.heartbeat_period_ns.get_or_insert(500_000_000);
     spec.node_cert_expiry_ns.get_or_insert(CERT_EXPIRY_NS);
     spec
-}
-
-/// Generates a private key, PEM, and a certificate signing request for it.
-pub(super) fn generate_key_and_csr() -> Result<(Vec<u8>, Csr)> {
-    let failed = |e: rcgen::Error| Error::internal(format!("cannot generate a key: {e}"));
-    let key = KeyPair::generate().map_err(failed)?;
-    let csr = CertificateParams::default()
-        .serialize_request(&key)
-        .and_then(|csr| csr.pem())
-        .map_err(failed)?;
-    Ok((
-        key.serialize_pem().into_bytes(),
-        Csr::parse(csr.as_bytes())?,
-    ))
 }
 
 #[cfg(test)]

@@ -6,8 +6,7 @@ use skep_proto::transport::PeerRole;
 use skep_proto::v1::{Cluster, ContextGrant, ContextRole, IssueOperatorRequest};
 use skep_proto::{Error, Result};
 
-use super::ca::{RootAuthority, Subject};
-use super::found::generate_key_and_csr;
+use super::ca::{RootAuthority, Subject, generate_key_and_csr, require_root};
 use crate::clock::now_ns;
 
 const SECOND_NS: i64 = 1_000_000_000;
@@ -55,10 +54,8 @@ pub fn issue_context(
         0 => VALID_FOR_NS,
         ns if (VALID_FOR_NS_MIN..=VALID_FOR_NS_MAX).contains(&ns) => ns,
         _ => {
-            return Err(Error::invalid(
-                "valid_for_ns",
-                "must be between 1 minute and 10 years",
-            ));
+            let why = "must be between 1 minute and 10 years";
+            return Err(Error::invalid("valid_for_ns", why));
         }
     };
     let now_ns = now_ns();
@@ -82,10 +79,7 @@ pub fn issue_context(
     }
     let role = PeerRole::from_context_role(role)
         .ok_or_else(|| Error::invalid("role", "is not supported by this version"))?;
-    let root = cluster
-        .root_ca
-        .as_ref()
-        .ok_or_else(|| Error::internal("the cluster has no root certificate").on("cluster"))?;
+    let root = require_root(cluster)?;
     let (key_pem, csr) = generate_key_and_csr()?;
     let subject = Subject {
         name: name.clone(),

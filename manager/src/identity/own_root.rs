@@ -27,6 +27,8 @@ const LIFE_S_MIN: i64 = 365 * 24 * 3600;
 /// Supported key types, for error messages.
 const KINDS: &str =
     "supported types are ECDSA P-256 or P-384, Ed25519, and RSA of 2048 to 4096 bits";
+const PEM_HINT: &str =
+    "provide the certificate in PEM format, starting with -----BEGIN CERTIFICATE-----";
 const MAKE_ONE: &str = "for example: openssl req -x509 -newkey ec -pkeyopt \
      ec_paramgen_curve:P-256 -nodes -days 7300 -subj /CN=swarm-ca -addext \
      keyUsage=critical,keyCertSign,cRLSign -keyout ca.key -out ca.crt";
@@ -51,20 +53,14 @@ pub(super) fn parse_custom_root(
     }
     for (field, pem) in [(CERT, cert), (KEY, key)] {
         if pem.len() > PEM_BYTES_MAX {
-            return Err(Error::invalid(
-                field,
-                format!(
-                    "is {} bytes long; at most {PEM_BYTES_MAX} are allowed",
-                    pem.len()
-                ),
-            )
-            .hint("provide only the root, in PEM format"));
+            let bytes = pem.len();
+            let why = format!("is {bytes} bytes long; at most {PEM_BYTES_MAX} are allowed");
+            return Err(Error::invalid(field, why).hint("provide only the root, in PEM format"));
         }
     }
     let der = parse_certificate(cert)?;
-    let (_, parsed) = x509_parser::parse_x509_certificate(&der).map_err(|e| {
-        Error::invalid(CERT, format!("is not an X.509 certificate: {e}")).hint(MAKE_ONE)
-    })?;
+    let (_, parsed) = x509_parser::parse_x509_certificate(&der)
+        .map_err(|e| certificate_error(format!("is not an X.509 certificate: {e}")))?;
     check_can_sign(&parsed)?;
     check_validity(&parsed, now_ns)?;
     let pair = parse_key_pair(key)?;
@@ -99,21 +95,21 @@ pub(super) fn same_certificate(a: &[u8], b: &[u8]) -> bool {
     )
 }
 
+/// Returns an error about the certificate, with a command that creates a suitable one.
+fn certificate_error(why: impl Into<String>) -> Error {
+    Error::invalid(CERT, why).hint(MAKE_ONE)
+}
+
 fn unusable_error(why: &str) -> Error {
-    Error::invalid(
-        CERT,
-        format!("nodes would reject certificates signed by this root: {why}"),
-    )
-    .hint("use a plain subject such as /CN=swarm-ca, and no name constraints")
+    let why = format!("nodes would reject certificates signed by this root: {why}");
+    Error::invalid(CERT, why)
+        .hint("use a plain subject such as /CN=swarm-ca, and no name constraints")
 }
 
 fn parse_certificate(pem: &[u8]) -> Result<CertificateDer<'static>> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let mut read = read.map_err(|e| {
-        Error::invalid(CERT, format!("is not valid PEM: {e}")).hint(
-            "provide the certificate in PEM format, starting with -----BEGIN CERTIFICATE-----",
-        )
-    })?;
+    let mut read =
+        read.map_err(|e| Error::invalid(CERT, format!("is not valid PEM: {e}")).hint(PEM_HINT))?;
     match (read.pop(), read.len()) {
         (Some(only), 0) => Ok(only),
         (Some(_), more) => Err(Error::invalid(
@@ -124,27 +120,21 @@ fn parse_certificate(pem: &[u8]) -> Result<CertificateDer<'static>> {
             "remove the others: nodes trust only one root, and it must be the one that matches \
              the key",
         )),
-        (None, _) => Err(Error::invalid(CERT, "contains no certificate").hint(
-            "provide the certificate in PEM format, starting with -----BEGIN CERTIFICATE-----",
-        )),
+        (None, _) => Err(Error::invalid(CERT, "contains no certificate").hint(PEM_HINT)),
     }
 }
 
 fn check_can_sign(root: &X509Certificate<'_>) -> Result<()> {
     if !root.is_ca() {
-        return Err(Error::invalid(
-            CERT,
+        return Err(certificate_error(
             "is not a CA certificate: its basic constraints lack CA:TRUE",
-        )
-        .hint(MAKE_ONE));
+        ));
     }
     let usage = root.key_usage().ok().flatten();
     if usage.is_some_and(|usage| !usage.value.key_cert_sign()) {
-        return Err(Error::invalid(
-            CERT,
+        return Err(certificate_error(
             "cannot sign certificates: its key usage lacks keyCertSign",
-        )
-        .hint(MAKE_ONE));
+        ));
     }
     // The libraries below panic at an empty part of a name, at a question mark in a
     // PrintableString, and at attribute types whose OID begins with more than 2 (X.660 has no such;
@@ -164,12 +154,10 @@ fn check_can_sign(root: &X509Certificate<'_>) -> Result<()> {
     };
     let mut parts = root.subject().iter_rdn().peekable();
     if parts.peek().is_none() || !parts.all(is_sound) {
-        return Err(Error::invalid(
-            CERT,
+        return Err(certificate_error(
             "has a subject that is empty, has a multi-valued or unknown attribute, or is not \
              plain text",
-        )
-        .hint(MAKE_ONE));
+        ));
     }
     Ok(())
 }
@@ -190,7 +178,7 @@ fn check_validity(root: &X509Certificate<'_>, now_ns: i64) -> Result<()> {
     } else {
         return Ok(());
     };
-    Err(Error::invalid(CERT, wrong).hint(MAKE_ONE))
+    Err(certificate_error(wrong))
 }
 
 /// Parses any of OpenSSL's key formats; the result is PKCS#8.
@@ -229,17 +217,14 @@ const P384: &[u64] = &[1, 3, 132, 0, 34];
 
 /// Wraps an older key format in a `PrivateKeyInfo` (RFC 5208).
 fn wrap_in_pkcs8(algorithm: &[u64], curve: Option<&[u64]>, key: &[u8]) -> Vec<u8> {
+    let oid = ObjectIdentifier::from_slice;
     yasna::construct_der(|writer| {
         writer.write_sequence(|writer| {
             writer.next().write_u8(0);
             writer.next().write_sequence(|writer| {
-                writer
-                    .next()
-                    .write_oid(&ObjectIdentifier::from_slice(algorithm));
+                writer.next().write_oid(&oid(algorithm));
                 match curve {
-                    Some(curve) => writer
-                        .next()
-                        .write_oid(&ObjectIdentifier::from_slice(curve)),
+                    Some(curve) => writer.next().write_oid(&oid(curve)),
                     None => writer.next().write_null(),
                 }
             });

@@ -1,30 +1,21 @@
 //! Secrets and ids from the operating system's random generator.
 
-use ring::rand::{SecureRandom, SystemRandom};
 use skep_proto::token::{JoinToken, SECRET_BYTES};
-use skep_proto::{Error, Result, base36};
+use skep_proto::{Result, base36, seal};
 
 /// Length of an id, characters.
 const ID_LEN: usize = 25;
 
-pub(super) fn random_bytes<const N: usize>() -> Result<[u8; N]> {
-    let mut bytes = [0; N];
-    SystemRandom::new()
-        .fill(&mut bytes)
-        .map_err(|_| Error::internal("cannot get random bytes from the operating system"))?;
-    Ok(bytes)
-}
-
 /// Generates an id for a node or cluster: 25 characters in base 36, as in Swarm.
 pub fn random_id() -> Result<String> {
     // 17 bytes give 27 digits; the first ones are not uniformly distributed.
-    let digits = base36::encode(&random_bytes::<17>()?, ID_LEN + 2);
+    let digits = base36::encode(&seal::random::<17>()?, ID_LEN + 2);
     Ok(digits.chars().skip(2).collect())
 }
 
 /// Generates a join token for the swarm whose root has this digest.
 pub fn join_token(root_digest: &str) -> Result<String> {
-    let secret = random_bytes::<SECRET_BYTES>()?;
+    let secret = seal::random::<SECRET_BYTES>()?;
     Ok(JoinToken::new(root_digest, secret).to_string())
 }
 

@@ -36,19 +36,13 @@ impl ValidatedJoin {
     /// Validates everything that can be checked without the swarm's state.
     pub fn parse(request: IssueRequest) -> Result<Self> {
         if request.request_id.is_empty() || request.request_id.len() > REQUEST_ID_LEN_MAX {
-            return Err(Error::invalid(
-                "request_id",
-                format!("must be 1 to {REQUEST_ID_LEN_MAX} characters long"),
-            ));
+            let why = format!("must be 1 to {REQUEST_ID_LEN_MAX} characters long");
+            return Err(Error::invalid("request_id", why));
         }
         let availability = Availability::try_from(request.availability).map_err(|_| {
-            Error::invalid(
-                "availability",
-                format!(
-                    "must be active, pause or drain, got {}",
-                    request.availability
-                ),
-            )
+            let got = request.availability;
+            let why = format!("must be active, pause or drain, got {got}");
+            Error::invalid("availability", why)
         })?;
         Ok(Self {
             request_id: request.request_id,
@@ -145,27 +139,18 @@ pub(super) fn grant_for_token(token: &JoinToken, cluster: &Cluster) -> Result<To
         "the token belongs to another swarm, or predates a root CA rotation: on a manager, skep \
          swarm join-token worker (or manager) prints the right one"
     };
-    Err(Error::invalid(
-        "token",
-        "A valid join token is necessary to join this cluster",
-    )
-    .hint(hint))
+    let why = "A valid join token is necessary to join this cluster";
+    Err(Error::invalid("token", why).hint(hint))
 }
 
 /// Returns the registered node, created now or by an earlier attempt.
 pub(super) fn registered_node(response: WriteResponse, role: Role) -> Result<Node> {
-    let node = match response.object.and_then(|object| object.object) {
-        Some(object::Object::Node(node)) => node,
-        _ => {
-            return Err(Error::internal(
-                "the registration response contains no node",
-            ));
-        }
+    let unexpected = |what: &str| Error::internal(format!("the registration response {what}"));
+    let Some(object::Object::Node(node)) = response.object.and_then(|object| object.object) else {
+        return Err(unexpected("contains no node"));
     };
     if node.spec.as_ref().map(NodeSpec::role) != Some(role) {
-        return Err(Error::internal(
-            "the registration response has a different role",
-        ));
+        return Err(unexpected("has a different role"));
     }
     Ok(node)
 }

@@ -22,7 +22,7 @@ use skep_proto::{Error, Result};
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-use super::ca::RootAuthority;
+use super::ca::{RootAuthority, require_root};
 use super::own_root::{parse_custom_root, same_certificate};
 use super::random::{join_token, random_id, token_secret};
 use super::trust_digest;
@@ -36,10 +36,7 @@ const RETRY: Duration = Duration::from_secs(3);
 /// Builds the write that begins a root rotation, with the root supplied in `asked` or a generated
 /// one. Refused while another rotation is in progress.
 pub fn begin_rotation(cluster: &Cluster, asked: &RotateRootCa) -> Result<RotateRootCa> {
-    let root = cluster
-        .root_ca
-        .as_ref()
-        .ok_or_else(|| Error::internal("the cluster has no root certificate").on("cluster"))?;
+    let root = require_root(cluster)?;
     let now_ns = now_ns();
     let own = parse_custom_root(asked, now_ns)?;
     let is_present = own
@@ -135,17 +132,14 @@ pub async fn finish_rotations(
     let mut leadership = follow.leadership();
     let mut applied = follow.applied();
     loop {
-        let leads = {
-            let now = leadership.borrow_and_update();
-            now.is_self.then_some(now.term)
-        };
+        let now = leadership.borrow_and_update().clone();
         let mut failed = false;
-        if let Some(term) = leads
+        if now.is_self
             && let Some(verb) = completion_write(&follow.world())
         {
             let request = random_id().map(|request_id| WriteRequest {
                 request_id,
-                term,
+                term: now.term,
                 verb: Some(Verb::RotateRootCa(verb)),
                 ..WriteRequest::default()
             });
@@ -164,9 +158,8 @@ pub async fn finish_rotations(
         let concerned = async {
             loop {
                 match applied.recv().await {
-                    Ok(now) if may_complete_rotation(&now) => return true,
-                    Ok(_) => {}
-                    Err(RecvError::Lagged(_)) => return true,
+                    Ok(change) if !may_complete_rotation(&change) => {}
+                    Ok(_) | Err(RecvError::Lagged(_)) => return true,
                     Err(RecvError::Closed) => return false,
                 }
             }

@@ -12,15 +12,15 @@ use skep_proto::transport::{Caller, ExpiredCertificate, PeerRole, caller};
 use skep_proto::v1::identity_server::{Identity, IdentityServer};
 use skep_proto::v1::{
     CertificateIssued, Cluster, IssueRequest, IssueResponse, ManagerPeer, Node,
-    RenewExpiredRequest, RenewRequest, Role, RootCa, RootCertificateRequest,
-    RootCertificateResponse, WriteRequest, write_request::Verb,
+    RenewExpiredRequest, RenewRequest, Role, RootCertificateRequest, RootCertificateResponse,
+    WriteRequest, write_request::Verb,
 };
 use skep_proto::{Error, Result};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Request, Response, Status};
 
 use super::authorize::{authorize, authorize_expired};
-use super::ca::{Csr, RootAuthority, Subject};
+use super::ca::{Csr, RootAuthority, Subject, require_root};
 use super::random::random_id;
 use super::self_issue::EXPIRY_NS_MAX;
 use super::{cert_expiry_ns, register, trust_digest, wanted_role};
@@ -90,21 +90,17 @@ impl IdentityService {
         let granted = register::grant_for_token(&wanted.token, cluster)?;
         let (role, labels) = (granted.role, granted.labels.len());
         let (now_ns, expiry_ns) = (now_ns(), self.expiry_ns(cluster));
-        let (csr, write) = wanted.into_write(
-            granted,
-            register::Validity {
-                now_ns,
-                not_after_ns: now_ns.saturating_add(expiry_ns),
-            },
-            from,
-            &trust_digest(cluster),
-        )?;
+        let not_after_ns = now_ns.saturating_add(expiry_ns);
+        let validity = register::Validity {
+            now_ns,
+            not_after_ns,
+        };
+        let (csr, write) = wanted.into_write(granted, validity, from, &trust_digest(cluster))?;
         let node = register::registered_node(self.write.write(write, deadline).await?, role)?;
         // A retry finds the node that the first attempt registered, and its expiry.
         let not_after_ns = if node.cert_not_after_ns.saturating_sub(now_ns) > expiry_ns / 2 {
             node.cert_not_after_ns
         } else {
-            let not_after_ns = now_ns.saturating_add(expiry_ns);
             self.record_expiry(&node, role, trust_digest(cluster), not_after_ns, deadline)
                 .await?;
             not_after_ns
@@ -136,10 +132,7 @@ impl IdentityService {
         let (role, trust) = (wanted_role(node), trust_digest(cluster));
         // The answer may be lost, or the node unable to save it. If it counted as trusting a new root
         // all the same, the old one would be dropped, and the node locked out.
-        let is_unsaved = request
-            .saved_trust
-            .as_ref()
-            .is_some_and(|saved| *saved != trust);
+        let is_unsaved = request.saved_trust.as_ref().is_some_and(|s| *s != trust);
         let confirm = is_unsaved && node.cert_trust != trust;
         let recorded = if confirm {
             node.cert_trust.clone()
@@ -149,11 +142,9 @@ impl IdentityService {
         let not_after_ns = now_ns().saturating_add(self.expiry_ns(cluster));
         self.record_expiry(node, role, recorded, not_after_ns, deadline)
             .await?;
-        let response = self.sign(&world, cluster, &csr, node, role, not_after_ns)?;
-        Ok(IssueResponse {
-            confirm,
-            ..response
-        })
+        let mut response = self.sign(&world, cluster, &csr, node, role, not_after_ns)?;
+        response.confirm = confirm;
+        Ok(response)
     }
 
     /// Replaces an expired certificate by a short-lived one, with which the node asks for its next one
@@ -236,15 +227,12 @@ impl IdentityService {
     fn managers(&self, world: &World) -> Vec<ManagerPeer> {
         let leader = self.follow.leadership().borrow().leader.clone();
         let leads = |id: &str| leader.as_ref().is_some_and(|leader| leader.node_id == id);
-        let mut managers: Vec<ManagerPeer> = world
-            .nodes()
-            .filter_map(|node| {
-                node.manager.as_ref().map(|manager| ManagerPeer {
-                    node_id: node.id().to_owned(),
-                    addr: manager.addr.clone(),
-                })
-            })
-            .collect();
+        let managers = world.nodes().filter_map(|node| {
+            let addr = node.manager.as_ref()?.addr.clone();
+            let node_id = node.id().to_owned();
+            Some(ManagerPeer { node_id, addr })
+        });
+        let mut managers: Vec<ManagerPeer> = managers.collect();
         managers.sort_by_key(|manager| !leads(&manager.node_id));
         managers
     }
@@ -257,18 +245,9 @@ fn require_cluster(world: &World) -> Result<&Cluster> {
     })
 }
 
-fn require_root(cluster: &Cluster) -> Result<&RootCa> {
-    cluster
-        .root_ca
-        .as_ref()
-        .ok_or_else(|| Error::internal("the cluster has no root certificate").on("cluster"))
-}
-
 fn caller_ip(caller: &Caller) -> IpAddr {
-    match caller {
-        Caller::Certified(_, remote) | Caller::Unknown(remote) => remote.ip(),
-        Caller::Local => IpAddr::V4(Ipv4Addr::LOCALHOST),
-    }
+    let local = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    caller.remote().map_or(local, |remote| remote.ip())
 }
 
 #[tonic::async_trait]
