@@ -191,7 +191,7 @@ impl Writer {
         if rest.is_empty() && last_ns <= now_ns() {
             self.last_ns = self.last_ns.max(last_ns);
             let file = File::options().append(true).open(path)?;
-            self.file = Some((file, byte_len(&data)));
+            self.file = Some((file, data.len() as u64));
         }
         Ok(())
     }
@@ -204,7 +204,7 @@ impl Writer {
         let mut data = Vec::new();
         for record in records {
             let record_data = record.encode_length_delimited_to_vec();
-            let size = byte_len(&data) + byte_len(&record_data);
+            let size = (data.len() + record_data.len()) as u64;
             let has_room = |(_, used): &(File, u64)| used + size <= self.limits.file_bytes;
             if !self.file.as_ref().is_some_and(has_room) {
                 self.flush(&mut data)?;
@@ -218,15 +218,11 @@ impl Writer {
     fn flush(&mut self, data: &mut Vec<u8>) -> std::io::Result<()> {
         if let Some((file, size)) = &mut self.file {
             file.write_all(data)?;
-            *size += byte_len(data);
+            *size += data.len() as u64;
             data.clear();
         }
         Ok(())
     }
-}
-
-fn byte_len(data: &[u8]) -> u64 {
-    u64::try_from(data.len()).unwrap_or(u64::MAX)
 }
 
 /// Creates a file for records from `at_ns` on, and removes the oldest ones until there is room for it.
@@ -284,10 +280,8 @@ pub(super) fn read_segment(path: &Path) -> Result<Vec<AuditRecord>> {
         // It was the oldest, and has just been removed.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => {
-            return Err(Error::internal(format!(
-                "cannot read the audit log: {}: {error}",
-                path.display()
-            )));
+            let text = format!("cannot read the audit log: {}: {error}", path.display());
+            return Err(Error::internal(text));
         }
     };
     Ok(decode_records(&data).0)

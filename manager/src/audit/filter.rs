@@ -37,7 +37,8 @@ impl Filter {
                 "via" => record.via == *value,
                 "object" => record.object == *value,
                 "manager" => record.manager == *value,
-                "result" => result_label(record) == value,
+                "result" if record.refused.is_empty() => value == "done",
+                "result" => value == "refused",
                 // `service` stands for all actions that begin with this word.
                 _ => {
                     let rest = record.action.strip_prefix(value.as_str());
@@ -46,14 +47,5 @@ impl Filter {
             };
             values.iter().any(is)
         })
-    }
-}
-
-/// Returns whether the call was carried out, as a word.
-fn result_label(record: &AuditRecord) -> &'static str {
-    if record.refused.is_empty() {
-        "done"
-    } else {
-        "refused"
     }
 }

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use futures_util::future::{FutureExt, select_all};
 use futures_util::stream::{self, StreamExt};
 use skep_proto::v1::audit_response::Item;
-use skep_proto::v1::{AuditBatch, AuditGap, AuditRecord, AuditResponse};
+use skep_proto::v1::{AuditGap, AuditRecord, AuditResponse};
 
-use super::{BATCH_MAX, Records};
+use super::{BATCH_MAX, Records, to_batch};
 
 /// Log of one manager.
 struct Source {
@@ -52,15 +52,13 @@ impl Source {
 /// Merges logs, each with the name of its manager. A log that breaks off is reported, and the others
 /// continue.
 pub fn merge(logs: Vec<(String, Records)>) -> Records {
-    let sources: Vec<Source> = logs
-        .into_iter()
-        .map(|(manager, records)| Source {
-            manager,
-            records,
-            ready: VecDeque::new(),
-            state: SourceState::Past,
-        })
-        .collect();
+    let sources = logs.into_iter().map(|(manager, records)| Source {
+        manager,
+        records,
+        ready: VecDeque::new(),
+        state: SourceState::Past,
+    });
+    let sources: Vec<Source> = sources.collect();
     stream::unfold(sources, |mut sources| async move {
         let item = next_merged(&mut sources).await?;
         Some((Ok(AuditResponse { item: Some(item) }), sources))
@@ -76,7 +74,7 @@ async fn next_merged(sources: &mut [Source]) -> Option<Item> {
         if let Some(source) = sources.iter_mut().find(awaited) {
             // What is ready goes first, because the other manager may take a while.
             if !batch.is_empty() {
-                return Some(Item::Batch(AuditBatch { records: batch }));
+                return Some(to_batch(batch));
             }
             if let Some(gap) = source.read().await {
                 return Some(Item::Gap(gap));
@@ -92,7 +90,7 @@ async fn next_merged(sources: &mut [Source]) -> Option<Item> {
             }
         }
         if !batch.is_empty() {
-            return Some(Item::Batch(AuditBatch { records: batch }));
+            return Some(to_batch(batch));
         }
         let live = sources
             .iter_mut()

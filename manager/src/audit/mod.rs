@@ -147,20 +147,14 @@ impl AuditLog {
         loop {
             for path in disk::list_segments(self.0.dir.as_deref(), since_ns) {
                 let records = host::spawn_blocking(move || disk::read_segment(&path)).await;
-                let records = records.map_err(|error| {
+                let mut records = records.map_err(|error| {
                     Error::internal(format!("failed to read the audit log: {error}"))
                 })??;
-                let new = records
-                    .into_iter()
-                    .filter(|record| record.at_ns >= since_ns);
-                let new: Vec<AuditRecord> = new.collect();
-                since_ns = new.last().map_or(since_ns, |last| last.at_ns + 1);
-                let wanted: Vec<AuditRecord> = new
-                    .into_iter()
-                    .filter(|record| filter.wants(record))
-                    .collect();
-                for batch in wanted.chunks(BATCH_MAX) {
-                    if !send_item(out, Item::Batch(to_batch(batch.to_vec()))).await {
+                records.retain(|record| record.at_ns >= since_ns);
+                since_ns = records.last().map_or(since_ns, |last| last.at_ns + 1);
+                records.retain(|record| filter.wants(record));
+                for batch in records.chunks(BATCH_MAX) {
+                    if !send_item(out, to_batch(batch.to_vec())).await {
                         return Ok(());
                     }
                 }
@@ -178,13 +172,8 @@ impl AuditLog {
                     Ok(record) if record.at_ns < since_ns => {}
                     Ok(record) => {
                         since_ns = record.at_ns + 1;
-                        if filter.wants(&record)
-                            && !send_item(
-                                out,
-                                Item::Batch(to_batch(vec![AuditRecord::clone(&record)])),
-                            )
-                            .await
-                        {
+                        let batch = || to_batch(vec![AuditRecord::clone(&record)]);
+                        if filter.wants(&record) && !send_item(out, batch()).await {
                             return Ok(());
                         }
                     }
@@ -197,15 +186,14 @@ impl AuditLog {
     }
 }
 
-fn to_batch(records: Vec<AuditRecord>) -> AuditBatch {
-    AuditBatch { records }
+fn to_batch(records: Vec<AuditRecord>) -> Item {
+    Item::Batch(AuditBatch { records })
 }
 
 /// Sends a part of the response. Returns false if nobody reads it any more.
 async fn send_item(out: &mpsc::Sender<Result<AuditResponse>>, item: Item) -> bool {
-    out.send(Ok(AuditResponse { item: Some(item) }))
-        .await
-        .is_ok()
+    let response = AuditResponse { item: Some(item) };
+    out.send(Ok(response)).await.is_ok()
 }
 
 /// Shortens the texts that callers have chosen.

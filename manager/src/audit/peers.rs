@@ -10,7 +10,7 @@ use skep_proto::objects::Identified;
 use skep_proto::transport::{DialOptions, FORWARDED_METADATA, Trust, dial};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{AuditRequest, Node};
-use skep_proto::{Code, Error, Result};
+use skep_proto::{Error, Result};
 use tonic::metadata::MetadataValue;
 
 use super::{AuditLog, Filter, Records, merge};
@@ -32,8 +32,7 @@ impl AuditLog {
         let others = others.map(|node| async move {
             let answer =
                 tokio::time::timeout(BEGIN_TIMEOUT, self.fetch_peer_records(node, request)).await;
-            let answer =
-                answer.unwrap_or_else(|_| Err(Error::new(Code::Timeout, "the request timed out")));
+            let answer = answer.unwrap_or_else(|_| Err(Error::timeout("the request timed out")));
             let failed = |error| stream::iter([Err(error)]).boxed();
             (node_name(node).to_owned(), answer.unwrap_or_else(failed))
         });

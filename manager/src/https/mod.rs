@@ -47,12 +47,11 @@ pub async fn handshake(
 fn config_from_pem(pem: &[u8]) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     let mut pinned = Vec::new();
+    let invalid = |error: &dyn std::fmt::Display| format!("has an invalid CA file: {error}");
     for certificate in CertificateDer::pem_slice_iter(pem) {
-        let certificate =
-            certificate.map_err(|error| format!("has an invalid CA file: {error}"))?;
+        let certificate = certificate.map_err(|error| invalid(&error))?;
         pinned.push(certificate.clone());
-        let added = roots.add(certificate);
-        added.map_err(|error| format!("has an invalid CA file: {error}"))?;
+        roots.add(certificate).map_err(|error| invalid(&error))?;
     }
     if roots.is_empty() {
         Err("has a CA file that contains no PEM certificate".to_owned())
@@ -116,27 +115,20 @@ fn describe_tls_error(error: &io::Error) -> String {
             presented,
         } => {
             let expected = expected.to_str();
-            match presented.as_slice() {
-                [] => {
-                    format!("has a certificate that is not valid for any name, expected {expected}")
-                }
-                names => {
-                    let names = names.join(", ");
-                    format!("has a certificate for {names}, not {expected}")
-                }
+            let names = presented.join(", ");
+            if presented.is_empty() {
+                format!("has a certificate that is not valid for any name, expected {expected}")
+            } else {
+                format!("has a certificate for {names}, not {expected}")
             }
         }
         CertificateError::ExpiredContext { not_after, .. } => {
-            format!(
-                "has a certificate that expired at {}",
-                to_timestamp(*not_after)
-            )
+            let at = to_timestamp(*not_after);
+            format!("has a certificate that expired at {at}")
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
-            format!(
-                "has a certificate that is not valid before {}",
-                to_timestamp(*not_before)
-            )
+            let at = to_timestamp(*not_before);
+            format!("has a certificate that is not valid before {at}")
         }
         // rustls has no variant for this error of webpki.
         CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {

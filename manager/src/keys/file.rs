@@ -88,10 +88,9 @@ pub fn read(path: &Path) -> Result<Option<KeyFile>> {
     let text = match std::fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(unusable_error(path, &error.to_string())),
+        Err(error) => return Err(unusable_error(path, error)),
     };
-    let written =
-        serde_json::from_slice(&text).map_err(|e| unusable_error(path, &e.to_string()))?;
+    let written = serde_json::from_slice(&text).map_err(|e| unusable_error(path, e))?;
     Ok(Some(match written {
         StoredKeyFile::Open(keys) => KeyFile::Open(Box::new(parse_content(path, &keys)?)),
         StoredKeyFile::Locked(locked) => KeyFile::Locked(locked),
@@ -103,30 +102,24 @@ pub fn read(path: &Path) -> Result<Option<KeyFile>> {
 pub fn open(path: &Path, locked: &LockedContent, key: &UnlockKey) -> Result<KeyFileContent> {
     let sealed = STANDARD
         .decode(&locked.sealed)
-        .map_err(|e| unusable_error(path, &e.to_string()))?;
-    let text = key
-        .key()
-        .open(&associated_data(locked.since_ns), &sealed)
-        .ok_or_else(|| {
-            unusable_error(path, "it was modified or damaged: integrity check failed")
-        })?;
-    let keys = serde_json::from_slice(&text).map_err(|e| unusable_error(path, &e.to_string()))?;
+        .map_err(|e| unusable_error(path, e))?;
+    let text = key.key().open(&associated_data(locked.since_ns), &sealed);
+    let why = "it was modified or damaged: integrity check failed";
+    let text = text.ok_or_else(|| unusable_error(path, why))?;
+    let keys = serde_json::from_slice(&text).map_err(|e| unusable_error(path, e))?;
     parse_content(path, &keys)
 }
 
 /// Replaces the key file atomically, even if the power fails.
 pub fn write(path: &Path, content: &KeyFileContent, lock: Option<&UnlockKey>) -> Result<()> {
     let encoded = |key: &Key| STANDARD.encode(key.secret());
+    let data = std::iter::once(&content.current).chain(&content.older);
     let keys = StoredKeys {
         needs_newer_skep: (content.level > 1).then(|| RequiredLevel {
             level: content.level,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }),
-        data: [&content.current]
-            .into_iter()
-            .chain(&content.older)
-            .map(encoded)
-            .collect(),
+        data: data.map(encoded).collect(),
         unsealed: content.unsealed,
         node: content.node_keys.iter().map(encoded).collect(),
         version: content.version,
@@ -178,11 +171,9 @@ fn associated_data(since_ns: i64) -> Vec<u8> {
 }
 
 fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
-    let level = keys
-        .needs_newer_skep
-        .as_ref()
-        .map_or(1, |needs| needs.level);
-    if let Some(needs) = keys.needs_newer_skep.as_ref().filter(|_| level > LEVEL) {
+    let needs = keys.needs_newer_skep.as_ref();
+    let level = needs.map_or(1, |needs| needs.level);
+    if let Some(needs) = needs.filter(|_| level > LEVEL) {
         return Err(Error::precondition(format!(
             "this manager's state has level {level}, written by skep {}; skep {} supports levels \
              up to {LEVEL}",
@@ -195,19 +186,16 @@ fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
         )));
     }
     let key = |text: &String| -> Result<Key> {
-        let secret: Option<[u8; KEY_BYTES]> = STANDARD
-            .decode(text)
-            .ok()
-            .and_then(|bytes| bytes.try_into().ok());
+        let bytes = STANDARD.decode(text).ok();
+        let secret: Option<[u8; KEY_BYTES]> = bytes.and_then(|bytes| bytes.try_into().ok());
         Key::from_secret(secret.ok_or_else(|| unusable_error(path, "it contains an invalid key"))?)
     };
     let mut data = keys.data.iter().map(key).collect::<Result<Vec<Key>>>()?;
     if data.is_empty() {
         return Err(unusable_error(path, "it contains no key for the store"));
     }
-    let current = data.remove(0);
     Ok(KeyFileContent {
-        current,
+        current: data.remove(0),
         older: data,
         unsealed: keys.unsealed,
         node_keys: keys.node.iter().map(key).collect::<Result<Vec<Key>>>()?,
@@ -216,10 +204,10 @@ fn parse_content(path: &Path, keys: &StoredKeys) -> Result<KeyFileContent> {
     })
 }
 
-fn unusable_error(path: &Path, why: &str) -> Error {
+fn unusable_error(path: &Path, why: impl std::fmt::Display) -> Error {
+    let path = path.display();
     Error::precondition(format!(
-        "cannot read this manager's keys from {}: {why}",
-        path.display()
+        "cannot read this manager's keys from {path}: {why}"
     ))
     .hint(
         "restore the file from a backup of this data directory; if there is none, run skep swarm \

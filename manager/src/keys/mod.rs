@@ -20,7 +20,7 @@ use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, Result};
 use tokio::sync::watch;
 
-use self::file::KeyFileContent;
+use self::file::{KeyFile, KeyFileContent};
 pub use crate::compat::keys::*;
 
 /// Name of the key file, beside the node's certificate.
@@ -42,8 +42,7 @@ pub struct DataKeys {
 impl DataKeys {
     /// Returns all keys that may be needed to decrypt data.
     pub fn all(&self) -> impl Iterator<Item = &Key> {
-        [&self.current]
-            .into_iter()
+        std::iter::once(&self.current)
             .chain(&self.older)
             .chain(&self.retired)
     }
@@ -63,7 +62,7 @@ pub struct ManagerKeys {
     node_key: watch::Sender<Option<Key>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct KeyState {
     /// Keys that may wrap the node's private key on disk, newest first. Older ones are kept until
     /// the private key is known to be wrapped with the newest.
@@ -99,16 +98,13 @@ pub fn path(certificates: &Path) -> PathBuf {
 impl ManagerKeys {
     /// Loads the key file. `None`: no manager has run here, or only one without encryption.
     pub fn load(path: &Path) -> Result<Option<LoadedKeys>> {
-        Ok(match file::read(path)? {
-            None => None,
-            Some(file::KeyFile::Open(content)) => Some(LoadedKeys::Open(Arc::new(
-                Self::from_content(path, *content, None),
-            ))),
-            Some(file::KeyFile::Locked(locked)) => Some(LoadedKeys::Locked(LockedKeys {
+        Ok(file::read(path)?.map(|found| match found {
+            KeyFile::Open(content) => LoadedKeys::Open(Self::from_content(path, *content, None)),
+            KeyFile::Locked(locked) => LoadedKeys::Locked(LockedKeys {
                 path: path.to_owned(),
                 locked,
-            })),
-        })
+            }),
+        }))
     }
 
     /// Generates new keys and stores them. `unsealed`: the store already exists, written by a
@@ -123,16 +119,13 @@ impl ManagerKeys {
             level: 1,
         };
         file::write(path, &content, None)?;
-        Ok(Arc::new(Self::from_content(path, content, None)))
+        Ok(Self::from_content(path, content, None))
     }
 
-    fn from_content(path: &Path, content: KeyFileContent, lock: Option<UnlockKey>) -> Self {
-        let wraps = content
-            .node_keys
-            .first()
-            .filter(|_| lock.is_some())
-            .cloned();
-        Self {
+    fn from_content(path: &Path, content: KeyFileContent, lock: Option<UnlockKey>) -> Arc<Self> {
+        let wraps = content.node_keys.first().filter(|_| lock.is_some());
+        let node_key = watch::Sender::new(wraps.cloned());
+        Arc::new(Self {
             path: path.to_owned(),
             data: ArcSwap::from_pointee(DataKeys {
                 current: content.current,
@@ -146,8 +139,8 @@ impl ManagerKeys {
                 version: content.version,
                 level: content.level,
             }),
-            node_key: watch::Sender::new(wraps),
-        }
+            node_key,
+        })
     }
 
     /// Returns the path of the key file.
@@ -167,22 +160,18 @@ impl ManagerKeys {
 
     /// Returns the keys that may wrap the node's private key on disk.
     pub fn node_keys_on_disk(&self) -> Vec<Key> {
-        self.lock_state().node_keys.clone()
+        self.held.lock().node_keys.clone()
     }
 
     /// Records which key wraps the node's private key, if any, and drops the others.
     pub fn record_wrapping_key(&self, key: Option<&Key>) -> Result<()> {
-        let mut held = self.lock_state();
+        let mut held = self.held.lock();
         let newest = held.lock.as_ref().and_then(|_| held.node_keys.first());
         if newest != key || held.node_keys.len() == usize::from(key.is_some()) {
             return Ok(());
         }
-        let next = KeyState {
-            node_keys: key.cloned().into_iter().collect(),
-            lock: held.lock.clone(),
-            version: held.version,
-            level: held.level,
-        };
+        let mut next = held.clone();
+        next.node_keys = key.cloned().into_iter().collect();
         self.persist(&next, DataKeys::clone(&self.data.load()))?;
         *held = next;
         Ok(())
@@ -190,7 +179,7 @@ impl ManagerKeys {
 
     /// Records that the whole store is encrypted with `newest`, and drops the older keys.
     pub fn settle(&self, newest: KeyId) -> Result<()> {
-        let held = self.lock_state();
+        let held = self.held.lock();
         let now = self.data.load_full();
         if now.current.id() != newest {
             return Ok(());
@@ -208,18 +197,14 @@ impl ManagerKeys {
     /// not locked. Returns true if the store must be re-encrypted, because its key was stored
     /// unencrypted until then.
     pub fn lock_with(&self, lock: Option<&UnlockKey>, version: u64) -> Result<bool> {
-        let mut held = self.lock_state();
+        let mut held = self.held.lock();
         if version < held.version || held.lock.as_ref() == lock {
             return Ok(false);
         }
         let mut data = DataKeys::clone(&self.data.load());
         let begins = held.lock.is_none() && lock.is_some();
-        let mut next = KeyState {
-            node_keys: held.node_keys.clone(),
-            lock: lock.cloned(),
-            version,
-            level: held.level,
-        };
+        let mut next = held.clone();
+        (next.lock, next.version) = (lock.cloned(), version);
         if begins {
             next.node_keys.insert(0, Key::generate()?);
             let before = std::mem::replace(&mut data.current, Key::generate()?);
@@ -235,16 +220,12 @@ impl ManagerKeys {
     /// Records the level of the state before anything of it is stored. From then on, a version of Skep
     /// that does not know the level is refused the keys.
     pub fn record_level(&self, level: u32) -> Result<()> {
-        let mut held = self.lock_state();
+        let mut held = self.held.lock();
         if level <= held.level {
             return Ok(());
         }
-        let next = KeyState {
-            node_keys: held.node_keys.clone(),
-            lock: held.lock.clone(),
-            version: held.version,
-            level,
-        };
+        let mut next = held.clone();
+        next.level = level;
         self.persist(&next, DataKeys::clone(&self.data.load()))?;
         *held = next;
         Ok(())
@@ -262,10 +243,6 @@ impl ManagerKeys {
         file::write(&self.path, &content, held.lock.as_ref())?;
         self.data.store(Arc::new(data));
         Ok(())
-    }
-
-    fn lock_state(&self) -> parking_lot::MutexGuard<'_, KeyState> {
-        self.held.lock()
     }
 }
 
@@ -285,11 +262,8 @@ impl LockedKeys {
             ));
         }
         let content = file::open(&self.path, &self.locked, key)?;
-        Ok(Arc::new(ManagerKeys::from_content(
-            &self.path,
-            content,
-            Some(key.clone()),
-        )))
+        let lock = Some(key.clone());
+        Ok(ManagerKeys::from_content(&self.path, content, lock))
     }
 
     /// Returns the name of the unlock key that decrypts these keys.
