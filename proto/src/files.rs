@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 pub use crate::compat::files::*;
+use crate::id::TaskId;
 use crate::v1::{
     Assignment, Assignments, ContainerSpec, File, FileReference, FileSpec, TaskSpec, TaskState,
 };
@@ -85,7 +86,7 @@ fn needed_file_ids(assignment: &Assignment) -> BTreeSet<String> {
 #[derive(Debug, Default)]
 pub struct FileRefCounts {
     /// Ids of secrets and configs, by task.
-    tasks: BTreeMap<String, BTreeSet<String>>,
+    tasks: BTreeMap<TaskId, BTreeSet<String>>,
     /// Number of tasks that need each secret or config, by its id.
     users: BTreeMap<String, usize>,
 }
@@ -104,7 +105,8 @@ impl FileRefCounts {
         // Adds references before removing any, so that nothing still in use is dropped.
         let mut put = BTreeMap::new();
         for assignment in &change.put {
-            put.insert(assignment.task_id.clone(), needed_file_ids(assignment));
+            let task_id = TaskId::from(&assignment.task_id);
+            put.insert(task_id, needed_file_ids(assignment));
         }
         for id in put.values().flatten() {
             *self.users.entry(id.clone()).or_default() += 1;
@@ -112,7 +114,8 @@ impl FileRefCounts {
         if change.full {
             gone.extend(std::mem::take(&mut self.tasks).into_values());
         }
-        gone.extend(change.remove.iter().filter_map(|id| self.tasks.remove(id)));
+        let removed = change.remove.iter().map(String::as_str);
+        gone.extend(removed.filter_map(|id| self.tasks.remove(id)));
         for (task_id, files) in put {
             if files.is_empty() {
                 gone.extend(self.tasks.remove(&task_id));
