@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_core::state::{World, cluster};
+use skep_core::state::{Changed, cluster};
 use skep_proto::objects::Identified;
 use skep_proto::unlock::UnlockKey;
 use skep_proto::{Error, Result, host};
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::consensus::Consensus;
 use crate::keys::ManagerKeys;
-use crate::seam::{Follow, wait_for_cluster_change};
+use crate::seam::{Follow, wait_for_change};
 
 /// Pause before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(3);
@@ -27,26 +27,28 @@ pub(crate) async fn follow_autolock(
 ) {
     let mut applied = consensus.applied();
     loop {
-        let failed = match apply_autolock(&consensus, &keys).await {
-            Ok(()) => false,
-            Err(error) => {
-                tracing::error!(%error, hint = error.hint, "cannot apply the swarm's autolock setting to this manager's keys yet");
-                true
-            }
-        };
+        let result = apply_autolock(&consensus, &keys).await;
+        if let Err(error) = &result {
+            tracing::error!(%error, hint = error.hint, "cannot apply the swarm's autolock setting to this manager's keys yet");
+        }
+        let changed = wait_for_change(&mut applied, |change| {
+            matches!(change, Changed::Cluster(..))
+        });
         tokio::select! {
             () = shutdown.cancelled() => return,
-            goes_on = wait_for_cluster_change(&mut applied) => if !goes_on { return },
-            () = tokio::time::sleep(RETRY), if failed => {}
+            goes_on = changed => if !goes_on { return },
+            () = tokio::time::sleep(RETRY), if result.is_err() => {}
         }
     }
 }
 
 async fn apply_autolock(consensus: &Consensus, keys: &Arc<ManagerKeys>) -> Result<()> {
     let world = consensus.world();
-    let Some((lock, version)) = required_unlock_key(&world)? else {
+    let Some(cluster) = world.cluster() else {
         return Ok(());
     };
+    let lock = cluster::unlock_key(cluster).map(UnlockKey::from_bytes);
+    let (lock, version) = (lock.transpose()?, cluster.meta().version);
     let changed = {
         let keys = keys.clone();
         host::spawn_blocking(move || keys.lock_with(lock.as_ref(), version))
@@ -58,16 +60,4 @@ async fn apply_autolock(consensus: &Consensus, keys: &Arc<ManagerKeys>) -> Resul
         consensus.reencrypt().await?;
     }
     Ok(())
-}
-
-/// Returns the unlock key that the swarm requires, if any, and the state version that set it;
-/// `None` before there is a cluster.
-fn required_unlock_key(world: &World) -> Result<Option<(Option<UnlockKey>, u64)>> {
-    let Some(cluster) = world.cluster() else {
-        return Ok(None);
-    };
-    let lock = cluster::unlock_key(cluster)
-        .map(UnlockKey::from_bytes)
-        .transpose()?;
-    Ok(Some((lock, cluster.meta().version)))
 }

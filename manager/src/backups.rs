@@ -1,7 +1,7 @@
 //! Scheduled backups: the leader has each one written when it is due, and records the outcome.
 //!
 //! Level-triggered: the state says which backup is owed, and it is owed until one is recorded. A
-//! leader that is lost meanwhile has recorded nothing, so the next one begins anew.
+//! leader that is lost meanwhile has recorded nothing, so the next one starts again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,20 +11,19 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use skep_core::planner::volume_backups as planner;
-use skep_core::state::{Applied, Changed, Nanos, World, backup};
+use skep_core::state::{Changed, Nanos, World, backup};
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
     BackupOutcome, BackupPart, BackupSchedule, BackupStatus, RecordBackup, WriteRequest,
 };
 use skep_proto::{Code, Error, Result};
-use tokio::sync::broadcast::{self, error::RecvError};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::now_ns;
 use crate::control;
 use crate::identity::random_id;
-use crate::seam::{Follow, Write};
+use crate::seam::{Follow, Write, wait_for_change};
 use crate::volume_backups::{self, VolumeDestination, Written};
 
 /// Time in which a backup has to be complete.
@@ -133,7 +132,7 @@ impl BackupScheduler {
             }
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                goes_on = wait_for_schedule_change(&mut applied) => if !goes_on { return },
+                goes_on = wait_for_change(&mut applied, affects_schedule) => if !goes_on { return },
                 changed = leadership.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(pause) => {}
             }
@@ -142,10 +141,8 @@ impl BackupScheduler {
 
     /// Writes the backup that is due, and records its outcome.
     async fn back_up(&self, term: u64) -> Result<()> {
-        let world = self
-            .follow
-            .fresh_world(Instant::now() + WRITE_TIMEOUT)
-            .await?;
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        let world = self.follow.fresh_world(deadline).await?;
         let now = now_ns();
         let Some(begun) = self.start_due_backup(&world, term, now)? else {
             return Ok(());
@@ -194,11 +191,8 @@ impl BackupScheduler {
         term: u64,
         now: Nanos,
     ) -> Result<Option<RunningBackup<'_>>> {
-        let begins_at = self.subject.next_start(world);
-        let Some(cluster) = world
-            .cluster()
-            .filter(|_| begins_at.is_some_and(|at| at <= now))
-        else {
+        let is_due = self.subject.next_start(world).is_some_and(|at| at <= now);
+        let Some(cluster) = world.cluster().filter(|_| is_due) else {
             return Ok(None);
         };
         let destination = match &self.subject {
@@ -238,9 +232,9 @@ impl BackupScheduler {
     }
 }
 
-/// Waits until the swarm's settings change, or a volume's backup is requested. Returns false at the end.
-async fn wait_for_schedule_change(applied: &mut broadcast::Receiver<Arc<Applied>>) -> bool {
-    let matters = |changed: &Changed| match changed {
+/// Whether the swarm's settings changed, or a volume's backup is requested.
+fn affects_schedule(changed: &Changed) -> bool {
+    match changed {
         Changed::Cluster(..) => true,
         Changed::Service(_, Some(service)) => {
             let slots = service.volume_backups.iter().flat_map(|of| &of.slots);
@@ -249,13 +243,6 @@ async fn wait_for_schedule_change(applied: &mut broadcast::Receiver<Arc<Applied>
                 .any(BackupStatus::is_requested)
         }
         _ => false,
-    };
-    loop {
-        match applied.recv().await {
-            Ok(applied) if !applied.changed.iter().any(matters) => {}
-            Ok(_) | Err(RecvError::Lagged(_)) => return true,
-            Err(RecvError::Closed) => return false,
-        }
     }
 }
 
@@ -266,11 +253,9 @@ fn truncate_text(text: &str) -> String {
 
 fn timeout_error() -> Error {
     let minutes = TIMEOUT.as_secs() / 60;
-    Error::new(
-        Code::Timeout,
-        format!("backup aborted: not complete after {minutes} minutes"),
-    )
-    .hint("check whether the disk or the backup command is hanging on that host")
+    let message = format!("backup aborted: not complete after {minutes} minutes");
+    Error::new(Code::Timeout, message)
+        .hint("check whether the disk or the backup command is hanging on that host")
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial};
 use skep_proto::v1::control_client::ControlClient;
-use skep_proto::v1::{GetRequest, Kind, Node, Object, WriteRequest, object};
+use skep_proto::v1::{GetRequest, Kind, Node, WriteRequest, object};
 use skep_proto::{Error, Result};
 
 /// Pause between two rounds of attempts over all managers.
@@ -59,18 +59,15 @@ pub(crate) async fn fetch_node(
                 version: 0,
             });
             request.set_timeout(timeout);
-            Ok::<_, Error>(ControlClient::new(channel).get(request).await?.into_inner())
+            let response = ControlClient::new(channel).get(request).await?;
+            Ok::<_, Error>(response.into_inner().object)
         };
-        match tokio::time::timeout(timeout, asked).await {
-            Ok(Ok(Object {
-                object: Some(object::Object::Node(node)),
-            })) => return Ok(node),
-            Ok(Ok(_)) => {
-                last = Error::internal(format!("the response from {addr} contains no node"))
-            }
-            Ok(Err(error)) => last = error,
-            Err(_) => last = Error::unavailable(format!("request to {addr} timed out")),
-        }
+        last = match tokio::time::timeout(timeout, asked).await {
+            Ok(Ok(Some(object::Object::Node(node)))) => return Ok(node),
+            Ok(Ok(_)) => Error::internal(format!("the response from {addr} contains no node")),
+            Ok(Err(error)) => error,
+            Err(_) => Error::unavailable(format!("request to {addr} timed out")),
+        };
     }
     Err(last)
 }

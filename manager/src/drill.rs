@@ -129,10 +129,8 @@ fn address_to_isolate(
         );
     }
     let Some(host) = address(node) else {
-        return refuse(
-            format!("the address of {name} is unknown"),
-            "choose another host",
-        );
+        let why = format!("the address of {name} is unknown");
+        return refuse(why, "choose another host");
     };
     if caller.is_some_and(|caller| caller.to_canonical() == host) {
         return refuse(
@@ -144,13 +142,9 @@ fn address_to_isolate(
         .nodes()
         .filter(|n| n.id() != node_id && n.state() != NodeState::Down);
     if let Some(other) = others.find(|other| address(other) == Some(host)) {
-        return refuse(
-            format!(
-                "{} shares the address {host} and would be cut off as well",
-                other.hostname()
-            ),
-            "choose a host with its own address",
-        );
+        let other = other.hostname();
+        let why = format!("{other} shares the address {host} and would be cut off as well");
+        return refuse(why, "choose a host with its own address");
     }
     let mut tasks = world
         .tasks_on_node(node_id)

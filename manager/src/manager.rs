@@ -15,7 +15,7 @@ use skep_core::{level, planner};
 use skep_proto::objects::Identified;
 use skep_proto::transport::{AcceptOptions, Credentials, accept_on};
 use skep_proto::v1::{
-    InfoResponse, IssueResponse, ManagerStatus, Role, SetManager, Transaction, UpdateNode,
+    InfoResponse, IssueResponse, ManagerStatus, Node, Role, SetManager, Transaction, UpdateNode,
     WriteRequest, write_request::Verb,
 };
 use skep_proto::{Error, LEVEL, Result, host};
@@ -39,7 +39,7 @@ use crate::images::ImagesService;
 use crate::keys::ManagerKeys;
 use crate::proposer::Proposer;
 use crate::roles;
-use crate::seam::{Follow, Write};
+use crate::seam::{Follow, Write, request_for};
 use crate::serve::serve;
 use crate::volume_backups::VolumeDestination;
 
@@ -117,6 +117,7 @@ pub struct Manager {
 impl Manager {
     /// Opens the store, listens, and serves. Joins only the Raft group that its disk knows.
     pub async fn start(config: Config) -> Result<Arc<Self>> {
+        let (node_id, credentials) = (&config.node_id, &config.credentials);
         let listener = host::listen(config.listen).map_err(|e| {
             Error::precondition(format!("cannot listen on {}: {e}", config.listen))
                 .at("listen-addr")
@@ -137,23 +138,20 @@ impl Manager {
         let proposer = Proposer::start(
             follow.clone(),
             Arc::new(consensus.clone()),
-            config.credentials.clone(),
+            credentials.clone(),
             shutdown.clone(),
         );
         let write: Arc<dyn Write> = Arc::new(proposer.clone());
         let dispatcher = Dispatcher::new(
             follow.clone(),
             write.clone(),
-            config.credentials.clone(),
+            credentials.clone(),
             shutdown.clone(),
         );
-        let identity = IdentityService::new(
-            follow.clone(),
-            write.clone(),
-            IdentityOptions {
-                cert_expiry_ns: config.cert_expiry_ns,
-            },
-        );
+        let options = IdentityOptions {
+            cert_expiry_ns: config.cert_expiry_ns,
+        };
+        let identity = IdentityService::new(follow.clone(), write.clone(), options);
         // Beside the Raft log, which is removed when this node is demoted.
         let audit = config.dir.with_file_name("audit");
         let audit = AuditLog::open(Some(audit), config.credentials.clone());
@@ -177,12 +175,8 @@ impl Manager {
             audit: audit.clone(),
             shutdown: shutdown.clone(),
         });
-        let images = ImagesService::new(
-            follow.clone(),
-            config.credentials.clone(),
-            config.node_id.clone(),
-        )
-        .with_audit_log(audit);
+        let images = ImagesService::new(follow.clone(), credentials.clone(), node_id.clone())
+            .with_audit_log(audit);
         tokio::spawn(images.clone().follow_tags(write.clone(), shutdown.clone()));
         tokio::spawn(control.run_volume_mover());
         tokio::spawn(finish_rotations(
@@ -203,8 +197,8 @@ impl Manager {
         let accepted = {
             let ours = Handle::current();
             let _threads = consensus.runtime().enter();
-            let (credentials, options) = (config.credentials.clone(), AcceptOptions::default());
-            accept_on(listener, credentials, options, ours)
+            let options = AcceptOptions::default();
+            accept_on(listener, credentials.clone(), options, ours)
         };
         let routes = Routes::new(consensus.raft_service())
             .add_service(dispatcher.service())
@@ -240,24 +234,18 @@ impl Manager {
     /// Joins the Raft group of `managers`: registers this manager's address, and waits until the
     /// leader has added it.
     pub async fn join(&self, managers: &[String], deadline: Instant) -> Result<()> {
-        let request = WriteRequest {
-            verb: Some(Verb::SetManager(SetManager {
-                node_id: self.config.node_id.clone(),
-                manager: Some(ManagerStatus {
-                    raft_id: self.config.raft_id,
-                    addr: self.config.advertise_addr.clone(),
-                    ..ManagerStatus::default()
-                }),
-            })),
-            ..WriteRequest::default()
-        };
+        let request = request_for(Verb::SetManager(SetManager {
+            node_id: self.config.node_id.clone(),
+            manager: Some(ManagerStatus {
+                raft_id: self.config.raft_id,
+                addr: self.config.advertise_addr.clone(),
+                ..ManagerStatus::default()
+            }),
+        }));
         bootstrap::write_via_any(managers, &self.config.credentials, &request, deadline).await?;
         let me = self.config.raft_id;
-        let voter = |consensus: &Consensus| {
-            let members = consensus.members();
-            members.iter().any(|m| m.raft_id == me && m.voter)
-        };
-        while !voter(&self.consensus) {
+        let is_own_vote = |member: &consensus::MemberStatus| member.raft_id == me && member.voter;
+        while !self.consensus.members().iter().any(is_own_vote) {
             if Instant::now() >= deadline {
                 return Err(Error::unavailable(format!(
                     "the swarm's leader cannot reach this manager at {}",
@@ -289,12 +277,8 @@ impl Manager {
             .cloned()
             .collect();
         let node = bootstrap::fetch_node(&others, credentials, own, LOOK_UP_TIMEOUT).await?;
-        let is_wanted = node
-            .spec
-            .as_ref()
-            .is_some_and(|s| s.role() == Role::Manager);
         let shown = node.manager.as_ref().map(|m| m.raft_id);
-        Ok(is_wanted && shown != Some(self.config.raft_id))
+        Ok(roles::should_be_member(&node) && shown != Some(self.config.raft_id))
     }
 
     /// Lets drills cut other hosts off from this manager with `filter`. Only the first call counts.
@@ -447,7 +431,7 @@ impl Manager {
 
     /// Transfers the leadership to another manager, if this one leads.
     pub async fn hand_over(&self, deadline: Instant) {
-        if !self.consensus.leadership().borrow().is_self {
+        if !self.leads() {
             return;
         }
         if let Err(error) = self.consensus.transfer_away(deadline).await {
@@ -455,7 +439,7 @@ impl Manager {
         }
         // Stays a follower for a moment, because its disk counts towards the new leader's first
         // commits, which then need not wait for the slowest one, and callers are told who leads.
-        if !self.consensus.leadership().borrow().is_self {
+        if !self.leads() {
             tokio::time::sleep(FAREWELL).await;
         }
     }
@@ -485,17 +469,7 @@ impl Manager {
         let node = world
             .node(&self.config.node_id)
             .ok_or_else(|| Error::not_found("node", &self.config.node_id))?;
-        let mut spec = node.spec.clone().unwrap_or_default();
-        spec.set_role(Role::Worker);
-        let request = WriteRequest {
-            verb: Some(Verb::UpdateNode(UpdateNode {
-                node: self.config.node_id.clone(),
-                version: node.meta().version,
-                spec: Some(spec),
-            })),
-            ..WriteRequest::default()
-        };
-        self.proposer.write(request, deadline).await?;
+        self.proposer.write(demotion(node), deadline).await?;
         // The leader's answer confirms the removal, because removed managers get no log entry about
         // it.
         self.consensus
@@ -511,25 +485,12 @@ impl Manager {
             if node.id() == self.config.node_id || node.manager.is_none() {
                 continue;
             }
-            let mut spec = node.spec.clone().unwrap_or_default();
-            spec.set_role(Role::Worker);
-            for verb in [
-                Verb::UpdateNode(UpdateNode {
-                    node: node.id().to_owned(),
-                    version: node.meta().version,
-                    spec: Some(spec),
-                }),
-                Verb::SetManager(SetManager {
-                    node_id: node.id().to_owned(),
-                    manager: None,
-                }),
-            ] {
-                let request = WriteRequest {
-                    verb: Some(verb),
-                    ..WriteRequest::default()
-                };
-                self.proposer.write(request, deadline).await?;
-            }
+            self.proposer.write(demotion(node), deadline).await?;
+            let hide = Verb::SetManager(SetManager {
+                node_id: node.id().to_owned(),
+                manager: None,
+            });
+            self.proposer.write(request_for(hide), deadline).await?;
         }
         Ok(())
     }
@@ -541,10 +502,8 @@ impl Manager {
             tracing::warn!(%error, "the Raft store was not closed cleanly");
         }
         let servers = std::mem::take(&mut *self.servers.lock().await);
-        if tokio::time::timeout(CLOSE_TIMEOUT, join_all(servers))
-            .await
-            .is_err()
-        {
+        let closed = tokio::time::timeout(CLOSE_TIMEOUT, join_all(servers)).await;
+        if closed.is_err() {
             tracing::debug!("dropped unfinished calls");
         }
     }
@@ -556,6 +515,17 @@ impl std::fmt::Debug for Manager {
             .field("node_id", &self.config.node_id)
             .finish_non_exhaustive()
     }
+}
+
+/// Returns the request that makes a node a worker.
+fn demotion(node: &Node) -> WriteRequest {
+    let mut spec = node.spec.clone().unwrap_or_default();
+    spec.set_role(Role::Worker);
+    request_for(Verb::UpdateNode(UpdateNode {
+        node: node.id().to_owned(),
+        version: node.meta().version,
+        spec: Some(spec),
+    }))
 }
 
 fn leave_warning(voters: usize) -> String {

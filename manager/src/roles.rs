@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use skep_core::resolve::node_name;
-use skep_core::state::World;
+use skep_core::state::{Changed, World};
 use skep_proto::Result;
 use skep_proto::objects::Identified;
-use skep_proto::v1::{ManagerStatus, Node, Role, SetManager, WriteRequest, write_request::Verb};
+use skep_proto::v1::{ManagerStatus, Node, Role, SetManager, write_request::Verb};
 use tokio_util::sync::CancellationToken;
 
 use crate::consensus::{Consensus, Member, MemberStatus, RaftId};
-use crate::seam::{Follow, Write};
+use crate::seam::{Follow, Write, request_for, wait_for_change};
 
 /// Interval between two checks of the Raft group without events.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,24 +67,12 @@ pub(crate) async fn reconcile_membership(
             }
         }
         // Only changes of nodes matter. A check is cheap, so any of them triggers one.
-        let looked = Instant::now();
-        loop {
-            let left = LOOK_INTERVAL.saturating_sub(looked.elapsed());
-            tokio::select! {
-                () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(left) => break,
-                changed = leadership.changed() => if changed.is_err() { return } else { break },
-                applied = applied.recv() => match applied {
-                    Ok(applied) => {
-                        let nodes = |c: &skep_core::state::Changed| {
-                            matches!(c, skep_core::state::Changed::Node(..))
-                        };
-                        if applied.changed.iter().any(nodes) { break }
-                    }
-                    Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => break,
-                    Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
-                },
-            }
+        let is_node = |changed: &Changed| matches!(changed, Changed::Node(..));
+        tokio::select! {
+            () = shutdown.cancelled() => return,
+            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            changed = leadership.changed() => if changed.is_err() { return },
+            open = wait_for_change(&mut applied, is_node) => if !open { return },
         }
     }
 }
@@ -173,10 +161,9 @@ pub(crate) fn describe_stale_members(world: &World, group: &[MemberStatus]) -> V
         .collect()
 }
 
-fn should_be_member(node: &Node) -> bool {
-    node.spec
-        .as_ref()
-        .is_some_and(|spec| spec.role() == Role::Manager)
+/// Whether the node's spec asks for a manager.
+pub(crate) fn should_be_member(node: &Node) -> bool {
+    matches!(&node.spec, Some(spec) if spec.role() == Role::Manager)
 }
 
 async fn apply_repair(consensus: &Consensus, write: &dyn Write, repair: &Repair) -> Result<()> {
@@ -190,13 +177,10 @@ async fn apply_repair(consensus: &Consensus, write: &dyn Write, repair: &Repair)
         }
         Repair::Remove(raft_id) => consensus.remove_member(*raft_id, deadline).await,
         Repair::Show(node_id, manager) => {
-            let request = WriteRequest {
-                verb: Some(Verb::SetManager(SetManager {
-                    node_id: node_id.clone(),
-                    manager: manager.clone(),
-                })),
-                ..WriteRequest::default()
-            };
+            let request = request_for(Verb::SetManager(SetManager {
+                node_id: node_id.clone(),
+                manager: manager.clone(),
+            }));
             write.write(request, deadline).await.map(|_| ())
         }
     }

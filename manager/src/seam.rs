@@ -8,6 +8,7 @@ use std::time::Instant;
 use futures_util::future::BoxFuture;
 use skep_core::state::{Applied, Changed, World};
 use skep_proto::Result;
+use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{WriteRequest, WriteResponse};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
@@ -70,14 +71,22 @@ pub trait Write: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<WriteResponse>>;
 }
 
-/// Waits until the cluster object may have changed. Returns false if the state is closed.
-pub(crate) async fn wait_for_cluster_change(
+/// Returns a request for `verb` without an id, for any term.
+pub(crate) fn request_for(verb: Verb) -> WriteRequest {
+    WriteRequest {
+        verb: Some(verb),
+        ..WriteRequest::default()
+    }
+}
+
+/// Waits until a change that `matters` may have been applied. Returns false if the state is closed.
+pub(crate) async fn wait_for_change(
     applied: &mut broadcast::Receiver<Arc<Applied>>,
+    matters: fn(&Changed) -> bool,
 ) -> bool {
-    let is_cluster = |changed: &Changed| matches!(changed, Changed::Cluster(..));
     loop {
         match applied.recv().await {
-            Ok(applied) if !applied.changed.iter().any(is_cluster) => {}
+            Ok(applied) if !applied.changed.iter().any(matters) => {}
             Ok(_) | Err(RecvError::Lagged(_)) => return true,
             Err(RecvError::Closed) => return false,
         }

@@ -4,10 +4,9 @@
 use std::sync::Arc;
 
 use skep_proto::access::AccessLayer;
-use skep_proto::transport::{IncomingByRole, TlsConnection};
+use skep_proto::transport::IncomingByRole;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -55,36 +54,22 @@ pub fn serve(
         (&ours, STRANGERS, accepted.strangers),
     ]
     .map(|(threads, limits, incoming)| {
-        let served = serve_with_limits(
-            limits,
-            access.clone(),
-            routes.clone(),
-            incoming,
-            shutdown.clone(),
-        );
-        threads.spawn(served)
+        let (stream, connection) = limits.windows.unzip();
+        let (access, routes, shutdown) = (access.clone(), routes.clone(), shutdown.clone());
+        threads.spawn(async move {
+            let served = tonic::transport::Server::builder()
+                .tcp_nodelay(true)
+                .max_concurrent_streams(limits.streams)
+                .initial_stream_window_size(stream)
+                .initial_connection_window_size(connection)
+                .layer(access)
+                .add_routes(routes)
+                .serve_with_incoming_shutdown(incoming, shutdown.cancelled_owned())
+                .await;
+            if let Err(error) = served {
+                tracing::error!(%error, "the cluster listener failed");
+            }
+        })
     })
     .into()
-}
-
-async fn serve_with_limits(
-    limits: Limits,
-    access: AccessLayer,
-    routes: Routes,
-    incoming: ReceiverStream<std::io::Result<TlsConnection>>,
-    shutdown: CancellationToken,
-) {
-    let (stream, connection) = limits.windows.unzip();
-    let served = tonic::transport::Server::builder()
-        .tcp_nodelay(true)
-        .max_concurrent_streams(limits.streams)
-        .initial_stream_window_size(stream)
-        .initial_connection_window_size(connection)
-        .layer(access)
-        .add_routes(routes)
-        .serve_with_incoming_shutdown(incoming, shutdown.cancelled_owned())
-        .await;
-    if let Err(error) = served {
-        tracing::error!(%error, "the cluster listener failed");
-    }
 }

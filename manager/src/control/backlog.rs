@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message;
 use skep_core::read::EventFilter;
 use skep_core::state::{Applied, Changed};
@@ -50,15 +50,12 @@ impl Backlog {
             loop {
                 let news = feed.next().await;
                 if let Ok(FeedItem::Applied(applied)) = &news
-                    && !applied
-                        .changed
-                        .iter()
-                        .any(|changed| filter.concerns(changed))
+                    && !applied.changed.iter().any(|c| filter.concerns(c))
                 {
                     continue;
                 }
                 let ended = news.is_err();
-                filled.lock().push(news);
+                filled.unread.lock().push(news);
                 filled.more.notify_one();
                 if ended {
                     return;
@@ -74,18 +71,12 @@ impl Backlog {
     /// Waits for the next item. Fails when this manager stops, and must not be called again then.
     pub async fn next(&self) -> Result<FeedItem> {
         loop {
-            let next = self.shared.lock().pop();
+            let next = self.shared.unread.lock().pop();
             match next {
                 Some(news) => return news,
                 None => self.shared.more.notified().await,
             }
         }
-    }
-}
-
-impl SharedBacklog {
-    fn lock(&self) -> MutexGuard<'_, UnreadQueue> {
-        self.unread.lock()
     }
 }
 
@@ -136,20 +127,16 @@ impl UnreadQueue {
 
 /// Returns about how much memory an item keeps.
 fn estimated_size(news: &Result<FeedItem>) -> usize {
-    let objects = match news {
-        Ok(FeedItem::Applied(applied)) => objects_size(applied),
-        _ => 0,
-    };
-    ITEM_BYTES + objects
+    match news {
+        Ok(FeedItem::Applied(applied)) => ITEM_BYTES + objects_size(applied),
+        _ => ITEM_BYTES,
+    }
 }
 
 fn objects_size(applied: &Applied) -> usize {
     fn pair_size<T: Message>(before: &Option<Arc<T>>, after: &Option<Arc<T>>) -> usize {
-        [before, after]
-            .into_iter()
-            .flatten()
-            .map(|object| object.encoded_len())
-            .sum()
+        let objects = before.iter().chain(after);
+        objects.map(|object| object.encoded_len()).sum()
     }
     let sizes = applied.changed.iter().map(|changed| match changed {
         Changed::Cluster(before, after) => pair_size(before, after),

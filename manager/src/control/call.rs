@@ -7,7 +7,7 @@ use skep_core::state::World;
 use skep_proto::transport::{Caller, FORWARDED_METADATA, Origin, Peer, PeerRole};
 use skep_proto::v1::Asker;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::{Error, Result};
+use skep_proto::{Code, Error, Result};
 use tonic::metadata::MetadataMap;
 
 use crate::identity::{admit, rights};
@@ -100,6 +100,16 @@ impl Call {
         Ok(())
     }
 
+    /// Waits for `work` until the call's deadline; `what` names it in the error.
+    pub async fn wait_for<T>(
+        &self,
+        what: &str,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let done = tokio::time::timeout_at(self.deadline.into(), work).await;
+        done.map_err(|_| Error::new(Code::Timeout, format!("timed out waiting for {what}")))?
+    }
+
     /// Refuses a verb reserved for managers if an operator sends it.
     pub fn check_verb(&self, verb: &Verb) -> Result<()> {
         if self.from_manager || !is_internal(verb) {
@@ -177,10 +187,8 @@ fn timeout(metadata: &MetadataMap) -> Result<Duration> {
         return Ok(TIMEOUT_DEFAULT);
     };
     let asked = value.to_str().ok().and_then(parse_timeout).ok_or_else(|| {
-        Error::invalid(
-            "grpc-timeout",
-            "must be a number of up to 8 digits followed by a unit",
-        )
+        let expected = "must be a number of up to 8 digits followed by a unit";
+        Error::invalid("grpc-timeout", expected)
     })?;
     let asked = asked.min(TIMEOUT_MAX);
     Ok(asked.saturating_sub((asked / 10).min(TIMEOUT_MARGIN_MAX)))

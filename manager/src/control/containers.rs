@@ -43,18 +43,12 @@ fn require_container<'a>(
     }
     names.sort_unstable();
     names.dedup();
-    let error = Error::new(
-        Code::NotFound,
-        format!("{owner} has no sidecar or init container named {wanted}"),
-    );
-    Err(error.hint(if names.is_empty() {
-        "omit the name: it has only its main container".to_owned()
-    } else {
-        format!(
-            "it has {}; omit the name for the main container",
-            names.join(", ")
-        )
-    }))
+    let message = format!("{owner} has no sidecar or init container named {wanted}");
+    let hint = match names.join(", ").as_str() {
+        "" => "omit the name: it has only its main container".to_owned(),
+        names => format!("it has {names}; omit the name for the main container"),
+    };
+    Err(Error::new(Code::NotFound, message).hint(hint))
 }
 
 #[cfg(test)]

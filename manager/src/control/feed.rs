@@ -58,9 +58,7 @@ impl Feed {
                     Err(RecvError::Closed) => Err(shutdown_error()),
                 },
                 changed = self.leadership.changed() => {
-                    if changed.is_err() {
-                        return Err(shutdown_error());
-                    }
+                    changed.map_err(|_| shutdown_error())?;
                     if let Some(happened) = self.leader_changed() {
                         return Ok(FeedItem::Led(happened));
                     }
@@ -82,9 +80,6 @@ impl Feed {
 }
 
 fn leader_of(leadership: &Leadership) -> String {
-    leadership
-        .leader
-        .as_ref()
-        .map(|l| l.node_id.clone())
-        .unwrap_or_default()
+    let leader = leadership.leader.as_ref();
+    leader.map(|l| l.node_id.clone()).unwrap_or_default()
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_core::read::{FilterableEvent, lasting_events};
 use skep_core::state::Nanos;
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ const REACH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Ring buffer of the latest events. Leaves out task events, which are too many.
 #[derive(Debug)]
 pub(super) struct EventHistory {
-    book: Mutex<EventBuffer>,
+    buffer: Mutex<EventBuffer>,
     /// The world version up to which events are recorded.
     reached: watch::Sender<u64>,
 }
@@ -39,7 +39,7 @@ impl EventHistory {
         let feed = Feed::new(follow);
         let version = feed.world().version();
         let past = Arc::new(Self {
-            book: Mutex::new(EventBuffer {
+            buffer: Mutex::new(EventBuffer {
                 events: VecDeque::new(),
                 version,
             }),
@@ -68,20 +68,16 @@ impl EventHistory {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, EventBuffer> {
-        self.book.lock()
-    }
-
     fn add(&self, happened: impl IntoIterator<Item = FilterableEvent>, version: u64) {
-        let mut book = self.lock();
+        let mut buffer = self.buffer.lock();
         for happened in happened {
-            if book.events.len() == EVENTS_MAX {
-                book.events.pop_front();
+            if buffer.events.len() == EVENTS_MAX {
+                buffer.events.pop_front();
             }
-            book.events.push_back(happened);
+            buffer.events.push_back(happened);
         }
-        book.version = book.version.max(version);
-        self.reached.send_replace(book.version);
+        buffer.version = buffer.version.max(version);
+        self.reached.send_replace(buffer.version);
     }
 
     /// Returns the events since `since_ns`, and the world version that they reach: at least
@@ -90,9 +86,9 @@ impl EventHistory {
         let mut reached = self.reached.subscribe();
         let enough = reached.wait_for(|reached| *reached >= version);
         let _ = tokio::time::timeout(REACH_TIMEOUT, enough).await;
-        let book = self.lock();
-        let events = book.events.iter();
+        let buffer = self.buffer.lock();
+        let events = buffer.events.iter();
         let events = events.filter(|happened| happened.event.at_ns >= since_ns);
-        (events.cloned().collect(), book.version)
+        (events.cloned().collect(), buffer.version)
     }
 }

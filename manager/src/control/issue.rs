@@ -16,6 +16,7 @@ use skep_proto::{Code, Error, Result};
 use super::service::ControlService;
 use crate::audit::new_audit_record;
 use crate::identity::{issue_context, random_id};
+use crate::seam::request_for;
 
 impl ControlService {
     /// Issues a certificate to a user of this host's socket. Its rights are committed first, so that
@@ -36,17 +37,13 @@ impl ControlService {
         let deed = WriteAction::from_verb(&world, &verb);
         let write = WriteRequest {
             request_id: random_id()?,
-            verb: Some(verb),
-            ..WriteRequest::default()
+            ..request_for(verb)
         };
-        match self.commit(write, deadline).await {
+        if let Err(error) = self.parts.write.write(write, deadline).await {
             // A leader of an older version does not know the verb, and accepts the certificate.
-            Err(error)
-                if role == ContextRole::Administrator
-                    && error.code() == Code::Invalid
-                    && error.field == "verb" => {}
-            answer => {
-                answer?;
+            let is_unknown_verb = error.code() == Code::Invalid && error.field == "verb";
+            if !is_unknown_verb || role != ContextRole::Administrator {
+                return Err(error);
             }
         }
         self.audit_log().write(AuditRecord {

@@ -118,15 +118,12 @@ pub trait EndManager: Send + Sync + 'static {
 impl Members for Consensus {
     fn reachability(&self) -> BTreeMap<u64, Reachability> {
         let problems = self.problems();
-        let reachability = |id| {
-            if problems.contains_key(&id) {
-                (id, Reachability::Unreachable)
-            } else {
-                (id, Reachability::Reachable)
-            }
-        };
-        let members = self.members().into_iter();
-        members.map(|member| reachability(member.raft_id)).collect()
+        let ids = self.members().into_iter().map(|member| member.raft_id);
+        ids.map(|id| match problems.get(&id) {
+            Some(_) => (id, Reachability::Unreachable),
+            None => (id, Reachability::Reachable),
+        })
+        .collect()
     }
 
     fn voters(&self) -> BTreeMap<u64, bool> {

@@ -44,10 +44,8 @@ impl StreamLimiter {
         let share = match caller {
             // Managers and the local socket forward the calls of others.
             Caller::Certified(peer, _) if peer.role != PeerRole::Manager => {
-                let share = self
-                    .shares
-                    .semaphore_for(peer.node_id.clone())
-                    .try_acquire_owned();
+                let shares = self.shares.semaphore_for(peer.node_id.clone());
+                let share = shares.try_acquire_owned();
                 Some(share.map_err(|_| full(&peer.node_id, max / 2))?)
             }
             _ => None,

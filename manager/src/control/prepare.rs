@@ -41,17 +41,13 @@ pub(super) fn prepare(
 /// Refuses a write that no caller of this kind may send, and replaces `self` by the node's id.
 pub(super) fn admit(request: &mut WriteRequest, call: &Call, self_node_id: &str) -> Result<()> {
     if request.request_id.len() > REQUEST_ID_LEN_MAX {
-        return Err(Error::invalid(
-            "request_id",
-            format!("must be at most {REQUEST_ID_LEN_MAX} characters"),
-        ));
+        let message = format!("must be at most {REQUEST_ID_LEN_MAX} characters");
+        return Err(Error::invalid("request_id", message));
     }
-    let verb = request.verb.as_mut().ok_or_else(|| {
-        Error::invalid(
-            "verb",
-            "the request has no operation that this version supports",
-        )
-    })?;
+    let Some(verb) = &mut request.verb else {
+        let message = "the request has no operation that this version supports";
+        return Err(Error::invalid("verb", message));
+    };
     call.check_verb(verb)?;
     match verb {
         Verb::UpdateNode(verb) if verb.node == SELF => self_node_id.clone_into(&mut verb.node),

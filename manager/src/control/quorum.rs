@@ -22,11 +22,8 @@ pub(super) fn check_demotion(
         return Ok(());
     };
     let to_worker = verb.spec.as_ref().is_some_and(|s| s.role() == Role::Worker);
-    let Some(manager) = node
-        .manager
-        .as_ref()
-        .filter(|m| voters.contains_key(&m.raft_id))
-    else {
+    let manager = node.manager.as_ref();
+    let Some(manager) = manager.filter(|m| voters.contains_key(&m.raft_id)) else {
         return Ok(());
     };
     if !to_worker || wanted_role(node) == Role::Worker || voters.len() < 2 {

@@ -11,7 +11,9 @@ use skep_proto::objects::Identified;
 use skep_proto::transport::Caller;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::reach_response::Item;
-use skep_proto::v1::{Reach, ReachRequest, ReachResponse, Reached, Task, TaskState, reach_request};
+use skep_proto::v1::{
+    Node, Reach, ReachRequest, ReachResponse, Reached, Task, TaskState, reach_request,
+};
 use skep_proto::{Code, Error, Result};
 use tonic::Streaming;
 
@@ -39,15 +41,11 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn split_first_message(
     mut requests: Streaming<ReachRequest>,
 ) -> Result<(Reach, Requests)> {
-    let first = tokio::time::timeout(FIRST_TIMEOUT, requests.message());
-    let first = first
-        .await
-        .map_err(|_| Error::new(Code::Timeout, "the request stream is empty"))??;
+    let first = tokio::time::timeout(FIRST_TIMEOUT, requests.message()).await;
+    let first = first.map_err(|_| Error::new(Code::Timeout, "the request stream is empty"))??;
     let Some(reach_request::Item::Open(reach)) = first.and_then(|first| first.item) else {
-        return Err(Error::invalid(
-            "item",
-            "the first message must specify the operation",
-        ));
+        let message = "the first message must specify the operation";
+        return Err(Error::invalid("item", message));
     };
     let rest = requests.map(|request| request.map_err(Error::from));
     Ok((reach, rest.boxed()))
@@ -93,45 +91,48 @@ pub(super) fn find_running_task<'a>(world: &'a World, reference: &str) -> Result
 /// error.
 pub(super) fn with_task_names(responses: Responses, world: &World, task: &Task) -> Responses {
     let object = format!("task {}", task.short_name());
+    let hostname = world.node(&task.node_id).map_or("", |n| n.hostname());
     let names = Reached {
         task_id: task.id().to_owned(),
         task_name: task.short_name(),
         node_id: task.node_id.clone(),
-        hostname: world
-            .node(&task.node_id)
-            .map_or("", |n| n.hostname())
-            .to_owned(),
+        hostname: hostname.to_owned(),
         tty: false,
     };
     with_names(responses, names, object)
 }
 
 /// Adds `names` to the first response, and turns a refusal into an error about `object`.
-pub(super) fn with_names(responses: Responses, names: Reached, object: String) -> Responses {
-    let named = responses.map(move |response| match response?.item {
-        Some(Item::Reached(reached)) => {
-            let tty = reached.tty;
-            Ok(to_response(Item::Reached(Reached {
-                tty,
-                ..names.clone()
-            })))
+fn with_names(responses: Responses, names: Reached, object: String) -> Responses {
+    let named = responses.map(move |response| {
+        let mut item = response?.item;
+        match &mut item {
+            Some(Item::Reached(reached)) => {
+                *reached = Reached {
+                    tty: reached.tty,
+                    ..names.clone()
+                };
+            }
+            Some(Item::End(end)) if !end.error.is_empty() => {
+                return Err(Error::precondition(end.error.clone()).on(object.clone()));
+            }
+            _ => {}
         }
-        Some(Item::End(end)) if !end.error.is_empty() => {
-            Err(Error::precondition(end.error).on(object.clone()))
-        }
-        item => Ok(ReachResponse {
-            id: String::new(),
-            item,
-        }),
+        let id = String::new();
+        Ok(ReachResponse { id, item })
     });
     named.boxed()
 }
 
-fn to_response(item: Item) -> ReachResponse {
-    ReachResponse {
-        id: String::new(),
-        item: Some(item),
-    }
+/// Adds a node's names to its first response, and turns a refusal into an error about the node.
+pub(super) fn with_node_names(responses: Responses, node: &Node) -> Responses {
+    let name = resolve::node_name(node);
+    let names = Reached {
+        node_id: node.id().to_owned(),
+        hostname: name.to_owned(),
+        ..Reached::default()
+    };
+    with_names(responses, names, format!("node {name}"))
 }
 
 /// Writes to the daemon's log, because a shell in a container bypasses everything that the swarm's
@@ -140,14 +141,8 @@ pub(super) fn log_access(world: &World, caller: &Caller, task: &Task, reach: &Re
     let who = describe_caller(caller);
     let node = world.node(&task.node_id).map_or("", |n| n.hostname());
     let (task, id) = (task.short_name(), task.id());
-    tracing::info!(
-        who,
-        task,
-        id,
-        node,
-        what = describe_request(reach),
-        "container accessed"
-    );
+    let what = describe_request(reach);
+    tracing::info!(who, task, id, node, what, "container accessed");
 }
 
 /// Names the caller for the log.

@@ -32,6 +32,9 @@ impl ControlService {
                 _ => return,
             },
         };
+        if call.from_manager {
+            return;
+        }
         let object = match (deed.object.as_str(), answer) {
             // The service's name was invented for this request.
             ("", Ok(done)) => written_object_name(done),
@@ -39,9 +42,6 @@ impl ControlService {
             ("self", _) if deed.action.starts_with("node ") => self.hostname(),
             _ => deed.object,
         };
-        if call.from_manager {
-            return;
-        }
         let record = AuditRecord {
             refused,
             ..self.audit_record(&call.origin, deed.action, object)

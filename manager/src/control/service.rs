@@ -6,7 +6,7 @@ mod dry_run;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::stream::BoxStream;
+use futures_util::stream::{BoxStream, Stream};
 use prost::Message;
 use skep_core::read::{self, View};
 use skep_core::rights::WriteAction;
@@ -62,10 +62,13 @@ const EXPLANATIONS_MAX: usize = 2;
 /// Maximum concurrent backups per manager, because each holds a version of the state in memory.
 const BACKUPS_MAX: usize = 4;
 
+type RpcResult<T> = Result<Response<T>, Status>;
+type ResponseStream<T> = BoxStream<'static, Result<T, Status>>;
+
 /// gRPC service `Control` of one manager. Clones share all state.
 #[derive(Clone)]
 pub struct ControlService {
-    parts: Arc<Parts>,
+    pub(super) parts: Arc<Parts>,
     past: Arc<EventHistory>,
     streams: Arc<StreamLimiter>,
     reached: Arc<StreamLimiter>,
@@ -74,7 +77,7 @@ pub struct ControlService {
     backups: Arc<Semaphore>,
     trials: Arc<volumes::DestinationChecker>,
     /// Random number that distinguishes this process's state marks from those of earlier processes.
-    drawn: u64,
+    process_mark: u64,
 }
 
 impl ControlService {
@@ -89,7 +92,7 @@ impl ControlService {
             explanations: Arc::new(Semaphore::new(EXPLANATIONS_MAX)),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             trials: Arc::default(),
-            drawn: rand::random(),
+            process_mark: rand::random(),
         }
     }
 
@@ -121,15 +124,6 @@ impl ControlService {
         self.parts.follow.fresh_world(deadline).await
     }
 
-    /// Commits a request of this manager's own.
-    pub(super) async fn commit(
-        &self,
-        request: WriteRequest,
-        deadline: Instant,
-    ) -> Result<WriteResponse> {
-        self.parts.write.write(request, deadline).await
-    }
-
     /// Authorizes a call of `method`, which the command `action` makes. Every method begins with it.
     fn authorize_call<T>(
         &self,
@@ -140,21 +134,6 @@ impl ControlService {
         let path = format!("/skep.v1.Control/{method}");
         Call::authorize(&self.world(), request, &path, action)
             .map_err(|error| self.record_refusal(&Origin::from_request(request), action, "", error))
-    }
-
-    /// Authorizes a write. A refusal names the role that this very write needs.
-    fn authorize_write<T>(
-        &self,
-        request: &Request<T>,
-        verb: Option<&Verb>,
-        action: &'static str,
-        object: &str,
-    ) -> Result<Call> {
-        let world = self.world();
-        Call::authorize(&world, request, "/skep.v1.Control/Write", action).map_err(|error| {
-            let error = role_refusal(&world, request, verb).unwrap_or(error);
-            self.record_refusal(&Origin::from_request(request), action, object, error)
-        })
     }
 
     /// Returns a state with all acknowledged writes. The caller is authorized by it once more, since
@@ -252,23 +231,27 @@ impl ControlService {
         let other = |now: &Leadership| now.leader.as_ref().is_some_and(|l| l.node_id != *own);
         let settled = leadership.wait_for(|now| now.is_self || other(now));
         let until = deadline.min(Instant::now() + SETTLE_TIMEOUT);
-        let leads = match tokio::time::timeout_at(until.into(), settled).await {
-            Ok(Ok(now)) => now.is_self,
-            Ok(Err(_)) | Err(_) => false,
-        };
-        if leads {
+        let settled = tokio::time::timeout_at(until.into(), settled).await;
+        if matches!(settled, Ok(Ok(now)) if now.is_self) {
             return Ok(());
         }
         Err(Error::unavailable("this manager is not the leader")
             .hint("the forwarding manager will look up the current leader"))
     }
 
-    fn stream_terminator(&self, call: &Call) -> StreamTerminator {
-        StreamTerminator {
+    /// Responds with a stream that holds `permit`, and ends if the caller loses its authorization.
+    fn respond_with_stream<T: Send + 'static>(
+        &self,
+        call: &Call,
+        items: impl Stream<Item = Result<T>> + Send + 'static,
+        permit: impl Send + 'static,
+    ) -> Response<ResponseStream<T>> {
+        let terminator = StreamTerminator {
             follow: self.parts.follow.clone(),
             caller: call.caller.clone(),
             shutdown: self.parts.shutdown.clone(),
-        }
+        };
+        Response::new(stream_until(items, terminator, permit))
     }
 }
 
@@ -278,6 +261,12 @@ impl std::fmt::Debug for ControlService {
             .field("node_id", &self.parts.node_id)
             .finish_non_exhaustive()
     }
+}
+
+/// Error of a manager that has no capacity for a call; `doing` says why.
+fn busy_error(doing: &str) -> Error {
+    Error::new(Code::Exhausted, format!("this manager is {doing}"))
+        .hint("try again in a moment, or use another manager")
 }
 
 fn list_too_large_error(objects: usize, bytes: usize) -> Error {
@@ -291,25 +280,23 @@ fn list_too_large_error(objects: usize, bytes: usize) -> Error {
 
 #[tonic::async_trait]
 impl Control for ControlService {
-    type WatchStream = BoxStream<'static, Result<Event, Status>>;
-    type LogsStream = BoxStream<'static, Result<LogsResponse, Status>>;
-    type ReachStream = BoxStream<'static, Result<ReachResponse, Status>>;
-    type BackupStream = BoxStream<'static, Result<BackupPart, Status>>;
-    type AuditStream = BoxStream<'static, Result<AuditResponse, Status>>;
-    type VolumesStream = BoxStream<'static, Result<NodeVolumes, Status>>;
-    type MoveVolumeStream = BoxStream<'static, Result<VolumeMoved, Status>>;
+    type WatchStream = ResponseStream<Event>;
+    type LogsStream = ResponseStream<LogsResponse>;
+    type ReachStream = ResponseStream<ReachResponse>;
+    type BackupStream = ResponseStream<BackupPart>;
+    type AuditStream = ResponseStream<AuditResponse>;
+    type VolumesStream = ResponseStream<NodeVolumes>;
+    type MoveVolumeStream = ResponseStream<VolumeMoved>;
 
-    async fn write(
-        &self,
-        request: Request<WriteRequest>,
-    ) -> Result<Response<WriteResponse>, Status> {
+    async fn write(&self, request: Request<WriteRequest>) -> RpcResult<WriteResponse> {
         let verb = request.get_ref().verb.as_ref();
         let deed = verb.map(|verb| WriteAction::from_verb(&self.world(), verb));
         let (action, object) = match &deed {
             Some(deed) => (deed.action, deed.object.as_str()),
             None => ("a change", ""),
         };
-        let admitted = Call::authorize(&self.world(), &request, "/skep.v1.Control/Write", action);
+        let path = "/skep.v1.Control/Write";
+        let admitted = Call::authorize(&self.world(), &request, path, action);
         let mut call = match admitted {
             Ok(call) => call,
             Err(error) => {
@@ -317,23 +304,26 @@ impl Control for ControlService {
                 if error.object.starts_with("context ") {
                     self.fresh_world(Instant::now() + CATCH_UP_TIMEOUT).await?;
                 }
-                self.authorize_write(&request, verb, action, object)?
+                let world = self.world();
+                Call::authorize(&world, &request, path, action).map_err(|error| {
+                    // A refusal names the role that this very write needs.
+                    let error = role_refusal(&world, &request, verb).unwrap_or(error);
+                    self.record_refusal(&Origin::from_request(&request), action, object, error)
+                })?
             }
         };
-        let mut answer = self.write_checked(&mut call, request.into_inner()).await;
+        let answer = self.write_checked(&mut call, request.into_inner()).await;
         if let Some(deed) = deed {
             self.record_write(&call, deed, answer.as_ref());
         }
-        if let Ok(response) = &mut answer {
-            response
-                .object
-                .iter_mut()
-                .for_each(|object| call.rights.redact_object(object));
+        let mut response = answer?;
+        if let Some(object) = &mut response.object {
+            call.rights.redact_object(object);
         }
-        Ok(Response::new(answer?))
+        Ok(Response::new(response))
     }
 
-    async fn get(&self, request: Request<GetRequest>) -> Result<Response<Object>, Status> {
+    async fn get(&self, request: Request<GetRequest>) -> RpcResult<Object> {
         let call = self.authorize_call(&request, "Get", "inspect")?;
         let request = request.into_inner();
         let mut object = match read::get_at_version(&self.world(), &self.view(), &request) {
@@ -349,16 +339,16 @@ impl Control for ControlService {
         Ok(Response::new(object))
     }
 
-    async fn mark(&self, request: Request<MarkRequest>) -> Result<Response<StateMark>, Status> {
+    async fn mark(&self, request: Request<MarkRequest>) -> RpcResult<StateMark> {
         let call = self.authorize_call(&request, "Mark", "reading")?;
         let world = self.fresh_world_for(&call).await?;
         Ok(Response::new(StateMark {
-            manager: self.drawn,
+            manager: self.process_mark,
             version: world.version(),
         }))
     }
 
-    async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
+    async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
         let call = self.authorize_call(&request, "List", "ls")?;
         let world = self.fresh_world_for(&call).await?;
         let mut list = read::list(&world, &self.view(), request.get_ref())?;
@@ -376,49 +366,32 @@ impl Control for ControlService {
         Ok(Response::new(list))
     }
 
-    async fn watch(
-        &self,
-        request: Request<WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<WatchRequest>) -> RpcResult<Self::WatchStream> {
         let call = self.authorize_call(&request, "Watch", "events")?;
         let slot = self.streams.try_acquire(&call.caller)?;
-        let watcher = Watcher::new(
-            self.parts.follow.clone(),
-            &self.parts.node_id,
-            request.get_ref(),
-        )?;
-        let since_ns = request.get_ref().since_ns;
-        let watcher = watcher.starting_at(&self.past, since_ns).await;
-        let events = stream_until(watcher.into_stream(), self.stream_terminator(&call), slot);
-        Ok(Response::new(events))
+        let asked = request.get_ref();
+        let watcher = Watcher::new(self.parts.follow.clone(), self.node_id(), asked)?;
+        let watcher = watcher.starting_at(&self.past, asked.since_ns).await;
+        Ok(self.respond_with_stream(&call, watcher.into_stream(), slot))
     }
 
-    async fn explain(
-        &self,
-        request: Request<ExplainRequest>,
-    ) -> Result<Response<Explanation>, Status> {
+    async fn explain(&self, request: Request<ExplainRequest>) -> RpcResult<Explanation> {
         let call = self.authorize_call(&request, "Explain", "explain")?;
         let reference = request.into_inner().reference;
         let explanation = self.explain_checked(call, reference).await?;
         Ok(Response::new(explanation))
     }
 
-    async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {
-        let verb = request
-            .get_ref()
-            .write
-            .as_ref()
-            .and_then(|w| w.verb.as_ref());
+    async fn plan(&self, request: Request<PlanRequest>) -> RpcResult<PlanResponse> {
+        let write = request.get_ref().write.as_ref();
+        let verb = write.and_then(|write| write.verb.as_ref());
         let call = self.authorize_call(&request, "Plan", "a dry run");
         let call = call.map_err(|e| role_refusal(&self.world(), &request, verb).unwrap_or(e))?;
         let plan = self.plan_checked(call, request.into_inner()).await?;
         Ok(Response::new(plan))
     }
 
-    async fn check(
-        &self,
-        request: Request<CheckRequest>,
-    ) -> Result<Response<CheckResponse>, Status> {
+    async fn check(&self, request: Request<CheckRequest>) -> RpcResult<CheckResponse> {
         let call = self.authorize_call(&request, "Check", "a dry run")?;
         let checked = self.check_writes(call, request.into_inner()).await?;
         Ok(Response::new(checked))
@@ -427,16 +400,13 @@ impl Control for ControlService {
     async fn check_rights(
         &self,
         request: Request<CheckRightsRequest>,
-    ) -> Result<Response<CheckRightsResponse>, Status> {
+    ) -> RpcResult<CheckRightsResponse> {
         let call = self.authorize_call(&request, "CheckRights", "reading")?;
         let refused = self.rights_refusal(&call, request.get_ref()).await?;
         Ok(Response::new(CheckRightsResponse { refused }))
     }
 
-    async fn logs(
-        &self,
-        request: Request<LogsRequest>,
-    ) -> Result<Response<Self::LogsStream>, Status> {
+    async fn logs(&self, request: Request<LogsRequest>) -> RpcResult<Self::LogsStream> {
         let call = self.authorize_call(&request, "Logs", "logs")?;
         let slot = self.streams.try_acquire(&call.caller)?;
         let mut asked = request.into_inner();
@@ -446,17 +416,13 @@ impl Control for ControlService {
             asked.reference = containers::resolve_reference(&world, &asked.reference)?;
         }
         let lines = self.parts.logs.logs(asked, call.forwarded).await?;
-        Ok(Response::new(stream_until(
-            lines,
-            self.stream_terminator(&call),
-            slot,
-        )))
+        Ok(self.respond_with_stream(&call, lines, slot))
     }
 
     async fn reach(
         &self,
         request: Request<Streaming<ReachRequest>>,
-    ) -> Result<Response<Self::ReachStream>, Status> {
+    ) -> RpcResult<Self::ReachStream> {
         let call = self.authorize_call(&request, "Reach", "container access")?;
         let slot = self.reached.try_acquire(&call.caller)?;
         let (reach, requests) = split_first_message(request.into_inner()).await?;
@@ -466,27 +432,17 @@ impl Control for ControlService {
         } else {
             self.connect(&call, reach, requests).await?
         };
-        let responses = stream_until(responses, self.stream_terminator(&call), slot);
-        Ok(Response::new(responses))
+        Ok(self.respond_with_stream(&call, responses, slot))
     }
 
     async fn end_manager(
         &self,
         request: Request<EndManagerRequest>,
-    ) -> Result<Response<EndManagerResponse>, Status> {
+    ) -> RpcResult<EndManagerResponse> {
         let call = self.authorize_call(&request, "EndManager", "drill")?;
-        let end = self
-            .parts
-            .ender
-            .end(request.into_inner(), call.caller.remote());
-        let late = |_| {
-            Err(Error::new(
-                Code::Timeout,
-                "timed out waiting for the network partition",
-            ))
-        };
-        let ended = tokio::time::timeout_at(call.deadline.into(), end).await;
-        let ended = ended.unwrap_or_else(late);
+        let remote = call.caller.remote();
+        let end = self.parts.ender.end(request.into_inner(), remote);
+        let ended = call.wait_for("the network partition", end).await;
         self.record_outcome(&call, "", ended.as_ref().err());
         ended?;
         Ok(Response::new(EndManagerResponse {}))
@@ -495,26 +451,22 @@ impl Control for ControlService {
     async fn check_networks(
         &self,
         request: Request<CheckNetworksRequest>,
-    ) -> Result<Response<CheckNetworksResponse>, Status> {
+    ) -> RpcResult<CheckNetworksResponse> {
         let call = self.authorize_call(&request, "CheckNetworks", "network check")?;
         let check = self.parts.networks.check(call.forwarded);
-        let checked = tokio::time::timeout_at(call.deadline.into(), check).await;
-        let timeout = |_| Error::new(Code::Timeout, "timed out waiting for a leader");
-        Ok(Response::new(checked.map_err(timeout)??))
+        Ok(Response::new(call.wait_for("a leader", check).await?))
     }
 
-    async fn load(&self, request: Request<LoadRequest>) -> Result<Response<LoadResponse>, Status> {
+    async fn load(&self, request: Request<LoadRequest>) -> RpcResult<LoadResponse> {
         let call = self.authorize_call(&request, "Load", "stats")?;
         let load = self.parts.loads.load(request.into_inner(), call.forwarded);
-        let load = tokio::time::timeout_at(call.deadline.into(), load).await;
-        let timeout = |_| Error::new(Code::Timeout, "timed out waiting for a leader");
-        Ok(Response::new(load.map_err(timeout)??))
+        Ok(Response::new(call.wait_for("a leader", load).await?))
     }
 
     async fn get_unlock_key(
         &self,
         request: Request<UnlockKeyRequest>,
-    ) -> Result<Response<UnlockKeyResponse>, Status> {
+    ) -> RpcResult<UnlockKeyResponse> {
         let call = self.authorize_call(&request, "GetUnlockKey", "swarm unlock-key")?;
         let world = self.fresh_world_for(&call).await?;
         self.record_read(&call, call.action, "");
@@ -525,74 +477,45 @@ impl Control for ControlService {
         }))
     }
 
-    async fn backup(
-        &self,
-        request: Request<BackupRequest>,
-    ) -> Result<Response<Self::BackupStream>, Status> {
+    async fn backup(&self, request: Request<BackupRequest>) -> RpcResult<Self::BackupStream> {
         let call = self.authorize_call(&request, "Backup", "swarm backup")?;
-        let slot = self.backups.clone().try_acquire_owned().map_err(|_| {
-            Error::new(
-                Code::Exhausted,
-                format!("this manager is already creating {BACKUPS_MAX} backups"),
-            )
-            .hint("try again in a moment, or use another manager")
-        })?;
+        let slot = self.backups.clone().try_acquire_owned();
+        let slot =
+            slot.map_err(|_| busy_error(&format!("already creating {BACKUPS_MAX} backups")))?;
         let world = self.fresh_world_for(&call).await?;
         let term = self.parts.follow.leadership().borrow().term;
         tracing::info!(caller = ?call.caller, version = world.version(), "creating a backup");
         self.record_read(&call, call.action, "");
         let parts = backup::stream_backup(world, term, now_ns())?;
-        Ok(Response::new(stream_until(
-            parts,
-            self.stream_terminator(&call),
-            slot,
-        )))
+        Ok(self.respond_with_stream(&call, parts, slot))
     }
 
-    async fn audit(
-        &self,
-        request: Request<AuditRequest>,
-    ) -> Result<Response<Self::AuditStream>, Status> {
+    async fn audit(&self, request: Request<AuditRequest>) -> RpcResult<Self::AuditStream> {
         let call = self.authorize_call(&request, "Audit", "audit")?;
         let slot = self.streams.try_acquire(&call.caller)?;
         let asked = request.get_ref();
+        let log = &self.parts.audit;
         let records = if call.forwarded {
-            let filter = Filter::new(&asked.filters)?;
-            self.parts
-                .audit
-                .records(asked.since_ns, asked.follow, filter)
+            log.records(asked.since_ns, asked.follow, Filter::new(&asked.filters)?)
         } else {
             let world = self.world();
-            let log = &self.parts.audit;
-            log.merged_records(&world, &self.parts.node_id, asked)
-                .await?
+            log.merged_records(&world, self.node_id(), asked).await?
         };
-        Ok(Response::new(stream_until(
-            records,
-            self.stream_terminator(&call),
-            slot,
-        )))
+        Ok(self.respond_with_stream(&call, records, slot))
     }
 
-    async fn volumes(
-        &self,
-        request: Request<VolumesRequest>,
-    ) -> Result<Response<Self::VolumesStream>, Status> {
+    async fn volumes(&self, request: Request<VolumesRequest>) -> RpcResult<Self::VolumesStream> {
         let call = self.authorize_call(&request, "Volumes", "volume ls")?;
         let slot = self.streams.try_acquire(&call.caller)?;
         let world = self.fresh_world_for(&call).await?;
         let nodes = volumes::list(&self.parts, world, request.into_inner())?;
-        Ok(Response::new(stream_until(
-            nodes,
-            self.stream_terminator(&call),
-            slot,
-        )))
+        Ok(self.respond_with_stream(&call, nodes, slot))
     }
 
     async fn move_volume(
         &self,
         request: Request<MoveVolumeRequest>,
-    ) -> Result<Response<Self::MoveVolumeStream>, Status> {
+    ) -> RpcResult<Self::MoveVolumeStream> {
         let call = self.authorize_call(&request, "MoveVolume", "volume move")?;
         let slot = self.streams.try_acquire(&call.caller)?;
         let world = self.fresh_world_for(&call).await?;
@@ -600,10 +523,6 @@ impl Control for ControlService {
         let name = asked.name.clone();
         let moved = volumes::start_move(&self.parts, world, &call.caller, asked).await;
         self.record_outcome(&call, &name, moved.as_ref().err());
-        Ok(Response::new(stream_until(
-            moved?,
-            self.stream_terminator(&call),
-            slot,
-        )))
+        Ok(self.respond_with_stream(&call, moved?, slot))
     }
 }

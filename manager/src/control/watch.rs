@@ -29,7 +29,7 @@ pub(super) struct Watcher {
     /// The transaction whose events are being sent, and the position of its next change.
     current: Option<(Arc<Applied>, usize)>,
     /// The world version up to which past events were sent; later duplicates are skipped.
-    told: u64,
+    sent_version: u64,
 }
 
 impl Watcher {
@@ -49,7 +49,7 @@ impl Watcher {
             backlog,
             ready: VecDeque::new(),
             current: None,
-            told: 0,
+            sent_version: 0,
         })
     }
 
@@ -57,9 +57,9 @@ impl Watcher {
     pub async fn starting_at(mut self, past: &EventHistory, since_ns: i64) -> Self {
         if since_ns != 0 {
             let version = self.follow.world().version();
-            let (happened, told) = past.events_since(since_ns, version).await;
+            let (happened, reached) = past.events_since(since_ns, version).await;
             self.enqueue(happened);
-            self.told = told;
+            self.sent_version = reached;
         }
         self
     }
@@ -91,7 +91,7 @@ impl Watcher {
                 return Ok(None);
             };
             match backlog.next().await? {
-                FeedItem::Applied(applied) if applied.version <= self.told => {}
+                FeedItem::Applied(applied) if applied.version <= self.sent_version => {}
                 FeedItem::Applied(applied) => self.current = Some((applied, 0)),
                 FeedItem::Led(happened) => self.enqueue(happened),
                 FeedItem::Missed(missed) => return Ok(Some(self.gap_event(missed))),
@@ -100,11 +100,8 @@ impl Watcher {
     }
 
     fn enqueue(&mut self, happened: impl IntoIterator<Item = FilterableEvent>) {
-        for happened in happened {
-            if self.filter.wants(&happened) {
-                self.ready.push_back(happened.event);
-            }
-        }
+        let wanted = happened.into_iter().filter(|one| self.filter.wants(one));
+        self.ready.extend(wanted.map(|one| one.event));
     }
 
     /// Returns the event that reports how many transactions were missed.

@@ -61,11 +61,8 @@ impl HandshakeLimiter {
         }
         self.within.fetch_sub(1, Ordering::Relaxed);
         let since_ns = now_ns.saturating_sub(self.since_ns.load(Ordering::Relaxed));
-        Err(retry_delay(
-            within,
-            self.passed.load(Ordering::Relaxed),
-            since_ns,
-        ))
+        let passed = self.passed.load(Ordering::Relaxed);
+        Err(retry_delay(within, passed, since_ns))
     }
 }
 

@@ -88,16 +88,11 @@ pub fn affects_node(before: &Task, after: &Task) -> bool {
 /// Returns the task template versions of a service whose content changed in place: mostly new
 /// registry credentials, which restart nothing but may help a pull in progress.
 pub fn changed_templates(before: &Service, after: &Service) -> Vec<u64> {
-    after
-        .templates
-        .iter()
-        .filter(|new| {
-            before
-                .template(new.version)
-                .is_some_and(|old| old.task != new.task || !has_same_node_ports(old, new))
-        })
-        .map(|t| t.version)
-        .collect()
+    let changed = after.templates.iter().filter(|new| {
+        let old = before.template(new.version);
+        old.is_some_and(|old| old.task != new.task || !has_same_node_ports(old, new))
+    });
+    changed.map(|template| template.version).collect()
 }
 
 /// Whether two task templates publish the same ports as far as the tasks' nodes are concerned:
@@ -109,10 +104,7 @@ fn has_same_node_ports(old: &Template, new: &Template) -> bool {
 
 /// Returns `host:port` of a node's cluster listener, if it is a manager with a known address.
 pub fn manager_addr(node: &Node) -> Option<&str> {
-    node.manager
-        .as_ref()
-        .map(|m| m.addr.as_str())
-        .filter(|addr| !addr.is_empty())
+    Some(node.manager.as_ref()?.addr.as_str()).filter(|addr| !addr.is_empty())
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ const RACE: Duration = Duration::from_secs(30);
 /// Smallest difference between the ages of two processes that tells which is older.
 const AGE_MARGIN: Duration = Duration::from_secs(1);
 /// Time after its last call for which a refused host is reported.
-const REPORTED_NS: u64 = 15_000_000_000;
+const REPORTED_FOR: Duration = Duration::from_secs(15);
 
 /// The process behind a session.
 #[derive(Debug, Clone, Copy, Default)]
@@ -50,16 +50,14 @@ pub struct DuplicateHost {
 
 impl DuplicateHost {
     fn is_recent(&self, now_ns: u64) -> bool {
-        now_ns.saturating_sub(self.seen_ns) < REPORTED_NS
+        Duration::from_nanos(now_ns.saturating_sub(self.seen_ns)) < REPORTED_FOR
     }
 
     /// Returns the node's status message while the refused host keeps calling.
     pub fn warning(&self, now_ns: u64) -> Option<String> {
+        let addr = &self.addr;
         self.is_recent(now_ns).then(|| {
-            format!(
-                "a second host, at {}, has the same identity (a clone?) and was rejected",
-                self.addr
-            )
+            format!("a second host, at {addr}, has the same identity (a clone?) and was rejected")
         })
     }
 }
@@ -82,7 +80,7 @@ pub(super) async fn check_claim(
         };
         // The node is not silent while one of its processes waits here.
         let timeout_ns = u64::try_from(PROBE_TIMEOUT.as_nanos()).unwrap_or(u64::MAX);
-        member.extend_grace(reign.shared.clock.now_ns().saturating_add(timeout_ns));
+        member.extend_grace(reign.now_ns().saturating_add(timeout_ns));
         let probe = holder.probe(reign.shared.next_serial());
         match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
             Ok(true) => return Err(duplicate_error(node_id)),
@@ -104,8 +102,8 @@ fn is_rival(holder: &Session, claim: SessionClaim, addr: &str) -> bool {
 
 /// Records the call of a refused host. Of several, the first is reported.
 fn record_duplicate(reign: &LeadershipTerm, node_id: &str, member: &NodeEntry, addr: &str) {
-    let seen_ns = reign.shared.clock.now_ns();
-    let mut duplicate = member.lock_duplicate();
+    let seen_ns = reign.now_ns();
+    let mut duplicate = member.duplicate.lock();
     match duplicate.as_mut().filter(|known| known.is_recent(seen_ns)) {
         Some(known) if known.addr == addr => known.seen_ns = seen_ns,
         Some(_) => {}

@@ -6,7 +6,7 @@ use skep_proto::{Code, Error};
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-use crate::seam::Leadership;
+use crate::seam::{Leader, Leadership};
 
 /// Metadata key of a refusal: `host:port` of the current leader.
 pub const LEADER_METADATA: &str = "skep-leader";
@@ -48,11 +48,13 @@ impl CloseReason {
         let error = match self {
             Self::NotLeader => return Some(not_leader_status(leadership)),
             Self::Gone | Self::Left => return None,
-            Self::Busy(back_in) => return Some(busy_status(*back_in)),
-            Self::Denied(error) => return Some(retry_after(error.clone(), DENIED_PAUSE)),
-            Self::Replaced => {
-                return Some(Status::aborted("this node opened another session"));
+            Self::Busy(back_in) => {
+                let message =
+                    format!("too many workers are opening sessions: retry in {back_in:?}");
+                return Some(retry_after(Error::new(Code::Exhausted, message), *back_in));
             }
+            Self::Denied(error) => return Some(retry_after(error.clone(), DENIED_PAUSE)),
+            Self::Replaced => return Some(Status::aborted("this node opened another session")),
             Self::Removed => Error::permission("this node was removed from the swarm")
                 .hint("skep swarm leave --force, then join again with a new token"),
             Self::Silent => Error::unavailable(
@@ -65,15 +67,7 @@ impl CloseReason {
     }
 }
 
-/// Returns RESOURCE_EXHAUSTED with the time to wait before reconnecting.
-fn busy_status(back_in: Duration) -> Status {
-    let error = Error::new(
-        Code::Exhausted,
-        format!("too many workers are opening sessions: retry in {back_in:?}"),
-    );
-    retry_after(error, back_in)
-}
-
+/// Returns the error with the time to wait before reconnecting.
 fn retry_after(error: Error, back_in: Duration) -> Status {
     let mut status = Status::from(error);
     let millis = u64::try_from(back_in.as_millis()).unwrap_or(u64::MAX);
@@ -84,17 +78,12 @@ fn retry_after(error: Error, back_in: Duration) -> Status {
 /// Returns UNAVAILABLE with the leader's address, if one is known.
 pub fn not_leader_status(leadership: &Leadership) -> Status {
     let leader = leadership.leader.as_ref().filter(|_| !leadership.is_self);
-    let error = match leader {
-        Some(leader) => Error::unavailable(format!(
-            "this manager is not the leader; {} is",
-            leader.addr
-        )),
-        None => Error::unavailable("no leader is currently known"),
+    let Some(Leader { addr, .. }) = leader else {
+        return Error::unavailable("no leader is currently known").into();
     };
+    let error = Error::unavailable(format!("this manager is not the leader; {addr} is"));
     let mut status = Status::from(error);
-    if let Some(leader) = leader
-        && let Ok(addr) = MetadataValue::try_from(leader.addr.as_str())
-    {
+    if let Ok(addr) = MetadataValue::try_from(addr.as_str()) {
         status.metadata_mut().insert(LEADER_METADATA, addr);
     }
     status
@@ -103,7 +92,6 @@ pub fn not_leader_status(leadership: &Leadership) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::seam::Leader;
 
     #[test]
     fn a_refusal_names_the_leader() {

@@ -40,11 +40,8 @@ impl<'a> ConnectionCounts<'a> {
         let tasks = world.tasks_of_service(service.id());
         let live = tasks.filter(|task| task.is_live());
         let hosts = oldest_count(&loads, live.filter_map(|task| world.node(&task.node_id)));
-        let last = self
-            .oldest
-            .into_iter()
-            .chain(hosts)
-            .min_by_key(|(at, _)| *at);
+        let counts = self.oldest.into_iter().chain(hosts);
+        let last = counts.min_by_key(|(at, _)| *at);
         let forwards = |node: &Arc<Node>| loads.is_forwarding(node.id(), service.id());
         let nanos = |ns: u64| i64::try_from(ns).unwrap_or(i64::MAX);
         let evidence = ConnectionEvidence {

@@ -12,22 +12,16 @@ pub fn fill_missing_fields(
     node_id: &str,
     mut new: NodeDescription,
 ) -> NodeDescription {
-    let known = world.node(node_id).and_then(|n| n.description.as_ref());
-    if new.attached.is_none() {
-        new.attached = known.and_then(|known| known.attached.clone());
-    }
-    if new.encryption.is_none() {
-        new.encryption = known.and_then(|known| known.encryption.clone());
-    }
-    if new.volumes.is_none() {
-        new.volumes = known.and_then(|known| known.volumes.clone());
-    }
-    if new.host_use.is_none() {
-        new.host_use = known.and_then(|known| known.host_use.clone());
-    }
-    let (None, Some(known)) = (new.resources, known) else {
+    let Some(known) = world.node(node_id).and_then(|n| n.description.as_ref()) else {
         return new;
     };
+    new.attached = new.attached.or_else(|| known.attached.clone());
+    new.encryption = new.encryption.or_else(|| known.encryption.clone());
+    new.volumes = new.volumes.or_else(|| known.volumes.clone());
+    new.host_use = new.host_use.or_else(|| known.host_use.clone());
+    if new.resources.is_some() {
+        return new;
+    }
     let mut completed = known.clone();
     completed.hostname = new.hostname;
     completed.peer_port = new.peer_port;

@@ -35,39 +35,32 @@ struct PendingDrain {
 impl DrainTracker {
     /// Records tasks to drain from `version` on, until `hosts` have confirmed its network tables.
     fn begin(&self, version: u64, tasks: &[TaskOnNode], hosts: BTreeSet<String>) {
-        self.with_lock(|all| {
-            all.push_back(PendingDrain {
-                version,
-                tasks: tasks.to_vec(),
-                hosts,
-            });
-            if all.len() > WAITING_MAX {
-                all.pop_front();
-            }
+        let mut all = self.0.lock();
+        all.push_back(PendingDrain {
+            version,
+            tasks: tasks.to_vec(),
+            hosts,
         });
+        if all.len() > WAITING_MAX {
+            all.pop_front();
+        }
     }
 
     /// Records that a host's kernel has applied the network tables of `revision`. Returns the tasks
     /// to which no host sends new connections any more.
     fn confirm_revision(&self, node_id: &str, revision: u64) -> Vec<TaskOnNode> {
-        self.with_lock(|all| {
-            for waiting in all.iter_mut().filter(|w| w.version <= revision) {
+        let mut done = Vec::new();
+        self.0.lock().retain_mut(|waiting| {
+            if waiting.version <= revision {
                 waiting.hosts.remove(node_id);
             }
-            let mut done = Vec::new();
-            all.retain_mut(|waiting| {
-                let is_open = !waiting.hosts.is_empty();
-                if !is_open {
-                    done.append(&mut waiting.tasks);
-                }
-                is_open
-            });
-            done
-        })
-    }
-
-    fn with_lock<T>(&self, with: impl FnOnce(&mut VecDeque<PendingDrain>) -> T) -> T {
-        with(&mut self.0.lock())
+            let is_open = !waiting.hosts.is_empty();
+            if !is_open {
+                done.append(&mut waiting.tasks);
+            }
+            is_open
+        });
+        done
     }
 }
 
@@ -87,10 +80,8 @@ impl LeadershipTerm {
         // Hosts without a session count as well, because one may reconnect soon, and its kernel
         // keeps the old tables until then.
         let is_behind = |id: &&String| {
-            let report = self
-                .roster
-                .session(id)
-                .and_then(|s| s.network_state().report);
+            let session = self.roster.session(id);
+            let report = session.and_then(|s| s.network_state().report);
             let is_up = |node: &Arc<Node>| node.state() != NodeState::Down;
             world.node(id).is_some_and(is_up) && report.is_none_or(|r| r.revision < version)
         };

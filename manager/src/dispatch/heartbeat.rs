@@ -9,15 +9,13 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use super::close_reason::CloseReason;
-use super::leadership_term::LeadershipTerm;
+use super::leadership_term::{LAST_WORDS_TIMEOUT, LeadershipTerm};
 use super::roster::NodeEntry;
 
 /// Maximum queued replies per stream; a worker that reads none gets no more.
 pub(super) const REPLIES_MAX: usize = 4;
 /// Heartbeat periods of silence after which a connection is closed.
 const SILENT_PERIODS: u32 = 60;
-/// Timeout for sending the reason when a connection ends.
-const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Answers one node's heartbeats until either side closes the stream.
 pub(super) async fn run(
@@ -32,7 +30,7 @@ pub(super) async fn run(
         broken: false,
     };
     member.on_heartbeats_opened();
-    reign.roster.record_arrival(reign.shared.clock.now_ns());
+    reign.roster.record_arrival(reign.now_ns());
     let ending = tokio::select! {
         biased;
         () = reign.token.cancelled() => CloseReason::NotLeader,
@@ -63,7 +61,7 @@ async fn respond_to_heartbeats(
             Ok(Ok(None)) => return false,
             Ok(Err(_)) | Err(_) => return true,
         };
-        member.touch(reign.shared.clock.now_ns());
+        member.touch(reign.now_ns());
         let _ = replies.try_send(Ok(HeartbeatReply {
             sequence: heartbeat.sequence,
             term: reign.term,
@@ -81,7 +79,7 @@ struct ConnectionGuard<'a> {
 
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
-        let now_ns = self.reign.shared.clock.now_ns();
+        let now_ns = self.reign.now_ns();
         self.member.on_heartbeats_closed(self.broken, now_ns);
         if self.broken {
             self.reign.stirred.notify_one();

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skep_proto::Result;
 use skep_proto::transport::{DialOptions, FORWARDED_METADATA, Trust, dial};
+use skep_proto::{Error, Result};
 use tokio::time::Instant;
-use tonic::Request;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
 
 use super::Dispatcher;
 use super::leadership_term::LeadershipTerm;
@@ -20,6 +20,9 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Timeout between winning an election and starting to dispatch.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Timeout for the leader's response to a forwarded call.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Location of the leader.
 pub(super) enum LeaderLocation {
@@ -62,6 +65,15 @@ pub(super) async fn retry_until_leader<T, F: Future<Output = Result<T>>>(
             answer => return answer,
         }
     }
+}
+
+/// Waits for the leader's response to a forwarded call.
+pub(super) async fn await_response<T>(
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T> {
+    let late = |_| Error::unavailable("the leader is not responding");
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await;
+    Ok(response.map_err(late)??.into_inner())
 }
 
 /// Marks a call as forwarded, so that the receiver does not forward it again.

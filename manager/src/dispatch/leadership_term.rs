@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use skep_core::state::World;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{NodeSeen, TaskReport, WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
@@ -19,7 +20,7 @@ use super::logs::Broker;
 use super::members::MemberCache;
 use super::networks::{NetworkSubscriptions, PartCache};
 use super::reach::PendingCallbacks;
-use super::roster::{Clock, Roster, Session};
+use super::roster::{Clock, NodeEntry, Roster, Session};
 use super::wake::WakeQueue;
 use super::{presence, router, scale, wake};
 use crate::metrics;
@@ -30,30 +31,20 @@ const WRITES_MAX: usize = 256;
 /// Pause before this leader dispatches again, after dispatching has ended unexpectedly.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Timeout for sending the reason when a connection or a stream ends.
+pub(super) const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Dispatcher state that every manager has, leading or not.
 pub(super) struct DispatcherState {
     pub follow: Arc<dyn Follow>,
     pub write: Arc<dyn Write>,
     pub clock: Clock,
     pub shutdown: CancellationToken,
-    serial: AtomicU64,
+    /// Next result of [`Self::next_serial`].
+    pub serial: AtomicU64,
 }
 
 impl DispatcherState {
-    pub fn new(
-        follow: Arc<dyn Follow>,
-        write: Arc<dyn Write>,
-        shutdown: CancellationToken,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            follow,
-            write,
-            clock: Clock::start(),
-            shutdown,
-            serial: AtomicU64::new(1),
-        })
-    }
-
     /// Returns a number that is unique in this process.
     pub fn next_serial(&self) -> u64 {
         self.serial.fetch_add(1, Ordering::Relaxed)
@@ -130,6 +121,21 @@ impl LeadershipTerm {
         })
     }
 
+    /// Returns the newest applied state.
+    pub fn world(&self) -> Arc<World> {
+        self.shared.follow.world()
+    }
+
+    /// Returns the time on this manager's monotonic clock.
+    pub fn now_ns(&self) -> u64 {
+        self.shared.clock.now_ns()
+    }
+
+    /// Returns a node's entry in the roster, and creates it if there is none.
+    pub fn member(&self, node_id: &str) -> Arc<NodeEntry> {
+        self.roster.get_or_insert(node_id, self.now_ns())
+    }
+
     /// Returns the cached heartbeat period, without reading the state.
     pub fn period_ns(&self) -> u64 {
         self.period_ns.load(Ordering::Relaxed)
@@ -170,18 +176,15 @@ impl LeadershipTerm {
             verb: Some(verb),
             ..WriteRequest::default()
         };
+        let deposed = || Error::unavailable("this manager is no longer the leader");
         let attempt = async {
-            let _permit = self
-                .writes
-                .acquire()
-                .await
-                .map_err(|_| Error::unavailable("this manager is no longer the leader"))?;
+            let _permit = self.writes.acquire().await.map_err(|_| deposed())?;
             let deadline = Instant::now() + timeout;
             self.shared.write.write(request, deadline).await
         };
         tokio::select! {
             biased;
-            () = self.token.cancelled() => Err(Error::unavailable("this manager is no longer the leader")),
+            () = self.token.cancelled() => Err(deposed()),
             answer = tokio::time::timeout(timeout, attempt) => answer.unwrap_or_else(|_| {
                 Err(Error::unavailable(format!("commit timed out after {timeout:?}")))
             }),

@@ -1,35 +1,31 @@
 //! Load measurements: received in workers' sessions, read by clients, and kept only by the leader.
 
-use std::time::Duration;
-
 use futures_util::future::BoxFuture;
+use skep_proto::Result;
 use skep_proto::access::ANSWER_BYTES_MAX;
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{LoadBatch, LoadRequest, LoadResponse};
-use skep_proto::{Error, Result};
 
 use super::Dispatcher;
-use super::lead::{LeaderLocation, forwarded_request, retry_until_leader};
+use super::lead::{LeaderLocation, await_response, forwarded_request, retry_until_leader};
 use super::leadership_term::LeadershipTerm;
 use crate::clock::now_ns;
 use crate::control::Loads;
 use crate::metrics::{Store, query_load};
 
-/// Timeout for the leader's answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum load readings of a worker in one message; it keeps fewer.
 const READINGS_MAX: usize = 128;
 
 impl LeadershipTerm {
     /// Keeps a worker's measurements of its host and its own tasks.
     pub fn record_loads(&self, node_id: &str, batch: &LoadBatch) {
-        let world = self.shared.follow.world();
+        let world = self.world();
         let service_of = |task_id: &str| {
             let task = world.task(task_id).filter(|task| task.node_id == node_id)?;
             Some(task.service_id.clone())
         };
         let is_service = |service_id: &str| world.service(service_id).is_some();
-        let now_ns = self.shared.clock.now_ns();
+        let now_ns = self.now_ns();
         let left_out = |loads: &Store| loads.host(node_id).map_or(0, |host| host.left_out);
         let mut loads = self.loads.lock();
         let before = left_out(&loads);
@@ -48,15 +44,9 @@ impl LeadershipTerm {
     }
 
     fn read_loads(&self, request: &LoadRequest) -> Result<LoadResponse> {
-        let world = self.shared.follow.world();
+        let world = self.world();
         let loads = self.loads.lock();
-        query_load(
-            &loads,
-            &world,
-            request,
-            self.shared.clock.now_ns(),
-            now_ns(),
-        )
+        query_load(&loads, &world, request, self.now_ns(), now_ns())
     }
 }
 
@@ -74,10 +64,6 @@ impl Dispatcher {
             LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let ask = client.load(forwarded_request(request));
-        match tokio::time::timeout(ANSWER_TIMEOUT, ask).await {
-            Ok(answer) => Ok(answer?.into_inner()),
-            Err(_) => Err(Error::unavailable("the leader is not responding")),
-        }
+        await_response(client.load(forwarded_request(request))).await
     }
 }

@@ -76,7 +76,13 @@ impl Dispatcher {
         credentials: Credentials,
         shutdown: CancellationToken,
     ) -> Self {
-        let shared = DispatcherState::new(follow, write, shutdown);
+        let shared = Arc::new(DispatcherState {
+            follow,
+            write,
+            clock: roster::Clock::start(),
+            shutdown,
+            serial: 1_u64.into(),
+        });
         let (sender, reigns) = watch::channel(None);
         tokio::spawn(leadership_term::run_while_leader(shared.clone(), sender));
         Self {

@@ -4,25 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use skep_proto::Result;
 use skep_proto::objects::Identified;
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{CheckNetworksRequest, CheckNetworksResponse, HostCheck, Node, Unheard};
-use skep_proto::{Error, Result};
 
-use super::lead::{LeaderLocation, forwarded_request, retry_until_leader};
+use super::lead::{LeaderLocation, await_response, forwarded_request, retry_until_leader};
 use super::leadership_term::LeadershipTerm;
 use super::networks::tables::host_addr;
 use super::{Dispatcher, MESSAGE_BYTES_MAX};
 use crate::control::Networks;
 
-/// Timeout for the leader's answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-
 impl Networks for Dispatcher {
     fn check(&self, forwarded: bool) -> BoxFuture<'_, Result<CheckNetworksResponse>> {
-        Box::pin(retry_until_leader(forwarded, move || {
-            self.query_network_status(forwarded)
-        }))
+        let ask = move || self.query_network_status(forwarded);
+        Box::pin(retry_until_leader(forwarded, ask))
     }
 }
 
@@ -34,11 +30,7 @@ impl Dispatcher {
             LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let ask = client.check_networks(forwarded_request(CheckNetworksRequest {}));
-        match tokio::time::timeout(ANSWER_TIMEOUT, ask).await {
-            Ok(answer) => Ok(answer?.into_inner()),
-            Err(_) => Err(Error::unavailable("the leader is not responding")),
-        }
+        await_response(client.check_networks(forwarded_request(CheckNetworksRequest {}))).await
     }
 }
 
@@ -46,7 +38,7 @@ impl Dispatcher {
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 fn network_status(reign: &LeadershipTerm) -> CheckNetworksResponse {
-    let world = reign.shared.follow.world();
+    let world = reign.world();
     // Only hosts whose session is old enough should answer the others' probes.
     let settled = world.nodes().filter(|node| {
         let session = reign.roster.session(node.id());
@@ -74,7 +66,7 @@ fn network_status(reign: &LeadershipTerm) -> CheckNetworksResponse {
             node_id: node.id().to_owned(),
             hostname: node.hostname().to_owned(),
             connected,
-            told_revision: state.told,
+            told_revision: state.sent_revision,
             report: state.report,
         }
     });

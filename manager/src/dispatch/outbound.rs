@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message;
+use prost::Message as _;
 use skep_core::state::World;
 use skep_proto::Error;
 use skep_proto::files::FileRefCounts;
+use skep_proto::v1::leader_message::Message;
 use skep_proto::v1::{
     Assignments, Files, LeaderMessage, LogUnsubscribe, Managers, Node, NodeState, Notice, Probe,
-    StatusAck, Unlisted, Welcome, leader_message, notice,
+    StatusAck, Unlisted, Welcome, notice,
 };
 
 use super::assignment::{assignments_of, build_assignment, secret_or_config};
@@ -37,22 +38,20 @@ const FILES_BYTES_MAX: usize = 1 << 20;
 impl WorkerSession<'_> {
     /// Sends pending messages until the session ends.
     pub async fn write_loop(&self, version: u64) -> CloseReason {
-        match self.deliver(version).await {
-            Ok(never) => match never {},
-            Err(ending) => ending,
-        }
+        let Err(ending) = self.deliver(version).await;
+        ending
     }
 
     async fn deliver(&self, version: u64) -> Result<Infallible, CloseReason> {
         let world = self.world_at_least(version).await?;
         let timing = self.reign.timing();
-        let mut told_managers = self.reign.members.manager_list(&world);
-        let welcome = leader_message::Message::Welcome(Welcome {
+        let mut sent_managers = self.reign.members.manager_list(&world);
+        let welcome = Message::Welcome(Welcome {
             heartbeat_period_ns: i64::try_from(timing.period_ns).unwrap_or(i64::MAX),
             heartbeat_grace_ns: i64::try_from(timing.grace_ns).unwrap_or(i64::MAX),
             managers: None,
         });
-        self.queue(welcome, Some(&told_managers), Vec::new())
+        self.queue(welcome, Some(&sent_managers), Vec::new())
             .await?;
         if let Some(role) = renewal_due(&world, self.node_id) {
             self.session.mailbox.request_renewal(role);
@@ -65,15 +64,14 @@ impl WorkerSession<'_> {
             let due = self.session.mailbox.take().await;
             let world = self.world_at_least(due.version).await?;
             if let Some(number) = due.probe {
-                self.send(leader_message::Message::Probe(Probe { number }))
-                    .await?;
+                self.send(Message::Probe(Probe { number })).await?;
             }
             for sequence in due.acks.iter().copied() {
-                self.send(leader_message::Message::StatusAck(StatusAck { sequence }))
+                self.send(Message::StatusAck(StatusAck { sequence }))
                     .await?;
             }
             if let Some(role) = due.renew {
-                self.send(leader_message::Message::Notice(Notice {
+                self.send(Message::Notice(Notice {
                     kind: notice::Kind::RenewCertificate.into(),
                     role: role.into(),
                     ..Notice::default()
@@ -82,10 +80,10 @@ impl WorkerSession<'_> {
             }
             if due.managers {
                 let now = self.reign.members.manager_list(&world);
-                if !Arc::ptr_eq(&now, &told_managers) && now != told_managers {
-                    let message = leader_message::Message::Managers(Managers::default());
+                if !Arc::ptr_eq(&now, &sent_managers) && now != sent_managers {
+                    let message = Message::Managers(Managers::default());
                     self.queue(message, Some(&now), Vec::new()).await?;
-                    told_managers = now;
+                    sent_managers = now;
                 }
             }
             let world = if due.resync || due.tables {
@@ -102,16 +100,15 @@ impl WorkerSession<'_> {
             }
             if !due.unlisted.is_empty() {
                 let task_ids = due.unlisted;
-                self.send(leader_message::Message::Unlisted(Unlisted { task_ids }))
-                    .await?;
+                self.send(Message::Unlisted(Unlisted { task_ids })).await?;
             }
             for order in due.reaches {
-                self.send(leader_message::Message::Reach(order)).await?;
+                self.send(Message::Reach(order)).await?;
             }
             for (id, subscription) in due.logs {
                 self.send(match subscription {
-                    Some(subscription) => leader_message::Message::Logs(subscription),
-                    None => leader_message::Message::StopLogs(LogUnsubscribe { id }),
+                    Some(subscription) => Message::Logs(subscription),
+                    None => Message::StopLogs(LogUnsubscribe { id }),
                 })
                 .await?;
             }
@@ -142,16 +139,15 @@ impl WorkerSession<'_> {
         held: &mut FileRefCounts,
     ) -> Result<u64, CloseReason> {
         let reached = due.version.max(revision);
-        let mut delta = Assignments {
+        let empty = || Assignments {
             revision,
             ..Assignments::default()
         };
+        let mut delta = empty();
         let mut bytes = 0;
         for task_id in &due.dirty {
-            match world
-                .task(task_id)
-                .filter(|t| t.node_id == self.node_id && t.is_placed())
-            {
+            let task = world.task(task_id);
+            match task.filter(|t| t.node_id == self.node_id && t.is_placed()) {
                 Some(task) => {
                     let put = build_assignment(world, task);
                     bytes += put.encoded_len();
@@ -164,13 +160,7 @@ impl WorkerSession<'_> {
             }
             if bytes > DELTA_BYTES_MAX {
                 bytes = 0;
-                let part = std::mem::replace(
-                    &mut delta,
-                    Assignments {
-                        revision,
-                        ..Assignments::default()
-                    },
-                );
+                let part = std::mem::replace(&mut delta, empty());
                 self.send_assignments(world, held, part).await?;
             }
         }
@@ -202,56 +192,43 @@ impl WorkerSession<'_> {
             let more = file.data.len();
             if bytes > 0 && bytes + more > FILES_BYTES_MAX {
                 let full = std::mem::take(&mut part);
-                self.send(leader_message::Message::Files(full)).await?;
+                self.send(Message::Files(full)).await?;
                 bytes = 0;
             }
             bytes += more;
             part.files.push(file);
         }
         if !part.files.is_empty() {
-            self.send(leader_message::Message::Files(part)).await?;
+            self.send(Message::Files(part)).await?;
         }
         held.apply_assignments(&change);
-        self.send(leader_message::Message::Assignments(change))
-            .await
+        self.send(Message::Assignments(change)).await
     }
 
     /// Returns the newest state, which includes at least `version`.
     async fn world_at_least(&self, version: u64) -> Result<Arc<World>, CloseReason> {
         let caught_up = async {
             loop {
-                let world = self.reign.shared.follow.world();
+                let world = self.reign.world();
                 if world.version() >= version {
                     return world;
                 }
                 tokio::time::sleep(WORLD_PAUSE).await;
             }
         };
-        tokio::time::timeout(WORLD_TIMEOUT, caught_up)
-            .await
-            .map_err(|_| {
-                CloseReason::Refused(Error::unavailable(
-                    "this manager's state is behind its own log",
-                ))
-            })
+        let behind = || Error::unavailable("this manager's state is behind its own log");
+        let world = tokio::time::timeout(WORLD_TIMEOUT, caught_up).await;
+        world.map_err(|_| CloseReason::Refused(behind()))
     }
 
-    pub(super) async fn send(&self, message: leader_message::Message) -> Result<(), CloseReason> {
-        self.send_with_shared(message, Vec::new()).await
+    pub(super) async fn send(&self, message: Message) -> Result<(), CloseReason> {
+        self.queue(message, None, Vec::new()).await
     }
 
     /// Sends a message with what it shares with others; see [`QueuedMessage::new`].
-    pub(super) async fn send_with_shared(
+    pub(super) async fn queue(
         &self,
-        message: leader_message::Message,
-        shared: Vec<Bytes>,
-    ) -> Result<(), CloseReason> {
-        self.queue(message, None, shared).await
-    }
-
-    async fn queue(
-        &self,
-        message: leader_message::Message,
+        message: Message,
         managers: Option<&Arc<Managers>>,
         shared: Vec<Bytes>,
     ) -> Result<(), CloseReason> {

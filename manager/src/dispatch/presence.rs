@@ -41,13 +41,13 @@ pub(super) async fn watch_nodes(reign: Arc<LeadershipTerm>) {
     let mut doubt = IsolationDetector::default();
     loop {
         let timing = reign.timing();
-        let now_ns = reign.shared.clock.now_ns();
+        let now_ns = reign.now_ns();
         let floor_ns = reign.roster.stall_floor_ns(now_ns, timing.grace_ns);
         let began = Instant::now();
         let (plan, next_ns) = evaluate_nodes(&reign, &mut doubt, timing, floor_ns, now_ns);
         let rest = began.elapsed().saturating_mul(LOOK_PART);
         let acted = plan.commit(&reign).await;
-        let now_ns = reign.shared.clock.now_ns();
+        let now_ns = reign.now_ns();
         let pause = next_ns.map_or(PAUSE_MAX, |at| {
             Duration::from_nanos(at.saturating_sub(now_ns)).min(PAUSE_MAX)
         });
@@ -63,9 +63,7 @@ pub(super) async fn watch_nodes(reign: Arc<LeadershipTerm>) {
 pub(super) async fn detect_stalls(reign: Arc<LeadershipTerm>) {
     loop {
         let grace_ns = reign.timing().grace_ns;
-        reign
-            .roster
-            .stall_floor_ns(reign.shared.clock.now_ns(), grace_ns);
+        reign.roster.stall_floor_ns(reign.now_ns(), grace_ns);
         tokio::time::sleep(PULSE).await;
     }
 }
@@ -89,7 +87,7 @@ fn evaluate_nodes(
     floor_ns: u64,
     now_ns: u64,
 ) -> (StateChanges, Option<u64>) {
-    let world = reign.shared.follow.world();
+    let world = reign.world();
     let is_member = reign.members.member_predicate(&world);
     reign.roster.retain(&is_member);
     let mut plan = StateChanges {
@@ -97,16 +95,11 @@ fn evaluate_nodes(
         ..StateChanges::default()
     };
     let mut next_ns: Option<u64> = None;
-    let vital = |node: &Node| {
-        reign
-            .roster
-            .get_or_insert(node.id(), now_ns)
-            .vital_signs(floor_ns)
-    };
+    let entry = |node: &Node| reign.roster.get_or_insert(node.id(), now_ns);
     let mut vitals: Vec<(&Arc<Node>, VitalSigns)> = world
         .nodes()
         .filter(|node| is_member(node.id()))
-        .map(|node| (node, vital(node)))
+        .map(|node| (node, entry(node).vital_signs(floor_ns)))
         .collect();
     // A down node is not expected to connect; one awaited after a restore may take any time.
     let to_come = |(node, vital): &&(&Arc<Node>, VitalSigns)| {
@@ -133,12 +126,7 @@ fn evaluate_nodes(
         let message = node.status.as_ref().map_or("", |status| &status.message);
         let has_news = || {
             let is_ready = node.state() == NodeState::Ready && vital.session;
-            is_ready
-                && message
-                    != reign
-                        .roster
-                        .get_or_insert(node.id(), now_ns)
-                        .warning(now_ns)
+            is_ready && message != entry(node).warning(now_ns)
         };
         let list = match step {
             None if has_news() => &mut plan.seen,
@@ -165,31 +153,20 @@ fn evaluate_nodes(
 impl StateChanges {
     /// Commits the changes. Returns false if there was nothing to commit.
     async fn commit(self, reign: &LeadershipTerm) -> bool {
-        let grace = self.grace;
+        let silent = format!("no heartbeat for {:?}", self.grace);
+        let sessionless = "it sends heartbeats but has not opened a session";
         let lists = [
-            (
-                self.suspect,
-                NodeState::Suspect,
-                "connection lost".to_owned(),
-            ),
-            (self.spared, NodeState::Suspect, LEADER_IN_DOUBT.to_owned()),
-            (self.left, NodeState::Down, LEFT.to_owned()),
-            (
-                self.silent,
-                NodeState::Down,
-                format!("no heartbeat for {grace:?}"),
-            ),
-            (
-                self.sessionless,
-                NodeState::Down,
-                "it sends heartbeats but has not opened a session".to_owned(),
-            ),
+            (self.suspect, NodeState::Suspect, "connection lost"),
+            (self.spared, NodeState::Suspect, LEADER_IN_DOUBT),
+            (self.left, NodeState::Down, LEFT),
+            (self.silent, NodeState::Down, silent.as_str()),
+            (self.sessionless, NodeState::Down, sessionless),
         ];
         let mut acted = !self.seen.is_empty();
         for (node_ids, state, message) in lists {
             for chunk in node_ids.chunks(NODES_MAX) {
                 acted = true;
-                mark_lost(reign, chunk, state, &message).await;
+                mark_lost(reign, chunk, state, message).await;
             }
         }
         for chunk in self.seen.chunks(NODES_MAX) {

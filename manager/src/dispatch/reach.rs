@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
-use parking_lot::{Mutex, MutexGuard};
+use futures_util::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use skep_proto::companions;
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{
@@ -23,7 +23,7 @@ use skep_proto::{Code, Error, Result};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::Streaming;
 
 use super::Dispatcher;
 use super::lead::{LeaderLocation, forwarded_request, retry_until_leader};
@@ -40,10 +40,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pending callbacks from nodes, by the id of the request to connect.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct PendingCallbacks(Mutex<BTreeMap<String, PendingCallback>>);
 
-#[derive(Debug)]
 struct PendingCallback {
     node_id: String,
     met: oneshot::Sender<ContainerConnection>,
@@ -55,25 +54,12 @@ struct ContainerConnection {
     from: BoxStream<'static, Result<ReachResponse>>,
 }
 
-impl std::fmt::Debug for ContainerConnection {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Line")
-    }
-}
-
 impl PendingCallbacks {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, PendingCallback>> {
-        self.0.lock()
-    }
-
     fn register(&self, id: &str, node_id: &str) -> Result<oneshot::Receiver<ContainerConnection>> {
-        let mut orders = self.lock();
+        let mut orders = self.0.lock();
         if orders.len() >= ORDERS_MAX {
-            return Err(Error::new(
-                Code::Exhausted,
-                format!("{ORDERS_MAX} container connections are already being opened"),
-            )
-            .hint("try again in a moment"));
+            let message = format!("{ORDERS_MAX} container connections are already being opened");
+            return Err(Error::new(Code::Exhausted, message).hint("try again in a moment"));
         }
         let (met, meets) = oneshot::channel();
         let node_id = node_id.to_owned();
@@ -83,7 +69,7 @@ impl PendingCallbacks {
 
     /// Removes and returns the pending callback, if this node was asked for it.
     fn take(&self, id: &str, node_id: &str) -> Option<PendingCallback> {
-        let mut orders = self.lock();
+        let mut orders = self.0.lock();
         let ours = orders.get(id).is_some_and(|o| o.node_id == node_id);
         ours.then(|| orders.remove(id)).flatten()
     }
@@ -95,15 +81,10 @@ pub(super) async fn accept_callback(
     node_id: &str,
     mut responses: Streaming<ReachResponse>,
 ) -> Result<mpsc::Receiver<ReachRequest>> {
-    let nobody = || {
-        Error::new(
-            Code::NotFound,
-            "no client is waiting for this connection any more",
-        )
-    };
-    let first = match tokio::time::timeout(FIRST_TIMEOUT, responses.message()).await {
-        Ok(Ok(Some(first))) => first,
-        Ok(Ok(None) | Err(_)) | Err(_) => return Err(nobody()),
+    let message = "no client is waiting for this connection any more";
+    let nobody = || Error::new(Code::NotFound, message);
+    let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_TIMEOUT, responses.message()).await else {
+        return Err(nobody());
     };
     let order = reign.reaches.take(&first.id, node_id).ok_or_else(nobody)?;
     let (to, requests) = mpsc::channel(WAITING_MAX);
@@ -113,25 +94,14 @@ pub(super) async fn accept_callback(
             item: Some(item),
         })
     });
-    let rest = responses.map(|response| response.map_err(Error::from));
+    let rest = responses.map_err(Error::from);
     let from = stream::iter(first).chain(rest).boxed();
-    order
-        .met
-        .send(ContainerConnection { to, from })
-        .map_err(|_| nobody())?;
+    let connection = ContainerConnection { to, from };
+    order.met.send(connection).map_err(|_| nobody())?;
     Ok(requests)
 }
 
 impl Dispatcher {
-    /// Retries until some manager leads and the task's node is connected.
-    async fn connect_with_retry(
-        &self,
-        reach: &Reach,
-        forwarded: bool,
-    ) -> Result<ContainerConnection> {
-        retry_until_leader(forwarded, || self.try_connect(reach, forwarded)).await
-    }
-
     async fn try_connect(&self, reach: &Reach, forwarded: bool) -> Result<ContainerConnection> {
         let channel = match self.leader(forwarded).await? {
             LeaderLocation::Us(reign) => return request_callback(&reign, reach).await,
@@ -153,21 +123,16 @@ impl Dispatcher {
                 status.into()
             }
         });
-        let responses = responses?.into_inner();
-        let from = responses
-            .map(|response| response.map_err(Error::from))
-            .boxed();
+        let from = responses?.into_inner().map_err(Error::from).boxed();
         Ok(ContainerConnection { to, from })
     }
 }
 
 /// Error for a command that may have started; it must not be retried automatically.
 fn unknown_outcome_error(why: &str) -> Error {
-    Error::new(
-        Code::Timeout,
-        format!("{why} while connecting to the container"),
-    )
-    .hint("the command may have started: check before trying again")
+    let message = format!("{why} while connecting to the container");
+    Error::new(Code::Timeout, message)
+        .hint("the command may have started: check before trying again")
 }
 
 /// Tells the task's node to call back, and waits for the callback.
@@ -175,7 +140,7 @@ async fn request_callback(
     reign: &Arc<LeadershipTerm>,
     reach: &Reach,
 ) -> Result<ContainerConnection> {
-    let world = reign.shared.follow.world();
+    let world = reign.world();
     let (node_id, what) = if reach.node.is_empty() {
         let (task_id, _) = companions::split(&reach.reference);
         let task = world
@@ -185,38 +150,33 @@ async fn request_callback(
     } else {
         (&reach.node, "its volumes are there".to_owned())
     };
-    let name = || world.node(node_id).map_or("", |n| n.hostname()).to_owned();
+    let name = world.node(node_id).map_or("", |n| n.hostname());
     let session = reign.roster.session(node_id).ok_or_else(|| {
-        Error::unavailable(format!(
-            "node {} is not connected to the leader, and {what}",
-            name()
-        ))
-        .hint("skep node ls shows its state")
+        let message = format!("node {name} is not connected to the leader, and {what}");
+        Error::unavailable(message).hint("skep node ls shows its state")
     })?;
     let id = format!("{}.{}", reign.term, reign.shared.next_serial());
     let meets = reign.reaches.register(&id, node_id)?;
-    let told = session.mailbox.request_connection(ReachOrder {
+    let is_queued = session.mailbox.request_connection(ReachOrder {
         id: id.clone(),
         task_id: reach.reference.clone(),
         reach: Some(reach.clone()),
     });
-    let met = if told {
+    let met = if is_queued {
         tokio::select! {
             () = reign.token.cancelled() => Err(unknown_outcome_error("the leader changed")),
             met = tokio::time::timeout(CALL_TIMEOUT, meets) => match met {
                 Ok(Ok(line)) => Ok(line),
                 Ok(Err(_)) | Err(_) => Err(Error::new(
                     Code::Timeout,
-                    format!("node {} did not respond within {CALL_TIMEOUT:?}", name()),
+                    format!("node {name} did not respond within {CALL_TIMEOUT:?}"),
                 )
                 .hint("its daemon may be an older version: see skep node ls")),
             },
         }
     } else {
-        Err(Error::unavailable(format!(
-            "node {} is not reading from its connection",
-            name()
-        )))
+        let message = format!("node {name} is not reading from its connection");
+        Err(Error::unavailable(message))
     };
     reign.reaches.take(&id, node_id);
     met
@@ -230,7 +190,9 @@ impl Reaching for Dispatcher {
         forwarded: bool,
     ) -> BoxFuture<'_, Result<Responses>> {
         Box::pin(async move {
-            let line = self.connect_with_retry(&reach, forwarded).await?;
+            // Retries until some manager leads and the task's node is connected.
+            let connect = || self.try_connect(&reach, forwarded);
+            let line = retry_until_leader(forwarded, connect).await?;
             Ok(relay_requests(line, requests))
         })
     }
@@ -265,11 +227,4 @@ fn relay_requests(line: ContainerConnection, mut requests: Requests) -> Response
         Some((response, (!last).then_some((from, read))))
     })
     .boxed()
-}
-
-/// Stream of requests to a node, in the form that the gRPC service returns.
-pub(super) type RequestStream = BoxStream<'static, Result<ReachRequest, Status>>;
-
-pub(super) fn into_request_stream(requests: mpsc::Receiver<ReachRequest>) -> RequestStream {
-    ReceiverStream::new(requests).map(Ok).boxed()
 }

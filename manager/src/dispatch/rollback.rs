@@ -25,7 +25,7 @@ pub(super) async fn detect_rollback(
     node_id: &str,
     hello: &Hello,
 ) -> Result<(), CloseReason> {
-    let world = reign.shared.follow.world();
+    let world = reign.world();
     if hello.term > reign.term {
         if world.node(node_id).and_then(|node| newer_term(node)) != Some(hello.term) {
             // Fails on a leader that was deposed, which is the usual cause of a newer term.

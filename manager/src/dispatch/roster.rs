@@ -22,7 +22,7 @@ const OPENINGS_MAX: u32 = 100;
 const FAULTS_MAX: usize = 32;
 const FAULT_LEN_MAX: usize = 500;
 /// Minimum pause of this process that counts as a stall.
-const STALL_MIN_NS: u64 = 300_000_000;
+const STALL_MIN: Duration = Duration::from_millis(300);
 /// Window of the rate limit [`OPENINGS_MAX`].
 const OPENINGS_WINDOW: Duration = Duration::from_secs(10);
 
@@ -48,7 +48,7 @@ impl Clock {
 #[derive(Debug, Clone, Default)]
 pub struct NetworkState {
     /// Revision of the newest network tables that were sent.
-    pub told: u64,
+    pub sent_revision: u64,
     /// The host's latest report on its network tables.
     pub report: Option<NetworkReport>,
 }
@@ -96,22 +96,22 @@ impl Session {
 
     /// Returns the node's address and its latest description.
     pub fn addr_and_description(&self) -> (String, Option<NodeDescription>) {
-        lock(&self.about).clone()
+        self.about.lock().clone()
     }
 
     /// Replaces the node's description.
     pub fn set_description(&self, description: NodeDescription) {
-        lock(&self.about).1 = Some(description);
+        self.about.lock().1 = Some(description);
     }
 
     /// Returns how far the host has applied its network tables.
     pub fn network_state(&self) -> NetworkState {
-        lock(&self.networks).clone()
+        self.networks.lock().clone()
     }
 
     /// Records that network tables of this revision are being sent.
     pub fn record_tables_sent(&self, revision: u64) {
-        lock(&self.networks).told = revision;
+        self.networks.lock().sent_revision = revision;
     }
 
     /// Stores the host's report on its network tables, cut to the limits.
@@ -122,7 +122,7 @@ impl Session {
             let cut = fault.char_indices().nth(FAULT_LEN_MAX).map(|(at, _)| at);
             fault.truncate(cut.unwrap_or(fault.len()));
         }
-        lock(&self.networks).report = Some(report);
+        self.networks.lock().report = Some(report);
     }
 
     /// Waits until the worker answers a probe with this number. Returns false if the session ends first.
@@ -154,7 +154,8 @@ pub struct NodeEntry {
     /// Cancelled when the node is removed from the swarm.
     pub removed: CancellationToken,
     links: Mutex<NodeConnections>,
-    duplicate: Mutex<Option<DuplicateHost>>,
+    /// Last call of a refused host with this node's identity.
+    pub duplicate: Mutex<Option<DuplicateHost>>,
 }
 
 #[derive(Debug, Default)]
@@ -187,17 +188,10 @@ impl NodeEntry {
         }
     }
 
-    /// Locks the record of a refused host with this node's identity.
-    pub fn lock_duplicate(&self) -> parking_lot::MutexGuard<'_, Option<DuplicateHost>> {
-        lock(&self.duplicate)
-    }
-
     /// Returns the status message of the node while it is ready.
     pub fn warning(&self, now_ns: u64) -> String {
-        let warning = self
-            .lock_duplicate()
-            .as_ref()
-            .and_then(|d| d.warning(now_ns));
+        let duplicate = self.duplicate.lock();
+        let warning = duplicate.as_ref().and_then(|d| d.warning(now_ns));
         warning.unwrap_or_default()
     }
 
@@ -213,78 +207,74 @@ impl NodeEntry {
         session: &Arc<Session>,
         now_ns: u64,
     ) -> Option<Option<Arc<Session>>> {
-        self.with_connections(|links| {
-            let window_ns = u64::try_from(OPENINGS_WINDOW.as_nanos()).unwrap_or(u64::MAX);
-            if now_ns.saturating_sub(links.window_from_ns) > window_ns {
-                links.window_from_ns = now_ns;
-                links.openings = 0;
-            }
-            if links.openings >= OPENINGS_MAX {
-                return None;
-            }
-            links.openings += 1;
-            links.accepted = false;
-            links.left = false;
-            links.broken_ns = None;
-            links.beaten = links.heartbeats > 0;
-            Some(links.session.replace(session.clone()))
-        })
+        let mut links = self.links.lock();
+        if Duration::from_nanos(now_ns.saturating_sub(links.window_from_ns)) > OPENINGS_WINDOW {
+            links.window_from_ns = now_ns;
+            links.openings = 0;
+        }
+        if links.openings >= OPENINGS_MAX {
+            return None;
+        }
+        links.openings += 1;
+        links.accepted = false;
+        links.left = false;
+        links.broken_ns = None;
+        links.beaten = links.heartbeats > 0;
+        Some(links.session.replace(session.clone()))
     }
 
     /// Marks the session as committed. Returns false when another one replaced it.
     pub fn mark_committed(&self, session: &Session) -> bool {
-        self.with_connections(|links| {
-            let current = links.is_current(session);
-            links.accepted |= current;
-            current
-        })
+        let mut links = self.links.lock();
+        let current = links.is_current(session);
+        links.accepted |= current;
+        current
     }
 
     /// Excuses the node's silence until `until_ns`, because it was told to retry later.
     pub fn extend_grace(&self, until_ns: u64) {
-        self.with_connections(|links| links.expected_ns = links.expected_ns.max(until_ns));
+        let mut links = self.links.lock();
+        links.expected_ns = links.expected_ns.max(until_ns);
     }
 
     /// Closes the session. Does nothing when another one replaced it.
     pub fn close_session(&self, session: &Session, left: bool, now_ns: u64) {
-        self.with_connections(|links| {
-            if links.is_current(session) {
-                links.session = None;
-                links.accepted = false;
-                links.left = left;
-                links.sessionless_ns = now_ns;
-            }
-        });
+        let mut links = self.links.lock();
+        if links.is_current(session) {
+            links.session = None;
+            links.accepted = false;
+            links.left = left;
+            links.sessionless_ns = now_ns;
+        }
     }
 
     /// Returns the node's session, committed or not.
     pub fn session(&self) -> Option<Arc<Session>> {
-        self.with_connections(|links| links.session.clone())
+        self.links.lock().session.clone()
     }
 
     /// Records a new heartbeat connection.
     pub fn on_heartbeats_opened(&self) {
-        self.with_connections(|links| {
-            links.heartbeats = links.heartbeats.saturating_add(1);
-            links.beaten = true;
-        });
+        let mut links = self.links.lock();
+        links.heartbeats = links.heartbeats.saturating_add(1);
+        links.beaten = true;
     }
 
     /// Records the end of a heartbeat connection; `broken` if it was not closed on purpose.
     pub fn on_heartbeats_closed(&self, broken: bool, now_ns: u64) {
-        self.with_connections(|links| {
-            links.heartbeats = links.heartbeats.saturating_sub(1);
-            if broken && links.heartbeats == 0 {
-                links.broken_ns = Some(now_ns);
-            }
-        });
+        let mut links = self.links.lock();
+        links.heartbeats = links.heartbeats.saturating_sub(1);
+        if broken && links.heartbeats == 0 {
+            links.broken_ns = Some(now_ns);
+        }
     }
 
     /// Returns the input for [`judge`](super::liveness::judge). `floor_ns`: the end of the leader's
     /// last stall, or 0.
     pub fn vital_signs(&self, floor_ns: u64) -> VitalSigns {
         let heard_ns = self.heard_ns.load(Ordering::Relaxed);
-        self.with_connections(|links| VitalSigns {
+        let links = self.links.lock();
+        VitalSigns {
             expected_ns: links.expected_ns.max(floor_ns),
             heard_ns: (heard_ns > 0).then_some(heard_ns),
             session: links.session.is_some() && links.accepted,
@@ -293,19 +283,13 @@ impl NodeEntry {
             broken_ns: links.broken_ns,
             beaten: links.beaten,
             left: links.left,
-        })
-    }
-
-    fn with_connections<T>(&self, with: impl FnOnce(&mut NodeConnections) -> T) -> T {
-        with(&mut lock(&self.links))
+        }
     }
 }
 
 impl NodeConnections {
     fn is_current(&self, session: &Session) -> bool {
-        self.session
-            .as_ref()
-            .is_some_and(|s| s.serial == session.serial)
+        matches!(&self.session, Some(current) if current.serial == session.serial)
     }
 }
 
@@ -331,9 +315,9 @@ impl Roster {
     /// Records that this process runs, and returns the end of its last stall (0: none). Heartbeats
     /// that arrived during a stall may still be unread.
     pub fn stall_floor_ns(&self, now_ns: u64, grace_ns: u64) -> u64 {
-        let mut pulse = lock(&self.pulse);
+        let mut pulse = self.pulse.lock();
         let gap_ns = now_ns.saturating_sub(pulse.beat_ns);
-        if pulse.beat_ns > 0 && gap_ns > (grace_ns / 4).max(STALL_MIN_NS) {
+        if pulse.beat_ns > 0 && gap_ns > grace_ns / 4 && Duration::from_nanos(gap_ns) > STALL_MIN {
             tracing::warn!(
                 gap_ns,
                 "this manager was stalled: restarting the heartbeat timeout of every node"
@@ -355,14 +339,14 @@ impl Roster {
     pub fn reconnect_floor_ns(&self, nodes: (usize, usize), now_ns: u64) -> u64 {
         let arrivals = self.arrivals.load(Ordering::Relaxed);
         let arrived_ns = self.arrived_ns.load(Ordering::Relaxed);
-        let mut rush = lock(&self.rush);
+        let mut rush = self.rush.lock();
         rush.note(nodes, (arrivals, arrived_ns), now_ns);
         rush.floor_ns()
     }
 
     /// Returns the node's entry, and creates it if there is none.
     pub fn get_or_insert(&self, node_id: &str, now_ns: u64) -> Arc<NodeEntry> {
-        let mut members = self.lock();
+        let mut members = self.members.lock();
         if let Some(member) = members.get(node_id) {
             return member.clone();
         }
@@ -373,20 +357,21 @@ impl Roster {
 
     /// Returns the node's session, if it has one.
     pub fn session(&self, node_id: &str) -> Option<Arc<Session>> {
-        self.lock().get(node_id).and_then(|m| m.session())
+        self.members.lock().get(node_id).and_then(|m| m.session())
     }
 
     /// Returns all sessions with their nodes' ids.
     pub fn sessions(&self) -> Vec<(String, Arc<Session>)> {
-        self.lock()
+        let members = self.members.lock();
+        let sessions = members
             .iter()
-            .filter_map(|(id, member)| Some((id.clone(), member.session()?)))
-            .collect()
+            .filter_map(|(id, m)| Some((id.clone(), m.session()?)));
+        sessions.collect()
     }
 
     /// Removes a node that left the swarm, and closes all its connections.
     pub fn remove(&self, node_id: &str) {
-        let member = self.lock().remove(node_id);
+        let member = self.members.lock().remove(node_id);
         if let Some(member) = member {
             if let Some(session) = member.session() {
                 session.end(CloseReason::Removed);
@@ -397,24 +382,13 @@ impl Roster {
 
     /// Removes every node for which `stays` is false.
     pub fn retain(&self, stays: impl Fn(&str) -> bool) {
-        let gone: Vec<String> = self
-            .lock()
-            .keys()
-            .filter(|id| !stays(id))
-            .cloned()
-            .collect();
+        let members = self.members.lock();
+        let gone: Vec<_> = members.keys().filter(|id| !stays(id)).cloned().collect();
+        drop(members);
         for node_id in gone {
             self.remove(&node_id);
         }
     }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Arc<NodeEntry>>> {
-        lock(&self.members)
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]

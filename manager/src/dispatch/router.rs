@@ -24,13 +24,13 @@ pub(super) async fn route(reign: Arc<LeadershipTerm>, mut feed: broadcast::Recei
     loop {
         let mut round = RoutingBatch::default();
         match feed.recv().await {
-            Ok(applied) => round.record_transaction(&reign.shared.follow.world(), &applied),
+            Ok(applied) => round.record_transaction(&reign.world(), &applied),
             Err(RecvError::Lagged(missed)) => round.record_lag(missed),
             Err(RecvError::Closed) => return,
         }
         for _ in 1..ROUND_MAX {
             match feed.try_recv() {
-                Ok(applied) => round.record_transaction(&reign.shared.follow.world(), &applied),
+                Ok(applied) => round.record_transaction(&reign.world(), &applied),
                 Err(TryRecvError::Lagged(missed)) => round.record_lag(missed),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }
@@ -79,65 +79,56 @@ impl RoutingBatch {
         self.version = self.version.max(applied.version);
         for changed in &applied.changed {
             match changed {
-                Changed::Task(before, after) => {
-                    self.networks
-                        .record_task(before.as_deref(), after.as_deref());
-                    self.record_task(before.as_deref(), after.as_deref());
+                Changed::Task(old, new) => self.record_task(old.as_deref(), new.as_deref()),
+                Changed::Service(old, new) => {
+                    self.record_service(world, old.as_deref(), new.as_deref());
                 }
-                Changed::Service(before, after) => {
-                    self.networks
-                        .record_service(world, before.as_deref(), after.as_deref());
-                    if let (Some(before), Some(after)) = (before, after) {
-                        self.record_service(world, before, after);
-                    }
-                }
-                Changed::Network(before, after) => {
-                    self.networks
-                        .record_network(before.as_deref(), after.as_deref());
+                Changed::Network(old, new) => {
+                    self.networks.record_network(old.as_deref(), new.as_deref());
                 }
                 Changed::Secret(..) | Changed::Config(..) | Changed::Volume(..) => {}
-                Changed::Node(before, after) => {
-                    self.networks
-                        .record_node(world, before.as_deref(), after.as_deref());
-                    self.record_node(before.as_deref(), after.as_deref());
-                }
-                Changed::Cluster(before, after) => {
-                    self.record_cluster(before.as_deref(), after.as_deref());
-                }
+                Changed::Node(old, new) => self.record_node(world, old.as_deref(), new.as_deref()),
+                Changed::Cluster(old, new) => self.record_cluster(old.as_deref(), new.as_deref()),
             }
         }
     }
 
     fn record_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
+        self.networks.record_task(before, after);
         let old = before.filter(|t| t.is_placed());
         let new = after.filter(|t| t.is_placed());
         if let (Some(old), Some(new)) = (old, new)
             && old.node_id == new.node_id
         {
             if affects_node(old, new) {
-                self.mark_task(&new.node_id, new);
+                self.mark_task(new);
             }
             return;
         }
         for task in [old, new].into_iter().flatten() {
-            self.mark_task(&task.node_id, task);
+            self.mark_task(task);
             self.services.insert(task.service_id.clone());
         }
     }
 
-    fn record_service(&mut self, world: &World, before: &Service, after: &Service) {
+    fn record_service(&mut self, world: &World, before: Option<&Service>, after: Option<&Service>) {
+        self.networks.record_service(world, before, after);
+        let (Some(before), Some(after)) = (before, after) else {
+            return;
+        };
         let versions = changed_templates(before, after);
         if versions.is_empty() {
             return;
         }
         for task in world.tasks_of_service(after.id()) {
             if task.holds_resources() && versions.contains(&task.template_version) {
-                self.mark_task(&task.node_id, task);
+                self.mark_task(task);
             }
         }
     }
 
-    fn record_node(&mut self, before: Option<&Node>, after: Option<&Node>) {
+    fn record_node(&mut self, world: &World, before: Option<&Node>, after: Option<&Node>) {
+        self.networks.record_node(world, before, after);
         let Some(after) = after else {
             self.removed = true;
             self.managers = true;
@@ -165,15 +156,13 @@ impl RoutingBatch {
         self.cluster = true;
     }
 
-    fn mark_task(&mut self, node_id: &str, task: &Task) {
-        self.tasks
-            .entry(node_id.to_owned())
-            .or_default()
-            .insert(task.id().to_owned());
+    fn mark_task(&mut self, task: &Task) {
+        let on_node = self.tasks.entry(task.node_id.clone()).or_default();
+        on_node.insert(task.id().to_owned());
     }
 
     fn deliver(self, reign: &LeadershipTerm) {
-        let world = reign.shared.follow.world();
+        let world = reign.world();
         if self.all || self.removed {
             reign.roster.retain(reign.members.member_predicate(&world));
         }

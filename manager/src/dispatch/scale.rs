@@ -53,14 +53,10 @@ pub(super) async fn run_autoscaler(reign: Arc<LeadershipTerm>) {
             () = reign.token.cancelled() => return,
             () = tokio::time::sleep(PAUSE) => {}
         }
-        let world = reign.shared.follow.world();
+        let world = reign.world();
         let all = world.services().filter(|service| is_autoscaled(service));
         let scaled: Vec<Arc<Service>> = all.cloned().collect();
-        known.retain(|id, _| {
-            world
-                .service(id)
-                .is_some_and(|service| is_autoscaled(service))
-        });
+        known.retain(|id, _| world.service(id).is_some_and(|s| is_autoscaled(s)));
         query_prometheus(&world, &scaled, &mut known).await;
         let mut counts = ConnectionCounts::new(&reign, &world);
         for service in &scaled {
@@ -75,40 +71,30 @@ pub(super) async fn run_autoscaler(reign: Arc<LeadershipTerm>) {
                 uncounted = oldest.filter(|_| is_old);
             }
             if is_closing(service) {
-                match scaling.scaler.confirm_closing(service, at) {
-                    ClosingStep::Wait => {}
-                    ClosingStep::Reopen => {
-                        reign
-                            .commit_sleep_step(service, Step::Reopen, String::new())
-                            .await
-                    }
-                    ClosingStep::Sleep(cause) => {
-                        reign.commit_sleep_step(service, Step::Sleep, cause).await
-                    }
-                }
+                let (step, cause) = match scaling.scaler.confirm_closing(service, at) {
+                    ClosingStep::Wait => continue,
+                    ClosingStep::Reopen => (Step::Reopen, String::new()),
+                    ClosingStep::Sleep(cause) => (Step::Sleep, cause),
+                };
+                reign.commit_sleep_step(service, step, cause).await;
                 continue;
             }
-            match scaling.scaler.decide(service, &figures, at, now_ns()) {
-                Some(change) if change.replicas > 0 => {
-                    reign
-                        .commit_replicas(service, change.replicas, change.cause)
-                        .await;
-                }
+            let (replicas, cause) = match scaling.scaler.decide(service, &figures, at, now_ns()) {
+                Some(change) if change.replicas > 0 => (change.replicas, change.cause),
                 // It would be woken again at once.
-                Some(_) if is_awaited(&world, service) => {}
+                Some(_) if is_awaited(&world, service) => continue,
                 Some(change) => {
                     reign
                         .commit_sleep_step(service, Step::Close, change.cause)
-                        .await
+                        .await;
+                    continue;
                 }
-                None => {
-                    if let Some(cause) = scaling.metric_status_change(service, uncounted) {
-                        reign
-                            .commit_replicas(service, service.replicas(), cause)
-                            .await;
-                    }
-                }
-            }
+                None => match scaling.metric_status_change(service, uncounted) {
+                    Some(cause) => (service.replicas(), cause),
+                    None => continue,
+                },
+            };
+            reign.commit_replicas(service, replicas, cause).await;
         }
     }
 }
@@ -137,10 +123,7 @@ fn is_autoscaled(service: &Service) -> bool {
 
 /// Whether the service's state reports an unknown metric.
 fn reports_unknown_metric(service: &Service) -> bool {
-    service
-        .scaled
-        .as_ref()
-        .is_some_and(|last| last.from == last.to)
+    matches!(&service.scaled, Some(last) if last.from == last.to)
 }
 
 /// Queries the Prometheus servers of all services concurrently, so that a slow one delays the
@@ -184,7 +167,7 @@ impl LeadershipTerm {
         prometheus: Option<f64>,
     ) -> Figures {
         let loads = self.loads.lock();
-        let now = time_slot(self.shared.clock.now_ns());
+        let now = time_slot(self.now_ns());
         let tasks = world
             .tasks_of_service(service.id())
             .filter(|task| task.is_live());
@@ -198,7 +181,7 @@ impl LeadershipTerm {
     }
 
     fn monotonic_ns(&self) -> i64 {
-        i64::try_from(self.shared.clock.now_ns()).unwrap_or(i64::MAX)
+        i64::try_from(self.now_ns()).unwrap_or(i64::MAX)
     }
 
     /// Commits a step of scaling to zero.
@@ -235,7 +218,7 @@ impl LeadershipTerm {
                 tracing::warn!(service = name, %cause, "load metrics are unavailable")
             }
             Ok(_) => tracing::info!(service = name, from, to, %cause, "autoscaled a service"),
-            // The service has changed, or this manager no longer leads. The next pass decides anew.
+            // The service has changed, or this manager no longer leads. The next pass decides again.
             Err(error) => tracing::debug!(service = name, %error, "scaling not applied"),
         }
     }
@@ -243,9 +226,8 @@ impl LeadershipTerm {
 
 #[allow(clippy::cast_possible_truncation)]
 fn task_metrics(loads: &Store, task: &Task, now: u32) -> TaskFigures {
-    let health = task.status.as_ref().map_or("", |status| {
-        status.container.as_ref().map_or("", |c| c.health.as_str())
-    });
+    let container = task.status.as_ref().and_then(|s| s.container.as_ref());
+    let health = container.map_or("", |container| container.health.as_str());
     let usage = loads.task(task.id()).and_then(|task| task.series.newest());
     let usage = usage.filter(|(at, _)| now.saturating_sub(*at) <= SLOTS_MAX);
     TaskFigures {
@@ -261,9 +243,7 @@ fn connections(loads: &Store, service_id: &str, now: u32) -> Option<Flow> {
     if !loads.has_readings_since(now.saturating_sub(SLOTS_MAX)) {
         return None;
     }
-    let flows = loads
-        .flows(service_id)
-        .filter_map(|(_, series)| series.newest());
+    let flows = loads.flows(service_id).filter_map(|(_, s)| s.newest());
     let flows = flows.filter(|(at, _)| now.saturating_sub(*at) <= SLOTS_MAX);
     Some(flows.fold(Flow::default(), |sum, (_, flow)| sum + flow))
 }

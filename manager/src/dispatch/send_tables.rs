@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use skep_core::state::World;
+use skep_proto::v1::Task;
 use skep_proto::v1::leader_message::Message;
-use skep_proto::v1::{NetworkTables, Task};
 
 use super::close_reason::CloseReason;
 use super::mailbox::PendingMessages;
@@ -26,7 +26,7 @@ impl WorkerSession<'_> {
             if *peers {
                 self.reign.interests.add_peers(self.node_id);
             }
-            world = self.reign.shared.follow.world();
+            world = self.reign.world();
             if needed_networks(&world, self.node_id, world.tasks_on_node(self.node_id)) == needed {
                 break;
             }
@@ -60,20 +60,13 @@ impl WorkerSession<'_> {
             if peers {
                 self.reign.interests.add_peers(self.node_id);
             }
-            world = self.reign.shared.follow.world();
+            world = self.reign.world();
         }
         let mut tables = delta_tables(&world, self.node_id, told, revision, &due.networks, &own);
         if tables.is_none() && due.networks.iter().any(|c| !c.leaving.is_empty()) {
             // Sends even empty tables, because leaving tasks wait for this host to confirm the
             // revision.
-            let own = NetworkTables {
-                revision,
-                ..NetworkTables::default()
-            };
-            tables = Some(Tables {
-                own,
-                ..Tables::default()
-            });
+            tables.insert(Tables::default()).own.revision = revision;
         }
         if let Some(tables) = tables {
             for id in &tables.own.remove_networks {
@@ -88,11 +81,11 @@ impl WorkerSession<'_> {
     /// newer; the host is sent the changes since `world` in any case.
     async fn send_built_tables(&self, world: &World, tables: Tables) -> Result<(), CloseReason> {
         let Tables { own, shared } = tables;
-        let newest = || self.reign.shared.follow.world();
+        let newest = || self.reign.world();
         let parts = &self.reign.parts;
         let (shared, turn) = parts.acquire(&shared, world.version(), newest).await;
         self.session.record_tables_sent(own.revision);
-        let sent = self.send_with_shared(Message::Networks(own), shared);
+        let sent = self.queue(Message::Networks(own), None, shared);
         tokio::join!(sent, turn.release()).0
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{Empty, empty};
+use futures_util::stream::{BoxStream, Empty, StreamExt, empty};
 use skep_proto::transport::{Peer, caller};
 use skep_proto::v1::dispatch_server::{Dispatch, DispatchServer};
 use skep_proto::v1::{
-    Heartbeat, HeartbeatReply, LeaderMessage, LogsPublished, PublishLogsResponse, ReachResponse,
-    WorkerMessage,
+    Heartbeat, HeartbeatReply, LeaderMessage, LogsPublished, PublishLogsResponse, ReachRequest,
+    ReachResponse, WorkerMessage,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -30,6 +30,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// retry all the time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
+type RpcResult<T> = Result<Response<T>, Status>;
 type AttachBodyFn = fn(hyper::Response<Body>) -> hyper::Response<Body>;
 
 /// gRPC server for workers, in which sessions have a response body of their own.
@@ -87,21 +88,16 @@ impl Dispatcher {
 impl Dispatch for Service {
     type SessionStream = Empty<Result<LeaderMessage, Status>>;
     type HeartbeatsStream = ReceiverStream<Result<HeartbeatReply, Status>>;
-    type ReachedStream = reach::RequestStream;
+    type ReachedStream = BoxStream<'static, Result<ReachRequest, Status>>;
 
     async fn session(
         &self,
         request: Request<Streaming<WorkerMessage>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
+    ) -> RpcResult<Self::SessionStream> {
         let (reign, peer, addr) = self.admit(&request).await?;
         let (outbox, sent) = outbox();
-        tokio::spawn(session::run(
-            reign,
-            peer,
-            addr,
-            request.into_inner(),
-            outbox,
-        ));
+        let inbound = request.into_inner();
+        tokio::spawn(session::run(reign, peer, addr, inbound, outbox));
         let mut response = Response::new(empty());
         response.extensions_mut().insert(sent);
         Ok(response)
@@ -110,11 +106,9 @@ impl Dispatch for Service {
     async fn heartbeats(
         &self,
         request: Request<Streaming<Heartbeat>>,
-    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+    ) -> RpcResult<Self::HeartbeatsStream> {
         let (reign, peer, _) = self.admit(&request).await?;
-        let member = reign
-            .roster
-            .get_or_insert(&peer.node_id, self.0.shared.clock.now_ns());
+        let member = reign.member(&peer.node_id);
         let (replies, messages) = mpsc::channel(heartbeat::REPLIES_MAX);
         tokio::spawn(heartbeat::run(reign, member, request.into_inner(), replies));
         Ok(Response::new(ReceiverStream::new(messages)))
@@ -123,7 +117,7 @@ impl Dispatch for Service {
     async fn publish_logs(
         &self,
         request: Request<Streaming<LogsPublished>>,
-    ) -> Result<Response<PublishLogsResponse>, Status> {
+    ) -> RpcResult<PublishLogsResponse> {
         let (reign, peer, _) = self.admit(&request).await?;
         logs::publish(&reign, &peer.node_id, request.into_inner()).await?;
         Ok(Response::new(PublishLogsResponse {}))
@@ -132,9 +126,9 @@ impl Dispatch for Service {
     async fn reached(
         &self,
         request: Request<Streaming<ReachResponse>>,
-    ) -> Result<Response<Self::ReachedStream>, Status> {
+    ) -> RpcResult<Self::ReachedStream> {
         let (reign, peer, _) = self.admit(&request).await?;
         let requests = reach::accept_callback(&reign, &peer.node_id, request.into_inner()).await?;
-        Ok(Response::new(reach::into_request_stream(requests)))
+        Ok(Response::new(ReceiverStream::new(requests).map(Ok).boxed()))
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use skep_core::state::World;
 use skep_proto::transport::{Peer, PeerRole};
+use skep_proto::v1::worker_message::Message;
 use skep_proto::v1::{
     Hello, LeaderMessage, NodeDescription, Notice, Role, TaskReport, WorkerMessage, leader_message,
-    notice, worker_message,
+    notice,
 };
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
@@ -17,7 +18,7 @@ use tonic::Streaming;
 use super::admission::HandshakePermit;
 use super::close_reason::CloseReason;
 use super::description::fill_missing_fields;
-use super::leadership_term::LeadershipTerm;
+use super::leadership_term::{LAST_WORDS_TIMEOUT, LeadershipTerm};
 use super::outbox::{Outbox, QueuedMessage};
 use super::rate_limit::RateLimiter;
 use super::roster::{NodeEntry, Session};
@@ -26,8 +27,6 @@ use crate::identity::wanted_role;
 
 /// Timeout for the worker's hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for sending the reason when a session ends.
-const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for committing a node's description.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two descriptions of a node, once it has sent many without a pause.
@@ -63,9 +62,8 @@ pub(super) async fn run(
                 term: reign.term,
                 message: Some(leader_message::Message::Notice(notice)),
             };
-            let _ = outbox
-                .send(Ok(QueuedMessage::new(message, None, Vec::new())))
-                .await;
+            let queued = QueuedMessage::new(message, None, Vec::new());
+            let _ = outbox.send(Ok(queued)).await;
         }
         if let Some(status) = ending.to_status(&reign.shared.leadership()) {
             let _ = outbox.send(Err(status)).await;
@@ -83,29 +81,23 @@ async fn serve(
 ) -> CloseReason {
     let hello = match tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await {
         Ok(Ok(Some(WorkerMessage {
-            message: Some(worker_message::Message::Hello(hello)),
+            message: Some(Message::Hello(hello)),
         }))) => hello,
         Ok(Ok(Some(_))) => {
-            return CloseReason::Refused(Error::invalid(
-                "message",
-                "a session must begin with a hello",
-            ));
+            let error = Error::invalid("message", "a session must begin with a hello");
+            return CloseReason::Refused(error);
         }
         Ok(Ok(None) | Err(_)) => return CloseReason::Gone,
         Err(_) => {
-            return CloseReason::Refused(Error::new(
-                Code::Timeout,
-                format!("no hello within {HELLO_TIMEOUT:?}"),
-            ));
+            let error = Error::new(Code::Timeout, format!("no hello within {HELLO_TIMEOUT:?}"));
+            return CloseReason::Refused(error);
         }
     };
-    let member = reign
-        .roster
-        .get_or_insert(&peer.node_id, reign.shared.clock.now_ns());
+    let member = reign.member(&peer.node_id);
     if let Err(error) = claim::check_claim(reign, (&peer.node_id, &member), &hello, &addr).await {
         return CloseReason::Denied(error);
     }
-    let now_ns = reign.shared.clock.now_ns();
+    let now_ns = reign.now_ns();
     let place = match reign.gate.try_acquire(now_ns) {
         Ok(place) => place,
         Err(back_in) => {
@@ -115,25 +107,18 @@ async fn serve(
             return CloseReason::Busy(back_in);
         }
     };
-    let mut session = Session::new(
-        reign.shared.next_serial(),
-        addr,
-        hello
-            .description
-            .clone()
-            .map(|d| fill_missing_fields(&reign.shared.follow.world(), &peer.node_id, d)),
-    );
+    let complete = |partial| fill_missing_fields(&reign.world(), &peer.node_id, partial);
+    let description = hello.description.clone().map(complete);
+    let mut session = Session::new(reign.shared.next_serial(), addr, description);
     session.claim = (&hello).into();
-    if let Some(role) = pending_role(&reign.shared.follow.world(), peer) {
+    if let Some(role) = pending_role(&reign.world(), peer) {
         session.mailbox.request_renewal(role);
     }
     let session = Arc::new(session);
     match member.open_session(&session, now_ns) {
         None => {
-            return CloseReason::Refused(Error::new(
-                Code::Exhausted,
-                "this node is opening sessions too often: wait a few seconds",
-            ));
+            let message = "this node is opening sessions too often: wait a few seconds";
+            return CloseReason::Refused(Error::new(Code::Exhausted, message));
         }
         Some(Some(older)) => older.end(CloseReason::Replaced),
         Some(None) => {}
@@ -171,7 +156,7 @@ struct SessionGuard<'a> {
 
 impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
-        let now_ns = self.reign.shared.clock.now_ns();
+        let now_ns = self.reign.now_ns();
         self.member.close_session(self.session, self.left, now_ns);
         self.session.end(CloseReason::Gone);
         self.reign.stirred.notify_one();
@@ -198,11 +183,8 @@ impl WorkerSession<'_> {
         if let Err(ending) = rollback::detect_rollback(self.reign, self.node_id, &hello).await {
             return ending;
         }
-        tracing::info!(
-            node_id = self.node_id,
-            version = hello.version,
-            "session started"
-        );
+        let node_id = self.node_id;
+        tracing::info!(node_id, version = hello.version, "session started");
         let version = match self.commit_hello(hello).await {
             Ok(version) => version,
             Err(error) => return CloseReason::Refused(error),
@@ -211,9 +193,7 @@ impl WorkerSession<'_> {
             return CloseReason::Replaced;
         }
         drop(place);
-        self.reign
-            .roster
-            .record_arrival(self.reign.shared.clock.now_ns());
+        self.reign.roster.record_arrival(self.reign.now_ns());
         self.reign.stirred.notify_one();
         self.reign.logs.refresh_all();
         let (batches, waiting) = mpsc::channel(statuses::BATCHES_MAX);
@@ -227,7 +207,7 @@ impl WorkerSession<'_> {
     /// Commits the node's description and the state of its tasks, and returns the state version
     /// that includes them.
     async fn commit_hello(&self, hello: Hello) -> Result<u64> {
-        let world = self.reign.shared.follow.world();
+        let world = self.reign.world();
         let is_awaited = world.node(self.node_id).is_some_and(|n| n.is_awaited());
         self.session
             .rolled_back
@@ -254,11 +234,9 @@ impl WorkerSession<'_> {
 
     /// Commits that the node is ready and runs these tasks. Returns the state version.
     async fn commit_ready(&self, running: Vec<TaskReport>) -> Result<u64> {
-        let verb = self
-            .reign
-            .node_ready_verb(self.node_id, self.session, running);
-        let response = self.reign.write(verb, ANNOUNCE_TIMEOUT).await?;
-        Ok(response.version)
+        let reign = self.reign;
+        let verb = reign.node_ready_verb(self.node_id, self.session, running);
+        Ok(reign.write(verb, ANNOUNCE_TIMEOUT).await?.version)
     }
 
     async fn read_loop(
@@ -281,37 +259,32 @@ impl WorkerSession<'_> {
                 Ok(Some(message)) => message.message,
                 Ok(None) | Err(_) => return CloseReason::Gone,
             };
-            self.member.touch(self.reign.shared.clock.now_ns());
+            self.member.touch(self.reign.now_ns());
             match message {
-                Some(worker_message::Message::Statuses(batch)) => {
+                Some(Message::Statuses(batch)) => {
                     // Stops reading while the queue is full, as backpressure on the worker.
-                    let taken = batches.send(batch).await;
-                    if taken.is_err() {
+                    if batches.send(batch).await.is_err() {
                         return CloseReason::Gone;
                     }
                 }
-                Some(worker_message::Message::Description(description)) => {
+                Some(Message::Description(description)) => {
                     pace.acquire().await;
                     if let Err(error) = self.update_description(description).await {
                         return CloseReason::Refused(error);
                     }
                 }
-                Some(worker_message::Message::Goodbye(_)) => return CloseReason::Left,
-                Some(worker_message::Message::Hello(_)) => {
-                    return CloseReason::Refused(Error::invalid(
-                        "message",
-                        "unexpected second hello in a session",
-                    ));
+                Some(Message::Goodbye(_)) => return CloseReason::Left,
+                Some(Message::Hello(_)) => {
+                    let error = Error::invalid("message", "unexpected second hello in a session");
+                    return CloseReason::Refused(error);
                 }
-                Some(worker_message::Message::Network(report)) => {
+                Some(Message::Network(report)) => {
                     self.reign.on_tables_applied(self.node_id, report.revision);
                     self.session.store_network_report(report);
                 }
-                Some(worker_message::Message::Load(batch)) => {
-                    self.reign.record_loads(self.node_id, &batch);
-                }
-                Some(worker_message::Message::Held(held)) => self.reign.queue_wake_report(held),
-                Some(worker_message::Message::Probe(probe)) => {
+                Some(Message::Load(batch)) => self.reign.record_loads(self.node_id, &batch),
+                Some(Message::Held(held)) => self.reign.queue_wake_report(held),
+                Some(Message::Probe(probe)) => {
                     self.session.probed.send_replace(probe.number);
                 }
                 // Ignores an unknown message from a newer worker.
@@ -321,13 +294,11 @@ impl WorkerSession<'_> {
     }
 
     async fn update_description(&self, description: NodeDescription) -> Result<()> {
-        let world = self.reign.shared.follow.world();
-        self.session
-            .set_description(fill_missing_fields(&world, self.node_id, description));
-        let verb = self
-            .reign
-            .node_ready_verb(self.node_id, self.session, Vec::new());
-        self.reign.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
+        let reign = self.reign;
+        let description = fill_missing_fields(&reign.world(), self.node_id, description);
+        self.session.set_description(description);
+        let verb = reign.node_ready_verb(self.node_id, self.session, Vec::new());
+        reign.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
     }
 }
 

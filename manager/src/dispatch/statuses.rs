@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skep_core::state::World;
-use skep_proto::Result;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ReportStatuses, StatusBatch, TaskReport, TaskState, TaskStatus};
+use skep_proto::{Code, Result};
 use tokio::sync::mpsc;
 
 use super::leadership_term::LeadershipTerm;
@@ -49,27 +49,13 @@ pub(super) async fn commit_batches(
             sequences.push(next.sequence);
             reports.extend(next.reports);
         }
-        let reports = latest_own_reports(&reign.shared.follow.world(), node_id, reports);
-        commit_with_retry(reign, node_id, reports).await;
-        session.mailbox.ack(sequences);
-    }
-}
-
-/// Commits reports, retrying without limit. Drops rejected ones, because a retry cannot help.
-async fn commit_with_retry(reign: &LeadershipTerm, node_id: &str, reports: Vec<TaskReport>) {
-    for chunk in reports.chunks(REPORTS_MAX) {
-        while let Err(error) = write_reports(reign, node_id, chunk.to_vec()).await {
-            if !is_worth_retrying(&error) {
-                tracing::warn!(
-                    %error,
-                    node_id,
-                    count = chunk.len(),
-                    "cannot commit status reports"
-                );
-                break;
+        let reports = latest_own_reports(&reign.world(), node_id, reports);
+        for chunk in reports.chunks(REPORTS_MAX) {
+            while write_reports(reign, node_id, chunk).await.is_err() {
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
         }
+        session.mailbox.ack(sequences);
     }
 }
 
@@ -86,12 +72,7 @@ pub(super) async fn report_ended(
         })
     });
     for chunk in ended.chunks(REPORTS_MAX) {
-        if let Err(error) = write_reports(reign, node_id, chunk.to_vec()).await {
-            if is_worth_retrying(&error) {
-                return Err(error);
-            }
-            tracing::warn!(%error, node_id, count = chunk.len(), "cannot commit status reports");
-        }
+        write_reports(reign, node_id, chunk).await?;
     }
     Ok(())
 }
@@ -142,28 +123,29 @@ pub(super) fn unrecorded_reports(world: &World, reports: &[TaskReport]) -> Vec<T
 
 /// Whether the task has ended.
 pub(super) fn is_ended(report: &TaskReport) -> bool {
-    report
-        .status
-        .as_ref()
-        .is_some_and(|s| s.state() > TaskState::Running)
+    matches!(&report.status, Some(status) if status.state() > TaskState::Running)
 }
 
-fn is_worth_retrying(error: &skep_proto::Error) -> bool {
-    error.is_retryable() || error.code() == skep_proto::Code::Timeout
-}
-
+/// Commits reports. Fails only if a retry may help; rejected reports are dropped.
 async fn write_reports(
     reign: &LeadershipTerm,
     node_id: &str,
-    reports: Vec<TaskReport>,
+    reports: &[TaskReport],
 ) -> Result<()> {
     let verb = Verb::ReportStatuses(ReportStatuses {
         node_id: node_id.to_owned(),
-        reports,
+        reports: reports.to_vec(),
     });
-    let response = reign.write(verb, WRITE_TIMEOUT).await?;
-    for warning in response.warnings {
-        tracing::warn!(node_id, "{warning}");
+    match reign.write(verb, WRITE_TIMEOUT).await {
+        Ok(response) => {
+            for warning in response.warnings {
+                tracing::warn!(node_id, "{warning}");
+            }
+        }
+        Err(error) if error.is_retryable() || error.code() == Code::Timeout => return Err(error),
+        Err(error) => {
+            tracing::warn!(%error, node_id, count = reports.len(), "cannot commit status reports");
+        }
     }
     Ok(())
 }

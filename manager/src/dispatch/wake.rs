@@ -56,7 +56,7 @@ impl WakeReports {
 impl LeadershipTerm {
     /// Queues a host's report on the connections that it holds.
     pub fn queue_wake_report(&self, held: HeldConnections) {
-        let world = self.shared.follow.world();
+        let world = self.world();
         let mut reports = self.asked.reports.lock();
         for service in held.services {
             let counts = match service.waited_ns {
@@ -76,7 +76,7 @@ impl LeadershipTerm {
 
     /// Commits the effect of a report: starts the first task, or records how long a client waited.
     async fn commit_wake_report(&self, held: HeldService) {
-        let world = self.shared.follow.world();
+        let world = self.world();
         let Some(service) = affected_service(&world, &held) else {
             return;
         };
@@ -119,16 +119,8 @@ pub(super) async fn process_wake_reports(reign: Arc<LeadershipTerm>) {
             () = reign.token.cancelled() => return,
             () = reign.asked.more.notified() => {}
         }
-        let asked = {
-            let mut reports = reign.asked.reports.lock();
-            std::mem::take(&mut reports.services)
-        };
-        join_all(
-            asked
-                .into_values()
-                .map(|held| reign.commit_wake_report(held)),
-        )
-        .await;
+        let asked = std::mem::take(&mut reign.asked.reports.lock().services).into_values();
+        join_all(asked.map(|held| reign.commit_wake_report(held))).await;
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use super::registry::{LookupError, RegistryClient, is_on_hub};
-use super::{ImagesService, LOOKUP_TIMEOUT, nodes};
+use super::{ImagesService, LOOKUP_TIMEOUT};
 use crate::audit::new_audit_record;
 use crate::seam::{Leadership, Write};
 
@@ -86,15 +86,10 @@ impl ImagesService {
                 tracing::info!(service = name, image, "tag lookup is working again");
             }
             (Ok(_), None) => {
-                tracing::warn!(
-                    service = name,
-                    image,
-                    error = verb.error,
-                    "cannot look up the tag"
-                );
+                let error = &verb.error;
+                tracing::warn!(service = name, image, error, "cannot look up the tag");
             }
-            // The service has changed, or this manager no longer leads. The next look-up decides
-            // anew.
+            // The service has changed, or this manager no longer leads. The next look-up decides again.
             (Err(error), _) if matches!(error.code(), Code::Precondition | Code::Unavailable) => {
                 tracing::debug!(service = name, image, %error, "image update not applied");
             }
@@ -181,8 +176,7 @@ impl ImagesService {
             local: false,
             registry_auth: auth,
         };
-        let mut peer = self.nodes.peer(&node)?;
-        let found = nodes::call_with_timeout(LOOKUP_TIMEOUT, peer.lookup(request)).await?;
+        let found = self.nodes.look_up(&node, request, LOOKUP_TIMEOUT).await?;
         Ok(if is_rate_limit(&found.registry_error) {
             LookupResult::Limited(found.registry_error, None)
         } else {

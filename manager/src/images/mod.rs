@@ -16,13 +16,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use futures_util::stream::{BoxStream, StreamExt};
+use skep_core::state::World;
+use skep_proto::objects::Identified;
 use skep_proto::transport::{Credentials, Origin, PeerRole, caller};
 use skep_proto::v1::images_server::{Images, ImagesServer};
 use skep_proto::v1::{
     AuditRecord, HeldRequest, ImageSources, ListImagesRequest, LocateImageRequest, MayReadRequest,
-    MayReadResponse, NeededImages, NeededImagesRequest, NodeImages, PushImageRequest, PushedImage,
-    ResolveImageRequest, ResolvedImage,
+    MayReadResponse, NeededImages, NeededImagesRequest, Node, NodeImages, PushImageRequest,
+    PushedImage, ResolveImageRequest, ResolvedImage,
 };
 use skep_proto::{Code, Error, Result};
 use tonic::{Request, Response, Status};
@@ -30,8 +33,7 @@ use tonic::{Request, Response, Status};
 use self::fetch_group::FetchGroupCache;
 use self::grants::ReadGrants;
 use self::nodes::NodeClients;
-pub(crate) use self::nodes::peer_addr;
-use skep_core::state::World;
+pub(crate) use self::nodes::{node_timeout_error, peer_addr};
 
 use crate::audit::{AuditLog, new_audit_record};
 use crate::identity::{admit, authorize};
@@ -58,7 +60,7 @@ pub struct ImagesService {
     /// Id of this manager's node.
     node_id: String,
     grants: ReadGrants,
-    lines: FetchGroupCache,
+    groups: FetchGroupCache,
     audit: Option<AuditLog>,
 }
 
@@ -78,7 +80,7 @@ impl ImagesService {
             nodes: NodeClients::new(credentials),
             node_id,
             grants: ReadGrants::default(),
-            lines: FetchGroupCache::default(),
+            groups: FetchGroupCache::default(),
             audit: None,
         }
     }
@@ -109,12 +111,8 @@ impl ImagesService {
         if let Err(error) = &admitted
             && error.code() == Code::Permission
         {
-            self.record(
-                &Origin::from_request(request),
-                action,
-                reference,
-                Some(error),
-            );
+            let origin = Origin::from_request(request);
+            self.record(&origin, action, reference, Some(error));
         }
         admitted.map(|_| ())
     }
@@ -130,11 +128,7 @@ impl ImagesService {
         }
     }
 
-    async fn images_on_node(
-        &self,
-        node: &skep_proto::v1::Node,
-        reference: &str,
-    ) -> Result<NodeImages> {
+    async fn images_on_node(&self, node: &Node, reference: &str) -> Result<NodeImages> {
         let request = HeldRequest {
             reference: reference.to_owned(),
         };
@@ -146,23 +140,14 @@ impl ImagesService {
     /// because their answer is not trusted to decide what other nodes run.
     async fn resolve_image_id(&self, reference: &str) -> Option<String> {
         let world = self.follow.world();
-        let asked = world
-            .managers()
-            .filter(|node| nodes::is_up(node))
-            .map(|node| {
-                let request = ResolveImageRequest {
-                    reference: reference.to_owned(),
-                    local: true,
-                    ..ResolveImageRequest::default()
-                };
-                async move {
-                    let mut peer = self.nodes.peer(node).ok()?;
-                    let found =
-                        nodes::call_with_timeout(MEANING_TIMEOUT, peer.lookup(request)).await;
-                    found.ok()
-                }
-            });
-        let found = futures_util::future::join_all(asked).await;
+        let request = ResolveImageRequest {
+            reference: reference.to_owned(),
+            local: true,
+            ..ResolveImageRequest::default()
+        };
+        let asked = world.managers().filter(|node| nodes::is_up(node));
+        let asked = asked.map(|node| self.nodes.look_up(node, request.clone(), MEANING_TIMEOUT));
+        let found = join_all(asked).await;
         unanimous_id(found.into_iter().flatten().collect())
     }
 }
@@ -171,19 +156,16 @@ impl ImagesService {
 async fn alias_ids(service: &ImagesService, world: &World, id: &str) -> Vec<String> {
     let asked = world.managers().filter(|node| nodes::is_up(node));
     let asked = asked.map(|node| service.images_on_node(node, id));
-    let known = futures_util::future::join_all(asked).await;
+    let known = join_all(asked).await;
     let images = known.into_iter().flatten().flat_map(|node| node.images);
-    images
-        .flat_map(|image| {
-            let digests = image.digests.into_iter();
-            let in_registry = digests.filter_map(|d| Some(d.rsplit_once('@')?.1.to_owned()));
-            let in_registry: Vec<String> = in_registry.collect();
-            [image.image_id]
-                .into_iter()
-                .chain(image.other_ids)
-                .chain(in_registry)
-        })
-        .collect()
+    let mut ids = Vec::new();
+    for image in images {
+        ids.push(image.image_id);
+        ids.extend(image.other_ids);
+        let digests = image.digests.iter().filter_map(|d| d.rsplit_once('@'));
+        ids.extend(digests.map(|(_, digest)| digest.to_owned()));
+    }
+    ids
 }
 
 /// Returns the image id, if all engines that know the name mean the same image. Engines may have
@@ -225,7 +207,7 @@ impl Images for ImagesService {
                         error: error.message,
                         ..NodeImages::default()
                     });
-                    images.node_id = skep_proto::objects::Identified::id(&*node).to_owned();
+                    images.node_id = node.id().to_owned();
                     images.hostname = node.hostname().to_owned();
                     Ok(images)
                 }
@@ -238,9 +220,8 @@ impl Images for ImagesService {
         let reference = &request.get_ref().reference;
         self.admit(&request, "Resolve", "looking up an image", reference)?;
         let node = self.own_node().await?;
-        let mut peer = self.nodes.peer(&node)?;
-        let found =
-            nodes::call_with_timeout(LOOKUP_TIMEOUT, peer.lookup(request.into_inner())).await?;
+        let asked = request.into_inner();
+        let found = self.nodes.look_up(&node, asked, LOOKUP_TIMEOUT).await?;
         Ok(Response::new(found))
     }
 
@@ -270,7 +251,6 @@ impl Images for ImagesService {
             Error::permission(format!("node {node_id} has no task {task_id}"))
                 .on(format!("task {task_id}"))
         })?;
-        let asked = request.into_inner();
         let image_id = if pinned.is_empty() {
             let image_id = self.resolve_image_id(&name).await.unwrap_or_default();
             self.grants.grant(&node_id, &image_id, Instant::now());
@@ -281,9 +261,9 @@ impl Images for ImagesService {
         let sources = if image_id.is_empty() {
             Vec::new()
         } else {
-            let lines = &self.lines;
-            let line = lines.group_for(&world, &node_id, &asked.task_id, Instant::now());
-            sources::choose_sources(&world, &node_id, &line)
+            let now = Instant::now();
+            let group = self.groups.group_for(&world, &node_id, task_id, now);
+            sources::choose_sources(&world, &node_id, &group)
         };
         Ok(Response::new(ImageSources { image_id, sources }))
     }

@@ -1,13 +1,12 @@
 //! Client calls to the nodes, on the port that each of them announces.
 
-use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use skep_proto::objects::Identified;
 use skep_proto::transport::{Credentials, DialOptions, Trust, dial_lazy};
 use skep_proto::v1::image_peer_client::ImagePeerClient;
-use skep_proto::v1::{ImageSource, Node, NodeState};
+use skep_proto::v1::{ImageSource, Node, NodeState, ResolveImageRequest, ResolvedImage};
 use skep_proto::{Code, Error, Result};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -27,12 +26,11 @@ impl NodeClients {
     /// Returns a client for a node; it connects on first use.
     pub fn peer(&self, node: &Node) -> Result<ImagePeerClient<Channel>> {
         let addr = peer_addr(node).ok_or_else(|| {
-            Error::precondition(format!(
-                "node {} does not accept connections from other nodes",
-                node.hostname()
-            ))
-            .on(format!("node {}", node.id()))
-            .hint("check its log for the reason; older versions do not support this")
+            let name = node.hostname();
+            let message = format!("node {name} does not accept connections from other nodes");
+            Error::precondition(message)
+                .on(format!("node {}", node.id()))
+                .hint("check its log for the reason; older versions do not support this")
         })?;
         let options = DialOptions {
             connect_timeout: Duration::from_secs(2),
@@ -43,6 +41,17 @@ impl NodeClients {
         let channel = dial_lazy(&addr, &trust, &options);
         Ok(ImagePeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
+
+    /// Asks a node's engine which image a name refers to.
+    pub async fn look_up(
+        &self,
+        node: &Node,
+        request: ResolveImageRequest,
+        limit: Duration,
+    ) -> Result<ResolvedImage> {
+        let mut peer = self.peer(node)?;
+        call_with_timeout(limit, peer.lookup(request)).await
+    }
 }
 
 /// Waits for a response, with a timeout.
@@ -50,14 +59,14 @@ pub async fn call_with_timeout<T>(
     limit: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T> {
-    match tokio::time::timeout(limit, call).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(status.into()),
-        Err(_) => Err(Error::new(
-            Code::Timeout,
-            format!("the node did not respond within {limit:?}"),
-        )),
-    }
+    let answer = tokio::time::timeout(limit, call).await;
+    Ok(answer.map_err(|_| node_timeout_error(limit))??.into_inner())
+}
+
+/// Error of a node that did not respond within `limit`.
+pub fn node_timeout_error(limit: Duration) -> Error {
+    let message = format!("the node did not respond within {limit:?}");
+    Error::new(Code::Timeout, message)
 }
 
 /// Whether the node is ready, and so worth a call.

@@ -10,7 +10,7 @@ use skep_proto::objects::Identified;
 use skep_proto::v1::{
     HeldImage, Node, PushImageRequest, PushedImage, TakeImageRequest, TakenImage,
 };
-use skep_proto::{Error, Result};
+use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -34,15 +34,11 @@ impl ImagesService {
     pub(super) async fn own_node(&self) -> Result<Arc<Node>> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
-            let world = self.follow.world();
-            let node = world.node(&self.node_id).cloned();
+            let node = self.follow.world().node(&self.node_id).cloned();
+            let is_late = Instant::now() >= deadline;
             match node {
-                Some(node)
-                    if image_source(&node, false).is_some() || Instant::now() >= deadline =>
-                {
-                    return Ok(node);
-                }
-                None if Instant::now() >= deadline => {
+                Some(node) if is_late || image_source(&node, false).is_some() => return Ok(node),
+                None if is_late => {
                     return Err(Error::unavailable("this manager has not caught up yet")
                         .hint("try again in a moment, or use another manager"));
                 }
@@ -55,10 +51,8 @@ impl ImagesService {
     async fn own_image(&self, node: &Node, reference: &str) -> Result<HeldImage> {
         let NodeImages { images, .. } = self.images_on_node(node, reference).await?;
         images.into_iter().next().ok_or_else(|| {
-            Error::new(
-                skep_proto::Code::NotFound,
-                format!("the engine on {} has no image {reference}", node.hostname()),
-            )
+            let message = format!("the engine on {} has no image {reference}", node.hostname());
+            Error::new(Code::NotFound, message)
             .on(format!("image {reference}"))
             .hint(
                 "docker build, pull or load it there first; docker image ls lists the available \
@@ -102,7 +96,7 @@ impl ImagesService {
                 match service.start_transfer(&node, take).await {
                     Ok((first, rest)) => {
                         let over = first.done || !first.error.is_empty();
-                        if send_progress(&news, &node, first).await.is_err() {
+                        if !send_progress(&news, &node, first).await {
                             return;
                         }
                         if !over {
@@ -111,8 +105,7 @@ impl ImagesService {
                         }
                     }
                     Err(error) => {
-                        let failed = failed_transfer(error);
-                        if send_progress(&news, &node, failed).await.is_err() {
+                        if !send_progress(&news, &node, failed_transfer(error)).await {
                             return;
                         }
                     }
@@ -174,13 +167,14 @@ fn failed_transfer(error: Error) -> TakenImage {
     }
 }
 
-async fn send_progress(news: &ProgressSender, node: &Node, taken: TakenImage) -> Result<(), ()> {
+/// Returns false if the client is gone.
+async fn send_progress(news: &ProgressSender, node: &Node, taken: TakenImage) -> bool {
     let news_of_it = PushedImage {
         node_id: node.id().to_owned(),
         hostname: node.hostname().to_owned(),
         taken: Some(taken),
     };
-    news.send(Ok(news_of_it)).await.map_err(|_| ())
+    news.send(Ok(news_of_it)).await.is_ok()
 }
 
 /// Forwards a node's progress until its transfer ends. If the client is gone, the node's stream is
@@ -199,7 +193,7 @@ async fn forward_progress(news: ProgressSender, node: Arc<Node>, mut rest: Strea
             Err(status) => failed_transfer(status.into()),
         };
         let over = taken.done || !taken.error.is_empty();
-        if send_progress(&news, &node, taken).await.is_err() || over {
+        if !send_progress(&news, &node, taken).await || over {
             return;
         }
     }

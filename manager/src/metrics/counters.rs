@@ -12,9 +12,7 @@ const CPUS_TOLERANCE: f64 = 1.25;
 
 /// Returns the increase per second; `None` if the counter was reset.
 fn rate(now: u64, before: u64, seconds: f64) -> Option<f64> {
-    #[allow(clippy::cast_precision_loss)]
-    let increase = now.checked_sub(before)? as f64;
-    Some(increase / seconds)
+    Some(gauge_value(now.checked_sub(before)?) / seconds)
 }
 
 #[allow(clippy::cast_precision_loss)]
@@ -58,10 +56,7 @@ pub type ConnectionCounters<'a> = BTreeMap<(&'a str, u32, u32), u64>;
 
 /// Returns the counters of new connections in one reading.
 pub fn connection_counters(traffic: &[TrafficLoad]) -> ConnectionCounters<'_> {
-    traffic
-        .iter()
-        .map(|port| (port_key(port), port.opened))
-        .collect()
+    traffic.iter().map(|p| (port_key(p), p.opened)).collect()
 }
 
 fn port_key(port: &TrafficLoad) -> (&str, u32, u32) {

@@ -1,6 +1,7 @@
 //! Answers queries for resource use from the measurements in the [`Store`].
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use skep_core::resolve;
 use skep_core::state::World;
@@ -130,49 +131,43 @@ pub fn query_load(
         services.extend(world.services().map(AsRef::as_ref));
         nodes.extend(world.nodes().map(AsRef::as_ref));
         if !request.without_tasks {
-            tasks.extend(running_tasks(world.tasks().map(AsRef::as_ref)));
+            tasks.extend(running_tasks(world.tasks()));
         }
     }
     for service in resolve::each(&request.services, |name| resolve::service(world, name))? {
         services.push(service);
         if !request.without_tasks {
-            let of_service = world.tasks_of_service(service.id());
-            tasks.extend(running_tasks(of_service.map(AsRef::as_ref)));
+            tasks.extend(running_tasks(world.tasks_of_service(service.id())));
         }
     }
     for node in resolve::each(&request.nodes, |name| resolve::node(world, name))? {
         nodes.push(node);
         if !request.without_tasks {
-            tasks.extend(running_tasks(
-                world.tasks_on_node(node.id()).map(AsRef::as_ref),
-            ));
+            tasks.extend(running_tasks(world.tasks_on_node(node.id())));
         }
     }
     for task in resolve::each(&request.tasks, |name| resolve::task(world, name))? {
         tasks.insert(task.id(), task);
     }
-    Ok(LoadResponse {
-        services: services
-            .into_iter()
-            .map(|service| reader.service_load(service))
-            .collect::<Result<_>>()?,
-        nodes: nodes
-            .into_iter()
-            .map(|node| reader.node_load(node))
-            .collect::<Result<_>>()?,
-        tasks: tasks
-            .into_values()
-            .map(|task| reader.task_load(task))
-            .collect::<Result<_>>()?,
-    })
+    let mut response = LoadResponse::default();
+    for service in services {
+        response.services.push(reader.service_load(service)?);
+    }
+    for node in nodes {
+        response.nodes.push(reader.node_load(node)?);
+    }
+    for task in tasks.into_values() {
+        response.tasks.push(reader.task_load(task)?);
+    }
+    Ok(response)
 }
 
 fn running_tasks<'a>(
-    tasks: impl Iterator<Item = &'a Task>,
+    tasks: impl Iterator<Item = &'a Arc<Task>>,
 ) -> impl Iterator<Item = (&'a str, &'a Task)> {
     // A task on a lost host keeps the state `running` after it was replaced.
     let running = tasks.filter(|task| task.wants_to_run() && task.state() == TaskState::Running);
-    running.map(|task| (task.id(), task))
+    running.map(|task| (task.id(), &**task))
 }
 
 /// Returns the task's limits; 0: none.
@@ -195,10 +190,8 @@ impl ResponseBuilder<'_> {
     fn sum(&self, tasks: &[&TaskMetrics]) -> Sums<Usage> {
         let mut sums = Sums::new();
         for task in tasks {
-            let values = self
-                .window
-                .values(&task.series, self.sample_interval(&task.node_id));
-            add_values(&mut sums, values);
+            let every = self.sample_interval(&task.node_id);
+            add_values(&mut sums, self.window.values(&task.series, every));
         }
         sums
     }
@@ -208,23 +201,20 @@ impl ResponseBuilder<'_> {
         let usage = self.sum(measured.map_or(&[], Vec::as_slice));
         let mut flow = Sums::new();
         for (node_id, series) in self.store.flows(service.id()) {
-            add_values(
-                &mut flow,
-                self.window.values(series, self.sample_interval(node_id)),
-            );
+            let every = self.sample_interval(node_id);
+            add_values(&mut flow, self.window.values(series, every));
         }
         let tasks = self.world.tasks_of_service(service.id());
-        let limits: Vec<Resources> = running_tasks(tasks.map(AsRef::as_ref))
+        let limits: Vec<Resources> = running_tasks(tasks)
             .map(|(_, task)| limits(self.world, task))
             .collect();
         let total = |limit: fn(&Resources) -> i64| {
-            let all = limits.iter().map(limit);
-            let is_limited = !limits.is_empty() && all.clone().all(|limit| limit > 0);
-            if is_limited {
-                all.fold(0, i64::saturating_add)
-            } else {
-                0
-            }
+            let mut all = limits.iter().map(limit);
+            // One task without a limit leaves the service without one.
+            let sum = all.try_fold(0, |sum: i64, limit| {
+                (limit > 0).then(|| sum.saturating_add(limit))
+            });
+            sum.unwrap_or(0)
         };
         Ok(Load {
             id: service.id().to_owned(),
@@ -252,7 +242,7 @@ impl ResponseBuilder<'_> {
                 }
             }
         }
-        let tasks = self.world.tasks_on_node(node.id()).map(AsRef::as_ref);
+        let tasks = self.world.tasks_on_node(node.id());
         let capacity = host.map(capacity).unwrap_or_default();
         Ok(Load {
             id: node.id().to_owned(),
@@ -287,11 +277,9 @@ impl ResponseBuilder<'_> {
         let count = usage.len().max(flow.len());
         self.points += count;
         if self.points > POINTS_MAX {
-            return Err(Error::new(
-                Code::Exhausted,
-                format!("the result exceeds {POINTS_MAX} points"),
-            )
-            .hint("request fewer services, nodes or tasks, or longer intervals"));
+            let message = format!("the result exceeds {POINTS_MAX} points");
+            return Err(Error::new(Code::Exhausted, message)
+                .hint("request fewer services, nodes or tasks, or longer intervals"));
         }
         let point = |index: usize| {
             let (tasks, usage) = usage.get(index).copied().unwrap_or_default();

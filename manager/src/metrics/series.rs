@@ -56,40 +56,6 @@ pub struct Usage {
     pub sent: f64,
 }
 
-impl Add for Usage {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        Self {
-            cpus: self.cpus + other.cpus,
-            throttled: self.throttled + other.throttled,
-            memory: self.memory + other.memory,
-            pids: self.pids + other.pids,
-            read: self.read + other.read,
-            written: self.written + other.written,
-            received: self.received + other.received,
-            sent: self.sent + other.sent,
-        }
-    }
-}
-
-impl Mul<f64> for Usage {
-    type Output = Self;
-
-    fn mul(self, by: f64) -> Self {
-        Self {
-            cpus: self.cpus * by,
-            throttled: self.throttled * by,
-            memory: self.memory * by,
-            pids: self.pids * by,
-            read: self.read * by,
-            written: self.written * by,
-            received: self.received * by,
-            sent: self.sent * by,
-        }
-    }
-}
-
 /// Connections to a service.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Flow {
@@ -99,27 +65,29 @@ pub struct Flow {
     pub opened: f64,
 }
 
-impl Add for Flow {
-    type Output = Self;
+/// Implements addition and scaling field by field.
+macro_rules! fieldwise_arithmetic {
+    ($name:ident: $($field:ident),+) => {
+        impl Add for $name {
+            type Output = Self;
 
-    fn add(self, other: Self) -> Self {
-        Self {
-            open: self.open + other.open,
-            opened: self.opened + other.opened,
+            fn add(self, other: Self) -> Self {
+                Self { $($field: self.$field + other.$field),+ }
+            }
         }
-    }
+
+        impl Mul<f64> for $name {
+            type Output = Self;
+
+            fn mul(self, by: f64) -> Self {
+                Self { $($field: self.$field * by),+ }
+            }
+        }
+    };
 }
 
-impl Mul<f64> for Flow {
-    type Output = Self;
-
-    fn mul(self, by: f64) -> Self {
-        Self {
-            open: self.open * by,
-            opened: self.opened * by,
-        }
-    }
-}
+fieldwise_arithmetic!(Usage: cpus, throttled, memory, pids, read, written, received, sent);
+fieldwise_arithmetic!(Flow: open, opened);
 
 /// A value that can be averaged, and its compact form.
 pub trait Value: Copy + Default + Add<Output = Self> + Mul<f64, Output = Self> {

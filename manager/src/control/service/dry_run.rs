@@ -14,7 +14,7 @@ use skep_proto::v1::{
 use skep_proto::{Code, Error, Result, host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{ControlService, PLANS_MAX};
+use super::{ControlService, PLANS_MAX, busy_error};
 use crate::clock::now_ns;
 use crate::consensus::Problems;
 use crate::control::call::Call;
@@ -36,10 +36,8 @@ async fn acquire_permit(
 ) -> Result<OwnedSemaphorePermit> {
     let place = places.clone().acquire_owned();
     let place = tokio::time::timeout_at(call.deadline.into(), place).await;
-    place.ok().and_then(Result::ok).ok_or_else(|| {
-        let message = format!("this manager is busy with other {others}");
-        Error::new(Code::Exhausted, message).hint("try again in a moment, or use another manager")
-    })
+    let place = place.ok().and_then(Result::ok);
+    place.ok_or_else(|| busy_error(&format!("busy with other {others}")))
 }
 
 /// Runs `work` in a thread where it holds up no other calls. Its place is free again when it ends,
@@ -94,9 +92,8 @@ impl ControlService {
             Ok(id) => {
                 let mut explanation = explain(&id)?;
                 let node = world.node(&id);
-                explanation
-                    .problems
-                    .extend(node.and_then(|node| managers::node_problem(node, unhealthy)));
+                let problem = node.and_then(|node| managers::node_problem(node, unhealthy));
+                explanation.problems.extend(problem);
                 explanation
             }
             Err(error) => explain(reference).map_err(|_| error)?,
@@ -108,10 +105,9 @@ impl ControlService {
             explanation::set_headline(&mut explanation);
         }
         let view = self.view();
-        explanation
-            .nodes
-            .iter_mut()
-            .for_each(|node| view.node(node));
+        for node in &mut explanation.nodes {
+            view.node(node);
+        }
         if let Some(service) = &mut explanation.service {
             redact::service(service);
             call.rights.redact_service(service);
@@ -127,13 +123,9 @@ impl ControlService {
         request: PlanRequest,
     ) -> Result<PlanResponse> {
         let world = self.fresh_world_for(&call).await?;
-        let place = self.plans.clone().try_acquire_owned().map_err(|_| {
-            Error::new(
-                Code::Exhausted,
-                format!("this manager is already computing {PLANS_MAX} plans"),
-            )
-            .hint("try again in a moment, or use another manager")
-        })?;
+        let place = self.plans.clone().try_acquire_owned();
+        let place =
+            place.map_err(|_| busy_error(&format!("already computing {PLANS_MAX} plans")))?;
         let mut write = request
             .write
             .ok_or_else(|| Error::invalid("write", "there is nothing to plan"))?;
@@ -223,7 +215,9 @@ impl ControlService {
             Err(error) if error.code() == Code::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        if let (Some(Deed::Reach(reach)), true) = (&asked.deed, asked.begins) {
+        if asked.begins
+            && let Some(Deed::Reach(reach)) = &asked.deed
+        {
             self.record_forbidden(call, reach, &refused);
         }
         Ok(Some(refused))

@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
-use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
-use skep_proto::v1::{Node, NodeState, Reach, Reached, ReadBackup};
+use skep_proto::v1::{Node, NodeState, Reach, ReadBackup};
 use skep_proto::{Code, Error, Result};
 
 use crate::control::parts::Parts;
-use crate::control::reach::{Responses, with_names};
+use crate::control::reach::{Responses, with_node_names};
 
 /// Timeout for a node to open the file.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,13 +51,7 @@ async fn open_on(parts: &Parts, node: &Node, asked: ReadBackup) -> Result<Respon
         ..Reach::default()
     };
     let responses = parts.reach.reach(reach, stream::pending().boxed(), false);
-    let names = Reached {
-        node_id: node.id().to_owned(),
-        hostname: node_name(node).to_owned(),
-        ..Reached::default()
-    };
-    let object = format!("node {}", names.hostname);
-    let mut responses = with_names(responses.await?, names, object);
+    let mut responses = with_node_names(responses.await?, node);
     let first = responses.next().await;
     let first =
         first.ok_or_else(|| Error::unavailable("the connection to the node was lost"))??;

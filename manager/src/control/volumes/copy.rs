@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use skep_proto::objects::Identified;
 use skep_proto::v1::reach::What;
-use skep_proto::v1::{Node, ReadVolume, WriteVolume};
+use skep_proto::v1::reach_request::Item;
+use skep_proto::v1::{Node, ReachInputEnd, ReadVolume, WriteVolume};
 use skep_proto::{Error, Result};
 
 use super::direct::DirectTransfer;
@@ -130,12 +131,12 @@ impl<'a> Copier<'a> {
                 }
                 let length = u64::try_from(data.data.len()).unwrap_or(0);
                 self.sent.fetch_add(length, Ordering::Relaxed);
-                if to.send_data(data).await.is_err() {
+                if to.send(Item::Data(data.data)).await.is_err() {
                     break;
                 }
             }
             // Its answer tells whether the data arrived.
-            let _ = to.send_end().await;
+            let _ = to.send(Item::End(ReachInputEnd {})).await;
             Ok::<_, Error>(())
         };
         let written = async {

@@ -103,10 +103,8 @@ async fn failure_reason(
         let mut line = VolumeStream::open(parts, node_id, what).await?;
         line.from.next(TRIAL_TIMEOUT).await
     };
-    let answer = tokio::time::timeout(TRIAL_TIMEOUT, answer)
-        .await
-        .ok()?
-        .ok()??;
+    let answer = tokio::time::timeout(TRIAL_TIMEOUT, answer).await;
+    let answer = answer.ok()?.ok()??;
     let text = String::from_utf8_lossy(&answer.data);
     Some(text.chars().take(REASON_CHARS_MAX).collect())
 }

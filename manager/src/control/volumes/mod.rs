@@ -20,8 +20,8 @@ use skep_proto::transport::Caller;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
-    ListVolumes, Node, NodeState, NodeVolumes, PlannedVolume, Reach, Reached, Volume, VolumeList,
-    VolumesRequest, WriteRequest,
+    ListVolumes, Node, NodeState, NodeVolumes, PlannedVolume, Reach, Volume, VolumeList,
+    VolumesRequest, WriteVolume,
 };
 use skep_proto::{Code, Error, Result};
 
@@ -35,7 +35,9 @@ use skep_core::state::World;
 
 use self::removal::record_deleted;
 use super::parts::Parts;
-use super::reach::{Requests, Responses, describe_caller, describe_request, with_names};
+use super::reach::{Requests, Responses, describe_caller, describe_request, with_node_names};
+use crate::images::node_timeout_error;
+use crate::seam::request_for;
 
 /// Maximum nodes that are asked at a time.
 const AT_ONCE: usize = 64;
@@ -49,12 +51,9 @@ const LIST_BYTES_MAX: usize = 16 << 20;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 
 async fn write(parts: &Parts, verb: Verb) -> Result<()> {
-    let request = WriteRequest {
-        verb: Some(verb),
-        ..WriteRequest::default()
-    };
     let deadline = Instant::now() + WRITE_TIMEOUT;
-    parts.write.write(request, deadline).await.map(|_| ())
+    parts.write.write(request_for(verb), deadline).await?;
+    Ok(())
 }
 
 /// Lists the volumes of each node, as soon as it has answered.
@@ -98,10 +97,7 @@ pub(super) fn list(
             }
             // Copies that cannot be reached, or that the engine has lost, are listed all the same.
             let is_unlisted = |volume: &Volume| {
-                let copy = volume
-                    .record
-                    .as_ref()
-                    .and_then(|record| record.copy_on(node.id()));
+                let copy = volume.record.as_ref().and_then(|r| r.copy_on(node.id()));
                 let is_lost =
                     || copy.is_some_and(|copy| copy.missing) && node.volume(&volume.name).is_none();
                 matches_request(&ask, volume) && (!answer.error.is_empty() || is_lost())
@@ -128,9 +124,7 @@ fn matches_request(ask: &ListVolumes, volume: &Volume) -> bool {
 pub(super) async fn add_sizes(parts: &Parts, planned: &mut [PlannedVolume], deadline: Instant) {
     let world = parts.follow.world();
     let sizes = stream::iter(planned).for_each_concurrent(4, |planned| async {
-        let copy = world
-            .volume(&planned.name)
-            .and_then(|volume| volume.current());
+        let copy = world.volume(&planned.name).and_then(|v| v.current());
         let Some(node) = copy.and_then(|copy| world.node(&copy.node_id)) else {
             return;
         };
@@ -174,13 +168,8 @@ async fn list_on_node(parts: &Parts, node: &Node, ask: ListVolumes) -> Result<Ve
         let list = VolumeList::decode(data.as_slice());
         list.map_err(|error| Error::internal(format!("invalid response from the node: {error}")))
     };
-    match tokio::time::timeout(limit, asked).await {
-        Ok(list) => Ok(list?.volumes),
-        Err(_) => Err(Error::new(
-            Code::Timeout,
-            format!("the node did not respond within {limit:?}"),
-        )),
-    }
+    let list = tokio::time::timeout(limit, asked).await;
+    Ok(list.map_err(|_| node_timeout_error(limit))??.volumes)
 }
 
 /// Opens a client's stream to the volumes or the engine of a node.
@@ -191,11 +180,11 @@ pub(super) async fn connect_to_node(
     mut reach: Reach,
     requests: Requests,
 ) -> Result<Responses> {
-    if let Some(What::OfferVolume(_) | What::FetchVolume(_)) = &reach.what {
-        let text = "only managers may start a volume transfer between nodes";
-        return Err(Error::permission(text).hint("use skep volume move"));
-    }
     match &reach.what {
+        Some(What::OfferVolume(_) | What::FetchVolume(_)) => {
+            let text = "only managers may start a volume transfer between nodes";
+            return Err(Error::permission(text).hint("use skep volume move"));
+        }
         Some(What::ReadBackup(asked)) => {
             return backup_file::open(parts, world, &asked.volume).await;
         }
@@ -206,24 +195,18 @@ pub(super) async fn connect_to_node(
         _ => {}
     }
     let node = resolve::node(world, &reach.node)?;
-    let name = resolve::node_name(node).to_owned();
+    let name = resolve::node_name(node);
+    let is_moving = |name: &str| world.volume(name).and_then(|v| v.active_move()).is_some();
     let mut removed = None;
     match &mut reach.what {
         Some(What::RemoveVolume(asked)) => {
             removal::check_removable(world, node, asked)?;
             removed = Some(asked.name.clone());
         }
-        Some(What::WriteVolume(asked))
-            if world
-                .volume(&asked.name)
-                .is_some_and(|v| v.active_move().is_some()) =>
-        {
-            let name = &asked.name;
-            return Err(
-                Error::precondition(format!("volume {name} is being moved")).hint(format!(
-                    "wait for the move to finish; skep explain {name} shows the progress"
-                )),
-            );
+        Some(What::WriteVolume(WriteVolume { name, .. })) if is_moving(name) => {
+            let hint =
+                format!("wait for the move to finish; skep explain {name} shows the progress");
+            return Err(Error::precondition(format!("volume {name} is being moved")).hint(hint));
         }
         _ => {}
     }
@@ -235,12 +218,7 @@ pub(super) async fn connect_to_node(
         responses =
             removal::record_on_success(parts.clone(), volume, node.id().to_owned(), responses);
     }
-    let names = Reached {
-        node_id: node.id().to_owned(),
-        hostname: name.clone(),
-        ..Reached::default()
-    };
-    Ok(with_names(responses, names, format!("node {name}")))
+    Ok(with_node_names(responses, node))
 }
 
 #[cfg(test)]

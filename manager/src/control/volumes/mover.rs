@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use skep_core::state::{Applied, Changed, World};
+use skep_core::state::{Changed, World};
 use skep_core::{level, resolve};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::report_volume::Event;
@@ -18,7 +18,6 @@ use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{ListVolumes, NodeState, RaiseLevel, RemoveVolume, ReportVolume, VolumeMove};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::Semaphore;
-use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -26,6 +25,7 @@ use super::copy::Copier;
 use super::node_stream::VolumeStream;
 use super::{WRITE_TIMEOUT, list_on_node, write};
 use crate::control::parts::Parts;
+use crate::seam::wait_for_change;
 
 /// Maximum moves that copy at a time while their tasks run, and maximum deletions at a time.
 const AT_ONCE: usize = 4;
@@ -85,10 +85,8 @@ fn pending_jobs(world: &World) -> BTreeSet<Job> {
 pub(in crate::control) async fn run_mover(parts: Arc<Parts>) {
     let mut leadership = parts.follow.leadership();
     let mut applied = parts.follow.applied();
-    let (copies, deletions) = (
-        Arc::new(Semaphore::new(AT_ONCE)),
-        Arc::new(Semaphore::new(AT_ONCE)),
-    );
+    let copies = Arc::new(Semaphore::new(AT_ONCE));
+    let deletions = Arc::new(Semaphore::new(AT_ONCE));
     let mut running: BTreeMap<Job, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
         let leads = leadership.borrow_and_update().is_self;
@@ -120,7 +118,7 @@ pub(in crate::control) async fn run_mover(parts: Arc<Parts>) {
         tokio::select! {
             () = parts.shutdown.cancelled() => return,
             changed = leadership.changed() => if changed.is_err() { return },
-            open = wait_for_work(&mut applied), if leads => if !open { return },
+            open = wait_for_change(&mut applied, affects_volumes), if leads => if !open { return },
             () = sleep(LEVEL_INTERVAL), if is_behind || !running.is_empty() => {}
         }
         if !leads {
@@ -129,16 +127,9 @@ pub(in crate::control) async fn run_mover(parts: Arc<Parts>) {
     }
 }
 
-/// Waits until a volume or a node may have changed. Returns false if the state is closed.
-pub(super) async fn wait_for_work(applied: &mut broadcast::Receiver<Arc<Applied>>) -> bool {
-    let matters = |changed: &Changed| matches!(changed, Changed::Volume(..) | Changed::Node(..));
-    loop {
-        match applied.recv().await {
-            Ok(applied) if !applied.changed.iter().any(matters) => {}
-            Ok(_) | Err(RecvError::Lagged(_)) => return true,
-            Err(RecvError::Closed) => return false,
-        }
-    }
+/// Whether a change may affect moves and deletions.
+pub(super) fn affects_volumes(changed: &Changed) -> bool {
+    matches!(changed, Changed::Volume(..) | Changed::Node(..))
 }
 
 /// Raises the state's level once a service mounts a named volume or a deployer exists, and every manager
@@ -160,13 +151,9 @@ async fn delete_copy(parts: &Parts, permits: &Semaphore, name: &str, node_id: &s
     let attempt = || async {
         let _permit = permits.acquire().await;
         // A leader that was deposed must not delete a copy that has become current since.
-        let world = parts
-            .follow
-            .fresh_world(Instant::now() + WRITE_TIMEOUT)
-            .await?;
-        let copy = world
-            .volume(name)
-            .and_then(|volume| volume.copy_on(node_id));
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        let world = parts.follow.fresh_world(deadline).await?;
+        let copy = world.volume(name).and_then(|v| v.copy_on(node_id));
         if copy.is_none_or(|copy| copy.state() != State::Discarded) {
             return Ok(());
         }
@@ -194,10 +181,8 @@ async fn run_move(parts: &Parts, permits: &Semaphore, volume: &str, id: &str) {
     let Some(state) = world.volume(volume).and_then(|v| v.active_move()).cloned() else {
         return;
     };
-    let nodes = world
-        .node(&state.from_node_id)
-        .zip(world.node(&state.to_node_id));
-    let Some((from, to)) = nodes else {
+    let from = world.node(&state.from_node_id);
+    let Some((from, to)) = from.zip(world.node(&state.to_node_id)) else {
         return;
     };
     tracing::info!(
@@ -284,9 +269,8 @@ impl Mover<'_> {
         let world = self.parts.follow.world();
         let target = resolve::node(&world, &self.state.to_node_id)?;
         let host = resolve::node_name(target);
-        let copy = world
-            .volume(name)
-            .and_then(|v| v.copy_on(&self.state.to_node_id));
+        let volume = world.volume(name);
+        let copy = volume.and_then(|v| v.copy_on(&self.state.to_node_id));
         match copy.map(|copy| copy.state()) {
             Some(State::Incoming) => return Ok(()),
             Some(State::Discarded) => {
@@ -310,11 +294,8 @@ impl Mover<'_> {
 
     async fn copy_while_running(&self) -> Result<()> {
         // Without a task, the last pass has little to add to the first.
-        let passes = if self.state.task.is_empty() {
-            1
-        } else {
-            PASSES_MAX
-        };
+        let has_task = !self.state.task.is_empty();
+        let passes = if has_task { PASSES_MAX } else { 1 };
         for _ in 0..passes {
             let began = Instant::now();
             self.copier.copy_all(&self.state.volumes, false).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use skep_proto::v1::reach::What;
 use skep_proto::v1::reach_response::Item;
-use skep_proto::v1::{Reach, ReachData, ReachInputEnd, ReachRequest, reach_request};
+use skep_proto::v1::{Reach, ReachData, ReachRequest, reach_request};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -45,21 +45,11 @@ impl VolumeStream {
 }
 
 impl Sender {
-    async fn send_item(&self, item: reach_request::Item) -> Result<()> {
+    /// Sends data or marks its end; waits while the node is slow.
+    pub async fn send(&self, item: reach_request::Item) -> Result<()> {
         let request = ReachRequest { item: Some(item) };
         let gone = |_| Error::unavailable("the connection to the node was lost");
         self.0.send(request).await.map_err(gone)
-    }
-
-    /// Sends data; waits while the node is slow.
-    pub async fn send_data(&self, data: ReachData) -> Result<()> {
-        self.send_item(reach_request::Item::Data(data.data)).await
-    }
-
-    /// Marks the end of the data.
-    pub async fn send_end(&self) -> Result<()> {
-        self.send_item(reach_request::Item::End(ReachInputEnd {}))
-            .await
     }
 }
 
@@ -69,12 +59,10 @@ impl Receiver {
     pub async fn next(&mut self, limit: Duration) -> Result<Option<ReachData>> {
         loop {
             let response = tokio::time::timeout(limit, self.0.next()).await;
-            let response = response.map_err(|_| {
-                Error::new(
-                    Code::Timeout,
-                    format!("the node has sent nothing for {limit:?}"),
-                )
-            })?;
+            let Ok(response) = response else {
+                let message = format!("the node has sent nothing for {limit:?}");
+                return Err(Error::new(Code::Timeout, message));
+            };
             match response.transpose()?.map(|response| response.item) {
                 Some(Some(Item::Data(data))) => return Ok(Some(data)),
                 Some(Some(Item::End(end))) if end.error.is_empty() => return Ok(None),

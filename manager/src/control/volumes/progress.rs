@@ -19,10 +19,12 @@ use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::mover::wait_for_work;
+use super::mover::affects_volumes;
 use super::{WRITE_TIMEOUT, list_on_node, write};
 use crate::control::parts::Parts;
 use crate::control::reach::describe_caller;
+use crate::control::stream::shutdown_error;
+use crate::seam::wait_for_change;
 
 /// Maximum time between two messages.
 const TELL_INTERVAL: Duration = Duration::from_secs(5);
@@ -50,28 +52,22 @@ pub async fn start_move(
             return Err(Error::precondition(text));
         }
     }
-    tracing::info!(
-        who = describe_caller(caller),
-        volume = name,
-        to = asked.to,
-        "volume move requested"
-    );
+    let who = describe_caller(caller);
+    tracing::info!(who, volume = name, to = asked.to, "volume move requested");
     let change = ChangeVolume {
         name: name.clone(),
         action: Some(Action::Move(asked)),
     };
     write(parts, Verb::ChangeVolume(change)).await?;
-    parts
-        .follow
-        .fresh_world(Instant::now() + WRITE_TIMEOUT)
-        .await?;
+    let deadline = Instant::now() + WRITE_TIMEOUT;
+    parts.follow.fresh_world(deadline).await?;
     let (tell, told) = mpsc::channel(4);
     let parts = parts.clone();
     tokio::spawn(async move {
         let moved = tokio::select! {
             moved = stream_progress(&parts, &name, &id, &tell) => moved,
             () = tell.closed() => return,
-            () = parts.shutdown.cancelled() => Err(crate::control::stream::shutdown_error()),
+            () = parts.shutdown.cancelled() => Err(shutdown_error()),
         };
         let _ = tell.send(moved).await;
     });
@@ -105,12 +101,10 @@ async fn stream_progress(
             .filter(|moving| moving.id == id)
             .or(ended.as_ref().map(|(moving, _)| moving));
         let moving = moving.cloned().ok_or_else(|| {
-            Error::precondition(format!(
-                "the move of volume {name} has ended, and its outcome is no longer known"
-            ))
-            .hint(format!(
-                "skep volume ls --filter name={name} shows where it is"
-            ))
+            let text =
+                format!("the move of volume {name} has ended, and its outcome is no longer known");
+            let hint = format!("skep volume ls --filter name={name} shows where it is");
+            Error::precondition(text).hint(hint)
         })?;
         let reached = match moving.stage() {
             Stage::Copying => Told::Copying,
@@ -127,10 +121,8 @@ async fn stream_progress(
             Told::Finishing,
             Told::Starting,
         ];
-        for stage in stages
-            .into_iter()
-            .filter(|stage| (told..=reached).contains(stage))
-        {
+        let passed = told..=reached;
+        for stage in stages.into_iter().filter(|stage| passed.contains(stage)) {
             let is_of_task = matches!(stage, Told::Stopping | Told::Starting);
             let is_news = stage > told || stage == reached;
             if is_news && !(is_of_task && moving.task.is_empty()) {
@@ -145,8 +137,9 @@ async fn stream_progress(
             }
         }
         drop(world);
-        if let Ok(false) = tokio::time::timeout(TELL_INTERVAL, wait_for_work(&mut applied)).await {
-            return Err(crate::control::stream::shutdown_error());
+        let changed = wait_for_change(&mut applied, affects_volumes);
+        if let Ok(false) = tokio::time::timeout(TELL_INTERVAL, changed).await {
+            return Err(shutdown_error());
         }
     }
 }
@@ -170,10 +163,9 @@ fn move_outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Res
     Some(match (moving.stage(), left) {
         (Stage::Done, Some(node)) if node.id() == moving.from_node_id && is_late => {
             let host = resolve::node_name(node);
-            Err(Error::precondition(format!(
-                "the volume has moved, but its old copy is still on {host}"
-            ))
-            .hint("it will be deleted as soon as no container uses it"))
+            let text = format!("the volume has moved, but its old copy is still on {host}");
+            Err(Error::precondition(text)
+                .hint("it will be deleted as soon as no container uses it"))
         }
         (Stage::Done, _) => Ok(progress_message(moving, volume_moved::Stage::Done)),
         _ => Err(move_error(moving)),

@@ -13,13 +13,14 @@ use skep_proto::v1::change_volume::Action;
 use skep_proto::v1::reach_response::Item;
 use skep_proto::v1::report_volume::Event;
 use skep_proto::v1::write_request::Verb;
-use skep_proto::v1::{ChangeVolume, DiscardVolume, Node, RemoveVolume, ReportVolume, WriteRequest};
+use skep_proto::v1::{ChangeVolume, DiscardVolume, Node, RemoveVolume, ReportVolume};
 use skep_proto::{Error, Result};
 
 use super::write;
 use crate::clock::now_ns;
 use crate::control::parts::Parts;
 use crate::control::reach::Responses;
+use crate::seam::request_for;
 
 /// Fails if the copy is needed. One that is recorded is forgotten even if the engine has lost it.
 pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolume) -> Result<()> {
@@ -32,13 +33,11 @@ pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolu
             None => format!("skep service update --reset-home {slot} {service}"),
         };
         let host = resolve::node_name(node);
-        return Err(Error::precondition(format!(
-            "volume {name} on {host} belongs to {service}.{slot}"
-        ))
-        .on(format!("volume {name}"))
-        .hint(format!(
-            "remove the service, or abandon the data first: {give_up}"
-        )));
+        let text = format!("volume {name} on {host} belongs to {service}.{slot}");
+        let hint = format!("remove the service, or abandon the data first: {give_up}");
+        return Err(Error::precondition(text)
+            .on(format!("volume {name}"))
+            .hint(hint));
     }
     let Some(record) = record else {
         return Ok(());
@@ -47,13 +46,10 @@ pub(super) fn check_removable(world: &World, node: &Node, asked: &mut RemoveVolu
         node: node.id().to_owned(),
         when_unused: false,
     };
-    let request = WriteRequest {
-        verb: Some(Verb::ChangeVolume(ChangeVolume {
-            name: name.clone(),
-            action: Some(Action::Discard(discard)),
-        })),
-        ..WriteRequest::default()
-    };
+    let request = request_for(Verb::ChangeVolume(ChangeVolume {
+        name: name.clone(),
+        action: Some(Action::Discard(discard)),
+    }));
     execute(world, &request, now_ns(), Seed(0))?;
     asked.force |= record.copy_on(node.id()).is_some();
     Ok(())

@@ -24,7 +24,7 @@ pub struct Broker(Mutex<BTreeMap<u64, Arc<Subscription>>>);
 impl Broker {
     /// Makes every log subscription check its state again, because a session began or ended.
     pub fn refresh_all(&self) {
-        for subscription in self.lock().values() {
+        for subscription in self.0.lock().values() {
             subscription.changed.notify_one();
         }
     }
@@ -34,7 +34,7 @@ impl Broker {
         if services.is_empty() {
             return;
         }
-        for subscription in self.lock().values() {
+        for subscription in self.0.lock().values() {
             let service_id = subscription.target.service_id();
             // Includes subscriptions by task or labels, because this change may have placed the
             // task or given the service its labels.
@@ -47,11 +47,7 @@ impl Broker {
     /// Returns the subscription that a node's request belongs to. Its id is `term.serial.part`.
     pub fn find(&self, part: &str) -> Option<Arc<Subscription>> {
         let serial = part.split('.').nth(1)?.parse().ok()?;
-        self.lock().get(&serial).cloned()
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<u64, Arc<Subscription>>> {
-        self.0.lock()
+        self.0.lock().get(&serial).cloned()
     }
 }
 
@@ -60,25 +56,23 @@ pub(super) fn subscribe(
     reign: &Arc<LeadershipTerm>,
     request: LogsRequest,
 ) -> Result<mpsc::Receiver<Result<LogsResponse>>> {
-    let target = LogTarget::resolve(&reign.shared.follow.world(), &request)?;
+    let target = LogTarget::resolve(&reign.world(), &request)?;
     let (out, responses) = mpsc::channel(WAITING_MAX);
     let serial = reign.shared.next_serial();
     let subscription = Arc::new(Subscription::new(reign.term, serial, request, target, out));
     {
-        let mut subscriptions = reign.logs.lock();
+        let mut subscriptions = reign.logs.0.lock();
         if subscriptions.len() >= SUBSCRIPTIONS_MAX {
-            return Err(Error::new(
-                Code::Exhausted,
-                format!("{SUBSCRIPTIONS_MAX} log streams are already open"),
-            )
-            .hint("close one of them and try again"));
+            let message = format!("{SUBSCRIPTIONS_MAX} log streams are already open");
+            let error = Error::new(Code::Exhausted, message);
+            return Err(error.hint("close one of them and try again"));
         }
         subscriptions.insert(serial, subscription.clone());
     }
     let reign = reign.clone();
     tokio::spawn(async move {
         subscription::drive(&reign, &subscription).await;
-        reign.logs.lock().remove(&serial);
+        reign.logs.0.lock().remove(&serial);
     });
     Ok(responses)
 }

@@ -41,10 +41,8 @@ impl LogTarget {
     /// Resolves the request's reference, which is a full id, maybe with the name of a companion.
     fn resolve(world: &World, request: &LogsRequest) -> Result<Self> {
         if !request.stdout && !request.stderr {
-            return Err(
-                Error::invalid("stdout", "neither stdout nor stderr was requested")
-                    .hint("request at least one of them"),
-            );
+            let error = Error::invalid("stdout", "neither stdout nor stderr was requested");
+            return Err(error.hint("request at least one of them"));
         }
         if !request.labels.is_empty() {
             return Ok(Self::Labels(request.labels.clone()));

@@ -24,14 +24,10 @@ pub async fn publish(
     node_id: &str,
     mut inbound: Streaming<LogsPublished>,
 ) -> Result<(), Status> {
-    let first = tokio::time::timeout(FIRST_TIMEOUT, inbound.message());
-    let Some(mut message) = first.await.map_err(|_| {
-        Status::from(Error::invalid(
-            "subscription_id",
-            format!("no initial message within {FIRST_TIMEOUT:?}"),
-        ))
-    })??
-    else {
+    let first = tokio::time::timeout(FIRST_TIMEOUT, inbound.message()).await;
+    let late = format!("no initial message within {FIRST_TIMEOUT:?}");
+    let first = first.map_err(|_| Error::invalid("subscription_id", late))?;
+    let Some(mut message) = first? else {
         return Ok(());
     };
     let part = message.subscription_id.clone();
@@ -86,7 +82,7 @@ async fn relay_message(
         subscription.tracker().record_problem(part, &message.error);
         subscription.changed.notify_one();
     }
-    let world = reign.shared.follow.world();
+    let world = reign.world();
     let read = subscription.relay(&world, part, message.lines).await;
     !read || message.end || !subscription.tracker().is_active(part)
 }
@@ -100,10 +96,8 @@ async fn next_message(
     let message = if follow {
         inbound.message().await
     } else {
-        match tokio::time::timeout(SILENCE_MAX, inbound.message()).await {
-            Ok(message) => message,
-            Err(_) => return Err(format!("it sent nothing for {SILENCE_MAX:?}")),
-        }
+        let message = tokio::time::timeout(SILENCE_MAX, inbound.message()).await;
+        message.map_err(|_| format!("it sent nothing for {SILENCE_MAX:?}"))?
     };
     Ok(message.unwrap_or_default())
 }

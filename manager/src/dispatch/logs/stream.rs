@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, Stream};
+use futures_util::{StreamExt, TryStreamExt};
 use skep_proto::v1::control_client::ControlClient;
 use skep_proto::v1::{LogsRequest, LogsResponse, logs_response};
 use skep_proto::{Error, Result};
@@ -87,9 +87,7 @@ impl Dispatcher {
             .logs(forwarded_request(request.clone()))
             .await?
             .into_inner();
-        Ok(responses
-            .map(|response| response.map_err(Error::from))
-            .boxed())
+        Ok(responses.map_err(Error::from).boxed())
     }
 }
 
@@ -111,11 +109,10 @@ struct Reader {
 
 impl Reader {
     async fn run(mut self, mut source: Source, out: &mpsc::Sender<Result<LogsResponse>>) {
-        loop {
-            let Some(response) = source.next().await else {
-                return;
-            };
-            let last = match response {
+        // A manager that forwarded the call here finds the next leader itself.
+        let resumes = self.resume.request.follow && !self.forwarded;
+        while let Some(response) = source.next().await {
+            let next = match response {
                 Ok(response) => {
                     if let Some(response) = self.resume.drop_duplicates(response)
                         && out.send(Ok(response)).await.is_err()
@@ -124,29 +121,25 @@ impl Reader {
                     }
                     continue;
                 }
-                // A manager that forwarded the call here finds the next leader itself.
-                Err(error)
-                    if error.is_retryable() && self.resume.is_following() && !self.forwarded =>
-                {
+                Err(error) if error.is_retryable() && resumes => {
                     let request = self.resume.request();
-                    match self.dispatcher.find_source(&request, false).await {
-                        Ok(next) => {
-                            source = next;
-                            continue;
-                        }
-                        Err(error) => error,
-                    }
+                    self.dispatcher.find_source(&request, false).await
                 }
-                Err(error) => error,
+                Err(error) => Err(error),
             };
-            let _ = out.send(Err(last)).await;
-            return;
+            match next {
+                Ok(next) => source = next,
+                Err(error) => {
+                    let _ = out.send(Err(error)).await;
+                    return;
+                }
+            }
         }
     }
 }
 
 /// Positions in the tasks' logs, from which the next leader's stream resumes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct ResumeState {
     request: LogsRequest,
     relayed: BTreeMap<String, i64>,
@@ -161,15 +154,9 @@ impl ResumeState {
     fn new(request: LogsRequest) -> Self {
         Self {
             request,
-            relayed: BTreeMap::new(),
-            introduced: BTreeSet::new(),
-            before: BTreeMap::new(),
             tasks_max: TASKS_MAX,
+            ..Self::default()
         }
-    }
-
-    fn is_following(&self) -> bool {
-        self.request.follow
     }
 
     /// Returns the log request for the next leader.
@@ -188,9 +175,8 @@ impl ResumeState {
         match response.item.as_mut()? {
             logs_response::Item::Batch(batch) => {
                 batch.lines.retain(|line| {
-                    self.before
-                        .get(&line.task_id)
-                        .is_none_or(|seen| line.at_ns > *seen)
+                    let seen = self.before.get(&line.task_id);
+                    seen.is_none_or(|seen| line.at_ns > *seen)
                 });
                 for line in &batch.lines {
                     match self.relayed.get_mut(&line.task_id) {

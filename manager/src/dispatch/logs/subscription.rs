@@ -8,23 +8,20 @@ use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::objects::Identified;
 use skep_proto::turns::MergeOrder;
-use skep_proto::v1::{
-    LogBatch, LogGap, LogLine, LogSource, LogsRequest, LogsResponse, logs_response,
-};
+use skep_proto::v1::logs_response::Item;
+use skep_proto::v1::{LogBatch, LogGap, LogLine, LogSource, LogsRequest, LogsResponse};
 use skep_proto::{Error, Result};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::LogTarget;
 use super::tracker::{RequestTracker, RequestedTask, StreamOutcome};
-use crate::dispatch::leadership_term::LeadershipTerm;
+use crate::dispatch::leadership_term::{LAST_WORDS_TIMEOUT, LeadershipTerm};
 
 /// Longest interval between two checks of a log subscription when nothing happens.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long followed log lines wait for older ones of other nodes, which send in batches.
 const ORDER_WAIT: Duration = Duration::from_millis(200);
-/// Timeout for sending the reason when a subscription ends.
-const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct Subscription {
@@ -37,7 +34,7 @@ pub struct Subscription {
     /// Cancelled when the reader of the logs is gone.
     pub done: CancellationToken,
     out: mpsc::Sender<Result<LogsResponse>>,
-    book: Mutex<RequestTracker>,
+    tracker: Mutex<RequestTracker>,
     /// Orders the lines of all nodes by time.
     turns: MergeOrder,
 }
@@ -58,12 +55,12 @@ impl Subscription {
             changed: Notify::new(),
             done: CancellationToken::new(),
             out,
-            book: Mutex::new(RequestTracker::new(format!("{term}.{serial}"), request)),
+            tracker: Mutex::new(RequestTracker::new(format!("{term}.{serial}"), request)),
         }
     }
 
     pub fn tracker(&self) -> MutexGuard<'_, RequestTracker> {
-        self.book.lock()
+        self.tracker.lock()
     }
 
     /// Relays a node's lines, once no other node has older ones and the reader has room. Returns
@@ -91,14 +88,11 @@ impl Subscription {
         }
         for task_id in newest.keys() {
             let is_new = self.tracker().mark_source_sent(task_id);
-            if is_new && !self.send_source(world, task_id).await {
+            if is_new && !self.send(Item::Source(log_source(world, task_id))).await {
                 return false;
             }
         }
-        if !self
-            .send(logs_response::Item::Batch(LogBatch { lines }))
-            .await
-        {
+        if !self.send(Item::Batch(LogBatch { lines })).await {
             return false;
         }
         // Lines count as relayed only now, because they are requested again if the stream breaks
@@ -107,12 +101,7 @@ impl Subscription {
         true
     }
 
-    async fn send_source(&self, world: &World, task_id: &str) -> bool {
-        let source = log_source(world, task_id);
-        self.send(logs_response::Item::Source(source)).await
-    }
-
-    async fn send(&self, item: logs_response::Item) -> bool {
+    async fn send(&self, item: Item) -> bool {
         let response = LogsResponse { item: Some(item) };
         self.out.send(Ok(response)).await.is_ok()
     }
@@ -160,8 +149,8 @@ pub(super) async fn drive(reign: &LeadershipTerm, subscription: &Subscription) {
 
 async fn reconcile_requests(reign: &LeadershipTerm, subscription: &Subscription) {
     loop {
-        let now_ns = reign.shared.clock.now_ns();
-        let world = reign.shared.follow.world();
+        let now_ns = reign.now_ns();
+        let world = reign.world();
         let tasks = subscription.target.tasks(&world);
         let wanted: Vec<RequestedTask> = tasks
             .iter()
@@ -191,12 +180,8 @@ async fn reconcile_requests(reign: &LeadershipTerm, subscription: &Subscription)
         }
         for (node_id, serial, ask) in next.ask {
             let part = ask.id.clone();
-            let told = reign
-                .roster
-                .session(&node_id)
-                .filter(|session| session.serial == serial)
-                .is_some_and(|session| session.mailbox.subscribe(ask));
-            if !told {
+            let session = reign.roster.session(&node_id);
+            if !session.is_some_and(|s| s.serial == serial && s.mailbox.subscribe(ask)) {
                 let outcome =
                     StreamOutcome::Missing("the log request could not be sent to it".to_owned());
                 subscription.tracker().mark_ended(&part, outcome, now_ns);
@@ -210,7 +195,7 @@ async fn reconcile_requests(reign: &LeadershipTerm, subscription: &Subscription)
                 hostname,
                 reason,
             };
-            if !subscription.send(logs_response::Item::Gap(gap)).await {
+            if !subscription.send(Item::Gap(gap)).await {
                 return;
             }
         }
@@ -269,7 +254,7 @@ mod tests {
         drop(subscription);
         let mut batches: Vec<Vec<i64>> = Vec::new();
         while let Some(response) = responses.recv().await {
-            if let Some(logs_response::Item::Batch(batch)) = response.unwrap().item {
+            if let Some(Item::Batch(batch)) = response.unwrap().item {
                 batches.push(batch.lines.iter().map(|line| line.at_ns).collect());
             }
         }

@@ -104,7 +104,7 @@ pub struct NextActions {
 }
 
 /// State of one log subscription: its requests to nodes, relay positions and missing nodes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RequestTracker {
     prefix: String,
     request: LogsRequest,
@@ -124,12 +124,7 @@ impl RequestTracker {
         Self {
             prefix,
             request,
-            parts: BTreeMap::new(),
-            next_part: 0,
-            relayed: BTreeMap::new(),
-            introduced: BTreeSet::new(),
-            missing: BTreeMap::new(),
-            attempts: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -156,17 +151,12 @@ impl RequestTracker {
                 next.gaps.push((node_id.clone(), reason.clone()));
             }
         }
-        next.at_ns = self
-            .parts
-            .values()
-            .filter_map(|part| match part.state {
-                RequestState::Asked(at) => Some(at.saturating_add(ANSWER_TIMEOUT_NS)),
-                RequestState::Broken(at) if now_ns < at.saturating_add(AGAIN_NS) => {
-                    Some(at.saturating_add(AGAIN_NS))
-                }
-                _ => None,
-            })
-            .min();
+        let check_at = |part: &NodeRequest| match part.state {
+            RequestState::Asked(at) => Some(at.saturating_add(ANSWER_TIMEOUT_NS)),
+            RequestState::Broken(at) => Some(at.saturating_add(AGAIN_NS)).filter(|at| now_ns < *at),
+            _ => None,
+        };
+        next.at_ns = self.parts.values().filter_map(check_at).min();
         let comes = |part: &NodeRequest| part.is_active() || part.awaits_retry(&session_of, now_ns);
         next.idle = !self.parts.values().any(comes);
         next
@@ -214,11 +204,8 @@ impl RequestTracker {
             return Vec::new();
         };
         let fresh = |line: &LogLine| {
-            part.tasks.contains(&line.task_id)
-                && part
-                    .resume
-                    .get(&line.task_id)
-                    .is_none_or(|seen| line.at_ns > *seen)
+            let seen = part.resume.get(&line.task_id);
+            part.tasks.contains(&line.task_id) && seen.is_none_or(|seen| line.at_ns > *seen)
         };
         lines.into_iter().filter(fresh).collect()
     }
@@ -315,10 +302,8 @@ impl RequestTracker {
         let mut by_node: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for wanted in wanted {
             if !covered.contains(wanted.task_id.as_str()) {
-                by_node
-                    .entry(wanted.node_id.clone())
-                    .or_default()
-                    .push(wanted.task_id.clone());
+                let on_node = by_node.entry(wanted.node_id.clone()).or_default();
+                on_node.push(wanted.task_id.clone());
             }
         }
         by_node

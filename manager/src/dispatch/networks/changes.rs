@@ -62,11 +62,8 @@ impl Changes {
         }
         let seen = |task: &Task| {
             let answers = accepts_connections(task);
-            (
-                task.held_addresses().to_vec(),
-                answers,
-                task.template_version,
-            )
+            let addresses = task.held_addresses().to_vec();
+            (addresses, answers, task.template_version)
         };
         if before.map(seen) == after.map(seen) {
             return;

@@ -36,49 +36,38 @@ struct Subscribers {
 impl NetworkSubscriptions {
     /// Subscribes the node to changes of these networks.
     pub fn add<'a>(&self, node_id: &str, networks: impl IntoIterator<Item = &'a String>) {
-        self.with_lock(|wanted| {
-            for id in networks {
-                let nodes = wanted.networks.entry(id.clone()).or_default();
-                nodes.insert(node_id.to_owned());
-            }
-        });
+        let mut wanted = self.0.lock();
+        for id in networks {
+            let nodes = wanted.networks.entry(id.clone()).or_default();
+            nodes.insert(node_id.to_owned());
+        }
     }
 
     /// Unsubscribes the node from a network on which it has no tasks left.
     pub fn drop_network(&self, node_id: &str, network: &str) {
-        self.with_lock(|wanted| {
-            if let Some(nodes) = wanted.networks.get_mut(network) {
-                nodes.remove(node_id);
-                if nodes.is_empty() {
-                    wanted.networks.remove(network);
-                }
+        let mut wanted = self.0.lock();
+        if let Some(nodes) = wanted.networks.get_mut(network) {
+            nodes.remove(node_id);
+            if nodes.is_empty() {
+                wanted.networks.remove(network);
             }
-        });
+        }
     }
 
     /// Subscribes the node to changes of all other hosts.
     pub fn add_peers(&self, node_id: &str) {
-        self.with_lock(|wanted| wanted.peers.insert(node_id.to_owned()));
+        self.0.lock().peers.insert(node_id.to_owned());
     }
 
     /// Returns the nodes affected by the changes, except for changes that affect every node.
     pub fn affected_nodes(&self, changes: &Changes) -> BTreeSet<String> {
-        self.with_lock(|wanted| {
-            let ids = changes.networks();
-            let mut nodes: BTreeSet<String> = ids
-                .filter_map(|id| wanted.networks.get(id))
-                .flatten()
-                .cloned()
-                .collect();
-            nodes.extend(changes.attached.iter().cloned());
-            if !changes.peers.is_empty() {
-                nodes.extend(wanted.peers.iter().chain(&changes.peers).cloned());
-            }
-            nodes
-        })
-    }
-
-    fn with_lock<T>(&self, with: impl FnOnce(&mut Subscribers) -> T) -> T {
-        with(&mut self.0.lock())
+        let wanted = self.0.lock();
+        let subscribed = changes.networks().filter_map(|id| wanted.networks.get(id));
+        let mut nodes: BTreeSet<String> = subscribed.flatten().cloned().collect();
+        nodes.extend(changes.attached.iter().cloned());
+        if !changes.peers.is_empty() {
+            nodes.extend(wanted.peers.iter().chain(&changes.peers).cloned());
+        }
+        nodes
     }
 }

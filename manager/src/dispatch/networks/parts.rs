@@ -109,32 +109,23 @@ impl PartCache {
     }
 
     fn entry(&self, part: &TablePart) -> Arc<CachedEncoding> {
-        self.with_known(|known| {
-            let encoded = known.get(part).and_then(Weak::upgrade);
-            encoded.unwrap_or_else(|| {
-                let encoded = Arc::default();
-                known.insert(part.clone(), Arc::downgrade(&encoded));
-                encoded
-            })
+        let mut known = self.known.lock();
+        let encoded = known.get(part).and_then(Weak::upgrade);
+        encoded.unwrap_or_else(|| {
+            let encoded = Arc::default();
+            known.insert(part.clone(), Arc::downgrade(&encoded));
+            encoded
         })
     }
 
     /// Forgets the parts that no session waits for.
     fn forget(&self, parts: &[TablePart]) {
-        self.with_known(|known| {
-            for part in parts {
-                if known.get(part).is_some_and(|e| e.strong_count() == 0) {
-                    known.remove(part);
-                }
+        let mut known = self.known.lock();
+        for part in parts {
+            if known.get(part).is_some_and(|e| e.strong_count() == 0) {
+                known.remove(part);
             }
-        });
-    }
-
-    fn with_known<T>(
-        &self,
-        with: impl FnOnce(&mut BTreeMap<TablePart, Weak<CachedEncoding>>) -> T,
-    ) -> T {
-        with(&mut self.known.lock())
+        }
     }
 }
 
@@ -213,7 +204,7 @@ mod tests {
         let all = join_all((0..9).map(|_| take(&world, version))).await;
         assert!(all.iter().all(|bytes| *bytes == all[0]));
         assert_eq!(encoded.load(SeqCst), 1);
-        assert!(parts.with_known(|known| known.is_empty()));
+        assert!(parts.known.lock().is_empty());
 
         let _waits = parts.entry(&TablePart::Peers);
         let old = take(&world, version).await;

@@ -52,10 +52,8 @@ pub fn needed_networks<'a>(
         ids.extend(task.held_addresses().iter().map(|a| a.network_id.as_str()));
     }
     let through = ingress.is_some_and(|id| ids.contains(id));
-    let containers = world
-        .node(node_id)
-        .into_iter()
-        .flat_map(|n| attached::containers_on(n));
+    let node = world.node(node_id).into_iter();
+    let containers = node.flat_map(|n| attached::containers_on(n));
     let on = containers.map(|container| container.network_id.as_str());
     ids.extend(on.filter(|id| world.network(id).is_some()));
     ids.extend(ingress);
@@ -84,9 +82,8 @@ pub fn full_tables(world: &World, node_id: &str, told: &mut SentEntries) -> Tabl
     if peers {
         shared.push(TablePart::Peers);
     } else {
-        tables
-            .peers
-            .extend(world.node(node_id).and_then(|n| peer_entry(n)));
+        let own = world.node(node_id).and_then(|n| peer_entry(n));
+        tables.peers.extend(own);
     }
     Tables {
         own: tables,
@@ -224,6 +221,7 @@ fn host_network(world: &World, node_id: &str, network: &Network) -> HostNetwork 
     let spec = network.spec.clone().unwrap_or_default();
     let number = world.node(node_id).map_or(0, |node| node.number);
     let parts = attached::node_ranges(network, number);
+    let mtu = spec.options.get(MTU).and_then(|mtu| mtu.parse().ok());
     HostNetwork {
         encrypted: is_encrypted(&spec),
         id: network.id().to_owned(),
@@ -232,11 +230,7 @@ fn host_network(world: &World, node_id: &str, network: &Network) -> HostNetwork 
         internal: spec.internal,
         attachable: spec.attachable,
         ingress: spec.ingress,
-        mtu: spec
-            .options
-            .get(MTU)
-            .and_then(|mtu| mtu.parse().ok())
-            .unwrap_or_default(),
+        mtu: mtu.unwrap_or_default(),
         containers: parts.iter().map(ToString::to_string).collect(),
     }
 }
@@ -253,23 +247,14 @@ fn service_backends(
     }
     let service = world.service(service_id);
     let through = world.ingress().is_some_and(|n| n.id() == network_id);
-    let on_it = |task: &&Arc<Task>| {
-        task.held_addresses()
-            .iter()
-            .any(|a| a.network_id == *network_id)
-    };
-    let own = service.and_then(|s| {
-        s.virtual_addresses
-            .iter()
-            .find(|a| a.network_id == *network_id)
-    });
+    let on_it = |task: &&Arc<Task>| address_on(task.held_addresses(), network_id).is_some();
+    let own = service.and_then(|s| address_on(&s.virtual_addresses, network_id));
     let any = world.tasks_of_service(service_id).find(on_it);
     if own.is_none() && any.is_none() {
         return None;
     }
-    let name = service
-        .map(|s| s.name())
-        .or(any.map(|t| t.service_name.as_str()));
+    let recorded_name = any.map(|task| task.service_name.as_str());
+    let name = service.map(|s| s.name()).or(recorded_name);
     let spec = service.and_then(|s| s.spec.as_ref());
     let spread = spec.and_then(|s| s.endpoint.as_ref());
     let mut backends = Backends {
@@ -352,19 +337,16 @@ fn endpoint(
     (network_id, through): (&str, bool),
     ports: Option<&[PortConfig]>,
 ) -> Option<Endpoint> {
-    let address = task
-        .held_addresses()
-        .iter()
-        .find(|a| a.network_id == network_id)?;
+    let address = address_on(task.held_addresses(), network_id)?;
     let node = world.node(&task.node_id);
     let template = service.and_then(|s| s.template(task.template_version));
-    let attachments = template
-        .iter()
-        .filter_map(|t| t.task.as_ref())
-        .flat_map(|t| &t.networks);
+    let spec = template.and_then(|t| t.task.as_ref());
+    let attachments = spec.into_iter().flat_map(|spec| &spec.networks);
     let aliases = attachments
         .filter(|a| a.network == network_id)
         .flat_map(|a| &a.aliases);
+    let node_addr = node.and_then(|n| host_addr(n)).unwrap_or_default();
+    let node_addrs = node.filter(|_| through).map(|n| own_addrs(n).to_vec());
     let lost = node.is_none_or(|n| n.state() == NodeState::Down);
     let is_closed = service.is_some_and(|service| is_closing(service));
     Some(Endpoint {
@@ -372,18 +354,16 @@ fn endpoint(
         name: task.short_name(),
         addrs: reachable_addrs(address, node.is_some_and(|n| supports_ipv6(n))),
         node_id: task.node_id.clone(),
-        node_addr: node
-            .and_then(|n| host_addr(n))
-            .unwrap_or_default()
-            .to_owned(),
+        node_addr: node_addr.to_owned(),
         aliases: aliases.cloned().collect(),
         ready: accepts_connections(task) && !lost && !is_closed && ports.is_some(),
         ports: ports.unwrap_or_default().to_vec(),
-        node_addrs: node
-            .filter(|_| through)
-            .map(|n| own_addrs(n).to_vec())
-            .unwrap_or_default(),
+        node_addrs: node_addrs.unwrap_or_default(),
     })
+}
+
+fn address_on<'a>(all: &'a [NetworkAddress], network_id: &str) -> Option<&'a NetworkAddress> {
+    all.iter().find(|address| address.network_id == network_id)
 }
 
 /// Returns a task's addresses, without IPv6 ones if its host has no IPv6.

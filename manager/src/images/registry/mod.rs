@@ -118,25 +118,17 @@ impl RegistryClient {
                 request = request.header(AUTHORIZATION, value);
             }
             let (status, headers, _) = self.send(&uri, request, Bytes::new()).await?;
-            let text = |name| {
-                headers
-                    .get(name)
-                    .and_then(|v: &HeaderValue| v.to_str().ok())
-            };
+            let text = |name: &str| headers.get(name).and_then(|v| v.to_str().ok());
             match status {
                 StatusCode::OK => {
                     let digest = text("docker-content-digest").filter(|d| d.starts_with("sha256:"));
-                    return digest
-                        .map(str::to_owned)
-                        .ok_or_else(|| odd("returned no digest"));
+                    return Ok(digest.ok_or_else(|| odd("returned no digest"))?.to_owned());
                 }
                 StatusCode::UNAUTHORIZED if authorization.is_none() => {
                     let challenge = text(WWW_AUTHENTICATE.as_str()).unwrap_or_default();
                     let own = credentials.clone().unwrap_or_default();
-                    authorization = Some(
-                        self.authorization_header(challenge, &repository, &own)
-                            .await?,
-                    );
+                    let header = self.authorization_header(challenge, &repository, &own);
+                    authorization = Some(header.await?);
                 }
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                     return Err(LookupError::Denied(format!("denied access ({status})")));
@@ -211,15 +203,11 @@ impl RegistryClient {
             return Err(rate_limit_error(&headers));
         }
         if !status.is_success() {
-            return Err(LookupError::Denied(format!(
-                "refused to issue a token ({status})"
-            )));
+            return Err(denied(&format!("refused to issue a token ({status})")));
         }
         let token: Token = serde_json::from_slice(&body).unwrap_or_default();
-        match [token.token, token.access_token]
-            .into_iter()
-            .find(|t| !t.is_empty())
-        {
+        let tokens = [token.token, token.access_token];
+        match tokens.iter().find(|token| !token.is_empty()) {
             Some(token) => header_value(format!("Bearer {token}")),
             None => Err(denied("returned no token")),
         }
