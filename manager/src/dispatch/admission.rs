@@ -1,4 +1,4 @@
-//! Limits concurrent session handshakes. Admitted sessions proceed in order; when the gate is full,
+//! Limits concurrent session handshakes. Admitted sessions proceed in order; at the limit,
 //! a worker is told when to retry. That is cheap for both sides, because its connection stays open.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -64,13 +64,13 @@ impl DuplicateHost {
 
 /// Checks that the sender of `hello`, at `addr`, may replace the node's session.
 pub(super) async fn check_claim(
-    reign: &LeadershipTerm,
+    term: &LeadershipTerm,
     (node_id, member): (&str, &NodeEntry),
     hello: &Hello,
     addr: &str,
 ) -> Result<(), Error> {
     if hello.duplicate {
-        record_duplicate(reign, node_id, member, addr);
+        record_duplicate(term, node_id, member, addr);
         return Err(duplicate_error(node_id));
     }
     for _ in 0..PROBES_MAX {
@@ -80,8 +80,8 @@ pub(super) async fn check_claim(
         };
         // The node is not silent while one of its processes waits here.
         let timeout_ns = u64::try_from(PROBE_TIMEOUT.as_nanos()).unwrap_or(u64::MAX);
-        member.extend_grace(reign.now_ns().saturating_add(timeout_ns));
-        let probe = holder.probe(reign.shared.next_serial());
+        member.extend_grace(term.now_ns().saturating_add(timeout_ns));
+        let probe = holder.probe(term.shared.next_serial());
         match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
             Ok(true) => return Err(duplicate_error(node_id)),
             Ok(false) => {}
@@ -101,8 +101,8 @@ fn is_rival(holder: &Session, claim: SessionClaim, addr: &str) -> bool {
 }
 
 /// Records the call of a refused host. Of several, the first is reported.
-fn record_duplicate(reign: &LeadershipTerm, node_id: &str, member: &NodeEntry, addr: &str) {
-    let seen_ns = reign.now_ns();
+fn record_duplicate(term: &LeadershipTerm, node_id: &str, member: &NodeEntry, addr: &str) {
+    let seen_ns = term.now_ns();
     let mut duplicate = member.duplicate.lock();
     match duplicate.as_mut().filter(|known| known.is_recent(seen_ns)) {
         Some(known) if known.addr == addr => known.seen_ns = seen_ns,
@@ -116,7 +116,7 @@ fn record_duplicate(reign: &LeadershipTerm, node_id: &str, member: &NodeEntry, a
             );
             let addr = addr.to_owned();
             *duplicate = Some(DuplicateHost { addr, seen_ns });
-            reign.stirred.notify_one();
+            term.stirred.notify_one();
         }
     }
 }

@@ -16,16 +16,16 @@ use crate::metrics::Store;
 
 /// Counts of all hosts, for one pass over the services.
 pub(super) struct ConnectionCounts<'a> {
-    reign: &'a LeadershipTerm,
+    term: &'a LeadershipTerm,
     world: &'a World,
     /// The host with the oldest count, once it was looked for.
     oldest: Option<(u64, &'a Arc<Node>)>,
 }
 
 impl<'a> ConnectionCounts<'a> {
-    pub fn new(reign: &'a LeadershipTerm, world: &'a World) -> Self {
+    pub fn new(term: &'a LeadershipTerm, world: &'a World) -> Self {
         Self {
-            reign,
+            term,
             world,
             oldest: None,
         }
@@ -33,7 +33,7 @@ impl<'a> ConnectionCounts<'a> {
 
     /// Returns the evidence on a service, and the host whose count is the oldest.
     pub fn idle_evidence(&mut self, service: &Service) -> (ConnectionEvidence, Option<&'a Node>) {
-        let loads = self.reign.loads.lock();
+        let loads = self.term.loads.lock();
         let world = self.world;
         let present = || world.nodes().filter(|node| node.state() != NodeState::Down);
         self.oldest = self.oldest.or_else(|| oldest_count(&loads, present()));

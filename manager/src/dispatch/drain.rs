@@ -86,13 +86,13 @@ impl LeadershipTerm {
             world.node(id).is_some_and(is_up) && report.is_none_or(|r| r.revision < version)
         };
         let hosts = hosts.iter().filter(is_behind).cloned().collect();
-        self.unlisting.begin(version, tasks, hosts);
+        self.drains.begin(version, tasks, hosts);
         self.on_tables_applied("", version);
     }
 
     /// Handles a host's confirmation that it has applied the network tables of `revision`.
     pub(super) fn on_tables_applied(&self, node_id: &str, revision: u64) {
-        for (task_id, node_id) in self.unlisting.confirm_revision(node_id, revision) {
+        for (task_id, node_id) in self.drains.confirm_revision(node_id, revision) {
             if let Some(session) = self.roster.session(&node_id) {
                 session.mailbox.notify_drained(task_id);
             }

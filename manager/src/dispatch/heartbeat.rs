@@ -19,70 +19,70 @@ const SILENT_PERIODS: u32 = 60;
 
 /// Answers one node's heartbeats until either side closes the stream.
 pub(super) async fn run(
-    reign: Arc<LeadershipTerm>,
+    term: Arc<LeadershipTerm>,
     member: Arc<NodeEntry>,
     inbound: Streaming<Heartbeat>,
     replies: mpsc::Sender<Result<HeartbeatReply, Status>>,
 ) {
     let mut open = ConnectionGuard {
-        reign: &reign,
+        term: &term,
         member: &member,
         broken: false,
     };
     member.on_heartbeats_opened();
-    reign.roster.record_arrival(reign.now_ns());
+    term.roster.record_arrival(term.now_ns());
     let ending = tokio::select! {
         biased;
-        () = reign.token.cancelled() => CloseReason::NotLeader,
+        () = term.token.cancelled() => CloseReason::NotLeader,
         () = member.removed.cancelled() => CloseReason::Removed,
-        broken = respond_to_heartbeats(&reign, &member, inbound, &replies) => {
+        broken = respond_to_heartbeats(&term, &member, inbound, &replies) => {
             open.broken = broken;
             CloseReason::Gone
         }
     };
     drop(open);
-    if let Some(status) = ending.to_status(&reign.shared.leadership()) {
+    if let Some(status) = ending.to_status(&term.shared.leadership()) {
         let _ = tokio::time::timeout(LAST_WORDS_TIMEOUT, replies.send(Err(status))).await;
     }
 }
 
 /// Answers heartbeats. Returns whether the connection broke, rather than being closed.
 async fn respond_to_heartbeats(
-    reign: &LeadershipTerm,
+    term: &LeadershipTerm,
     member: &NodeEntry,
     mut inbound: Streaming<Heartbeat>,
     replies: &mpsc::Sender<Result<HeartbeatReply, Status>>,
 ) -> bool {
     loop {
-        let period = Duration::from_nanos(reign.period_ns());
+        let period = Duration::from_nanos(term.period_ns());
         let patience = period.saturating_mul(SILENT_PERIODS);
         let heartbeat = match tokio::time::timeout(patience, inbound.message()).await {
             Ok(Ok(Some(heartbeat))) => heartbeat,
             Ok(Ok(None)) => return false,
             Ok(Err(_)) | Err(_) => return true,
         };
-        member.touch(reign.now_ns());
+        member.touch(term.now_ns());
         let _ = replies.try_send(Ok(HeartbeatReply {
             sequence: heartbeat.sequence,
-            term: reign.term,
-            period_ns: i64::try_from(reign.period_ns()).unwrap_or(i64::MAX),
+            term: term.number,
+            period_ns: i64::try_from(term.period_ns()).unwrap_or(i64::MAX),
         }));
     }
 }
 
 /// Guard that records the end of a heartbeat connection on drop, whatever caused it.
 struct ConnectionGuard<'a> {
-    reign: &'a LeadershipTerm,
+    term: &'a LeadershipTerm,
     member: &'a NodeEntry,
     broken: bool,
 }
 
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
-        let now_ns = self.reign.now_ns();
+        let now_ns = self.term.now_ns();
         self.member.on_heartbeats_closed(self.broken, now_ns);
         if self.broken {
-            self.reign.stirred.notify_one();
+            self.term.stirred.notify_one();
         }
     }
 }

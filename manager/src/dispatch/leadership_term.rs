@@ -64,7 +64,8 @@ impl DispatcherState {
 
 /// State of one leadership term: sessions, liveness, log subscriptions.
 pub(super) struct LeadershipTerm {
-    pub term: u64,
+    /// Number of the Raft term.
+    pub number: u64,
     /// Version of the state when the term began, which includes all that earlier leaders sent.
     pub first_version: u64,
     /// Whether a node has reported a newer term.
@@ -83,15 +84,15 @@ pub(super) struct LeadershipTerm {
     /// Entries of the network tables that are the same for all hosts.
     pub parts: PartCache,
     /// Tasks being drained until all hosts have confirmed.
-    pub unlisting: DrainTracker,
+    pub drains: DrainTracker,
     /// Pending callbacks from nodes, which connect clients to containers.
     pub reaches: PendingCallbacks,
     /// Resource use of hosts and tasks.
     pub loads: Mutex<metrics::Store>,
     /// Services without a ready task for which hosts hold connections.
-    pub asked: WakeQueue,
+    pub wakes: WakeQueue,
     /// Limits concurrent session handshakes.
-    pub gate: HandshakeLimiter,
+    pub handshakes: HandshakeLimiter,
     period_ns: AtomicU64,
     writes: Semaphore,
 }
@@ -100,7 +101,7 @@ impl LeadershipTerm {
     fn begin(shared: &Arc<DispatcherState>, term: u64) -> Arc<Self> {
         let timing = shared.timing();
         Arc::new(Self {
-            term,
+            number: term,
             first_version: shared.follow.world().version(),
             is_outdated: AtomicBool::new(false),
             token: shared.shutdown.child_token(),
@@ -111,11 +112,11 @@ impl LeadershipTerm {
             logs: Broker::default(),
             interests: NetworkSubscriptions::default(),
             parts: PartCache::default(),
-            unlisting: DrainTracker::default(),
+            drains: DrainTracker::default(),
             reaches: PendingCallbacks::default(),
             loads: Mutex::default(),
-            asked: WakeQueue::default(),
-            gate: HandshakeLimiter::default(),
+            wakes: WakeQueue::default(),
+            handshakes: HandshakeLimiter::default(),
             period_ns: AtomicU64::new(timing.period_ns),
             writes: Semaphore::new(WRITES_MAX),
         })
@@ -172,7 +173,7 @@ impl LeadershipTerm {
         let request = WriteRequest {
             // The dispatcher's writes are idempotent, so no request id is needed.
             request_id: String::new(),
-            term: self.term,
+            term: self.number,
             verb: Some(verb),
             ..WriteRequest::default()
         };
@@ -207,17 +208,17 @@ pub(super) async fn run_while_leader(
             }
             continue;
         }
-        let reign = LeadershipTerm::begin(&shared, now.term);
+        let term = LeadershipTerm::begin(&shared, now.term);
         let mut tasks = JoinSet::new();
         // Subscribes to the feed before any session reads the state for a full set of assignments,
         // so that no change is missed.
         let feed = shared.follow.applied();
-        tasks.spawn(router::route(reign.clone(), feed));
-        tasks.spawn(presence::watch_nodes(reign.clone()));
-        tasks.spawn(presence::detect_stalls(reign.clone()));
-        tasks.spawn(scale::run_autoscaler(reign.clone()));
-        tasks.spawn(wake::process_wake_reports(reign.clone()));
-        current.send_replace(Some(reign.clone()));
+        tasks.spawn(router::route(term.clone(), feed));
+        tasks.spawn(presence::watch_nodes(term.clone()));
+        tasks.spawn(presence::detect_stalls(term.clone()));
+        tasks.spawn(scale::run_autoscaler(term.clone()));
+        tasks.spawn(wake::process_wake_reports(term.clone()));
+        current.send_replace(Some(term.clone()));
         let why = tokio::select! {
             () = shared.shutdown.cancelled() => "shutting down",
             () = wait_for_term_end(&mut leadership, now.term) => "this manager is no longer the leader",
@@ -225,7 +226,7 @@ pub(super) async fn run_while_leader(
         };
         tracing::info!(term = now.term, why, "dispatcher stopped");
         current.send_replace(None);
-        reign.token.cancel();
+        term.token.cancel();
         tasks.shutdown().await;
         if shared.shutdown.is_cancelled() {
             return;

@@ -60,7 +60,7 @@ impl Loads for Dispatcher {
 impl Dispatcher {
     async fn query_load(&self, request: LoadRequest, forwarded: bool) -> Result<LoadResponse> {
         let channel = match self.leader(forwarded).await? {
-            LeaderLocation::Us(reign) => return reign.read_loads(&request),
+            LeaderLocation::Us(term) => return term.read_loads(&request),
             LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);

@@ -21,7 +21,7 @@ struct CachedMembers {
     /// in memory.
     cluster: Option<Arc<Cluster>>,
     removed: Arc<BTreeSet<String>>,
-    told: Arc<Managers>,
+    list: Arc<Managers>,
 }
 
 impl MemberCache {
@@ -37,11 +37,11 @@ impl MemberCache {
         });
         let managers: Vec<ManagerPeer> = managers.collect();
         let mut known = self.lock_current(world);
-        if known.told.managers != managers {
-            let removed = known.told.removed.clone();
-            known.told = Arc::new(Managers { managers, removed });
+        if known.list.managers != managers {
+            let removed = known.list.removed.clone();
+            known.list = Arc::new(Managers { managers, removed });
         }
-        known.told.clone()
+        known.list.clone()
     }
 
     /// Returns a function that says whether a node exists and its certificates are not revoked.
@@ -60,10 +60,10 @@ impl MemberCache {
         known.cluster = cluster.cloned();
         let removed = cluster.map_or(&[][..], |c| c.removed_nodes.as_slice());
         let ids = || removed.iter().map(|r| &r.node_id);
-        if !ids().eq(&known.told.removed) {
+        if !ids().eq(&known.list.removed) {
             known.removed = Arc::new(ids().cloned().collect());
-            known.told = Arc::new(Managers {
-                managers: known.told.managers.clone(),
+            known.list = Arc::new(Managers {
+                managers: known.list.managers.clone(),
                 removed: ids().cloned().collect(),
             });
         }

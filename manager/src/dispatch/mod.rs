@@ -63,7 +63,7 @@ pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone)]
 pub struct Dispatcher {
     shared: Arc<DispatcherState>,
-    reigns: watch::Receiver<Option<Arc<LeadershipTerm>>>,
+    terms: watch::Receiver<Option<Arc<LeadershipTerm>>>,
     credentials: Credentials,
 }
 
@@ -83,11 +83,11 @@ impl Dispatcher {
             shutdown,
             serial: 1_u64.into(),
         });
-        let (sender, reigns) = watch::channel(None);
+        let (sender, terms) = watch::channel(None);
         tokio::spawn(leadership_term::run_while_leader(shared.clone(), sender));
         Self {
             shared,
-            reigns,
+            terms,
             credentials,
         }
     }

@@ -26,7 +26,7 @@ impl Dispatcher {
     /// Asks the leader, because the hosts report to it.
     async fn query_network_status(&self, forwarded: bool) -> Result<CheckNetworksResponse> {
         let channel = match self.leader(forwarded).await? {
-            LeaderLocation::Us(reign) => return Ok(network_status(&reign)),
+            LeaderLocation::Us(term) => return Ok(network_status(&term)),
             LeaderLocation::Other(channel) => channel,
         };
         let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -37,18 +37,18 @@ impl Dispatcher {
 /// Session age after which a host should answer all other hosts' probes.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
-fn network_status(reign: &LeadershipTerm) -> CheckNetworksResponse {
-    let world = reign.world();
+fn network_status(term: &LeadershipTerm) -> CheckNetworksResponse {
+    let world = term.world();
     // Only hosts whose session is old enough should answer the others' probes.
     let settled = world.nodes().filter(|node| {
-        let session = reign.roster.session(node.id());
+        let session = term.roster.session(node.id());
         session.is_some_and(|session| session.began.elapsed() > SETTLED_AFTER)
     });
     let settled: BTreeMap<&str, &Node> = settled
         .filter_map(|node| Some((host_addr(node)?, node.as_ref())))
         .collect();
     let hosts = world.nodes().map(|node| {
-        let session = reign.roster.session(node.id());
+        let session = term.roster.session(node.id());
         let state = session.map(|session| session.network_state());
         let connected = state.is_some();
         let mut state = state.unwrap_or_default();

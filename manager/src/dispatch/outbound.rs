@@ -44,8 +44,8 @@ impl WorkerSession<'_> {
 
     async fn deliver(&self, version: u64) -> Result<Infallible, CloseReason> {
         let world = self.world_at_least(version).await?;
-        let timing = self.reign.timing();
-        let mut sent_managers = self.reign.members.manager_list(&world);
+        let timing = self.term.timing();
+        let mut sent_managers = self.term.members.manager_list(&world);
         let welcome = Message::Welcome(Welcome {
             heartbeat_period_ns: i64::try_from(timing.period_ns).unwrap_or(i64::MAX),
             heartbeat_grace_ns: i64::try_from(timing.grace_ns).unwrap_or(i64::MAX),
@@ -57,8 +57,8 @@ impl WorkerSession<'_> {
             self.session.mailbox.request_renewal(role);
         }
         let mut held = FileRefCounts::default();
-        let mut told = SentEntries::default();
-        let world = self.send_tables(world, &mut told).await?;
+        let mut sent = SentEntries::default();
+        let world = self.send_tables(world, &mut sent).await?;
         let mut revision = self.send_full(&world, &mut held).await?;
         loop {
             let due = self.session.mailbox.take().await;
@@ -79,7 +79,7 @@ impl WorkerSession<'_> {
                 .await?;
             }
             if due.managers {
-                let now = self.reign.members.manager_list(&world);
+                let now = self.term.members.manager_list(&world);
                 if !Arc::ptr_eq(&now, &sent_managers) && now != sent_managers {
                     let message = Message::Managers(Managers::default());
                     self.queue(message, Some(&now), Vec::new()).await?;
@@ -87,10 +87,10 @@ impl WorkerSession<'_> {
                 }
             }
             let world = if due.resync || due.tables {
-                self.send_tables(world, &mut told).await?
+                self.send_tables(world, &mut sent).await?
             } else {
                 let reached = due.version.max(revision);
-                self.send_table_changes(world, &due, reached, &mut told)
+                self.send_table_changes(world, &due, reached, &mut sent)
                     .await?
             };
             if due.resync {
@@ -209,7 +209,7 @@ impl WorkerSession<'_> {
     async fn world_at_least(&self, version: u64) -> Result<Arc<World>, CloseReason> {
         let caught_up = async {
             loop {
-                let world = self.reign.world();
+                let world = self.term.world();
                 if world.version() >= version {
                     return world;
                 }
@@ -233,7 +233,7 @@ impl WorkerSession<'_> {
         shared: Vec<Bytes>,
     ) -> Result<(), CloseReason> {
         let message = LeaderMessage {
-            term: self.reign.term,
+            term: self.term.number,
             message: Some(message),
         };
         let queued = QueuedMessage::new(message, managers.cloned(), shared);

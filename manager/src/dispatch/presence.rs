@@ -37,33 +37,33 @@ const PULSE: Duration = Duration::from_millis(200);
 const NODES_MAX: usize = 1_024;
 
 /// Watches all nodes until the leadership term ends.
-pub(super) async fn watch_nodes(reign: Arc<LeadershipTerm>) {
+pub(super) async fn watch_nodes(term: Arc<LeadershipTerm>) {
     let mut doubt = IsolationDetector::default();
     loop {
-        let timing = reign.timing();
-        let now_ns = reign.now_ns();
-        let floor_ns = reign.roster.stall_floor_ns(now_ns, timing.grace_ns);
+        let timing = term.timing();
+        let now_ns = term.now_ns();
+        let floor_ns = term.roster.stall_floor_ns(now_ns, timing.grace_ns);
         let began = Instant::now();
-        let (plan, next_ns) = evaluate_nodes(&reign, &mut doubt, timing, floor_ns, now_ns);
+        let (plan, next_ns) = evaluate_nodes(&term, &mut doubt, timing, floor_ns, now_ns);
         let rest = began.elapsed().saturating_mul(LOOK_PART);
-        let acted = plan.commit(&reign).await;
-        let now_ns = reign.now_ns();
+        let acted = plan.commit(&term).await;
+        let now_ns = term.now_ns();
         let pause = next_ns.map_or(PAUSE_MAX, |at| {
             Duration::from_nanos(at.saturating_sub(now_ns)).min(PAUSE_MAX)
         });
         let pause = if acted { pause.min(PAUSE_TOLD) } else { pause };
         tokio::select! {
             () = tokio::time::sleep(pause.max(PAUSE_MIN).max(rest)) => {}
-            () = reign.stirred.notified() => tokio::time::sleep(rest.max(GATHER)).await,
+            () = term.stirred.notified() => tokio::time::sleep(rest.max(GATHER)).await,
         }
     }
 }
 
 /// Records regularly that this process runs, so that a stall of it is detected.
-pub(super) async fn detect_stalls(reign: Arc<LeadershipTerm>) {
+pub(super) async fn detect_stalls(term: Arc<LeadershipTerm>) {
     loop {
-        let grace_ns = reign.timing().grace_ns;
-        reign.roster.stall_floor_ns(reign.now_ns(), grace_ns);
+        let grace_ns = term.timing().grace_ns;
+        term.roster.stall_floor_ns(term.now_ns(), grace_ns);
         tokio::time::sleep(PULSE).await;
     }
 }
@@ -81,21 +81,21 @@ struct StateChanges {
 }
 
 fn evaluate_nodes(
-    reign: &LeadershipTerm,
+    term: &LeadershipTerm,
     doubt: &mut IsolationDetector,
     timing: Timing,
     floor_ns: u64,
     now_ns: u64,
 ) -> (StateChanges, Option<u64>) {
-    let world = reign.world();
-    let is_member = reign.members.member_predicate(&world);
-    reign.roster.retain(&is_member);
+    let world = term.world();
+    let is_member = term.members.member_predicate(&world);
+    term.roster.retain(&is_member);
     let mut plan = StateChanges {
         grace: Duration::from_nanos(timing.grace_ns),
         ..StateChanges::default()
     };
     let mut next_ns: Option<u64> = None;
-    let entry = |node: &Node| reign.roster.get_or_insert(node.id(), now_ns);
+    let entry = |node: &Node| term.roster.get_or_insert(node.id(), now_ns);
     let mut vitals: Vec<(&Arc<Node>, VitalSigns)> = world
         .nodes()
         .filter(|node| is_member(node.id()))
@@ -106,7 +106,7 @@ fn evaluate_nodes(
         !vital.is_settled() && node.state() != NodeState::Down && !node.is_awaited()
     };
     let to_come = vitals.iter().filter(to_come).count();
-    let rush_ns = reign
+    let rush_ns = term
         .roster
         .reconnect_floor_ns((vitals.len(), to_come), now_ns);
     vitals.retain(|(node, vital)| !node.is_awaited() || vital.session);
@@ -152,7 +152,7 @@ fn evaluate_nodes(
 
 impl StateChanges {
     /// Commits the changes. Returns false if there was nothing to commit.
-    async fn commit(self, reign: &LeadershipTerm) -> bool {
+    async fn commit(self, term: &LeadershipTerm) -> bool {
         let silent = format!("no heartbeat for {:?}", self.grace);
         let sessionless = "it sends heartbeats but has not opened a session";
         let lists = [
@@ -166,17 +166,17 @@ impl StateChanges {
         for (node_ids, state, message) in lists {
             for chunk in node_ids.chunks(NODES_MAX) {
                 acted = true;
-                mark_lost(reign, chunk, state, message).await;
+                mark_lost(term, chunk, state, message).await;
             }
         }
         for chunk in self.seen.chunks(NODES_MAX) {
-            join_all(chunk.iter().map(|node_id| mark_ready(reign, node_id))).await;
+            join_all(chunk.iter().map(|node_id| mark_ready(term, node_id))).await;
         }
         acted
     }
 }
 
-async fn mark_lost(reign: &LeadershipTerm, node_ids: &[String], state: NodeState, message: &str) {
+async fn mark_lost(term: &LeadershipTerm, node_ids: &[String], state: NodeState, message: &str) {
     tracing::info!(?node_ids, ?state, message, "nodes lost");
     let verb = Verb::NodeLost(NodeLost {
         node_ids: node_ids.to_vec(),
@@ -184,7 +184,7 @@ async fn mark_lost(reign: &LeadershipTerm, node_ids: &[String], state: NodeState
         message: message.to_owned(),
         awaited: false,
     });
-    if let Err(error) = reign.write(verb, WRITE_TIMEOUT).await {
+    if let Err(error) = term.write(verb, WRITE_TIMEOUT).await {
         tracing::warn!(%error, ?state, "cannot mark nodes as lost");
         return;
     }
@@ -192,7 +192,7 @@ async fn mark_lost(reign: &LeadershipTerm, node_ids: &[String], state: NodeState
         // The node's tasks are being replaced, so it must open a new session and report what it
         // runs.
         for node_id in node_ids {
-            if let Some(session) = reign.roster.session(node_id) {
+            if let Some(session) = term.roster.session(node_id) {
                 session.end(CloseReason::Silent);
             }
         }
@@ -200,12 +200,12 @@ async fn mark_lost(reign: &LeadershipTerm, node_ids: &[String], state: NodeState
 }
 
 /// Commits that a node is ready, because it has a session and its heartbeats arrive.
-async fn mark_ready(reign: &LeadershipTerm, node_id: &str) {
-    let Some(session) = reign.roster.session(node_id) else {
+async fn mark_ready(term: &LeadershipTerm, node_id: &str) {
+    let Some(session) = term.roster.session(node_id) else {
         return;
     };
-    let verb = reign.node_ready_verb(node_id, &session, Vec::new());
-    if let Err(error) = reign.write(verb, WRITE_TIMEOUT).await {
+    let verb = term.node_ready_verb(node_id, &session, Vec::new());
+    if let Err(error) = term.write(verb, WRITE_TIMEOUT).await {
         tracing::warn!(%error, node_id, "cannot mark a node as ready again");
     }
 }

@@ -77,7 +77,7 @@ impl PendingCallbacks {
 
 /// Hands a node's callback to the client that waits for it. Returns the requests for the node.
 pub(super) async fn accept_callback(
-    reign: &LeadershipTerm,
+    term: &LeadershipTerm,
     node_id: &str,
     mut responses: Streaming<ReachResponse>,
 ) -> Result<mpsc::Receiver<ReachRequest>> {
@@ -86,7 +86,7 @@ pub(super) async fn accept_callback(
     let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_TIMEOUT, responses.message()).await else {
         return Err(nobody());
     };
-    let order = reign.reaches.take(&first.id, node_id).ok_or_else(nobody)?;
+    let order = term.reaches.take(&first.id, node_id).ok_or_else(nobody)?;
     let (to, requests) = mpsc::channel(WAITING_MAX);
     let first = first.item.map(|item| {
         Ok(ReachResponse {
@@ -104,7 +104,7 @@ pub(super) async fn accept_callback(
 impl Dispatcher {
     async fn try_connect(&self, reach: &Reach, forwarded: bool) -> Result<ContainerConnection> {
         let channel = match self.leader(forwarded).await? {
-            LeaderLocation::Us(reign) => return request_callback(&reign, reach).await,
+            LeaderLocation::Us(term) => return request_callback(&term, reach).await,
             LeaderLocation::Other(channel) => channel,
         };
         let (to, requests) = mpsc::channel(WAITING_MAX);
@@ -137,10 +137,10 @@ fn unknown_outcome_error(why: &str) -> Error {
 
 /// Tells the task's node to call back, and waits for the callback.
 async fn request_callback(
-    reign: &Arc<LeadershipTerm>,
+    term: &Arc<LeadershipTerm>,
     reach: &Reach,
 ) -> Result<ContainerConnection> {
-    let world = reign.world();
+    let world = term.world();
     let (node_id, what) = if reach.node.is_empty() {
         let (task_id, _) = companions::split(&reach.reference);
         let task = world
@@ -151,12 +151,12 @@ async fn request_callback(
         (&reach.node, "its volumes are there".to_owned())
     };
     let name = world.node(node_id).map_or("", |n| n.hostname());
-    let session = reign.roster.session(node_id).ok_or_else(|| {
+    let session = term.roster.session(node_id).ok_or_else(|| {
         let message = format!("node {name} is not connected to the leader, and {what}");
         Error::unavailable(message).hint("skep node ls shows its state")
     })?;
-    let id = format!("{}.{}", reign.term, reign.shared.next_serial());
-    let meets = reign.reaches.register(&id, node_id)?;
+    let id = format!("{}.{}", term.number, term.shared.next_serial());
+    let meets = term.reaches.register(&id, node_id)?;
     let is_queued = session.mailbox.request_connection(ReachOrder {
         id: id.clone(),
         task_id: reach.reference.clone(),
@@ -164,7 +164,7 @@ async fn request_callback(
     });
     let met = if is_queued {
         tokio::select! {
-            () = reign.token.cancelled() => Err(unknown_outcome_error("the leader changed")),
+            () = term.token.cancelled() => Err(unknown_outcome_error("the leader changed")),
             met = tokio::time::timeout(CALL_TIMEOUT, meets) => match met {
                 Ok(Ok(line)) => Ok(line),
                 Ok(Err(_)) | Err(_) => Err(Error::new(
@@ -178,7 +178,7 @@ async fn request_callback(
         let message = format!("node {name} is not reading from its connection");
         Err(Error::unavailable(message))
     };
-    reign.reaches.take(&id, node_id);
+    term.reaches.take(&id, node_id);
     met
 }
 

@@ -21,22 +21,22 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Marks a node that has seen a newer state as awaited, so that its tasks are treated as after a restore
 /// from a backup. Refuses its session if it would reject this leader's term.
 pub(super) async fn detect_rollback(
-    reign: &LeadershipTerm,
+    term: &LeadershipTerm,
     node_id: &str,
     hello: &Hello,
 ) -> Result<(), CloseReason> {
-    let world = reign.world();
-    if hello.term > reign.term {
+    let world = term.world();
+    if hello.term > term.number {
         if world.node(node_id).and_then(|node| newer_term(node)) != Some(hello.term) {
             // Fails on a leader that was deposed, which is the usual cause of a newer term.
-            let marked = mark_awaited(reign, node_id, format!("{NEWER_TERM}{}", hello.term));
+            let marked = mark_awaited(term, node_id, format!("{NEWER_TERM}{}", hello.term));
             marked.await.map_err(CloseReason::Refused)?;
         }
-        if !reign.is_outdated.swap(true, Ordering::Relaxed) {
+        if !term.is_outdated.swap(true, Ordering::Relaxed) {
             tracing::error!(
                 node_id,
                 seen = hello.term,
-                term = reign.term,
+                term = term.number,
                 "a node has seen a newer term: if this manager was restored from a disk or VM \
                  snapshot, `skep swarm init --force-new-cluster` continues from its state"
             );
@@ -44,17 +44,17 @@ pub(super) async fn detect_rollback(
         return Err(CloseReason::Denied(Error::precondition(format!(
             "the leader is in outdated term {}, but this node has seen term {}: `skep explain` on \
              a manager shows how to recover",
-            reign.term, hello.term
+            term.number, hello.term
         ))));
     }
-    let newest = if hello.term < reign.term {
-        reign.first_version
+    let newest = if hello.term < term.number {
+        term.first_version
     } else {
         world.version()
     };
     if hello.revision > newest {
         let message = "it has seen a newer state than the managers have";
-        let marked = mark_awaited(reign, node_id, message.to_owned());
+        let marked = mark_awaited(term, node_id, message.to_owned());
         marked.await.map_err(CloseReason::Refused)?;
         tracing::warn!(
             node_id,
@@ -67,12 +67,12 @@ pub(super) async fn detect_rollback(
     Ok(())
 }
 
-async fn mark_awaited(reign: &LeadershipTerm, node_id: &str, message: String) -> Result<()> {
+async fn mark_awaited(term: &LeadershipTerm, node_id: &str, message: String) -> Result<()> {
     let verb = Verb::NodeLost(NodeLost {
         node_ids: vec![node_id.to_owned()],
         state: NodeState::Unknown.into(),
         message,
         awaited: true,
     });
-    reign.write(verb, WRITE_TIMEOUT).await.map(|_| ())
+    term.write(verb, WRITE_TIMEOUT).await.map(|_| ())
 }

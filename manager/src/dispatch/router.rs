@@ -20,22 +20,22 @@ const ROUND_MAX: usize = 64;
 
 /// Follows the change feed until the leadership term ends. Waiting transactions are handled as one
 /// batch; workers are notified as soon as the feed is empty.
-pub(super) async fn route(reign: Arc<LeadershipTerm>, mut feed: broadcast::Receiver<Arc<Applied>>) {
+pub(super) async fn route(term: Arc<LeadershipTerm>, mut feed: broadcast::Receiver<Arc<Applied>>) {
     loop {
         let mut round = RoutingBatch::default();
         match feed.recv().await {
-            Ok(applied) => round.record_transaction(&reign.world(), &applied),
+            Ok(applied) => round.record_transaction(&term.world(), &applied),
             Err(RecvError::Lagged(missed)) => round.record_lag(missed),
             Err(RecvError::Closed) => return,
         }
         for _ in 1..ROUND_MAX {
             match feed.try_recv() {
-                Ok(applied) => round.record_transaction(&reign.world(), &applied),
+                Ok(applied) => round.record_transaction(&term.world(), &applied),
                 Err(TryRecvError::Lagged(missed)) => round.record_lag(missed),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }
         }
-        round.deliver(&reign);
+        round.deliver(&term);
     }
 }
 
@@ -161,17 +161,17 @@ impl RoutingBatch {
         on_node.insert(task.id().to_owned());
     }
 
-    fn deliver(self, reign: &LeadershipTerm) {
-        let world = reign.world();
+    fn deliver(self, term: &LeadershipTerm) {
+        let world = term.world();
         if self.all || self.removed {
-            reign.roster.retain(reign.members.member_predicate(&world));
+            term.roster.retain(term.members.member_predicate(&world));
         }
         if self.all || self.cluster {
-            reign.timing();
-            reign.stirred.notify_one();
+            term.timing();
+            term.stirred.notify_one();
         }
         if self.all || self.managers || self.removed || self.root {
-            for (node_id, session) in reign.roster.sessions() {
+            for (node_id, session) in term.roster.sessions() {
                 if self.all {
                     session.mailbox.request_resync(world.version());
                 }
@@ -184,12 +184,12 @@ impl RoutingBatch {
             }
         }
         if self.level {
-            for (_, session) in reign.roster.sessions() {
+            for (_, session) in term.roster.sessions() {
                 session.redescribe.notify_one();
             }
         }
         for node_id in &self.roles {
-            if let Some(session) = reign.roster.session(node_id)
+            if let Some(session) = term.roster.session(node_id)
                 && let Some(role) = renewal_due(&world, node_id)
             {
                 session.mailbox.request_renewal(role);
@@ -200,27 +200,27 @@ impl RoutingBatch {
         if !self.networks.is_empty() && !self.all {
             let changes = Arc::new(self.networks);
             let concerned: BTreeSet<String> = if changes.came_or_went.is_empty() {
-                reign.interests.affected_nodes(&changes)
+                term.interests.affected_nodes(&changes)
             } else {
-                reign.roster.sessions().into_iter().map(|s| s.0).collect()
+                term.roster.sessions().into_iter().map(|s| s.0).collect()
             };
             // The drain begins before the hosts are notified, because one may confirm at once.
-            reign.start_drain(&world, self.version, &changes.leaving, &concerned);
+            term.start_drain(&world, self.version, &changes.leaving, &concerned);
             for node_id in concerned {
-                if let Some(session) = reign.roster.session(&node_id) {
+                if let Some(session) = term.roster.session(&node_id) {
                     session.mailbox.mark_networks(self.version, &changes);
                 }
             }
         }
         for (node_id, tasks) in self.tasks {
-            if let Some(session) = reign.roster.session(&node_id) {
+            if let Some(session) = term.roster.session(&node_id) {
                 session.mailbox.mark_tasks(self.version, tasks);
             }
         }
         if self.all {
-            reign.logs.refresh_all();
+            term.logs.refresh_all();
         } else {
-            reign.logs.refresh(&self.services);
+            term.logs.refresh(&self.services);
         }
     }
 }

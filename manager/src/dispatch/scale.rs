@@ -45,24 +45,24 @@ struct ScalingState {
 }
 
 /// Scales services for as long as the leadership lasts.
-pub(super) async fn run_autoscaler(reign: Arc<LeadershipTerm>) {
+pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
     let mut known = BTreeMap::<String, ScalingState>::new();
-    let began_at = reign.monotonic_ns();
+    let began_at = term.monotonic_ns();
     loop {
         tokio::select! {
-            () = reign.token.cancelled() => return,
+            () = term.token.cancelled() => return,
             () = tokio::time::sleep(PAUSE) => {}
         }
-        let world = reign.world();
+        let world = term.world();
         let all = world.services().filter(|service| is_autoscaled(service));
         let scaled: Vec<Arc<Service>> = all.cloned().collect();
         known.retain(|id, _| world.service(id).is_some_and(|s| is_autoscaled(s)));
         query_prometheus(&world, &scaled, &mut known).await;
-        let mut counts = ConnectionCounts::new(&reign, &world);
+        let mut counts = ConnectionCounts::new(&term, &world);
         for service in &scaled {
             let scaling = known.entry(service.id().to_owned()).or_default();
-            let figures = reign.service_metrics(&world, service, scaling.answer);
-            let at = reign.monotonic_ns();
+            let figures = term.service_metrics(&world, service, scaling.answer);
+            let at = term.monotonic_ns();
             let mut uncounted = None;
             if service.replicas() > 0 && service.spec.as_ref().and_then(hold_ns).is_some() {
                 let (evidence, oldest) = counts.idle_evidence(service);
@@ -76,7 +76,7 @@ pub(super) async fn run_autoscaler(reign: Arc<LeadershipTerm>) {
                     ClosingStep::Reopen => (Step::Reopen, String::new()),
                     ClosingStep::Sleep(cause) => (Step::Sleep, cause),
                 };
-                reign.commit_sleep_step(service, step, cause).await;
+                term.commit_sleep_step(service, step, cause).await;
                 continue;
             }
             let (replicas, cause) = match scaling.scaler.decide(service, &figures, at, now_ns()) {
@@ -84,8 +84,7 @@ pub(super) async fn run_autoscaler(reign: Arc<LeadershipTerm>) {
                 // It would be woken again at once.
                 Some(_) if is_awaited(&world, service) => continue,
                 Some(change) => {
-                    reign
-                        .commit_sleep_step(service, Step::Close, change.cause)
+                    term.commit_sleep_step(service, Step::Close, change.cause)
                         .await;
                     continue;
                 }
@@ -94,7 +93,7 @@ pub(super) async fn run_autoscaler(reign: Arc<LeadershipTerm>) {
                     None => continue,
                 },
             };
-            reign.commit_replicas(service, replicas, cause).await;
+            term.commit_replicas(service, replicas, cause).await;
         }
     }
 }

@@ -17,21 +17,21 @@ impl WorkerSession<'_> {
     pub(super) async fn send_tables(
         &self,
         mut world: Arc<World>,
-        told: &mut SentEntries,
+        sent: &mut SentEntries,
     ) -> Result<Arc<World>, CloseReason> {
         loop {
             let needed = needed_networks(&world, self.node_id, world.tasks_on_node(self.node_id));
             let (networks, peers) = &needed;
-            self.reign.interests.add(self.node_id, networks);
+            self.term.interests.add(self.node_id, networks);
             if *peers {
-                self.reign.interests.add_peers(self.node_id);
+                self.term.interests.add_peers(self.node_id);
             }
-            world = self.reign.world();
+            world = self.term.world();
             if needed_networks(&world, self.node_id, world.tasks_on_node(self.node_id)) == needed {
                 break;
             }
         }
-        let tables = full_tables(&world, self.node_id, told);
+        let tables = full_tables(&world, self.node_id, sent);
         self.send_built_tables(&world, tables).await?;
         Ok(world)
     }
@@ -42,7 +42,7 @@ impl WorkerSession<'_> {
         mut world: Arc<World>,
         due: &PendingMessages,
         revision: u64,
-        told: &mut SentEntries,
+        sent: &mut SentEntries,
     ) -> Result<Arc<World>, CloseReason> {
         let ids = due.dirty.iter();
         let own: Vec<Arc<Task>> = ids
@@ -54,15 +54,15 @@ impl WorkerSession<'_> {
             return Ok(world);
         }
         let (networks, peers) = needed_networks(&world, self.node_id, &own);
-        let new: Vec<&String> = networks.difference(&told.networks).collect();
-        if !new.is_empty() || (peers && !told.peers) {
-            self.reign.interests.add(self.node_id, new);
+        let new: Vec<&String> = networks.difference(&sent.networks).collect();
+        if !new.is_empty() || (peers && !sent.peers) {
+            self.term.interests.add(self.node_id, new);
             if peers {
-                self.reign.interests.add_peers(self.node_id);
+                self.term.interests.add_peers(self.node_id);
             }
-            world = self.reign.world();
+            world = self.term.world();
         }
-        let mut tables = delta_tables(&world, self.node_id, told, revision, &due.networks, &own);
+        let mut tables = delta_tables(&world, self.node_id, sent, revision, &due.networks, &own);
         if tables.is_none() && due.networks.iter().any(|c| !c.leaving.is_empty()) {
             // Sends even empty tables, because leaving tasks wait for this host to confirm the
             // revision.
@@ -70,7 +70,7 @@ impl WorkerSession<'_> {
         }
         if let Some(tables) = tables {
             for id in &tables.own.remove_networks {
-                self.reign.interests.drop_network(self.node_id, id);
+                self.term.interests.drop_network(self.node_id, id);
             }
             self.send_built_tables(&world, tables).await?;
         }
@@ -81,11 +81,11 @@ impl WorkerSession<'_> {
     /// newer; the host is sent the changes since `world` in any case.
     async fn send_built_tables(&self, world: &World, tables: Tables) -> Result<(), CloseReason> {
         let Tables { own, shared } = tables;
-        let newest = || self.reign.world();
-        let parts = &self.reign.parts;
+        let newest = || self.term.world();
+        let parts = &self.term.parts;
         let (shared, turn) = parts.acquire(&shared, world.version(), newest).await;
         self.session.record_tables_sent(own.revision);
-        let sent = self.queue(Message::Networks(own), None, shared);
-        tokio::join!(sent, turn.release()).0
+        let queued = self.queue(Message::Networks(own), None, shared);
+        tokio::join!(queued, turn.release()).0
     }
 }

@@ -53,9 +53,9 @@ impl Service {
         &self,
         request: &Request<T>,
     ) -> Result<(Arc<LeadershipTerm>, Peer, String), Status> {
-        let reign = self.0.current_term(BEGIN_TIMEOUT).await?;
+        let term = self.0.current_term(BEGIN_TIMEOUT).await?;
         let (peer, addr) = authorize(&self.0.shared.follow.world(), &caller(request)?)?;
-        Ok((reign, peer, addr))
+        Ok((term, peer, addr))
     }
 }
 
@@ -73,12 +73,11 @@ impl Dispatcher {
         if !leadership.is_self {
             return Err(not_leader_status(&leadership));
         }
-        let mut reigns = self.reigns.clone();
-        if let Ok(Ok(reign)) =
-            tokio::time::timeout(patience, reigns.wait_for(Option::is_some)).await
-            && let Some(reign) = reign.clone()
+        let mut terms = self.terms.clone();
+        if let Ok(Ok(term)) = tokio::time::timeout(patience, terms.wait_for(Option::is_some)).await
+            && let Some(term) = term.clone()
         {
-            return Ok(reign);
+            return Ok(term);
         }
         Err(not_leader_status(&leadership))
     }
@@ -94,10 +93,10 @@ impl Dispatch for Service {
         &self,
         request: Request<Streaming<WorkerMessage>>,
     ) -> RpcResult<Self::SessionStream> {
-        let (reign, peer, addr) = self.admit(&request).await?;
+        let (term, peer, addr) = self.admit(&request).await?;
         let (outbox, sent) = outbox();
         let inbound = request.into_inner();
-        tokio::spawn(session::run(reign, peer, addr, inbound, outbox));
+        tokio::spawn(session::run(term, peer, addr, inbound, outbox));
         let mut response = Response::new(empty());
         response.extensions_mut().insert(sent);
         Ok(response)
@@ -107,10 +106,10 @@ impl Dispatch for Service {
         &self,
         request: Request<Streaming<Heartbeat>>,
     ) -> RpcResult<Self::HeartbeatsStream> {
-        let (reign, peer, _) = self.admit(&request).await?;
-        let member = reign.member(&peer.node_id);
+        let (term, peer, _) = self.admit(&request).await?;
+        let member = term.member(&peer.node_id);
         let (replies, messages) = mpsc::channel(heartbeat::REPLIES_MAX);
-        tokio::spawn(heartbeat::run(reign, member, request.into_inner(), replies));
+        tokio::spawn(heartbeat::run(term, member, request.into_inner(), replies));
         Ok(Response::new(ReceiverStream::new(messages)))
     }
 
@@ -118,8 +117,8 @@ impl Dispatch for Service {
         &self,
         request: Request<Streaming<LogsPublished>>,
     ) -> RpcResult<PublishLogsResponse> {
-        let (reign, peer, _) = self.admit(&request).await?;
-        logs::publish(&reign, &peer.node_id, request.into_inner()).await?;
+        let (term, peer, _) = self.admit(&request).await?;
+        logs::publish(&term, &peer.node_id, request.into_inner()).await?;
         Ok(Response::new(PublishLogsResponse {}))
     }
 
@@ -127,8 +126,8 @@ impl Dispatch for Service {
         &self,
         request: Request<Streaming<ReachResponse>>,
     ) -> RpcResult<Self::ReachedStream> {
-        let (reign, peer, _) = self.admit(&request).await?;
-        let requests = reach::accept_callback(&reign, &peer.node_id, request.into_inner()).await?;
+        let (term, peer, _) = self.admit(&request).await?;
+        let requests = reach::accept_callback(&term, &peer.node_id, request.into_inner()).await?;
         Ok(Response::new(ReceiverStream::new(requests).map(Ok).boxed()))
     }
 }

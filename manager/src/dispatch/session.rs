@@ -37,7 +37,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs one worker's session from its first message to its last.
 pub(super) async fn run(
-    reign: Arc<LeadershipTerm>,
+    term: Arc<LeadershipTerm>,
     peer: Peer,
     addr: String,
     mut inbound: Streaming<WorkerMessage>,
@@ -45,8 +45,8 @@ pub(super) async fn run(
 ) {
     let ending = tokio::select! {
         biased;
-        () = reign.token.cancelled() => CloseReason::NotLeader,
-        ending = serve(&reign, &peer, addr, &mut inbound, &outbox) => ending,
+        () = term.token.cancelled() => CloseReason::NotLeader,
+        ending = serve(&term, &peer, addr, &mut inbound, &outbox) => ending,
     };
     if !matches!(ending, CloseReason::Denied(_)) {
         tracing::info!(node_id = peer.node_id, ?ending, "session ended");
@@ -59,13 +59,13 @@ pub(super) async fn run(
                 ..Notice::default()
             };
             let message = LeaderMessage {
-                term: reign.term,
+                term: term.number,
                 message: Some(leader_message::Message::Notice(notice)),
             };
             let queued = QueuedMessage::new(message, None, Vec::new());
             let _ = outbox.send(Ok(queued)).await;
         }
-        if let Some(status) = ending.to_status(&reign.shared.leadership()) {
+        if let Some(status) = ending.to_status(&term.shared.leadership()) {
             let _ = outbox.send(Err(status)).await;
         }
     };
@@ -73,7 +73,7 @@ pub(super) async fn run(
 }
 
 async fn serve(
-    reign: &Arc<LeadershipTerm>,
+    term: &Arc<LeadershipTerm>,
     peer: &Peer,
     addr: String,
     inbound: &mut Streaming<WorkerMessage>,
@@ -93,12 +93,12 @@ async fn serve(
             return CloseReason::Refused(error);
         }
     };
-    let member = reign.member(&peer.node_id);
-    if let Err(error) = claim::check_claim(reign, (&peer.node_id, &member), &hello, &addr).await {
+    let member = term.member(&peer.node_id);
+    if let Err(error) = claim::check_claim(term, (&peer.node_id, &member), &hello, &addr).await {
         return CloseReason::Denied(error);
     }
-    let now_ns = reign.now_ns();
-    let place = match reign.gate.try_acquire(now_ns) {
+    let now_ns = term.now_ns();
+    let place = match term.handshakes.try_acquire(now_ns) {
         Ok(place) => place,
         Err(back_in) => {
             // A node that waits as told is not silent, so expect it only after twice the delay.
@@ -107,11 +107,11 @@ async fn serve(
             return CloseReason::Busy(back_in);
         }
     };
-    let complete = |partial| fill_missing_fields(&reign.world(), &peer.node_id, partial);
+    let complete = |partial| fill_missing_fields(&term.world(), &peer.node_id, partial);
     let description = hello.description.clone().map(complete);
-    let mut session = Session::new(reign.shared.next_serial(), addr, description);
+    let mut session = Session::new(term.shared.next_serial(), addr, description);
     session.claim = (&hello).into();
-    if let Some(role) = pending_role(&reign.world(), peer) {
+    if let Some(role) = pending_role(&term.world(), peer) {
         session.mailbox.request_renewal(role);
     }
     let session = Arc::new(session);
@@ -125,13 +125,13 @@ async fn serve(
     }
     member.touch(now_ns);
     let mut open = SessionGuard {
-        reign,
+        term,
         member: &member,
         session: &session,
         left: false,
     };
     let worker = WorkerSession {
-        reign,
+        term,
         node_id: &peer.node_id,
         member: &member,
         session: &session,
@@ -148,7 +148,7 @@ async fn serve(
 
 /// Guard that removes the session from the registry of nodes on drop, whatever ended it.
 struct SessionGuard<'a> {
-    reign: &'a Arc<LeadershipTerm>,
+    term: &'a Arc<LeadershipTerm>,
     member: &'a NodeEntry,
     session: &'a Session,
     left: bool,
@@ -156,17 +156,17 @@ struct SessionGuard<'a> {
 
 impl Drop for SessionGuard<'_> {
     fn drop(&mut self) {
-        let now_ns = self.reign.now_ns();
+        let now_ns = self.term.now_ns();
         self.member.close_session(self.session, self.left, now_ns);
         self.session.end(CloseReason::Gone);
-        self.reign.stirred.notify_one();
-        self.reign.logs.refresh_all();
+        self.term.stirred.notify_one();
+        self.term.logs.refresh_all();
     }
 }
 
 /// An established session. [`super::outbound`] has the sending side.
 pub(super) struct WorkerSession<'a> {
-    pub reign: &'a Arc<LeadershipTerm>,
+    pub term: &'a Arc<LeadershipTerm>,
     pub node_id: &'a str,
     member: &'a NodeEntry,
     pub session: &'a Session,
@@ -180,7 +180,7 @@ impl WorkerSession<'_> {
         inbound: &mut Streaming<WorkerMessage>,
         place: HandshakePermit<'_>,
     ) -> CloseReason {
-        if let Err(ending) = rollback::detect_rollback(self.reign, self.node_id, &hello).await {
+        if let Err(ending) = rollback::detect_rollback(self.term, self.node_id, &hello).await {
             return ending;
         }
         let node_id = self.node_id;
@@ -193,21 +193,21 @@ impl WorkerSession<'_> {
             return CloseReason::Replaced;
         }
         drop(place);
-        self.reign.roster.record_arrival(self.reign.now_ns());
-        self.reign.stirred.notify_one();
-        self.reign.logs.refresh_all();
+        self.term.roster.record_arrival(self.term.now_ns());
+        self.term.stirred.notify_one();
+        self.term.logs.refresh_all();
         let (batches, waiting) = mpsc::channel(statuses::BATCHES_MAX);
         tokio::select! {
             ending = self.write_loop(version) => ending,
             ending = self.read_loop(inbound, batches) => ending,
-            () = statuses::commit_batches(self.reign, self.node_id, self.session, waiting) => CloseReason::Gone,
+            () = statuses::commit_batches(self.term, self.node_id, self.session, waiting) => CloseReason::Gone,
         }
     }
 
     /// Commits the node's description and the state of its tasks, and returns the state version
     /// that includes them.
     async fn commit_hello(&self, hello: Hello) -> Result<u64> {
-        let world = self.reign.world();
+        let world = self.term.world();
         let is_awaited = world.node(self.node_id).is_some_and(|n| n.is_awaited());
         self.session
             .rolled_back
@@ -225,18 +225,18 @@ impl WorkerSession<'_> {
             // Adopts newer tasks first, because otherwise the ended ones in their slots are
             // replaced.
             let version = self.commit_ready(running).await?;
-            statuses::report_ended(self.reign, &world, self.node_id, ended).await?;
+            statuses::report_ended(self.term, &world, self.node_id, ended).await?;
             return Ok(version);
         }
-        statuses::report_ended(self.reign, &world, self.node_id, ended).await?;
+        statuses::report_ended(self.term, &world, self.node_id, ended).await?;
         self.commit_ready(running).await
     }
 
     /// Commits that the node is ready and runs these tasks. Returns the state version.
     async fn commit_ready(&self, running: Vec<TaskReport>) -> Result<u64> {
-        let reign = self.reign;
-        let verb = reign.node_ready_verb(self.node_id, self.session, running);
-        Ok(reign.write(verb, ANNOUNCE_TIMEOUT).await?.version)
+        let term = self.term;
+        let verb = term.node_ready_verb(self.node_id, self.session, running);
+        Ok(term.write(verb, ANNOUNCE_TIMEOUT).await?.version)
     }
 
     async fn read_loop(
@@ -259,7 +259,7 @@ impl WorkerSession<'_> {
                 Ok(Some(message)) => message.message,
                 Ok(None) | Err(_) => return CloseReason::Gone,
             };
-            self.member.touch(self.reign.now_ns());
+            self.member.touch(self.term.now_ns());
             match message {
                 Some(Message::Statuses(batch)) => {
                     // Stops reading while the queue is full, as backpressure on the worker.
@@ -279,11 +279,11 @@ impl WorkerSession<'_> {
                     return CloseReason::Refused(error);
                 }
                 Some(Message::Network(report)) => {
-                    self.reign.on_tables_applied(self.node_id, report.revision);
+                    self.term.on_tables_applied(self.node_id, report.revision);
                     self.session.store_network_report(report);
                 }
-                Some(Message::Load(batch)) => self.reign.record_loads(self.node_id, &batch),
-                Some(Message::Held(held)) => self.reign.queue_wake_report(held),
+                Some(Message::Load(batch)) => self.term.record_loads(self.node_id, &batch),
+                Some(Message::Held(held)) => self.term.queue_wake_report(held),
                 Some(Message::Probe(probe)) => {
                     self.session.probed.send_replace(probe.number);
                 }
@@ -294,11 +294,11 @@ impl WorkerSession<'_> {
     }
 
     async fn update_description(&self, description: NodeDescription) -> Result<()> {
-        let reign = self.reign;
-        let description = fill_missing_fields(&reign.world(), self.node_id, description);
+        let term = self.term;
+        let description = fill_missing_fields(&term.world(), self.node_id, description);
         self.session.set_description(description);
-        let verb = reign.node_ready_verb(self.node_id, self.session, Vec::new());
-        reign.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
+        let verb = term.node_ready_verb(self.node_id, self.session, Vec::new());
+        term.write(verb, DESCRIBE_TIMEOUT).await.map(|_| ())
     }
 }
 

@@ -34,7 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Commits batches in order and then acknowledges them. Ends when the channel is closed.
 pub(super) async fn commit_batches(
-    reign: &LeadershipTerm,
+    term: &LeadershipTerm,
     node_id: &str,
     session: &Session,
     mut batches: mpsc::Receiver<StatusBatch>,
@@ -49,9 +49,9 @@ pub(super) async fn commit_batches(
             sequences.push(next.sequence);
             reports.extend(next.reports);
         }
-        let reports = latest_own_reports(&reign.world(), node_id, reports);
+        let reports = latest_own_reports(&term.world(), node_id, reports);
         for chunk in reports.chunks(REPORTS_MAX) {
-            while write_reports(reign, node_id, chunk).await.is_err() {
+            while write_reports(term, node_id, chunk).await.is_err() {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
@@ -61,7 +61,7 @@ pub(super) async fn commit_batches(
 
 /// Commits, at the start of a session, the tasks that ended while the node was disconnected.
 pub(super) async fn report_ended(
-    reign: &LeadershipTerm,
+    term: &LeadershipTerm,
     world: &World,
     node_id: &str,
     mut ended: Vec<TaskReport>,
@@ -72,7 +72,7 @@ pub(super) async fn report_ended(
         })
     });
     for chunk in ended.chunks(REPORTS_MAX) {
-        write_reports(reign, node_id, chunk).await?;
+        write_reports(term, node_id, chunk).await?;
     }
     Ok(())
 }
@@ -127,16 +127,12 @@ pub(super) fn is_ended(report: &TaskReport) -> bool {
 }
 
 /// Commits reports. Fails only if a retry may help; rejected reports are dropped.
-async fn write_reports(
-    reign: &LeadershipTerm,
-    node_id: &str,
-    reports: &[TaskReport],
-) -> Result<()> {
+async fn write_reports(term: &LeadershipTerm, node_id: &str, reports: &[TaskReport]) -> Result<()> {
     let verb = Verb::ReportStatuses(ReportStatuses {
         node_id: node_id.to_owned(),
         reports: reports.to_vec(),
     });
-    match reign.write(verb, WRITE_TIMEOUT).await {
+    match term.write(verb, WRITE_TIMEOUT).await {
         Ok(response) => {
             for warning in response.warnings {
                 tracing::warn!(node_id, "{warning}");

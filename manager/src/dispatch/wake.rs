@@ -57,7 +57,7 @@ impl LeadershipTerm {
     /// Queues a host's report on the connections that it holds.
     pub fn queue_wake_report(&self, held: HeldConnections) {
         let world = self.world();
-        let mut reports = self.asked.reports.lock();
+        let mut reports = self.wakes.reports.lock();
         for service in held.services {
             let counts = match service.waited_ns {
                 ..=0 => affected_service(&world, &service).is_some(),
@@ -70,7 +70,7 @@ impl LeadershipTerm {
             }
         }
         if !reports.services.is_empty() {
-            self.asked.more.notify_one();
+            self.wakes.more.notify_one();
         }
     }
 
@@ -113,14 +113,14 @@ fn affected_service<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<
 }
 
 /// Processes the hosts' reports until the leadership ends.
-pub(super) async fn process_wake_reports(reign: Arc<LeadershipTerm>) {
+pub(super) async fn process_wake_reports(term: Arc<LeadershipTerm>) {
     loop {
         tokio::select! {
-            () = reign.token.cancelled() => return,
-            () = reign.asked.more.notified() => {}
+            () = term.token.cancelled() => return,
+            () = term.wakes.more.notified() => {}
         }
-        let asked = std::mem::take(&mut reign.asked.reports.lock().services).into_values();
-        join_all(asked.map(|held| reign.commit_wake_report(held))).await;
+        let asked = std::mem::take(&mut term.wakes.reports.lock().services).into_values();
+        join_all(asked.map(|held| term.commit_wake_report(held))).await;
     }
 }
 

@@ -11,7 +11,7 @@ use skep_core::state::World;
 use skep_proto::companions;
 use skep_proto::v1::{Service, Task, TaskState};
 
-/// How long a line answers the nodes in it.
+/// How long a group answers the nodes in it.
 const HOLDS: Duration = Duration::from_secs(1);
 
 /// Nodes with tasks that use the same image. Each list is ordered by id.
@@ -58,15 +58,15 @@ fn contains_id(ids: &[String], id: &str) -> bool {
 /// Service, template version and name of a container. An empty name is the main container's.
 type Key = (String, u64, String);
 
-/// Lines with the time at which each ends.
+/// Groups with the time at which each ends.
 type CachedGroups = BTreeMap<Key, (Instant, Arc<FetchGroup>)>;
 
-/// Lines of the last moment. Clones share them.
+/// Groups of the last moment. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct FetchGroupCache(Arc<Mutex<CachedGroups>>);
 
 impl FetchGroupCache {
-    /// Returns the line of the node `asker`, whose task `task_id` needs its image, or that of a
+    /// Returns the group of the node `asker`, whose task `task_id` needs its image, or that of a
     /// companion (`TASK/NAME`). Empty if there is no such task.
     pub fn group_for(
         &self,
@@ -86,20 +86,20 @@ impl FetchGroupCache {
             task.template_version,
             companion.to_owned(),
         );
-        // Locked until the end, so that nodes that ask at the same time wait for one new line.
-        let mut lines = self.0.lock();
-        // A node that is not in the line got its task later. All such nodes would be sent to the same
-        // predecessor, so a new line is made.
-        if let Some((until, line)) = lines.get(&key)
+        // Locked until the end, so that nodes that ask at the same time wait for one new group.
+        let mut groups = self.0.lock();
+        // A node that is not in the group got its task later. All such nodes would be sent to the same
+        // predecessor, so a new group is made.
+        if let Some((until, group)) = groups.get(&key)
             && now < *until
-            && (line.is_fetching(asker) || contains_id(&line.holders, asker))
+            && (group.is_fetching(asker) || contains_id(&group.holders, asker))
         {
-            return line.clone();
+            return group.clone();
         }
-        lines.retain(|_, (until, _)| now < *until);
-        let line = Arc::new(FetchGroup::new(world, service, task, companion));
-        lines.insert(key, (now + HOLDS, line.clone()));
-        line
+        groups.retain(|_, (until, _)| now < *until);
+        let group = Arc::new(FetchGroup::new(world, service, task, companion));
+        groups.insert(key, (now + HOLDS, group.clone()));
+        group
     }
 }
 

@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::nodes::{call_with_timeout, image_source, is_up};
-use super::sources::LINE_MAX;
+use super::sources::CHAIN_MAX;
 use super::{ImagesService, NodeImages};
 
 /// Timeout for a node to start, or to report that it has the image.
@@ -83,7 +83,7 @@ impl ImagesService {
             // Last node that has started and can serve the image, and its position in its chain.
             let mut before: Option<(Arc<Node>, usize)> = None;
             for node in targets {
-                let place = before.as_ref().map_or(0, |(_, place)| place + 1) % LINE_MAX;
+                let place = before.as_ref().map_or(0, |(_, place)| place + 1) % CHAIN_MAX;
                 let relay = before.as_ref().filter(|_| place > 0);
                 let relay = relay.and_then(|(node, _)| image_source(node, true));
                 let take = TakeImageRequest {

@@ -13,16 +13,16 @@ use super::fetch_group::{FetchGroup, container_image};
 use super::nodes::{image_source, is_up};
 
 /// Maximum nodes in one chain, because a longer one is more likely to break.
-pub const LINE_MAX: usize = 32;
+pub const CHAIN_MAX: usize = 32;
 /// Maximum nodes with the image that a worker is told of.
 const HOLDERS_MAX: usize = 8;
 
-/// Returns the sources for the node `asker`, which needs the image of this line.
-pub fn choose_sources(world: &World, asker: &str, line: &FetchGroup) -> Vec<ImageSource> {
-    let FetchGroup { holders, fetching } = line;
+/// Returns the sources for the node `asker`, which needs the image of this group.
+pub fn choose_sources(world: &World, asker: &str, group: &FetchGroup) -> Vec<ImageSource> {
+    let FetchGroup { holders, fetching } = group;
     let mut ids: Vec<(&str, bool)> = Vec::new();
     let place = fetching.partition_point(|id| id.as_str() < asker);
-    if place % LINE_MAX != 0
+    if place % CHAIN_MAX != 0
         && let Some(before) = fetching.get(..place).and_then(<[String]>::last)
     {
         ids.push((before, true));
@@ -34,7 +34,7 @@ pub fn choose_sources(world: &World, asker: &str, line: &FetchGroup) -> Vec<Imag
     ids.extend(some.map(|id| (id.as_str(), false)));
     // Managers that are still fetching the image are listed last.
     let managers = world.managers().map(|node| node.id());
-    let (last, first): (Vec<&str>, Vec<&str>) = managers.partition(|id| line.is_fetching(id));
+    let (last, first): (Vec<&str>, Vec<&str>) = managers.partition(|id| group.is_fetching(id));
     ids.extend(first.into_iter().chain(last).map(|id| (id, false)));
     let mut named = BTreeSet::from([asker]);
     ids.into_iter()
@@ -198,9 +198,9 @@ mod tests {
         asked_at(world, asker, &FetchGroupCache::default(), Instant::now())
     }
 
-    fn asked_at(world: &World, asker: &str, lines: &FetchGroupCache, now: Instant) -> String {
-        let line = lines.group_for(world, asker, &format!("on-{asker}"), now);
-        let sources = choose_sources(world, asker, &line);
+    fn asked_at(world: &World, asker: &str, groups: &FetchGroupCache, now: Instant) -> String {
+        let group = groups.group_for(world, asker, &format!("on-{asker}"), now);
+        let sources = choose_sources(world, asker, &group);
         let names = sources.iter().map(|s| {
             if s.relay {
                 format!("{} relays", s.hostname)
@@ -269,12 +269,12 @@ mod tests {
 
     #[test]
     fn relay_chain_is_cached_briefly() {
-        let (lines, now) = (FetchGroupCache::default(), Instant::now());
+        let (groups, now) = (FetchGroupCache::default(), Instant::now());
         let mut world = world(vec![
             task("a", TaskState::Preparing, 2),
             task("c", TaskState::Preparing, 2),
         ]);
-        assert_eq!(asked_at(&world, "c", &lines, now), "a relays, m");
+        assert_eq!(asked_at(&world, "c", &groups, now), "a relays, m");
         let mut load = |object| {
             world.load(Record {
                 record: Some(record::Record::Object(object)),
@@ -282,12 +282,12 @@ mod tests {
             world.clone()
         };
         let world = load(task("a", TaskState::Running, 2));
-        assert_eq!(asked_at(&world, "c", &lines, now), "a relays, m");
+        assert_eq!(asked_at(&world, "c", &groups, now), "a relays, m");
         let later = now + Duration::from_secs(1);
-        assert_eq!(asked_at(&world, "c", &lines, later), "a, m");
+        assert_eq!(asked_at(&world, "c", &groups, later), "a, m");
         let world = load(task("b", TaskState::Preparing, 2));
-        assert_eq!(asked_at(&world, "c", &lines, later), "a, m");
-        assert_eq!(asked_at(&world, "b", &lines, later), "a, m", "it is new");
-        assert_eq!(asked_at(&world, "c", &lines, later), "b relays, a, m");
+        assert_eq!(asked_at(&world, "c", &groups, later), "a, m");
+        assert_eq!(asked_at(&world, "b", &groups, later), "a, m", "it is new");
+        assert_eq!(asked_at(&world, "c", &groups, later), "b relays, a, m");
     }
 }

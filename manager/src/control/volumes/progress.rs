@@ -27,7 +27,7 @@ use crate::control::stream::shutdown_error;
 use crate::seam::wait_for_change;
 
 /// Maximum time between two messages.
-const TELL_INTERVAL: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the end of a move waits for the copy that it discarded to be deleted.
 const DELETE_WAIT: Duration = Duration::from_secs(90);
 
@@ -61,17 +61,17 @@ pub async fn start_move(
     write(parts, Verb::ChangeVolume(change)).await?;
     let deadline = Instant::now() + WRITE_TIMEOUT;
     parts.follow.fresh_world(deadline).await?;
-    let (tell, told) = mpsc::channel(4);
+    let (sender, receiver) = mpsc::channel(4);
     let parts = parts.clone();
     tokio::spawn(async move {
         let moved = tokio::select! {
-            moved = stream_progress(&parts, &name, &id, &tell) => moved,
-            () = tell.closed() => return,
+            moved = stream_progress(&parts, &name, &id, &sender) => moved,
+            () = sender.closed() => return,
             () = parts.shutdown.cancelled() => Err(shutdown_error()),
         };
-        let _ = tell.send(moved).await;
+        let _ = sender.send(moved).await;
     });
-    Ok(ReceiverStream::new(told))
+    Ok(ReceiverStream::new(receiver))
 }
 
 fn progress_message(moving: &VolumeMove, stage: volume_moved::Stage) -> VolumeMoved {
@@ -88,11 +88,11 @@ async fn stream_progress(
     parts: &Parts,
     name: &str,
     id: &str,
-    tell: &mpsc::Sender<Result<VolumeMoved>>,
+    sender: &mpsc::Sender<Result<VolumeMoved>>,
 ) -> Result<VolumeMoved> {
-    use volume_moved::Stage as Told;
+    use volume_moved::Stage as Reported;
     let mut applied = parts.follow.applied();
-    let mut told = Told::Copying;
+    let mut reported = Reported::Copying;
     let mut ended: Option<(VolumeMove, Instant)> = None;
     loop {
         let world = parts.follow.world();
@@ -107,29 +107,29 @@ async fn stream_progress(
             Error::precondition(text).hint(hint)
         })?;
         let reached = match moving.stage() {
-            Stage::Copying => Told::Copying,
-            Stage::Stopping => Told::Stopping,
-            Stage::Finishing => Told::Finishing,
+            Stage::Copying => Reported::Copying,
+            Stage::Stopping => Reported::Stopping,
+            Stage::Finishing => Reported::Finishing,
             Stage::Starting if !moving.error.is_empty() => return Err(move_error(&moving)),
-            Stage::Starting | Stage::Returning | Stage::Done => Told::Starting,
-            Stage::Failed | Stage::Blocked | Stage::Stranded => told,
+            Stage::Starting | Stage::Returning | Stage::Done => Reported::Starting,
+            Stage::Failed | Stage::Blocked | Stage::Stranded => reported,
         };
-        // Each stage is told, however short it was; without a task, two of them mean nothing.
+        // Each stage is reported, however short it was; without a task, two of them mean nothing.
         let stages = [
-            Told::Copying,
-            Told::Stopping,
-            Told::Finishing,
-            Told::Starting,
+            Reported::Copying,
+            Reported::Stopping,
+            Reported::Finishing,
+            Reported::Starting,
         ];
-        let passed = told..=reached;
+        let passed = reported..=reached;
         for stage in stages.into_iter().filter(|stage| passed.contains(stage)) {
-            let is_of_task = matches!(stage, Told::Stopping | Told::Starting);
-            let is_news = stage > told || stage == reached;
+            let is_of_task = matches!(stage, Reported::Stopping | Reported::Starting);
+            let is_news = stage > reported || stage == reached;
             if is_news && !(is_of_task && moving.task.is_empty()) {
-                let _ = tell.send(Ok(progress_message(&moving, stage))).await;
+                let _ = sender.send(Ok(progress_message(&moving, stage))).await;
             }
         }
-        told = reached;
+        reported = reached;
         if !moving.is_active() {
             let (_, since) = ended.get_or_insert_with(|| (moving.clone(), Instant::now()));
             if let Some(outcome) = move_outcome(&world, &moving, since.elapsed() > DELETE_WAIT) {
@@ -138,7 +138,7 @@ async fn stream_progress(
         }
         drop(world);
         let changed = wait_for_change(&mut applied, affects_volumes);
-        if let Ok(false) = tokio::time::timeout(TELL_INTERVAL, changed).await {
+        if let Ok(false) = tokio::time::timeout(REPORT_INTERVAL, changed).await {
             return Err(shutdown_error());
         }
     }

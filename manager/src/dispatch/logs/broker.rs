@@ -53,15 +53,15 @@ impl Broker {
 
 /// Starts a log subscription and relays its lines; it ends when the receiver is dropped.
 pub(super) fn subscribe(
-    reign: &Arc<LeadershipTerm>,
+    term: &Arc<LeadershipTerm>,
     request: LogsRequest,
 ) -> Result<mpsc::Receiver<Result<LogsResponse>>> {
-    let target = LogTarget::resolve(&reign.world(), &request)?;
+    let target = LogTarget::resolve(&term.world(), &request)?;
     let (out, responses) = mpsc::channel(WAITING_MAX);
-    let serial = reign.shared.next_serial();
-    let subscription = Arc::new(Subscription::new(reign.term, serial, request, target, out));
+    let serial = term.shared.next_serial();
+    let subscription = Arc::new(Subscription::new(term.number, serial, request, target, out));
     {
-        let mut subscriptions = reign.logs.0.lock();
+        let mut subscriptions = term.logs.0.lock();
         if subscriptions.len() >= SUBSCRIPTIONS_MAX {
             let message = format!("{SUBSCRIPTIONS_MAX} log streams are already open");
             let error = Error::new(Code::Exhausted, message);
@@ -69,10 +69,10 @@ pub(super) fn subscribe(
         }
         subscriptions.insert(serial, subscription.clone());
     }
-    let reign = reign.clone();
+    let term = term.clone();
     tokio::spawn(async move {
-        subscription::drive(&reign, &subscription).await;
-        reign.logs.0.lock().remove(&serial);
+        subscription::drive(&term, &subscription).await;
+        term.logs.0.lock().remove(&serial);
     });
     Ok(responses)
 }

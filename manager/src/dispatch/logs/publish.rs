@@ -20,7 +20,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Relays a node's lines at the reader's pace. Returns `Ok` when the reader is gone.
 pub async fn publish(
-    reign: &Arc<LeadershipTerm>,
+    term: &Arc<LeadershipTerm>,
     node_id: &str,
     mut inbound: Streaming<LogsPublished>,
 ) -> Result<(), Status> {
@@ -31,7 +31,7 @@ pub async fn publish(
         return Ok(());
     };
     let part = message.subscription_id.clone();
-    let Some(subscription) = reign.logs.find(&part) else {
+    let Some(subscription) = term.logs.find(&part) else {
         return Ok(());
     };
     if !subscription.tracker().mark_streaming(&part, node_id) {
@@ -41,14 +41,14 @@ pub async fn publish(
         subscription: &subscription,
         part: &part,
         outcome: StreamOutcome::Broken,
-        clock: reign.shared.clock,
+        clock: term.shared.clock,
     };
     loop {
         let ended = tokio::select! {
             biased;
-            () = reign.token.cancelled() => return Err(not_leader_status(&reign.shared.leadership())),
+            () = term.token.cancelled() => return Err(not_leader_status(&term.shared.leadership())),
             () = subscription.done.cancelled() => return Ok(()),
-            ended = relay_message(reign, &subscription, &part, message) => ended,
+            ended = relay_message(term, &subscription, &part, message) => ended,
         };
         if ended {
             stream.outcome = StreamOutcome::Complete;
@@ -56,7 +56,7 @@ pub async fn publish(
         }
         let next = tokio::select! {
             biased;
-            () = reign.token.cancelled() => return Err(not_leader_status(&reign.shared.leadership())),
+            () = term.token.cancelled() => return Err(not_leader_status(&term.shared.leadership())),
             () = subscription.done.cancelled() => return Ok(()),
             next = next_message(&mut inbound, subscription.follow) => next,
         };
@@ -73,7 +73,7 @@ pub async fn publish(
 
 /// Relays one message with log lines. Returns whether it was the last one that is wanted.
 async fn relay_message(
-    reign: &LeadershipTerm,
+    term: &LeadershipTerm,
     subscription: &Subscription,
     part: &str,
     message: LogsPublished,
@@ -82,7 +82,7 @@ async fn relay_message(
         subscription.tracker().record_problem(part, &message.error);
         subscription.changed.notify_one();
     }
-    let world = reign.world();
+    let world = term.world();
     let read = subscription.relay(&world, part, message.lines).await;
     !read || message.end || !subscription.tracker().is_active(part)
 }

@@ -77,8 +77,8 @@ impl Dispatcher {
 
     async fn open_source(&self, request: &LogsRequest, forwarded: bool) -> Result<Source> {
         let channel = match self.leader(forwarded).await? {
-            LeaderLocation::Us(reign) => {
-                return Ok(ReceiverStream::new(subscribe(&reign, request.clone())?).boxed());
+            LeaderLocation::Us(term) => {
+                return Ok(ReceiverStream::new(subscribe(&term, request.clone())?).boxed());
             }
             LeaderLocation::Other(channel) => channel,
         };

@@ -128,16 +128,16 @@ fn hostname(world: &World, node_id: &str) -> String {
 }
 
 /// Runs a log subscription until it is complete or its reader is gone.
-pub(super) async fn drive(reign: &LeadershipTerm, subscription: &Subscription) {
+pub(super) async fn drive(term: &LeadershipTerm, subscription: &Subscription) {
     let lost = tokio::select! {
         biased;
-        () = reign.token.cancelled() => true,
+        () = term.token.cancelled() => true,
         () = subscription.out.closed() => false,
-        () = reconcile_requests(reign, subscription) => false,
+        () = reconcile_requests(term, subscription) => false,
     };
     subscription.done.cancel();
     for (part, node_id) in subscription.tracker().active_requests() {
-        if let Some(session) = reign.roster.session(&node_id) {
+        if let Some(session) = term.roster.session(&node_id) {
             session.mailbox.unsubscribe(&part);
         }
     }
@@ -147,10 +147,10 @@ pub(super) async fn drive(reign: &LeadershipTerm, subscription: &Subscription) {
     }
 }
 
-async fn reconcile_requests(reign: &LeadershipTerm, subscription: &Subscription) {
+async fn reconcile_requests(term: &LeadershipTerm, subscription: &Subscription) {
     loop {
-        let now_ns = reign.now_ns();
-        let world = reign.world();
+        let now_ns = term.now_ns();
+        let world = term.world();
         let tasks = subscription.target.tasks(&world);
         let wanted: Vec<RequestedTask> = tasks
             .iter()
@@ -159,7 +159,7 @@ async fn reconcile_requests(reign: &LeadershipTerm, subscription: &Subscription)
                 node_id: task.node_id.clone(),
             })
             .collect();
-        let session_of = |node_id: &str| reign.roster.session(node_id).map(|s| s.serial);
+        let session_of = |node_id: &str| term.roster.session(node_id).map(|s| s.serial);
         let next = subscription
             .tracker()
             .reconcile(&wanted, session_of, now_ns);
@@ -174,13 +174,13 @@ async fn reconcile_requests(reign: &LeadershipTerm, subscription: &Subscription)
             subscription.turns.retain(|id| active.contains(id));
         }
         for (part, node_id) in &next.stop {
-            if let Some(session) = reign.roster.session(node_id) {
+            if let Some(session) = term.roster.session(node_id) {
                 session.mailbox.unsubscribe(part);
             }
         }
         for (node_id, serial, ask) in next.ask {
             let part = ask.id.clone();
-            let session = reign.roster.session(&node_id);
+            let session = term.roster.session(&node_id);
             if !session.is_some_and(|s| s.serial == serial && s.mailbox.subscribe(ask)) {
                 let outcome =
                     StreamOutcome::Missing("the log request could not be sent to it".to_owned());

@@ -63,7 +63,7 @@ pub fn needed_networks<'a>(
 }
 
 /// Builds the full network tables for a host.
-pub fn full_tables(world: &World, node_id: &str, told: &mut SentEntries) -> Tables {
+pub fn full_tables(world: &World, node_id: &str, sent: &mut SentEntries) -> Tables {
     let (networks, peers) = needed_networks(world, node_id, world.tasks_on_node(node_id));
     let spec = world.cluster().and_then(|c| c.spec.as_ref());
     let port = spec.map(|s| s.data_path_port).filter(|port| *port != 0);
@@ -73,12 +73,12 @@ pub fn full_tables(world: &World, node_id: &str, told: &mut SentEntries) -> Tabl
         data_path_port: port.unwrap_or(DATA_PATH_PORT_DEFAULT),
         ..NetworkTables::default()
     };
-    *told = SentEntries {
+    *sent = SentEntries {
         peers,
         ..SentEntries::default()
     };
-    let mut shared = add_networks(world, node_id, &mut tables, told, &networks);
-    add_attachable(world, node_id, &mut tables, told);
+    let mut shared = add_networks(world, node_id, &mut tables, sent, &networks);
+    add_attachable(world, node_id, &mut tables, sent);
     if peers {
         shared.push(TablePart::Peers);
     } else {
@@ -96,7 +96,7 @@ pub fn full_tables(world: &World, node_id: &str, told: &mut SentEntries) -> Tabl
 pub fn delta_tables(
     world: &World,
     node_id: &str,
-    told: &mut SentEntries,
+    sent: &mut SentEntries,
     revision: u64,
     changes: &[Arc<Changes>],
     tasks: &[Arc<Task>],
@@ -106,15 +106,15 @@ pub fn delta_tables(
         ..NetworkTables::default()
     };
     let came_or_went = changes.iter().any(|c| !c.came_or_went.is_empty());
-    if came_or_went || (told.networks.len() > 1 && !changes.is_empty()) {
+    if came_or_went || (sent.networks.len() > 1 && !changes.is_empty()) {
         let (all, _) = needed_networks(world, node_id, world.tasks_on_node(node_id));
-        let gone = told.networks.iter().filter(|id| !all.contains(*id));
+        let gone = sent.networks.iter().filter(|id| !all.contains(*id));
         tables.remove_networks = gone.cloned().collect();
-        told.networks.retain(|id| all.contains(id));
+        sent.networks.retain(|id| all.contains(id));
     }
     let mut members: BTreeMap<&Key, ChangedTasks> = BTreeMap::new();
     for (key, which) in changes.iter().flat_map(|c| &c.members) {
-        if !told.networks.contains(&key.0) {
+        if !sent.networks.contains(&key.0) {
             continue;
         }
         match (members.get_mut(key), which) {
@@ -135,17 +135,17 @@ pub fn delta_tables(
         }
     }
     let (needed, peers) = needed_networks(world, node_id, tasks);
-    let new = needed.difference(&told.networks).cloned().collect();
-    let mut shared = add_networks(world, node_id, &mut tables, told, &new);
+    let new = needed.difference(&sent.networks).cloned().collect();
+    let mut shared = add_networks(world, node_id, &mut tables, sent, &new);
     if came_or_went || !tables.remove_networks.is_empty() {
-        add_attachable(world, node_id, &mut tables, told);
+        add_attachable(world, node_id, &mut tables, sent);
     }
-    if peers && !told.peers {
+    if peers && !sent.peers {
         shared.push(TablePart::Peers);
-        told.peers = true;
+        sent.peers = true;
     } else {
         for id in changes.iter().flat_map(|c| &c.peers) {
-            if !told.peers && id != node_id {
+            if !sent.peers && id != node_id {
                 continue;
             }
             match world.node(id).and_then(|node| peer_entry(node)) {
@@ -170,14 +170,14 @@ fn add_attachable(
     world: &World,
     node_id: &str,
     tables: &mut NetworkTables,
-    told: &mut SentEntries,
+    sent: &mut SentEntries,
 ) {
     let open: BTreeSet<&str> = world.attached().attachable().collect();
-    let gone = told.open.iter().filter(|id| !open.contains(id.as_str()));
+    let gone = sent.open.iter().filter(|id| !open.contains(id.as_str()));
     tables.remove_networks.extend(gone.cloned());
-    told.open.retain(|id| open.contains(id.as_str()));
+    sent.open.retain(|id| open.contains(id.as_str()));
     for id in open {
-        if !told.networks.contains(id) && told.open.insert(id.to_owned()) {
+        if !sent.networks.contains(id) && sent.open.insert(id.to_owned()) {
             let network = world.network(id);
             let network = network.map(|n| host_network(world, node_id, n));
             tables.networks.extend(network);
@@ -190,15 +190,15 @@ fn add_networks(
     world: &World,
     node_id: &str,
     tables: &mut NetworkTables,
-    told: &mut SentEntries,
+    sent: &mut SentEntries,
     networks: &BTreeSet<String>,
 ) -> Vec<TablePart> {
     let mut members = Vec::new();
     for network in networks.iter().filter_map(|id| world.network(id)) {
         tables.networks.push(host_network(world, node_id, network));
         members.push(TablePart::Members(network.id().to_owned()));
-        told.open.remove(network.id());
-        told.networks.insert(network.id().to_owned());
+        sent.open.remove(network.id());
+        sent.networks.insert(network.id().to_owned());
     }
     members
 }

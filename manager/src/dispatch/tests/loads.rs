@@ -51,7 +51,7 @@ async fn any_manager_serves_worker_metrics() {
     let follower = Manager::start_as("m2", second.clone(), authority).await;
     second.lead(1, Some(&leader.addr));
     until("m2 does not lead", || {
-        follower.dispatcher.reigns.borrow().is_none()
+        follower.dispatcher.terms.borrow().is_none()
     })
     .await;
     let (worker, _) = Worker::open(&leader, "n1").await;

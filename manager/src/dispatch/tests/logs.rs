@@ -311,7 +311,7 @@ async fn any_manager_relays_logs_across_leader_changes() {
     let new = Manager::start_as("m2", second.clone(), authority).await;
     second.lead(1, Some(&old.addr));
     until("m2 does not lead", || {
-        new.dispatcher.reigns.borrow().is_none()
+        new.dispatcher.terms.borrow().is_none()
     })
     .await;
     let (mut worker, _) = Worker::open(&old, "n1").await;

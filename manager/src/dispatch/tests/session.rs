@@ -215,7 +215,7 @@ async fn leader_without_quorum_disconnects_its_workers() {
     assert_eq!(worker.end().await.code(), Code::Unavailable);
     *swarm.read_result.lock() = None;
     until("it dispatches again", || {
-        manager.dispatcher.reigns.borrow().is_some()
+        manager.dispatcher.terms.borrow().is_some()
     })
     .await;
     Worker::open(&manager, "n1").await;
