@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use skep_core::state::World;
+use skep_proto::id::NodeId;
 use skep_proto::v1::{Node, NodeState};
 
 use super::leadership_term::LeadershipTerm;
@@ -29,12 +30,12 @@ struct PendingDrain {
     /// State version from which the tasks get no new connections.
     version: u64,
     tasks: Vec<TaskOnNode>,
-    hosts: BTreeSet<String>,
+    hosts: BTreeSet<NodeId>,
 }
 
 impl DrainTracker {
     /// Records tasks to drain from `version` on, until `hosts` have confirmed its network tables.
-    fn begin(&self, version: u64, tasks: &[TaskOnNode], hosts: BTreeSet<String>) {
+    fn begin(&self, version: u64, tasks: &[TaskOnNode], hosts: BTreeSet<NodeId>) {
         let mut all = self.0.lock();
         all.push_back(PendingDrain {
             version,
@@ -72,14 +73,14 @@ impl LeadershipTerm {
         world: &World,
         version: u64,
         tasks: &[TaskOnNode],
-        hosts: &BTreeSet<String>,
+        hosts: &BTreeSet<NodeId>,
     ) {
         if tasks.is_empty() {
             return;
         }
         // Hosts without a session count as well, because one may reconnect soon, and its kernel
         // keeps the old tables until then.
-        let is_behind = |id: &&String| {
+        let is_behind = |id: &&NodeId| {
             let session = self.roster.session(id);
             let report = session.and_then(|s| s.network_state().report);
             let is_up = |node: &Arc<Node>| node.state() != NodeState::Down;
@@ -111,7 +112,7 @@ mod tests {
     #[test]
     fn a_task_is_unlisted_once_the_last_host_knows() {
         let unlisting = DrainTracker::default();
-        let hosts = |ids: &[&str]| ids.iter().map(|&id| id.to_owned()).collect();
+        let hosts = |ids: &[&str]| ids.iter().map(|&id| NodeId::from(id)).collect();
         unlisting.begin(5, &[place("a")], hosts(&["n1", "n2"]));
         unlisting.begin(7, &[place("b")], hosts(&["n1"]));
         assert_eq!(unlisting.confirm_revision("n1", 5), []);
@@ -134,7 +135,7 @@ mod tests {
     fn unacknowledged_unlisting_times_out() {
         let unlisting = DrainTracker::default();
         for version in 0..=WAITING_MAX as u64 {
-            unlisting.begin(version, &[place("a")], ["n2".to_owned()].into());
+            unlisting.begin(version, &[place("a")], [NodeId::from("n2")].into());
         }
         assert_eq!(
             unlisting.confirm_revision("n2", u64::MAX).len(),

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use skep_proto::id::TaskId;
 use skep_proto::v1::{LogSubscription, ReachOrder, Role};
 use tokio::sync::Notify;
 
@@ -26,7 +27,7 @@ pub struct PendingMessages {
     /// Whether a full set of assignments is due, whatever is in `dirty`.
     pub resync: bool,
     /// Tasks that changed, were placed on the worker's node, or left it.
-    pub dirty: BTreeSet<String>,
+    pub dirty: BTreeSet<TaskId>,
     /// Changes on networks that the worker's node takes part in.
     pub networks: Vec<Arc<Changes>>,
     /// Number of tasks named in `networks`.
@@ -60,7 +61,7 @@ pub struct Mailbox {
 
 impl Mailbox {
     /// Records tasks that changed up to `version`, to be sent to the worker.
-    pub fn mark_tasks(&self, version: u64, tasks: impl IntoIterator<Item = String>) {
+    pub fn mark_tasks(&self, version: u64, tasks: impl IntoIterator<Item = TaskId>) {
         self.update_pending(|due| {
             due.version = due.version.max(version);
             if !due.resync {
@@ -188,8 +189,8 @@ mod tests {
     #[tokio::test]
     async fn dirty_marks_are_coalesced_and_delivered_once() {
         let mailbox = Mailbox::default();
-        mailbox.mark_tasks(3, ["b".to_owned(), "a".to_owned()]);
-        mailbox.mark_tasks(4, ["a".to_owned()]);
+        mailbox.mark_tasks(3, ["b", "a"].map(TaskId::from));
+        mailbox.mark_tasks(4, [TaskId::from("a")]);
         mailbox.ack([1, 2]);
         let due = mailbox.take().await;
         assert_eq!(due.version, 4);
@@ -202,8 +203,8 @@ mod tests {
     #[tokio::test]
     async fn mark_overflow_becomes_a_full_set() {
         let mailbox = Mailbox::default();
-        mailbox.mark_tasks(9, (0..=DIRTY_MAX).map(|n| n.to_string()));
-        mailbox.mark_tasks(10, ["another".to_owned()]);
+        mailbox.mark_tasks(9, (0..=DIRTY_MAX).map(|n| TaskId::from(n.to_string())));
+        mailbox.mark_tasks(10, [TaskId::from("another")]);
         let due = mailbox.take().await;
         assert!(due.resync && due.dirty.is_empty());
         assert_eq!(due.version, 10);

@@ -155,7 +155,7 @@ impl WorkerSession<'_> {
                 }
                 None => {
                     bytes += task_id.len();
-                    delta.remove.push(task_id.clone());
+                    delta.remove.push(task_id.to_string());
                 }
             }
             if bytes > DELTA_BYTES_MAX {

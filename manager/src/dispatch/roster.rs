@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use skep_proto::id::NodeId;
 use skep_proto::v1::{NetworkReport, NodeDescription};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -296,7 +297,7 @@ impl NodeConnections {
 /// All nodes that this leader knows of.
 #[derive(Debug, Default)]
 pub struct Roster {
-    members: Mutex<BTreeMap<String, Arc<NodeEntry>>>,
+    members: Mutex<BTreeMap<NodeId, Arc<NodeEntry>>>,
     pulse: Mutex<StallDetector>,
     /// Count of new sessions and heartbeat connections, and the time of the last one.
     arrivals: AtomicU64,
@@ -351,7 +352,7 @@ impl Roster {
             return member.clone();
         }
         let member = Arc::new(NodeEntry::new(now_ns));
-        members.insert(node_id.to_owned(), member.clone());
+        members.insert(node_id.into(), member.clone());
         member
     }
 
@@ -361,7 +362,7 @@ impl Roster {
     }
 
     /// Returns all sessions with their nodes' ids.
-    pub fn sessions(&self) -> Vec<(String, Arc<Session>)> {
+    pub fn sessions(&self) -> Vec<(NodeId, Arc<Session>)> {
         let members = self.members.lock();
         let sessions = members
             .iter()

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_core::state::{Applied, Changed, World};
+use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, Role, Service, Task};
 use tokio::sync::broadcast;
@@ -49,14 +50,14 @@ pub(super) fn renewal_due(world: &World, node_id: &str) -> Option<Role> {
 struct RoutingBatch {
     version: u64,
     /// Changed tasks by node.
-    tasks: BTreeMap<String, BTreeSet<String>>,
+    tasks: BTreeMap<NodeId, BTreeSet<TaskId>>,
     /// Changes of the hosts' network tables.
     networks: Changes,
     /// Services whose tasks were placed or removed.
-    services: BTreeSet<String>,
+    services: BTreeSet<ServiceId>,
     managers: bool,
     /// Nodes whose desired role, actual role or trust changed.
-    roles: BTreeSet<String>,
+    roles: BTreeSet<NodeId>,
     root: bool,
     cluster: bool,
     removed: bool,
@@ -107,7 +108,7 @@ impl RoutingBatch {
         }
         for task in [old, new].into_iter().flatten() {
             self.mark_task(task);
-            self.services.insert(task.service_id.clone());
+            self.services.insert(ServiceId::from(&task.service_id));
         }
     }
 
@@ -142,7 +143,7 @@ impl RoutingBatch {
             (node.role, wanted, node.manager.is_some(), trust)
         };
         if before.map(certified) != Some(certified(after)) {
-            self.roles.insert(after.id().to_owned());
+            self.roles.insert(after.id().into());
         }
     }
 
@@ -157,8 +158,8 @@ impl RoutingBatch {
     }
 
     fn mark_task(&mut self, task: &Task) {
-        let on_node = self.tasks.entry(task.node_id.clone()).or_default();
-        on_node.insert(task.id().to_owned());
+        let on_node = self.tasks.entry(NodeId::from(&task.node_id)).or_default();
+        on_node.insert(task.id().into());
     }
 
     fn deliver(self, term: &LeadershipTerm) {
@@ -199,7 +200,7 @@ impl RoutingBatch {
         // the task.
         if !self.networks.is_empty() && !self.all {
             let changes = Arc::new(self.networks);
-            let concerned: BTreeSet<String> = if changes.came_or_went.is_empty() {
+            let concerned: BTreeSet<NodeId> = if changes.came_or_went.is_empty() {
                 term.interests.affected_nodes(&changes)
             } else {
                 term.roster.sessions().into_iter().map(|s| s.0).collect()

@@ -11,6 +11,7 @@ use skep_core::resolve::node_name;
 use skep_core::state::World;
 use skep_core::state::service::scaling::hold_ns;
 use skep_core::state::service::sleep::is_closing;
+use skep_proto::id::ServiceId;
 use skep_proto::objects::Identified;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{
@@ -46,7 +47,7 @@ struct ScalingState {
 
 /// Scales services for as long as the leadership lasts.
 pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
-    let mut known = BTreeMap::<String, ScalingState>::new();
+    let mut known = BTreeMap::<ServiceId, ScalingState>::new();
     let began_at = term.monotonic_ns();
     loop {
         tokio::select! {
@@ -60,7 +61,7 @@ pub(super) async fn run_autoscaler(term: Arc<LeadershipTerm>) {
         query_prometheus(&world, &scaled, &mut known).await;
         let mut counts = ConnectionCounts::new(&term, &world);
         for service in &scaled {
-            let scaling = known.entry(service.id().to_owned()).or_default();
+            let scaling = known.entry(service.id().into()).or_default();
             let figures = term.service_metrics(&world, service, scaling.answer);
             let at = term.monotonic_ns();
             let mut uncounted = None;
@@ -130,7 +131,7 @@ fn reports_unknown_metric(service: &Service) -> bool {
 async fn query_prometheus(
     world: &World,
     services: &[Arc<Service>],
-    known: &mut BTreeMap<String, ScalingState>,
+    known: &mut BTreeMap<ServiceId, ScalingState>,
 ) {
     let asked = services.iter().filter_map(|service| {
         let spec = service.spec.as_ref()?;
@@ -145,7 +146,7 @@ async fn query_prometheus(
         Some(ask)
     });
     for (id, answer) in futures_util::future::join_all(asked).await {
-        let scaling = known.entry(id.to_owned()).or_default();
+        let scaling = known.entry(id.into()).or_default();
         match answer {
             Ok(number) => (scaling.answer, scaling.failures) = (Some(number), 0),
             Err(why) => {

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use skep_core::state::World;
 use skep_core::state::service::scaling::hold_ns;
 use skep_core::state::service::sleep::is_closing;
+use skep_proto::id::ServiceId;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HeldConnections, HeldService, ScaleByLoad, Service, scale_by_load::Step};
 use tokio::sync::Notify;
@@ -31,15 +32,15 @@ pub(super) struct WakeQueue {
 #[derive(Debug, Default)]
 struct WakeReports {
     /// Reports that are still to be processed, by service id.
-    services: BTreeMap<String, HeldService>,
+    services: BTreeMap<ServiceId, HeldService>,
     /// Waiting times already reported, with their service's id: a repeated report must not count
     /// for a later start of the service.
-    known: BTreeSet<(String, i64)>,
+    known: BTreeSet<(ServiceId, i64)>,
 }
 
 impl WakeReports {
     fn add_report(&mut self, report: HeldService) {
-        let id = report.service_id.clone();
+        let id = ServiceId::from(&report.service_id);
         if report.waited_ns <= 0 {
             self.services.entry(id).or_insert(report);
             return;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use skep_proto::id::NodeId;
 
 /// Lifetime of a read permission for an image; the node has to start reading within it.
 const HOLDS: Duration = Duration::from_secs(3_600);
@@ -14,7 +15,7 @@ const GRANTS_MAX: usize = 65_536;
 
 /// Expiry of each read permission, by node and image id. Clones share the permissions.
 #[derive(Debug, Clone, Default)]
-pub struct ReadGrants(Arc<Mutex<BTreeMap<(String, String), Instant>>>);
+pub struct ReadGrants(Arc<Mutex<BTreeMap<(NodeId, String), Instant>>>);
 
 impl ReadGrants {
     /// Grants the node access to the image.
@@ -32,14 +33,14 @@ impl ReadGrants {
             let first = first.0.clone();
             grants.remove(&first);
         }
-        grants.insert((node_id.to_owned(), image_id.to_owned()), now + HOLDS);
+        grants.insert((NodeId::from(node_id), image_id.to_owned()), now + HOLDS);
     }
 
     /// Whether the node may read an image with one of these ids.
     pub fn allows(&self, node_id: &str, image_ids: &[String], now: Instant) -> bool {
         let grants = self.0.lock();
         image_ids.iter().any(|id| {
-            let until = grants.get(&(node_id.to_owned(), id.clone()));
+            let until = grants.get(&(NodeId::from(node_id), id.clone()));
             until.is_some_and(|until| *until > now)
         })
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::v1::{HostLoad, LoadReading, TaskLoad, TrafficLoad};
 
 use super::counters::{connection_counters, host_usage, task_usage, traffic_flow};
@@ -63,9 +64,9 @@ impl SampleTime {
 pub struct TaskMetrics {
     instant: SampleTime,
     /// Id of the task's service.
-    pub service_id: String,
+    pub service_id: ServiceId,
     /// Id of the task's node.
-    pub node_id: String,
+    pub node_id: NodeId,
     /// Newest counters of the task.
     pub last: TaskLoad,
     /// Resource use of the task.
@@ -88,18 +89,18 @@ pub struct HostMetrics {
     /// When the host last counted its connections; 0: never.
     counted_ns: u64,
     /// Services that scale to zero, and to which it then forwarded new connections.
-    forwarded: BTreeSet<String>,
+    forwarded: BTreeSet<ServiceId>,
 }
 
 /// Resource use of tasks, hosts and services in the last hour.
 #[derive(Debug, Default)]
 pub struct Store {
-    tasks: BTreeMap<String, TaskMetrics>,
-    hosts: BTreeMap<String, HostMetrics>,
+    tasks: BTreeMap<TaskId, TaskMetrics>,
+    hosts: BTreeMap<NodeId, HostMetrics>,
     /// Connections by service and host.
-    flows: BTreeMap<(String, String), Series<Flow>>,
+    flows: BTreeMap<(ServiceId, NodeId), Series<Flow>>,
     /// Time of the newest count that found a connection, by service.
-    used: BTreeMap<String, u64>,
+    used: BTreeMap<ServiceId, u64>,
     swept_ns: u64,
 }
 
@@ -125,7 +126,7 @@ impl Store {
             here_ns: now_ns.saturating_sub(reading.age_ns),
         };
         let host_now = reading.host.unwrap_or_default();
-        let host = self.hosts.entry(node_id.to_owned()).or_default();
+        let host = self.hosts.entry(node_id.into()).or_default();
         if now.is_duplicate(&host.instant) {
             return;
         }
@@ -145,16 +146,16 @@ impl Store {
         if let Some(count) = &reading.count {
             host.counted_ns = now.here_ns.saturating_sub(count.age_ns);
             let forwarded = count.forwarded.iter().filter(|id| is_service(id));
-            host.forwarded = forwarded.cloned().collect();
+            host.forwarded = forwarded.map(ServiceId::from).collect();
             for id in count.used.iter().filter(|id| is_service(id)) {
-                let used_ns = self.used.entry(id.clone()).or_default();
+                let used_ns = self.used.entry(id.into()).or_default();
                 *used_ns = host.counted_ns.max(*used_ns);
             }
         }
         self.add_traffic(node_id, traffic, &before, at, seconds, is_service);
         let points_max = (TASK_POINTS_MAX / self.tasks.len().max(1)).clamp(POINTS_MIN, POINTS_MAX);
         for load in &reading.tasks {
-            if let Some(task) = self.tasks.get_mut(&load.task_id) {
+            if let Some(task) = self.tasks.get_mut(load.task_id.as_str()) {
                 // A task never changes its node, so another node's report on it is wrong.
                 if task.node_id != node_id {
                     continue;
@@ -171,12 +172,12 @@ impl Store {
             {
                 let task = TaskMetrics {
                     instant: now,
-                    service_id,
-                    node_id: node_id.to_owned(),
+                    service_id: service_id.into(),
+                    node_id: node_id.into(),
                     last: load.clone(),
                     series: Series::default(),
                 };
-                self.tasks.insert(load.task_id.clone(), task);
+                self.tasks.insert(TaskId::from(&load.task_id), task);
             }
         }
         self.sweep(now_ns);
@@ -198,7 +199,7 @@ impl Store {
             services.entry(&port.service_id).or_default().push(port);
         }
         for (service_id, ports) in services {
-            let key = (service_id.to_owned(), node_id.to_owned());
+            let key = (ServiceId::from(service_id), NodeId::from(node_id));
             if let Some(series) = self.flows.get_mut(&key) {
                 series.push(at, traffic_flow(&ports, &before, seconds), POINTS_MAX);
             } else if self.flows.len() < FLOWS_MAX && is_service(service_id) {
@@ -232,7 +233,7 @@ impl Store {
     }
 
     /// Returns the tasks that were measured, ended ones included.
-    pub fn tasks(&self) -> impl Iterator<Item = (&String, &TaskMetrics)> {
+    pub fn tasks(&self) -> impl Iterator<Item = (&TaskId, &TaskMetrics)> {
         self.tasks.iter()
     }
 
@@ -273,7 +274,7 @@ impl Store {
         &'a self,
         service_id: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a Series<Flow>)> {
-        let first = (service_id.to_owned(), String::new());
+        let first = (ServiceId::from(service_id), NodeId::default());
         let flows = self.flows.range(first..);
         let flows = flows.take_while(move |((id, _), _)| id == service_id);
         flows.map(|((_, node_id), series)| (node_id.as_str(), series))

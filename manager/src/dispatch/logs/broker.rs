@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use skep_proto::id::ServiceId;
 use skep_proto::v1::{LogsRequest, LogsResponse};
 use skep_proto::{Code, Error, Result};
 use tokio::sync::mpsc;
@@ -30,7 +31,7 @@ impl Broker {
     }
 
     /// Makes log subscriptions of these services, whose tasks were placed or removed, check again.
-    pub fn refresh(&self, services: &BTreeSet<String>) {
+    pub fn refresh(&self, services: &BTreeSet<ServiceId>) {
         if services.is_empty() {
             return;
         }

@@ -7,6 +7,7 @@ use skep_core::state::network::attached;
 use skep_core::state::service::scaling::hold_ns;
 use skep_core::state::service::sleep::is_closing;
 use skep_proto::grants::Owned;
+use skep_proto::id::{NodeId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{
     AttachedContainer, Network, NetworkAddress, Node, NodeState, Service, Task, TaskState,
@@ -22,7 +23,7 @@ pub type Key = (String, String);
 pub enum ChangedTasks {
     All,
     /// Ids of the changed tasks; empty: only the service itself changed.
-    Some(BTreeSet<String>),
+    Some(BTreeSet<TaskId>),
 }
 
 /// Changes of a batch of transactions, shared by all sessions that send them.
@@ -32,9 +33,9 @@ pub struct Changes {
     /// Networks that were created or removed.
     pub came_or_went: BTreeSet<String>,
     /// Nodes whose address or encryption keys changed, that went down or came back, or were removed.
-    pub peers: BTreeSet<String>,
+    pub peers: BTreeSet<NodeId>,
     /// Nodes whose attached containers changed: their networks or their names.
-    pub attached: BTreeSet<String>,
+    pub attached: BTreeSet<NodeId>,
     /// Tasks that keep running but get no new connections, with their nodes.
     pub leaving: Vec<(String, String)>,
     /// Number of tasks named in `members`.
@@ -88,7 +89,7 @@ impl Changes {
             let which = self.members.entry(key);
             if let ChangedTasks::Some(tasks) =
                 which.or_insert_with(|| ChangedTasks::Some(BTreeSet::new()))
-                && tasks.insert(task.id().to_owned())
+                && tasks.insert(task.id().into())
             {
                 self.size += 1;
             }
@@ -148,7 +149,7 @@ impl Changes {
         // Hosts choose between the keys of nodes with one address by which of them is up.
         let keys = (before.and_then(encryption), after.and_then(encryption));
         if moved || keys.0 != keys.1 || (keys.1.is_some() && is_up(before) != is_up(after)) {
-            self.peers.insert(node.id().to_owned());
+            self.peers.insert(node.id().into());
         }
         // Node properties that are part of each task's entry.
         let reached = |node: Option<&Node>| {
@@ -166,7 +167,7 @@ impl Changes {
         };
         let (old, new) = (has(before), has(after));
         if old != new {
-            self.attached.insert(node.id().to_owned());
+            self.attached.insert(node.id().into());
         }
         if old != new || moved || reached(before) != reached(after) {
             for container in old.iter().chain(&new) {

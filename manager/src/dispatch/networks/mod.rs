@@ -19,6 +19,7 @@ pub use tables::SentEntries;
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+use skep_proto::id::NodeId;
 
 /// Subscriptions of nodes to network changes. They are not removed when a session ends, because a
 /// node without a session is skipped on delivery.
@@ -28,9 +29,9 @@ pub struct NetworkSubscriptions(Mutex<Subscribers>);
 #[derive(Debug, Default)]
 struct Subscribers {
     /// Nodes with tasks on a network, by its id.
-    networks: BTreeMap<String, BTreeSet<String>>,
+    networks: BTreeMap<String, BTreeSet<NodeId>>,
     /// Nodes that need the addresses of all other nodes.
-    peers: BTreeSet<String>,
+    peers: BTreeSet<NodeId>,
 }
 
 impl NetworkSubscriptions {
@@ -39,7 +40,7 @@ impl NetworkSubscriptions {
         let mut wanted = self.0.lock();
         for id in networks {
             let nodes = wanted.networks.entry(id.clone()).or_default();
-            nodes.insert(node_id.to_owned());
+            nodes.insert(node_id.into());
         }
     }
 
@@ -56,14 +57,14 @@ impl NetworkSubscriptions {
 
     /// Subscribes the node to changes of all other hosts.
     pub fn add_peers(&self, node_id: &str) {
-        self.0.lock().peers.insert(node_id.to_owned());
+        self.0.lock().peers.insert(node_id.into());
     }
 
     /// Returns the nodes affected by the changes, except for changes that affect every node.
-    pub fn affected_nodes(&self, changes: &Changes) -> BTreeSet<String> {
+    pub fn affected_nodes(&self, changes: &Changes) -> BTreeSet<NodeId> {
         let wanted = self.0.lock();
         let subscribed = changes.networks().filter_map(|id| wanted.networks.get(id));
-        let mut nodes: BTreeSet<String> = subscribed.flatten().cloned().collect();
+        let mut nodes: BTreeSet<NodeId> = subscribed.flatten().cloned().collect();
         nodes.extend(changes.attached.iter().cloned());
         if !changes.peers.is_empty() {
             nodes.extend(wanted.peers.iter().chain(&changes.peers).cloned());

@@ -150,7 +150,7 @@ pub fn delta_tables(
             }
             match world.node(id).and_then(|node| peer_entry(node)) {
                 Some(peer) => tables.peers.push(peer),
-                None => tables.remove_peers.push(id.clone()),
+                None => tables.remove_peers.push(id.to_string()),
             }
         }
     }
@@ -295,7 +295,7 @@ fn service_backends(
             for id in ids {
                 match world.task(id).filter(on_it).and_then(&mut tell) {
                     Some(endpoint) => backends.endpoints.push(endpoint),
-                    None => backends.remove_endpoints.push(id.clone()),
+                    None => backends.remove_endpoints.push(id.to_string()),
                 }
             }
         }
