@@ -1,4 +1,4 @@
-//! Limits concurrent session handshakes. Admitted sessions proceed in order; when the gate is full,
+//! Limits concurrent session handshakes. Admitted sessions proceed in order; at the limit,
 //! a worker is told when to retry. That is cheap for both sides, because its connection stays open.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -61,11 +61,8 @@ impl HandshakeLimiter {
         }
         self.within.fetch_sub(1, Ordering::Relaxed);
         let since_ns = now_ns.saturating_sub(self.since_ns.load(Ordering::Relaxed));
-        Err(retry_delay(
-            within,
-            self.passed.load(Ordering::Relaxed),
-            since_ns,
-        ))
+        let passed = self.passed.load(Ordering::Relaxed);
+        Err(retry_delay(within, passed, since_ns))
     }
 }
 

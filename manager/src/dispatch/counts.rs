@@ -16,16 +16,16 @@ use crate::metrics::Store;
 
 /// Counts of all hosts, for one pass over the services.
 pub(super) struct ConnectionCounts<'a> {
-    reign: &'a LeadershipTerm,
+    term: &'a LeadershipTerm,
     world: &'a World,
     /// The host with the oldest count, once it was looked for.
     oldest: Option<(u64, &'a Arc<Node>)>,
 }
 
 impl<'a> ConnectionCounts<'a> {
-    pub fn new(reign: &'a LeadershipTerm, world: &'a World) -> Self {
+    pub fn new(term: &'a LeadershipTerm, world: &'a World) -> Self {
         Self {
-            reign,
+            term,
             world,
             oldest: None,
         }
@@ -33,18 +33,15 @@ impl<'a> ConnectionCounts<'a> {
 
     /// Returns the evidence on a service, and the host whose count is the oldest.
     pub fn idle_evidence(&mut self, service: &Service) -> (ConnectionEvidence, Option<&'a Node>) {
-        let loads = self.reign.loads.lock();
+        let loads = self.term.loads.lock();
         let world = self.world;
         let present = || world.nodes().filter(|node| node.state() != NodeState::Down);
         self.oldest = self.oldest.or_else(|| oldest_count(&loads, present()));
         let tasks = world.tasks_of_service(service.id());
         let live = tasks.filter(|task| task.is_live());
         let hosts = oldest_count(&loads, live.filter_map(|task| world.node(&task.node_id)));
-        let last = self
-            .oldest
-            .into_iter()
-            .chain(hosts)
-            .min_by_key(|(at, _)| *at);
+        let counts = self.oldest.into_iter().chain(hosts);
+        let last = counts.min_by_key(|(at, _)| *at);
         let forwards = |node: &Arc<Node>| loads.is_forwarding(node.id(), service.id());
         let nanos = |ns: u64| i64::try_from(ns).unwrap_or(i64::MAX);
         let evidence = ConnectionEvidence {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use skep_core::state::World;
+use skep_proto::id::NodeId;
 use skep_proto::v1::{Node, NodeState};
 
 use super::leadership_term::LeadershipTerm;
@@ -29,45 +30,38 @@ struct PendingDrain {
     /// State version from which the tasks get no new connections.
     version: u64,
     tasks: Vec<TaskOnNode>,
-    hosts: BTreeSet<String>,
+    hosts: BTreeSet<NodeId>,
 }
 
 impl DrainTracker {
     /// Records tasks to drain from `version` on, until `hosts` have confirmed its network tables.
-    fn begin(&self, version: u64, tasks: &[TaskOnNode], hosts: BTreeSet<String>) {
-        self.with_lock(|all| {
-            all.push_back(PendingDrain {
-                version,
-                tasks: tasks.to_vec(),
-                hosts,
-            });
-            if all.len() > WAITING_MAX {
-                all.pop_front();
-            }
+    fn begin(&self, version: u64, tasks: &[TaskOnNode], hosts: BTreeSet<NodeId>) {
+        let mut all = self.0.lock();
+        all.push_back(PendingDrain {
+            version,
+            tasks: tasks.to_vec(),
+            hosts,
         });
+        if all.len() > WAITING_MAX {
+            all.pop_front();
+        }
     }
 
     /// Records that a host's kernel has applied the network tables of `revision`. Returns the tasks
     /// to which no host sends new connections any more.
     fn confirm_revision(&self, node_id: &str, revision: u64) -> Vec<TaskOnNode> {
-        self.with_lock(|all| {
-            for waiting in all.iter_mut().filter(|w| w.version <= revision) {
+        let mut done = Vec::new();
+        self.0.lock().retain_mut(|waiting| {
+            if waiting.version <= revision {
                 waiting.hosts.remove(node_id);
             }
-            let mut done = Vec::new();
-            all.retain_mut(|waiting| {
-                let is_open = !waiting.hosts.is_empty();
-                if !is_open {
-                    done.append(&mut waiting.tasks);
-                }
-                is_open
-            });
-            done
-        })
-    }
-
-    fn with_lock<T>(&self, with: impl FnOnce(&mut VecDeque<PendingDrain>) -> T) -> T {
-        with(&mut self.0.lock())
+            let is_open = !waiting.hosts.is_empty();
+            if !is_open {
+                done.append(&mut waiting.tasks);
+            }
+            is_open
+        });
+        done
     }
 }
 
@@ -79,29 +73,27 @@ impl LeadershipTerm {
         world: &World,
         version: u64,
         tasks: &[TaskOnNode],
-        hosts: &BTreeSet<String>,
+        hosts: &BTreeSet<NodeId>,
     ) {
         if tasks.is_empty() {
             return;
         }
         // Hosts without a session count as well, because one may reconnect soon, and its kernel
         // keeps the old tables until then.
-        let is_behind = |id: &&String| {
-            let report = self
-                .roster
-                .session(id)
-                .and_then(|s| s.network_state().report);
+        let is_behind = |id: &&NodeId| {
+            let session = self.roster.session(id);
+            let report = session.and_then(|s| s.network_state().report);
             let is_up = |node: &Arc<Node>| node.state() != NodeState::Down;
             world.node(id).is_some_and(is_up) && report.is_none_or(|r| r.revision < version)
         };
         let hosts = hosts.iter().filter(is_behind).cloned().collect();
-        self.unlisting.begin(version, tasks, hosts);
+        self.drains.begin(version, tasks, hosts);
         self.on_tables_applied("", version);
     }
 
     /// Handles a host's confirmation that it has applied the network tables of `revision`.
     pub(super) fn on_tables_applied(&self, node_id: &str, revision: u64) {
-        for (task_id, node_id) in self.unlisting.confirm_revision(node_id, revision) {
+        for (task_id, node_id) in self.drains.confirm_revision(node_id, revision) {
             if let Some(session) = self.roster.session(&node_id) {
                 session.mailbox.notify_drained(task_id);
             }
@@ -120,7 +112,7 @@ mod tests {
     #[test]
     fn a_task_is_unlisted_once_the_last_host_knows() {
         let unlisting = DrainTracker::default();
-        let hosts = |ids: &[&str]| ids.iter().map(|&id| id.to_owned()).collect();
+        let hosts = |ids: &[&str]| ids.iter().map(|&id| NodeId::from(id)).collect();
         unlisting.begin(5, &[place("a")], hosts(&["n1", "n2"]));
         unlisting.begin(7, &[place("b")], hosts(&["n1"]));
         assert_eq!(unlisting.confirm_revision("n1", 5), []);
@@ -143,7 +135,7 @@ mod tests {
     fn unacknowledged_unlisting_times_out() {
         let unlisting = DrainTracker::default();
         for version in 0..=WAITING_MAX as u64 {
-            unlisting.begin(version, &[place("a")], ["n2".to_owned()].into());
+            unlisting.begin(version, &[place("a")], [NodeId::from("n2")].into());
         }
         assert_eq!(
             unlisting.confirm_revision("n2", u64::MAX).len(),

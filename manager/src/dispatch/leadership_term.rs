@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use skep_core::state::World;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{NodeSeen, TaskReport, WriteRequest, WriteResponse};
 use skep_proto::{Error, Result};
@@ -19,7 +20,7 @@ use super::logs::Broker;
 use super::members::MemberCache;
 use super::networks::{NetworkSubscriptions, PartCache};
 use super::reach::PendingCallbacks;
-use super::roster::{Clock, Roster, Session};
+use super::roster::{Clock, NodeEntry, Roster, Session};
 use super::wake::WakeQueue;
 use super::{presence, router, scale, wake};
 use crate::metrics;
@@ -30,30 +31,20 @@ const WRITES_MAX: usize = 256;
 /// Pause before this leader dispatches again, after dispatching has ended unexpectedly.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Timeout for sending the reason when a connection or a stream ends.
+pub(super) const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Dispatcher state that every manager has, leading or not.
 pub(super) struct DispatcherState {
     pub follow: Arc<dyn Follow>,
     pub write: Arc<dyn Write>,
     pub clock: Clock,
     pub shutdown: CancellationToken,
-    serial: AtomicU64,
+    /// Next result of [`Self::next_serial`].
+    pub serial: AtomicU64,
 }
 
 impl DispatcherState {
-    pub fn new(
-        follow: Arc<dyn Follow>,
-        write: Arc<dyn Write>,
-        shutdown: CancellationToken,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            follow,
-            write,
-            clock: Clock::start(),
-            shutdown,
-            serial: AtomicU64::new(1),
-        })
-    }
-
     /// Returns a number that is unique in this process.
     pub fn next_serial(&self) -> u64 {
         self.serial.fetch_add(1, Ordering::Relaxed)
@@ -73,7 +64,8 @@ impl DispatcherState {
 
 /// State of one leadership term: sessions, liveness, log subscriptions.
 pub(super) struct LeadershipTerm {
-    pub term: u64,
+    /// Number of the Raft term.
+    pub number: u64,
     /// Version of the state when the term began, which includes all that earlier leaders sent.
     pub first_version: u64,
     /// Whether a node has reported a newer term.
@@ -92,15 +84,15 @@ pub(super) struct LeadershipTerm {
     /// Entries of the network tables that are the same for all hosts.
     pub parts: PartCache,
     /// Tasks being drained until all hosts have confirmed.
-    pub unlisting: DrainTracker,
+    pub drains: DrainTracker,
     /// Pending callbacks from nodes, which connect clients to containers.
     pub reaches: PendingCallbacks,
     /// Resource use of hosts and tasks.
     pub loads: Mutex<metrics::Store>,
     /// Services without a ready task for which hosts hold connections.
-    pub asked: WakeQueue,
+    pub wakes: WakeQueue,
     /// Limits concurrent session handshakes.
-    pub gate: HandshakeLimiter,
+    pub handshakes: HandshakeLimiter,
     period_ns: AtomicU64,
     writes: Semaphore,
 }
@@ -109,7 +101,7 @@ impl LeadershipTerm {
     fn begin(shared: &Arc<DispatcherState>, term: u64) -> Arc<Self> {
         let timing = shared.timing();
         Arc::new(Self {
-            term,
+            number: term,
             first_version: shared.follow.world().version(),
             is_outdated: AtomicBool::new(false),
             token: shared.shutdown.child_token(),
@@ -120,14 +112,29 @@ impl LeadershipTerm {
             logs: Broker::default(),
             interests: NetworkSubscriptions::default(),
             parts: PartCache::default(),
-            unlisting: DrainTracker::default(),
+            drains: DrainTracker::default(),
             reaches: PendingCallbacks::default(),
             loads: Mutex::default(),
-            asked: WakeQueue::default(),
-            gate: HandshakeLimiter::default(),
+            wakes: WakeQueue::default(),
+            handshakes: HandshakeLimiter::default(),
             period_ns: AtomicU64::new(timing.period_ns),
             writes: Semaphore::new(WRITES_MAX),
         })
+    }
+
+    /// Returns the newest applied state.
+    pub fn world(&self) -> Arc<World> {
+        self.shared.follow.world()
+    }
+
+    /// Returns the time on this manager's monotonic clock.
+    pub fn now_ns(&self) -> u64 {
+        self.shared.clock.now_ns()
+    }
+
+    /// Returns a node's entry in the roster, and creates it if there is none.
+    pub fn member(&self, node_id: &str) -> Arc<NodeEntry> {
+        self.roster.get_or_insert(node_id, self.now_ns())
     }
 
     /// Returns the cached heartbeat period, without reading the state.
@@ -166,22 +173,19 @@ impl LeadershipTerm {
         let request = WriteRequest {
             // The dispatcher's writes are idempotent, so no request id is needed.
             request_id: String::new(),
-            term: self.term,
+            term: self.number,
             verb: Some(verb),
             ..WriteRequest::default()
         };
+        let deposed = || Error::unavailable("this manager is no longer the leader");
         let attempt = async {
-            let _permit = self
-                .writes
-                .acquire()
-                .await
-                .map_err(|_| Error::unavailable("this manager is no longer the leader"))?;
+            let _permit = self.writes.acquire().await.map_err(|_| deposed())?;
             let deadline = Instant::now() + timeout;
             self.shared.write.write(request, deadline).await
         };
         tokio::select! {
             biased;
-            () = self.token.cancelled() => Err(Error::unavailable("this manager is no longer the leader")),
+            () = self.token.cancelled() => Err(deposed()),
             answer = tokio::time::timeout(timeout, attempt) => answer.unwrap_or_else(|_| {
                 Err(Error::unavailable(format!("commit timed out after {timeout:?}")))
             }),
@@ -204,17 +208,17 @@ pub(super) async fn run_while_leader(
             }
             continue;
         }
-        let reign = LeadershipTerm::begin(&shared, now.term);
+        let term = LeadershipTerm::begin(&shared, now.term);
         let mut tasks = JoinSet::new();
         // Subscribes to the feed before any session reads the state for a full set of assignments,
         // so that no change is missed.
         let feed = shared.follow.applied();
-        tasks.spawn(router::route(reign.clone(), feed));
-        tasks.spawn(presence::watch_nodes(reign.clone()));
-        tasks.spawn(presence::detect_stalls(reign.clone()));
-        tasks.spawn(scale::run_autoscaler(reign.clone()));
-        tasks.spawn(wake::process_wake_reports(reign.clone()));
-        current.send_replace(Some(reign.clone()));
+        tasks.spawn(router::route(term.clone(), feed));
+        tasks.spawn(presence::watch_nodes(term.clone()));
+        tasks.spawn(presence::detect_stalls(term.clone()));
+        tasks.spawn(scale::run_autoscaler(term.clone()));
+        tasks.spawn(wake::process_wake_reports(term.clone()));
+        current.send_replace(Some(term.clone()));
         let why = tokio::select! {
             () = shared.shutdown.cancelled() => "shutting down",
             () = wait_for_term_end(&mut leadership, now.term) => "this manager is no longer the leader",
@@ -222,7 +226,7 @@ pub(super) async fn run_while_leader(
         };
         tracing::info!(term = now.term, why, "dispatcher stopped");
         current.send_replace(None);
-        reign.token.cancel();
+        term.token.cancel();
         tasks.shutdown().await;
         if shared.shutdown.is_cancelled() {
             return;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use skep_core::state::{Applied, Changed, World};
+use skep_proto::id::{NodeId, ServiceId, TaskId};
 use skep_proto::objects::Identified;
 use skep_proto::v1::{Cluster, Node, Role, Service, Task};
 use tokio::sync::broadcast;
@@ -20,22 +21,22 @@ const ROUND_MAX: usize = 64;
 
 /// Follows the change feed until the leadership term ends. Waiting transactions are handled as one
 /// batch; workers are notified as soon as the feed is empty.
-pub(super) async fn route(reign: Arc<LeadershipTerm>, mut feed: broadcast::Receiver<Arc<Applied>>) {
+pub(super) async fn route(term: Arc<LeadershipTerm>, mut feed: broadcast::Receiver<Arc<Applied>>) {
     loop {
         let mut round = RoutingBatch::default();
         match feed.recv().await {
-            Ok(applied) => round.record_transaction(&reign.shared.follow.world(), &applied),
+            Ok(applied) => round.record_transaction(&term.world(), &applied),
             Err(RecvError::Lagged(missed)) => round.record_lag(missed),
             Err(RecvError::Closed) => return,
         }
         for _ in 1..ROUND_MAX {
             match feed.try_recv() {
-                Ok(applied) => round.record_transaction(&reign.shared.follow.world(), &applied),
+                Ok(applied) => round.record_transaction(&term.world(), &applied),
                 Err(TryRecvError::Lagged(missed)) => round.record_lag(missed),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }
         }
-        round.deliver(&reign);
+        round.deliver(&term);
     }
 }
 
@@ -49,14 +50,14 @@ pub(super) fn renewal_due(world: &World, node_id: &str) -> Option<Role> {
 struct RoutingBatch {
     version: u64,
     /// Changed tasks by node.
-    tasks: BTreeMap<String, BTreeSet<String>>,
+    tasks: BTreeMap<NodeId, BTreeSet<TaskId>>,
     /// Changes of the hosts' network tables.
     networks: Changes,
     /// Services whose tasks were placed or removed.
-    services: BTreeSet<String>,
+    services: BTreeSet<ServiceId>,
     managers: bool,
     /// Nodes whose desired role, actual role or trust changed.
-    roles: BTreeSet<String>,
+    roles: BTreeSet<NodeId>,
     root: bool,
     cluster: bool,
     removed: bool,
@@ -79,65 +80,56 @@ impl RoutingBatch {
         self.version = self.version.max(applied.version);
         for changed in &applied.changed {
             match changed {
-                Changed::Task(before, after) => {
-                    self.networks
-                        .record_task(before.as_deref(), after.as_deref());
-                    self.record_task(before.as_deref(), after.as_deref());
+                Changed::Task(old, new) => self.record_task(old.as_deref(), new.as_deref()),
+                Changed::Service(old, new) => {
+                    self.record_service(world, old.as_deref(), new.as_deref());
                 }
-                Changed::Service(before, after) => {
-                    self.networks
-                        .record_service(world, before.as_deref(), after.as_deref());
-                    if let (Some(before), Some(after)) = (before, after) {
-                        self.record_service(world, before, after);
-                    }
-                }
-                Changed::Network(before, after) => {
-                    self.networks
-                        .record_network(before.as_deref(), after.as_deref());
+                Changed::Network(old, new) => {
+                    self.networks.record_network(old.as_deref(), new.as_deref());
                 }
                 Changed::Secret(..) | Changed::Config(..) | Changed::Volume(..) => {}
-                Changed::Node(before, after) => {
-                    self.networks
-                        .record_node(world, before.as_deref(), after.as_deref());
-                    self.record_node(before.as_deref(), after.as_deref());
-                }
-                Changed::Cluster(before, after) => {
-                    self.record_cluster(before.as_deref(), after.as_deref());
-                }
+                Changed::Node(old, new) => self.record_node(world, old.as_deref(), new.as_deref()),
+                Changed::Cluster(old, new) => self.record_cluster(old.as_deref(), new.as_deref()),
             }
         }
     }
 
     fn record_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
+        self.networks.record_task(before, after);
         let old = before.filter(|t| t.is_placed());
         let new = after.filter(|t| t.is_placed());
         if let (Some(old), Some(new)) = (old, new)
             && old.node_id == new.node_id
         {
             if affects_node(old, new) {
-                self.mark_task(&new.node_id, new);
+                self.mark_task(new);
             }
             return;
         }
         for task in [old, new].into_iter().flatten() {
-            self.mark_task(&task.node_id, task);
-            self.services.insert(task.service_id.clone());
+            self.mark_task(task);
+            self.services.insert(ServiceId::from(&task.service_id));
         }
     }
 
-    fn record_service(&mut self, world: &World, before: &Service, after: &Service) {
+    fn record_service(&mut self, world: &World, before: Option<&Service>, after: Option<&Service>) {
+        self.networks.record_service(world, before, after);
+        let (Some(before), Some(after)) = (before, after) else {
+            return;
+        };
         let versions = changed_templates(before, after);
         if versions.is_empty() {
             return;
         }
         for task in world.tasks_of_service(after.id()) {
             if task.holds_resources() && versions.contains(&task.template_version) {
-                self.mark_task(&task.node_id, task);
+                self.mark_task(task);
             }
         }
     }
 
-    fn record_node(&mut self, before: Option<&Node>, after: Option<&Node>) {
+    fn record_node(&mut self, world: &World, before: Option<&Node>, after: Option<&Node>) {
+        self.networks.record_node(world, before, after);
         let Some(after) = after else {
             self.removed = true;
             self.managers = true;
@@ -151,7 +143,7 @@ impl RoutingBatch {
             (node.role, wanted, node.manager.is_some(), trust)
         };
         if before.map(certified) != Some(certified(after)) {
-            self.roles.insert(after.id().to_owned());
+            self.roles.insert(after.id().into());
         }
     }
 
@@ -165,24 +157,22 @@ impl RoutingBatch {
         self.cluster = true;
     }
 
-    fn mark_task(&mut self, node_id: &str, task: &Task) {
-        self.tasks
-            .entry(node_id.to_owned())
-            .or_default()
-            .insert(task.id().to_owned());
+    fn mark_task(&mut self, task: &Task) {
+        let on_node = self.tasks.entry(NodeId::from(&task.node_id)).or_default();
+        on_node.insert(task.id().into());
     }
 
-    fn deliver(self, reign: &LeadershipTerm) {
-        let world = reign.shared.follow.world();
+    fn deliver(self, term: &LeadershipTerm) {
+        let world = term.world();
         if self.all || self.removed {
-            reign.roster.retain(reign.members.member_predicate(&world));
+            term.roster.retain(term.members.member_predicate(&world));
         }
         if self.all || self.cluster {
-            reign.timing();
-            reign.stirred.notify_one();
+            term.timing();
+            term.stirred.notify_one();
         }
         if self.all || self.managers || self.removed || self.root {
-            for (node_id, session) in reign.roster.sessions() {
+            for (node_id, session) in term.roster.sessions() {
                 if self.all {
                     session.mailbox.request_resync(world.version());
                 }
@@ -195,12 +185,12 @@ impl RoutingBatch {
             }
         }
         if self.level {
-            for (_, session) in reign.roster.sessions() {
+            for (_, session) in term.roster.sessions() {
                 session.redescribe.notify_one();
             }
         }
         for node_id in &self.roles {
-            if let Some(session) = reign.roster.session(node_id)
+            if let Some(session) = term.roster.session(node_id)
                 && let Some(role) = renewal_due(&world, node_id)
             {
                 session.mailbox.request_renewal(role);
@@ -210,28 +200,28 @@ impl RoutingBatch {
         // the task.
         if !self.networks.is_empty() && !self.all {
             let changes = Arc::new(self.networks);
-            let concerned: BTreeSet<String> = if changes.came_or_went.is_empty() {
-                reign.interests.affected_nodes(&changes)
+            let concerned: BTreeSet<NodeId> = if changes.came_or_went.is_empty() {
+                term.interests.affected_nodes(&changes)
             } else {
-                reign.roster.sessions().into_iter().map(|s| s.0).collect()
+                term.roster.sessions().into_iter().map(|s| s.0).collect()
             };
             // The drain begins before the hosts are notified, because one may confirm at once.
-            reign.start_drain(&world, self.version, &changes.leaving, &concerned);
+            term.start_drain(&world, self.version, &changes.leaving, &concerned);
             for node_id in concerned {
-                if let Some(session) = reign.roster.session(&node_id) {
+                if let Some(session) = term.roster.session(&node_id) {
                     session.mailbox.mark_networks(self.version, &changes);
                 }
             }
         }
         for (node_id, tasks) in self.tasks {
-            if let Some(session) = reign.roster.session(&node_id) {
+            if let Some(session) = term.roster.session(&node_id) {
                 session.mailbox.mark_tasks(self.version, tasks);
             }
         }
         if self.all {
-            reign.logs.refresh_all();
+            term.logs.refresh_all();
         } else {
-            reign.logs.refresh(&self.services);
+            term.logs.refresh(&self.services);
         }
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{Empty, empty};
+use futures_util::stream::{BoxStream, Empty, StreamExt, empty};
 use skep_proto::transport::{Peer, caller};
 use skep_proto::v1::dispatch_server::{Dispatch, DispatchServer};
 use skep_proto::v1::{
-    Heartbeat, HeartbeatReply, LeaderMessage, LogsPublished, PublishLogsResponse, ReachResponse,
-    WorkerMessage,
+    Heartbeat, HeartbeatReply, LeaderMessage, LogsPublished, PublishLogsResponse, ReachRequest,
+    ReachResponse, WorkerMessage,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -30,6 +30,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// retry all the time.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
+type RpcResult<T> = Result<Response<T>, Status>;
 type AttachBodyFn = fn(hyper::Response<Body>) -> hyper::Response<Body>;
 
 /// gRPC server for workers, in which sessions have a response body of their own.
@@ -52,9 +53,9 @@ impl Service {
         &self,
         request: &Request<T>,
     ) -> Result<(Arc<LeadershipTerm>, Peer, String), Status> {
-        let reign = self.0.current_term(BEGIN_TIMEOUT).await?;
+        let term = self.0.current_term(BEGIN_TIMEOUT).await?;
         let (peer, addr) = authorize(&self.0.shared.follow.world(), &caller(request)?)?;
-        Ok((reign, peer, addr))
+        Ok((term, peer, addr))
     }
 }
 
@@ -72,12 +73,11 @@ impl Dispatcher {
         if !leadership.is_self {
             return Err(not_leader_status(&leadership));
         }
-        let mut reigns = self.reigns.clone();
-        if let Ok(Ok(reign)) =
-            tokio::time::timeout(patience, reigns.wait_for(Option::is_some)).await
-            && let Some(reign) = reign.clone()
+        let mut terms = self.terms.clone();
+        if let Ok(Ok(term)) = tokio::time::timeout(patience, terms.wait_for(Option::is_some)).await
+            && let Some(term) = term.clone()
         {
-            return Ok(reign);
+            return Ok(term);
         }
         Err(not_leader_status(&leadership))
     }
@@ -87,21 +87,16 @@ impl Dispatcher {
 impl Dispatch for Service {
     type SessionStream = Empty<Result<LeaderMessage, Status>>;
     type HeartbeatsStream = ReceiverStream<Result<HeartbeatReply, Status>>;
-    type ReachedStream = reach::RequestStream;
+    type ReachedStream = BoxStream<'static, Result<ReachRequest, Status>>;
 
     async fn session(
         &self,
         request: Request<Streaming<WorkerMessage>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
-        let (reign, peer, addr) = self.admit(&request).await?;
+    ) -> RpcResult<Self::SessionStream> {
+        let (term, peer, addr) = self.admit(&request).await?;
         let (outbox, sent) = outbox();
-        tokio::spawn(session::run(
-            reign,
-            peer,
-            addr,
-            request.into_inner(),
-            outbox,
-        ));
+        let inbound = request.into_inner();
+        tokio::spawn(session::run(term, peer, addr, inbound, outbox));
         let mut response = Response::new(empty());
         response.extensions_mut().insert(sent);
         Ok(response)
@@ -110,31 +105,29 @@ impl Dispatch for Service {
     async fn heartbeats(
         &self,
         request: Request<Streaming<Heartbeat>>,
-    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
-        let (reign, peer, _) = self.admit(&request).await?;
-        let member = reign
-            .roster
-            .get_or_insert(&peer.node_id, self.0.shared.clock.now_ns());
+    ) -> RpcResult<Self::HeartbeatsStream> {
+        let (term, peer, _) = self.admit(&request).await?;
+        let member = term.member(&peer.node_id);
         let (replies, messages) = mpsc::channel(heartbeat::REPLIES_MAX);
-        tokio::spawn(heartbeat::run(reign, member, request.into_inner(), replies));
+        tokio::spawn(heartbeat::run(term, member, request.into_inner(), replies));
         Ok(Response::new(ReceiverStream::new(messages)))
     }
 
     async fn publish_logs(
         &self,
         request: Request<Streaming<LogsPublished>>,
-    ) -> Result<Response<PublishLogsResponse>, Status> {
-        let (reign, peer, _) = self.admit(&request).await?;
-        logs::publish(&reign, &peer.node_id, request.into_inner()).await?;
+    ) -> RpcResult<PublishLogsResponse> {
+        let (term, peer, _) = self.admit(&request).await?;
+        logs::publish(&term, &peer.node_id, request.into_inner()).await?;
         Ok(Response::new(PublishLogsResponse {}))
     }
 
     async fn reached(
         &self,
         request: Request<Streaming<ReachResponse>>,
-    ) -> Result<Response<Self::ReachedStream>, Status> {
-        let (reign, peer, _) = self.admit(&request).await?;
-        let requests = reach::accept_callback(&reign, &peer.node_id, request.into_inner()).await?;
-        Ok(Response::new(reach::into_request_stream(requests)))
+    ) -> RpcResult<Self::ReachedStream> {
+        let (term, peer, _) = self.admit(&request).await?;
+        let requests = reach::accept_callback(&term, &peer.node_id, request.into_inner()).await?;
+        Ok(Response::new(ReceiverStream::new(requests).map(Ok).boxed()))
     }
 }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use skep_core::state::World;
 use skep_core::state::service::scaling::hold_ns;
 use skep_core::state::service::sleep::is_closing;
+use skep_proto::id::ServiceId;
 use skep_proto::v1::write_request::Verb;
 use skep_proto::v1::{HeldConnections, HeldService, ScaleByLoad, Service, scale_by_load::Step};
 use tokio::sync::Notify;
@@ -31,15 +32,15 @@ pub(super) struct WakeQueue {
 #[derive(Debug, Default)]
 struct WakeReports {
     /// Reports that are still to be processed, by service id.
-    services: BTreeMap<String, HeldService>,
+    services: BTreeMap<ServiceId, HeldService>,
     /// Waiting times already reported, with their service's id: a repeated report must not count
     /// for a later start of the service.
-    known: BTreeSet<(String, i64)>,
+    known: BTreeSet<(ServiceId, i64)>,
 }
 
 impl WakeReports {
     fn add_report(&mut self, report: HeldService) {
-        let id = report.service_id.clone();
+        let id = ServiceId::from(&report.service_id);
         if report.waited_ns <= 0 {
             self.services.entry(id).or_insert(report);
             return;
@@ -56,8 +57,8 @@ impl WakeReports {
 impl LeadershipTerm {
     /// Queues a host's report on the connections that it holds.
     pub fn queue_wake_report(&self, held: HeldConnections) {
-        let world = self.shared.follow.world();
-        let mut reports = self.asked.reports.lock();
+        let world = self.world();
+        let mut reports = self.wakes.reports.lock();
         for service in held.services {
             let counts = match service.waited_ns {
                 ..=0 => affected_service(&world, &service).is_some(),
@@ -70,13 +71,13 @@ impl LeadershipTerm {
             }
         }
         if !reports.services.is_empty() {
-            self.asked.more.notify_one();
+            self.wakes.more.notify_one();
         }
     }
 
     /// Commits the effect of a report: starts the first task, or records how long a client waited.
     async fn commit_wake_report(&self, held: HeldService) {
-        let world = self.shared.follow.world();
+        let world = self.world();
         let Some(service) = affected_service(&world, &held) else {
             return;
         };
@@ -113,22 +114,14 @@ fn affected_service<'a>(world: &'a World, held: &HeldService) -> Option<&'a Arc<
 }
 
 /// Processes the hosts' reports until the leadership ends.
-pub(super) async fn process_wake_reports(reign: Arc<LeadershipTerm>) {
+pub(super) async fn process_wake_reports(term: Arc<LeadershipTerm>) {
     loop {
         tokio::select! {
-            () = reign.token.cancelled() => return,
-            () = reign.asked.more.notified() => {}
+            () = term.token.cancelled() => return,
+            () = term.wakes.more.notified() => {}
         }
-        let asked = {
-            let mut reports = reign.asked.reports.lock();
-            std::mem::take(&mut reports.services)
-        };
-        join_all(
-            asked
-                .into_values()
-                .map(|held| reign.commit_wake_report(held)),
-        )
-        .await;
+        let asked = std::mem::take(&mut term.wakes.reports.lock().services).into_values();
+        join_all(asked.map(|held| term.commit_wake_report(held))).await;
     }
 }
 

@@ -19,13 +19,15 @@ use skep_proto::{Error, Result};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::mover::wait_for_work;
+use super::mover::affects_volumes;
 use super::{WRITE_TIMEOUT, list_on_node, write};
 use crate::control::parts::Parts;
 use crate::control::reach::describe_caller;
+use crate::control::stream::shutdown_error;
+use crate::seam::wait_for_change;
 
 /// Maximum time between two messages.
-const TELL_INTERVAL: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the end of a move waits for the copy that it discarded to be deleted.
 const DELETE_WAIT: Duration = Duration::from_secs(90);
 
@@ -50,32 +52,26 @@ pub async fn start_move(
             return Err(Error::precondition(text));
         }
     }
-    tracing::info!(
-        who = describe_caller(caller),
-        volume = name,
-        to = asked.to,
-        "volume move requested"
-    );
+    let who = describe_caller(caller);
+    tracing::info!(who, volume = name, to = asked.to, "volume move requested");
     let change = ChangeVolume {
         name: name.clone(),
         action: Some(Action::Move(asked)),
     };
     write(parts, Verb::ChangeVolume(change)).await?;
-    parts
-        .follow
-        .fresh_world(Instant::now() + WRITE_TIMEOUT)
-        .await?;
-    let (tell, told) = mpsc::channel(4);
+    let deadline = Instant::now() + WRITE_TIMEOUT;
+    parts.follow.fresh_world(deadline).await?;
+    let (sender, receiver) = mpsc::channel(4);
     let parts = parts.clone();
     tokio::spawn(async move {
         let moved = tokio::select! {
-            moved = stream_progress(&parts, &name, &id, &tell) => moved,
-            () = tell.closed() => return,
-            () = parts.shutdown.cancelled() => Err(crate::control::stream::shutdown_error()),
+            moved = stream_progress(&parts, &name, &id, &sender) => moved,
+            () = sender.closed() => return,
+            () = parts.shutdown.cancelled() => Err(shutdown_error()),
         };
-        let _ = tell.send(moved).await;
+        let _ = sender.send(moved).await;
     });
-    Ok(ReceiverStream::new(told))
+    Ok(ReceiverStream::new(receiver))
 }
 
 fn progress_message(moving: &VolumeMove, stage: volume_moved::Stage) -> VolumeMoved {
@@ -92,11 +88,11 @@ async fn stream_progress(
     parts: &Parts,
     name: &str,
     id: &str,
-    tell: &mpsc::Sender<Result<VolumeMoved>>,
+    sender: &mpsc::Sender<Result<VolumeMoved>>,
 ) -> Result<VolumeMoved> {
-    use volume_moved::Stage as Told;
+    use volume_moved::Stage as Reported;
     let mut applied = parts.follow.applied();
-    let mut told = Told::Copying;
+    let mut reported = Reported::Copying;
     let mut ended: Option<(VolumeMove, Instant)> = None;
     loop {
         let world = parts.follow.world();
@@ -105,39 +101,35 @@ async fn stream_progress(
             .filter(|moving| moving.id == id)
             .or(ended.as_ref().map(|(moving, _)| moving));
         let moving = moving.cloned().ok_or_else(|| {
-            Error::precondition(format!(
-                "the move of volume {name} has ended, and its outcome is no longer known"
-            ))
-            .hint(format!(
-                "skep volume ls --filter name={name} shows where it is"
-            ))
+            let text =
+                format!("the move of volume {name} has ended, and its outcome is no longer known");
+            let hint = format!("skep volume ls --filter name={name} shows where it is");
+            Error::precondition(text).hint(hint)
         })?;
         let reached = match moving.stage() {
-            Stage::Copying => Told::Copying,
-            Stage::Stopping => Told::Stopping,
-            Stage::Finishing => Told::Finishing,
+            Stage::Copying => Reported::Copying,
+            Stage::Stopping => Reported::Stopping,
+            Stage::Finishing => Reported::Finishing,
             Stage::Starting if !moving.error.is_empty() => return Err(move_error(&moving)),
-            Stage::Starting | Stage::Returning | Stage::Done => Told::Starting,
-            Stage::Failed | Stage::Blocked | Stage::Stranded => told,
+            Stage::Starting | Stage::Returning | Stage::Done => Reported::Starting,
+            Stage::Failed | Stage::Blocked | Stage::Stranded => reported,
         };
-        // Each stage is told, however short it was; without a task, two of them mean nothing.
+        // Each stage is reported, however short it was; without a task, two of them mean nothing.
         let stages = [
-            Told::Copying,
-            Told::Stopping,
-            Told::Finishing,
-            Told::Starting,
+            Reported::Copying,
+            Reported::Stopping,
+            Reported::Finishing,
+            Reported::Starting,
         ];
-        for stage in stages
-            .into_iter()
-            .filter(|stage| (told..=reached).contains(stage))
-        {
-            let is_of_task = matches!(stage, Told::Stopping | Told::Starting);
-            let is_news = stage > told || stage == reached;
+        let passed = reported..=reached;
+        for stage in stages.into_iter().filter(|stage| passed.contains(stage)) {
+            let is_of_task = matches!(stage, Reported::Stopping | Reported::Starting);
+            let is_news = stage > reported || stage == reached;
             if is_news && !(is_of_task && moving.task.is_empty()) {
-                let _ = tell.send(Ok(progress_message(&moving, stage))).await;
+                let _ = sender.send(Ok(progress_message(&moving, stage))).await;
             }
         }
-        told = reached;
+        reported = reached;
         if !moving.is_active() {
             let (_, since) = ended.get_or_insert_with(|| (moving.clone(), Instant::now()));
             if let Some(outcome) = move_outcome(&world, &moving, since.elapsed() > DELETE_WAIT) {
@@ -145,8 +137,9 @@ async fn stream_progress(
             }
         }
         drop(world);
-        if let Ok(false) = tokio::time::timeout(TELL_INTERVAL, wait_for_work(&mut applied)).await {
-            return Err(crate::control::stream::shutdown_error());
+        let changed = wait_for_change(&mut applied, affects_volumes);
+        if let Ok(false) = tokio::time::timeout(REPORT_INTERVAL, changed).await {
+            return Err(shutdown_error());
         }
     }
 }
@@ -170,10 +163,9 @@ fn move_outcome(world: &World, moving: &VolumeMove, is_late: bool) -> Option<Res
     Some(match (moving.stage(), left) {
         (Stage::Done, Some(node)) if node.id() == moving.from_node_id && is_late => {
             let host = resolve::node_name(node);
-            Err(Error::precondition(format!(
-                "the volume has moved, but its old copy is still on {host}"
-            ))
-            .hint("it will be deleted as soon as no container uses it"))
+            let text = format!("the volume has moved, but its old copy is still on {host}");
+            Err(Error::precondition(text)
+                .hint("it will be deleted as soon as no container uses it"))
         }
         (Stage::Done, _) => Ok(progress_message(moving, volume_moved::Stage::Done)),
         _ => Err(move_error(moving)),

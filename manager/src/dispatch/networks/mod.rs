@@ -19,6 +19,7 @@ pub use tables::SentEntries;
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+use skep_proto::id::NodeId;
 
 /// Subscriptions of nodes to network changes. They are not removed when a session ends, because a
 /// node without a session is skipped on delivery.
@@ -28,57 +29,46 @@ pub struct NetworkSubscriptions(Mutex<Subscribers>);
 #[derive(Debug, Default)]
 struct Subscribers {
     /// Nodes with tasks on a network, by its id.
-    networks: BTreeMap<String, BTreeSet<String>>,
+    networks: BTreeMap<String, BTreeSet<NodeId>>,
     /// Nodes that need the addresses of all other nodes.
-    peers: BTreeSet<String>,
+    peers: BTreeSet<NodeId>,
 }
 
 impl NetworkSubscriptions {
     /// Subscribes the node to changes of these networks.
     pub fn add<'a>(&self, node_id: &str, networks: impl IntoIterator<Item = &'a String>) {
-        self.with_lock(|wanted| {
-            for id in networks {
-                let nodes = wanted.networks.entry(id.clone()).or_default();
-                nodes.insert(node_id.to_owned());
-            }
-        });
+        let mut wanted = self.0.lock();
+        for id in networks {
+            let nodes = wanted.networks.entry(id.clone()).or_default();
+            nodes.insert(node_id.into());
+        }
     }
 
     /// Unsubscribes the node from a network on which it has no tasks left.
     pub fn drop_network(&self, node_id: &str, network: &str) {
-        self.with_lock(|wanted| {
-            if let Some(nodes) = wanted.networks.get_mut(network) {
-                nodes.remove(node_id);
-                if nodes.is_empty() {
-                    wanted.networks.remove(network);
-                }
+        let mut wanted = self.0.lock();
+        if let Some(nodes) = wanted.networks.get_mut(network) {
+            nodes.remove(node_id);
+            if nodes.is_empty() {
+                wanted.networks.remove(network);
             }
-        });
+        }
     }
 
     /// Subscribes the node to changes of all other hosts.
     pub fn add_peers(&self, node_id: &str) {
-        self.with_lock(|wanted| wanted.peers.insert(node_id.to_owned()));
+        self.0.lock().peers.insert(node_id.into());
     }
 
     /// Returns the nodes affected by the changes, except for changes that affect every node.
-    pub fn affected_nodes(&self, changes: &Changes) -> BTreeSet<String> {
-        self.with_lock(|wanted| {
-            let ids = changes.networks();
-            let mut nodes: BTreeSet<String> = ids
-                .filter_map(|id| wanted.networks.get(id))
-                .flatten()
-                .cloned()
-                .collect();
-            nodes.extend(changes.attached.iter().cloned());
-            if !changes.peers.is_empty() {
-                nodes.extend(wanted.peers.iter().chain(&changes.peers).cloned());
-            }
-            nodes
-        })
-    }
-
-    fn with_lock<T>(&self, with: impl FnOnce(&mut Subscribers) -> T) -> T {
-        with(&mut self.0.lock())
+    pub fn affected_nodes(&self, changes: &Changes) -> BTreeSet<NodeId> {
+        let wanted = self.0.lock();
+        let subscribed = changes.networks().filter_map(|id| wanted.networks.get(id));
+        let mut nodes: BTreeSet<NodeId> = subscribed.flatten().cloned().collect();
+        nodes.extend(changes.attached.iter().cloned());
+        if !changes.peers.is_empty() {
+            nodes.extend(wanted.peers.iter().chain(&changes.peers).cloned());
+        }
+        nodes
     }
 }
