@@ -46,6 +46,7 @@ mod images;
 mod logs;
 mod measure;
 mod platform;
+mod publish;
 mod reach;
 mod remnants;
 mod session;

@@ -10,6 +10,7 @@ use skep_proto::transport::Credentials;
 use skep_proto::{Error, Result};
 
 use super::key_wrap;
+use crate::store::ignore_missing;
 
 const DIRECTORY: &str = "certificates";
 const ROOT: &str = "swarm-root-ca.crt";
@@ -113,11 +114,9 @@ impl CertificateFiles {
             )
         })?;
         let (key_pem, cert_pem) = split_key_and_certs(&both).ok_or_else(|| {
-            Error::internal(format!(
-                "{} does not contain a private key and its certificate",
-                key.display()
-            ))
-            .hint("restore it, or move the certificates away and join again")
+            let key = key.display();
+            let why = format!("{key} does not contain a private key and its certificate");
+            Error::internal(why).hint("restore it, or move the certificates away and join again")
         })?;
         let (key_pem, wrap) = key_wrap::unwrap(key_pem, wraps, &key)?;
         let files = Self {
@@ -136,10 +135,7 @@ impl CertificateFiles {
     /// Deletes the files, after the host has left its swarm.
     pub fn remove(data_dir: &Path) -> Result<()> {
         let directory = directory(data_dir);
-        match fs::remove_dir_all(&directory) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(io_error("remove", &directory)(e)),
-            _ => Ok(()),
-        }
+        ignore_missing(fs::remove_dir_all(&directory)).map_err(io_error("remove", &directory))
     }
 }
 
@@ -173,11 +169,8 @@ fn sync_directory(directory: &Path) -> Result<()> {
 
 /// Removes every permission of the file that `mode` does not grant.
 fn restrict_permissions(path: &Path, mode: u32) -> Result<()> {
-    let now = fs::metadata(path)
-        .map_err(io_error("examine", path))?
-        .permissions()
-        .mode()
-        & 0o7777;
+    let metadata = fs::metadata(path).map_err(io_error("examine", path))?;
+    let now = metadata.permissions().mode() & 0o7777;
     if now & !mode == 0 {
         return Ok(());
     }
@@ -195,10 +188,7 @@ fn restrict_permissions(path: &Path, mode: u32) -> Result<()> {
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<()> {
     let temporary = path.with_extension("new");
     let write = || -> io::Result<()> {
-        match fs::remove_file(&temporary) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
+        ignore_missing(fs::remove_file(&temporary))?;
         let mut file = OpenOptions::new()
             .write(true)
             .create_new(true)

@@ -64,28 +64,24 @@ pub async fn join(
         availability: availability.into(),
         description: Some(description),
     };
-    let mut places: Vec<ManagerAttempt> = remote_addrs
-        .iter()
-        .map(|addr| ManagerAttempt::new(addr))
-        .collect();
+    let addrs = remote_addrs.iter();
+    let mut managers: Vec<Attempt> = addrs.map(|addr| (with_port(addr), None)).collect();
+    let may_retry = |error: &Option<Error>| error.as_ref().is_none_or(is_transient);
     let mut pause = PAUSE;
     loop {
-        for place in places.iter_mut().filter(|place| !place.hopeless) {
+        for (addr, last_error) in managers.iter_mut().filter(|(_, error)| may_retry(error)) {
             if Instant::now() >= deadline {
                 break;
             }
-            match request_certificate(&place.addr, checked.digest(), &request, deadline).await {
+            match request_certificate(addr.as_str(), checked.digest(), &request, deadline).await {
                 Ok(response) => return complete_join(&key, response),
                 Err(JoinFailure::Swarm(error)) => return Err(error),
-                Err(JoinFailure::Place(error)) => {
-                    place.hopeless = !is_transient(&error);
-                    place.error = Some(error);
-                }
+                Err(JoinFailure::Address(error)) => *last_error = Some(error),
             }
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() || places.iter().all(|place| place.hopeless) {
-            return Err(combine_failures(places));
+        if left.is_zero() || !managers.iter().any(|(_, error)| may_retry(error)) {
+            return Err(combine_failures(managers));
         }
         tokio::time::sleep(pause.min(left)).await;
         pause = (pause * 2).min(PAUSE_MAX);
@@ -93,28 +89,13 @@ pub async fn join(
 }
 
 /// Address of a manager, and its last error.
-struct ManagerAttempt {
-    addr: String,
-    error: Option<Error>,
-    /// Whether the last error is permanent, so that a retry cannot help.
-    hopeless: bool,
-}
-
-impl ManagerAttempt {
-    fn new(addr: &str) -> Self {
-        Self {
-            addr: with_port(addr),
-            error: None,
-            hopeless: false,
-        }
-    }
-}
+type Attempt = (String, Option<Error>);
 
 /// Scope of a failure: the whole swarm, so that every other manager would refuse too, or a single
 /// address.
 enum JoinFailure {
     Swarm(Error),
-    Place(Error),
+    Address(Error),
 }
 
 fn is_transient(error: &Error) -> bool {
@@ -137,25 +118,19 @@ async fn request_certificate(
     };
     let root_pem = fetch_root(addr, digest, &options, CALL_TIMEOUT.min(left()))
         .await
-        .map_err(JoinFailure::Place)?;
+        .map_err(JoinFailure::Address)?;
     let channel = dial(addr, &Trust::Root(root_pem), &options)
         .await
-        .map_err(JoinFailure::Place)?;
+        .map_err(JoinFailure::Address)?;
     let mut call = tonic::Request::new(request.clone());
     call.set_timeout(CALL_TIMEOUT);
     let mut client = IdentityClient::new(channel);
     let answer = tokio::time::timeout(CALL_TIMEOUT.min(left()), client.issue(call)).await;
-    match answer {
-        Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => {
-            let error = Error::from(status);
-            Err(if is_transient(&error) {
-                JoinFailure::Place(error)
-            } else {
-                JoinFailure::Swarm(error)
-            })
-        }
-        Err(_) => Err(JoinFailure::Place(timeout_error())),
+    let answer = answer.map_err(|_| JoinFailure::Address(timeout_error()))?;
+    match answer.map_err(Error::from) {
+        Ok(response) => Ok(response.into_inner()),
+        Err(error) if is_transient(&error) => Err(JoinFailure::Address(error)),
+        Err(error) => Err(JoinFailure::Swarm(error)),
     }
 }
 
@@ -169,12 +144,10 @@ async fn fetch_root(
     // The server is not authenticated yet, so the request is empty and the answer is verified.
     let channel = dial(addr, &Trust::Nobody, options).await?;
     let mut client = IdentityClient::new(channel);
-    let root_pem =
-        tokio::time::timeout(timeout, client.root_certificate(RootCertificateRequest {}))
-            .await
-            .map_err(|_| timeout_error())??
-            .into_inner()
-            .cert_pem;
+    let call = client.root_certificate(RootCertificateRequest {});
+    let response = tokio::time::timeout(timeout, call).await;
+    let response = response.map_err(|_| timeout_error())??;
+    let root_pem = response.into_inner().cert_pem;
     let got = root_digest(&root_pem);
     if got != digest {
         return Err(Error::new(
@@ -191,10 +164,8 @@ async fn fetch_root(
 }
 
 fn timeout_error() -> Error {
-    Error::new(
-        Code::Timeout,
-        "connected, but timed out waiting for a response",
-    )
+    let why = "connected, but timed out waiting for a response";
+    Error::new(Code::Timeout, why)
 }
 
 fn complete_join(key: &KeyRequest, response: IssueResponse) -> Result<Joined> {
@@ -209,17 +180,14 @@ fn complete_join(key: &KeyRequest, response: IssueResponse) -> Result<Joined> {
 }
 
 /// Combines the failures of all addresses into one error; a single failure keeps its code.
-fn combine_failures(places: Vec<ManagerAttempt>) -> Error {
-    let mut failures = Vec::with_capacity(places.len());
-    for place in places {
-        let error = place.error.unwrap_or_else(timeout_error);
+fn combine_failures(managers: Vec<Attempt>) -> Error {
+    let mut failures = Vec::with_capacity(managers.len());
+    for (addr, error) in managers {
+        let mut error = error.unwrap_or_else(timeout_error);
         // Connection errors already contain the address.
-        let mut error = if error.message.contains(&place.addr) {
-            error
-        } else {
-            let message = format!("{}: {}", place.addr, error.message);
-            Error { message, ..error }
-        };
+        if !error.message.contains(&addr) {
+            error.message = format!("{addr}: {}", error.message);
+        }
         if error.hint.is_empty() {
             error.hint = hint_for(&error).to_owned();
         }
@@ -228,15 +196,10 @@ fn combine_failures(places: Vec<ManagerAttempt>) -> Error {
     if failures.len() == 1 {
         return failures.pop().unwrap_or_else(timeout_error);
     }
-    let lines: Vec<&str> = failures
-        .iter()
-        .map(|error| error.message.as_str())
-        .collect();
-    Error::unavailable(format!(
-        "no manager accepted this host: {}",
-        lines.join("; ")
-    ))
-    .hint(failures.first().map_or(REACH, |error| error.hint.as_str()))
+    let lines: Vec<&str> = failures.iter().map(|e| e.message.as_str()).collect();
+    let reasons = lines.join("; ");
+    Error::unavailable(format!("no manager accepted this host: {reasons}"))
+        .hint(failures.first().map_or(REACH, |error| error.hint.as_str()))
 }
 
 const REACH: &str = "use the address of a running manager, and check that its port (2377/tcp) is reachable from \

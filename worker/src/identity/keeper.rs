@@ -37,7 +37,7 @@ impl Keeper {
 
     /// Loads the certificate files, if any; one of `wraps` may have wrapped the private key.
     pub fn load(&self, wraps: &[Key]) -> Result<Option<CertificateFiles>> {
-        let mut wrap = self.lock_wrap();
+        let mut wrap = self.wrap.lock();
         let loaded = CertificateFiles::load_wrapped(&self.data_dir, wraps)?;
         let (files, on_disk) = loaded.unzip();
         let on_disk = on_disk.flatten();
@@ -50,7 +50,7 @@ impl Keeper {
 
     /// Saves the certificate files, with the private key wrapped if required.
     pub fn save(&self, files: &CertificateFiles) -> Result<()> {
-        let mut wrap = self.lock_wrap();
+        let mut wrap = self.wrap.lock();
         files.save_wrapped(&self.data_dir, wrap.wanted.as_ref())?;
         wrap.on_disk = wrap.wanted.clone();
         Ok(())
@@ -60,12 +60,8 @@ impl Keeper {
     ///
     /// Returns true if a plaintext key on disk was wrapped; it was exposed and should be replaced.
     pub fn wrap_with(&self, wanted: Option<&Key>) -> Result<bool> {
-        let mut wrap = self.lock_wrap();
-        let known: Vec<Key> = [&wrap.on_disk, &wrap.wanted]
-            .into_iter()
-            .flatten()
-            .cloned()
-            .collect();
+        let mut wrap = self.wrap.lock();
+        let known: Vec<Key> = wrap.on_disk.iter().chain(&wrap.wanted).cloned().collect();
         let Some((files, on_disk)) = CertificateFiles::load_wrapped(&self.data_dir, &known)? else {
             wrap.wanted = wanted.cloned();
             return Ok(false);
@@ -81,11 +77,7 @@ impl Keeper {
     /// Forgets the wrapping keys, after the node has left its swarm. The next private key is saved
     /// as plaintext unless [`Self::wrap_with`] sets a new one.
     pub fn forget(&self) {
-        *self.lock_wrap() = WrapState::default();
-    }
-
-    fn lock_wrap(&self) -> parking_lot::MutexGuard<'_, WrapState> {
-        self.wrap.lock()
+        *self.wrap.lock() = WrapState::default();
     }
 }
 

@@ -23,25 +23,19 @@ pub fn wrap(key_pem: &[u8], wrap: &Key) -> Result<Vec<u8>> {
 /// Returns the private key in `block`, decrypted if necessary, and the key that had encrypted it.
 pub fn unwrap(block: Vec<u8>, wraps: &[Key], path: &Path) -> Result<(Vec<u8>, Option<Key>)> {
     let text = String::from_utf8_lossy(&block);
-    let Some(inside) = text
-        .split_once(BEGIN)
-        .and_then(|(_, rest)| rest.split_once(END))
-        .map(|(inside, _)| inside.trim())
-    else {
+    let after_begin = text.split_once(BEGIN);
+    let Some((inside, _)) = after_begin.and_then(|(_, rest)| rest.split_once(END)) else {
         return Ok((block, None));
     };
     let unreadable = |why: &str| {
-        Error::precondition(format!(
-            "cannot read the private key in {}: {why}",
-            path.display()
-        ))
-        .hint(
+        let path = path.display();
+        Error::precondition(format!("cannot read the private key in {path}: {why}")).hint(
             "restore the whole certificates folder from a single backup; if you have none, run \
              skep swarm leave --force, then join again",
         )
     };
     let sealed = STANDARD
-        .decode(inside)
+        .decode(inside.trim())
         .map_err(|_| unreadable("it is damaged"))?;
     wraps
         .iter()

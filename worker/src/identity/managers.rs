@@ -27,12 +27,8 @@ impl Managers {
     /// Returns each address once, in the order in which to ask. It is random among equals, so that the
     /// nodes of a swarm ask different managers. `was_off`: the certificate expired before it was renewed.
     pub(super) fn in_order(&self, was_off: bool) -> Vec<String> {
-        let listed = self
-            .listed
-            .borrow()
-            .iter()
-            .map(|m| m.addr.clone())
-            .collect();
+        let peers = self.listed.borrow().clone();
+        let listed = peers.into_iter().map(|peer| peer.addr).collect();
         let mut groups: [Vec<String>; 2] = [listed, self.given.clone()];
         if was_off {
             // No leader has sent a list since, and the operator may have named a new address.

@@ -19,6 +19,7 @@ use super::keeper::Keeper;
 use super::managers::Managers;
 use super::request::KeyRequest;
 use crate::clock::now_ns;
+use crate::publish::publish;
 
 /// Start of the renewal window, as a fraction of the certificate's lifetime. The time within the
 /// window is random, so that nodes which joined together do not renew together.
@@ -30,7 +31,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Maximum backoff once the certificate has expired.
 const BACKOFF_EXPIRED_MAX: Duration = Duration::from_secs(5);
 /// Interval between checks of the wall clock, which may be set, or jump when the host resumes.
-const LOOK: Duration = Duration::from_secs(600);
+const CLOCK_CHECK: Duration = Duration::from_secs(600);
 /// Maximum renewals while waiting for a role that the swarm announced.
 const ROLE_TRIES_MAX: u32 = 20;
 
@@ -59,13 +60,8 @@ impl Renewer {
         managers: impl Into<Managers>,
         shutdown: CancellationToken,
     ) -> Self {
-        Self::start_with(
-            credentials,
-            keeper,
-            managers,
-            Arc::new(|_, _| None),
-            shutdown,
-        )
+        let own: Own = Arc::new(|_, _| None);
+        Self::start_with(credentials, keeper, managers, own, shutdown)
     }
 
     /// Starts like [`Self::start`]. If the certificate has expired and no manager renews it, `own`
@@ -190,9 +186,7 @@ impl RenewalLoop {
                         self.report_failure(error);
                         true
                     }
-                    Ok(RenewedCertificate {
-                        is_recorded: false, ..
-                    }) => {
+                    Ok(_) if is_new => {
                         failures = 1;
                         true
                     }
@@ -234,12 +228,12 @@ impl RenewalLoop {
                 // The certificate is not valid yet, because a clock was ahead when it was issued.
                 // If this is still so after the interval, renews it; the clock should be correct by
                 // then.
-                () = tokio::time::sleep(LOOK), if begins_later => {
+                () = tokio::time::sleep(CLOCK_CHECK), if begins_later => {
                     if from_ns > now_ns() {
                         return;
                     }
                 }
-                () = tokio::time::sleep(left.min(LOOK)), if !begins_later => {}
+                () = tokio::time::sleep(left.min(CLOCK_CHECK)), if !begins_later => {}
                 Ok(()) = wishes.changed() => return,
             }
         }
@@ -256,13 +250,8 @@ impl RenewalLoop {
     /// Returns an exponential backoff with jitter, capped at a tenth of the remaining validity, so
     /// that retries are more frequent shortly before the certificate expires.
     fn backoff(&self, tries: u32) -> Duration {
-        let left = duration_from_ns(
-            self.credentials
-                .peer()
-                .not_after_ns
-                .saturating_sub(now_ns()),
-        );
-        let most = match left {
+        let not_after_ns = self.credentials.peer().not_after_ns;
+        let most = match duration_from_ns(not_after_ns.saturating_sub(now_ns())) {
             Duration::ZERO => BACKOFF_EXPIRED_MAX,
             left => (left / 10).clamp(BACKOFF, BACKOFF_MAX),
         };
@@ -277,12 +266,7 @@ impl RenewalLoop {
     }
 
     fn report_failure(&self, error: &Error) {
-        let is_news = self.trouble.send_if_modified(|trouble| {
-            let is_news = trouble.as_ref() != Some(error);
-            *trouble = Some(error.clone());
-            is_news
-        });
-        if !is_news {
+        if !publish(&self.trouble, Some(error.clone())) {
             tracing::debug!(%error, "cannot renew this node's certificate yet");
         } else if self.has_expired() {
             tracing::error!(%error, hint = error.hint,
@@ -380,11 +364,7 @@ impl RenewalLoop {
             .map_err(|e| Error::internal(format!("cannot use the new certificate: {e}")))?;
         let role = response.role();
         tracing::info!(?role, "renewed this node's certificate");
-        self.role.send_if_modified(|now| {
-            let changed = *now != role;
-            *now = role;
-            changed
-        });
+        publish(&self.role, role);
         saved?;
         self.saved_trust = root_digest(&files.root_pem);
         Ok(role)

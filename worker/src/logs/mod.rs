@@ -6,10 +6,10 @@ mod publish;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_proto::transport::Credentials;
-use skep_proto::v1::{LogSubscription, LogsPublished};
-use tokio::sync::mpsc;
+use skep_proto::v1::LogSubscription;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::runtime::Runtime;
 use crate::task::StatusBoard;
@@ -23,7 +23,7 @@ const SUBSCRIPTIONS_MAX: usize = 64;
 #[derive(Debug, Default)]
 struct ActiveSubscription {
     tasks: BTreeSet<String>,
-    publishers: Vec<tokio::task::AbortHandle>,
+    publishers: Vec<AbortOnDropHandle<()>>,
 }
 
 /// Active log subscriptions of this host.
@@ -34,21 +34,13 @@ pub struct Publishers {
     start: Arc<SpawnPublisher>,
 }
 
-type SpawnPublisher = dyn Fn(&str, LogSubscription) -> tokio::task::AbortHandle + Send + Sync;
+type SpawnPublisher = dyn Fn(&str, LogSubscription) -> AbortOnDropHandle<()> + Send + Sync;
 
 impl std::fmt::Debug for Publishers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Publishers")
-            .field(&self.lock().len())
+            .field(&self.open.lock().len())
             .finish()
-    }
-}
-
-impl Drop for ActiveSubscription {
-    fn drop(&mut self) {
-        for publisher in &self.publishers {
-            publisher.abort();
-        }
     }
 }
 
@@ -63,7 +55,8 @@ impl Publishers {
         let start = move |addr: &str, subscription: LogSubscription| {
             let (runtime, board) = (runtime.clone(), board.clone());
             let client = publish::client(addr, &trust);
-            tokio::spawn(publish::publish(runtime, board, client, subscription)).abort_handle()
+            let publisher = publish::publish(runtime, board, client, subscription);
+            AbortOnDropHandle::new(tokio::spawn(publisher))
         };
         Self {
             credentials,
@@ -76,7 +69,7 @@ impl Publishers {
     /// slow reader delays no others. If the subscription is already served, only its new tasks
     /// are added.
     pub fn open(&self, addr: &str, mut subscription: LogSubscription) {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         open.retain(|_, o| o.publishers.iter().any(|p| !p.is_finished()));
         if open.len() >= SUBSCRIPTIONS_MAX && !open.contains_key(&subscription.id) {
             tracing::warn!(id = %subscription.id, "refused a log subscription: too many are open");
@@ -100,18 +93,11 @@ impl Publishers {
 
     /// Ends a log subscription.
     pub fn close(&self, id: &str) {
-        self.lock().remove(id);
+        self.open.lock().remove(id);
     }
 
     /// Ends all log subscriptions, because the session that requested them is over.
     pub fn stop_all(&self) {
-        self.lock().clear();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, ActiveSubscription>> {
-        self.open.lock()
+        self.open.lock().clear();
     }
 }
-
-/// Sends messages with log lines to the manager.
-type Sender = mpsc::Sender<LogsPublished>;

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::Sender;
 use crate::runtime::{Line, LogOptions, Result, Runtime, RuntimeError};
 use crate::task::StatusBoard;
 
@@ -46,6 +45,9 @@ const QUIETS_MAX: u32 = 30;
 /// How long new log lines are held back for older ones of other containers.
 const ORDER_WAIT: Duration = Duration::from_millis(100);
 
+/// Sends messages with log lines to the manager.
+type Sender = mpsc::Sender<LogsPublished>;
+
 /// Client for the manager that subscribed.
 pub type Client = DispatchClient<Channel>;
 
@@ -66,7 +68,7 @@ pub async fn publish<R: Runtime>(
     let (messages, stream) = mpsc::channel(MESSAGES_MAX);
     let id = subscription.id.clone();
     let call = client.publish_logs(ReceiverStream::new(stream));
-    let told = stream_logs(runtime, board, messages, subscription);
+    let streamed = stream_logs(runtime, board, messages, subscription);
     // The manager ends the call when it wants no more, which also ends the reading.
     tokio::pin!(call);
     tokio::select! {
@@ -76,7 +78,7 @@ pub async fn publish<R: Runtime>(
             }
             return;
         }
-        () = told => {}
+        () = streamed => {}
     }
     let _ = tokio::time::timeout(SEND_TIMEOUT, call).await;
 }
@@ -99,7 +101,7 @@ async fn stream_logs<R: Runtime>(
     messages: Sender,
     subscription: LogSubscription,
 ) {
-    let (lines, mut received) = mpsc::channel(LINES_MAX);
+    let (lines, mut received) = mpsc::channel::<std::result::Result<LogLine, String>>(LINES_MAX);
     let turns = Arc::new(MergeOrder::new(subscription.follow.then_some(ORDER_WAIT)));
     for task_id in &subscription.task_ids {
         turns.join(task_id);
@@ -143,10 +145,10 @@ async fn stream_logs<R: Runtime>(
     }
     let mut since = Instant::now();
     loop {
-        let wait = match message.lines.is_empty() {
-            true if subscription.follow => SEND_TIMEOUT,
-            true => SILENCE_MAX,
-            false => MESSAGE_WAIT,
+        let wait = match message.lines.as_slice() {
+            [] if subscription.follow => SEND_TIMEOUT,
+            [] => SILENCE_MAX,
+            _ => MESSAGE_WAIT,
         };
         let Ok(item) = tokio::time::timeout_at(since + wait, received.recv()).await else {
             if !send_batch(&messages, &mut message, &mut bytes).await {
@@ -157,7 +159,6 @@ async fn stream_logs<R: Runtime>(
         };
         match item {
             Some(Ok(line)) => {
-                let line: LogLine = line;
                 if message.lines.is_empty() {
                     since = Instant::now();
                 }
@@ -220,18 +221,13 @@ async fn read_task_logs<R: Runtime>(
             next_line(runtime, &mut stream, QUIET).await?
         };
         let Some(line) = next else { return Ok(()) };
-        let Line {
-            stream,
-            at_ns,
-            data,
-            details,
-        } = line?;
+        let line = line?;
         let line = LogLine {
             task_id: task_id.to_owned(),
-            stream: stream.into(),
-            at_ns,
-            data,
-            details,
+            stream: line.stream.into(),
+            at_ns: line.at_ns,
+            data: line.data,
+            details: line.details,
         };
         if line.at_ns > until_ns || follow {
             until_ns = turns.wait(task_id, line.at_ns).await;
@@ -297,17 +293,11 @@ impl RateLimiter {
     fn spend(&mut self, bytes: usize, now: Instant) -> Option<Instant> {
         let end = self.start + Duration::from_secs(1);
         if now >= end {
-            *self = Self {
-                start: now,
-                spent: 0,
-            };
+            (self.start, self.spent) = (now, 0);
         }
         self.spent += bytes;
         (self.spent > RATE_BYTES).then(|| {
-            *self = Self {
-                start: end,
-                spent: 0,
-            };
+            (self.start, self.spent) = (end, 0);
             end
         })
     }

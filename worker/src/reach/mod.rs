@@ -12,8 +12,8 @@ use std::sync::Arc;
 use skep_proto::companions;
 use skep_proto::transport::Credentials;
 use skep_proto::v1::reach::What;
-use skep_proto::v1::{Reach, ReachOrder, TaskState};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use skep_proto::v1::{ReachOrder, TaskState};
+use tokio::sync::Semaphore;
 
 use crate::runtime::Runtime;
 use crate::runtime::reached::Contact;
@@ -44,12 +44,12 @@ impl ContainerAccess {
         let room = Arc::new(Semaphore::new(REACHED_MAX));
         Self(Arc::new(move |addr: &str, order: ReachOrder| {
             let (runtime, board) = (runtime.clone(), board.clone());
-            let place = room.clone().try_acquire_owned().ok();
+            let permit = room.clone().try_acquire_owned().ok();
             let client = crate::logs::client(addr, &credentials);
             tokio::spawn(async move {
-                let contact = connect_to_target(runtime.as_ref(), &board, &order, place.as_ref());
+                let contact = connect_to_target(runtime.as_ref(), &board, &order, permit.is_some());
                 relay::relay_connection(client, order.id.clone(), contact).await;
-                drop(place);
+                drop(permit);
             });
         }))
     }
@@ -65,9 +65,9 @@ async fn connect_to_target<R: Runtime>(
     runtime: &R,
     board: &StatusBoard,
     order: &ReachOrder,
-    place: Option<&OwnedSemaphorePermit>,
+    has_permit: bool,
 ) -> Result<Contact, String> {
-    if place.is_none() {
+    if !has_permit {
         return Err(format!(
             "this host already has {REACHED_MAX} container connections open; close some"
         ));
@@ -99,12 +99,8 @@ async fn connect_to_target<R: Runtime>(
             companion => format!("its container {companion} is not running"),
         });
     }
-    let Some(Reach {
-        what: Some(what), ..
-    }) = order.reach.clone()
-    else {
-        return Err(older());
-    };
+    let what = order.reach.clone().and_then(|reach| reach.what);
+    let what = what.ok_or_else(older)?;
     tracing::info!(
         task_id = order.task_id,
         container,

@@ -64,10 +64,7 @@ pub async fn relay_connection(
                 () = out.closed() => None,
             }
         }
-        Err(error) => Some(ReachEnd {
-            error,
-            ..ReachEnd::default()
-        }),
+        Err(error) => Some(error_end(&error)),
     };
     if let Some(end) = end {
         let _ = send_item(&out, Item::End(end)).await;
@@ -108,16 +105,13 @@ async fn copy_streams(
         ..Reached::default()
     };
     send_item(out, Item::Reached(reached)).await?;
-    let hears = forward_input(requests, input, resize);
-    let tells = async {
+    let inbound = forward_input(requests, input, resize);
+    let outbound = async {
         while let Some(piece) = output.next().await {
             match piece {
                 Ok(piece) => {
-                    let data = ReachData {
-                        stderr: piece.stderr,
-                        data: piece.data,
-                    };
-                    send_item(out, Item::Data(data)).await?;
+                    let (stderr, data) = (piece.stderr, piece.data);
+                    send_item(out, Item::Data(ReachData { stderr, data })).await?;
                 }
                 Err(error) => return Some(error_end(&error)),
             }
@@ -131,12 +125,12 @@ async fn copy_streams(
         })
     };
     tokio::select! {
-        end = tells => end,
-        () = hears => None,
+        end = outbound => end,
+        () = inbound => None,
     }
 }
 
-fn error_end(error: &crate::runtime::RuntimeError) -> ReachEnd {
+fn error_end(error: &impl ToString) -> ReachEnd {
     ReachEnd {
         exit_code: 0,
         error: error.to_string(),

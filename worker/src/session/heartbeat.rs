@@ -10,9 +10,9 @@ use skep_proto::transport::{Credentials, Trust, dial};
 use skep_proto::v1::Heartbeat;
 use skep_proto::v1::dispatch_client::DispatchClient;
 use tokio::sync::{mpsc, watch};
-use tokio::task::AbortHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::dialer;
 use crate::clock::uptime_ns;
@@ -37,21 +37,10 @@ const UNANSWERED_MAX: usize = 256;
 
 /// Manager that receives heartbeats, and the period between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+struct Target {
     addr: String,
     period: Duration,
     session: u64,
-}
-
-impl Target {
-    /// Creates a target: heartbeats go to the manager at `addr`, one every `period`.
-    pub fn new(addr: &str, period: Duration) -> Self {
-        Self {
-            addr: addr.to_owned(),
-            period: period.clamp(PERIOD.0, PERIOD.1),
-            session: 0,
-        }
-    }
 }
 
 fn period(period_ns: i64) -> Duration {
@@ -61,19 +50,11 @@ fn period(period_ns: i64) -> Duration {
 /// Sends heartbeats to one manager at a time, until it is dropped.
 #[derive(Debug)]
 pub struct Heartbeater {
+    /// `None` with a thread, which ends by itself when its sender is gone.
+    _task: Option<AbortOnDropHandle<()>>,
     target: watch::Sender<Option<Target>>,
     lost: watch::Receiver<Option<(u64, String)>>,
     session: u64,
-    task: Option<AbortHandle>,
-}
-
-impl Drop for Heartbeater {
-    fn drop(&mut self) {
-        // The thread ends by itself when its sender is gone.
-        if let Some(task) = &self.task {
-            task.abort();
-        }
-    }
 }
 
 impl Heartbeater {
@@ -85,52 +66,47 @@ impl Heartbeater {
         let run = run(credentials, lease, targets, lost_sender);
         let mut task = None;
         match mode {
-            Heartbeats::SharedRuntime => task = Some(tokio::spawn(run).abort_handle()),
+            Heartbeats::SharedRuntime => task = Some(AbortOnDropHandle::new(tokio::spawn(run))),
             Heartbeats::OwnThread => {
-                let spawned =
-                    std::thread::Builder::new()
-                        .name("heartbeats".into())
-                        .spawn(move || {
-                            match tokio::runtime::Builder::new_current_thread()
-                                .enable_all()
-                                .build()
-                            {
-                                Ok(runtime) => runtime.block_on(run),
-                                Err(error) => {
-                                    tracing::error!(%error, "cannot start the heartbeat runtime")
-                                }
-                            }
-                        });
+                let thread = std::thread::Builder::new().name("heartbeats".into());
+                let spawned = thread.spawn(move || {
+                    let mut builder = tokio::runtime::Builder::new_current_thread();
+                    match builder.enable_all().build() {
+                        Ok(runtime) => runtime.block_on(run),
+                        Err(error) => tracing::error!(%error, "cannot start the heartbeat runtime"),
+                    }
+                });
                 if let Err(error) = spawned {
                     tracing::error!(%error, "cannot start the heartbeat thread");
                 }
             }
         }
         Self {
+            _task: task,
             target,
             lost,
             session: 0,
-            task,
         }
     }
 
-    /// Sends heartbeats to this manager. If it receives them already, the connection is kept,
-    /// because the end of a session is no reason for a new handshake.
-    pub fn set_target(&mut self, target: Target) {
+    /// Sends a heartbeat to the manager at `addr` every `period`. If it receives them already, the
+    /// connection is kept, because the end of a session is no reason for a new handshake.
+    pub fn set_target(&mut self, addr: &str, period: Duration) {
         let is_lost =
             matches!(&*self.lost.borrow(), Some((session, _)) if *session == self.session);
-        let goes_on = |now: &Target| now.addr == target.addr && !is_lost;
+        let goes_on = |now: &Target| now.addr == addr && !is_lost;
         if self.target.borrow().as_ref().is_some_and(goes_on) {
             return;
         }
         self.session += 1;
         self.target.send_replace(Some(Target {
+            addr: addr.to_owned(),
+            period: period.clamp(PERIOD.0, PERIOD.1),
             session: self.session,
-            ..target
         }));
     }
 
-    /// Sends no heartbeats until the next [`beat`](Self::beat).
+    /// Sends no heartbeats until the next [`Self::set_target`].
     pub fn stop(&self) {
         self.target.send_replace(None);
     }
@@ -226,11 +202,10 @@ async fn send_heartbeats(
     loop {
         let before = sequence;
         let error = heartbeat_stream(credentials, lease, target, &mut sequence, patience).await;
-        failures = if sequence > before + 2 {
-            1
-        } else {
-            failures + 1
-        };
+        if sequence > before + 2 {
+            failures = 0;
+        }
+        failures += 1;
         if failures >= 2 {
             return error;
         }

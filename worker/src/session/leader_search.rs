@@ -98,11 +98,11 @@ impl LeaderSearch {
                 _ => random.random_range(Duration::ZERO..=SPREAD * pace),
             };
             first.push((addr.to_owned(), wait));
-            let new = CandidateState {
+            let state = CandidateState {
                 times: 0,
                 is_unlisted,
             };
-            called.insert(addr.to_owned(), new);
+            called.insert(addr.to_owned(), state);
         }
         Self {
             managers: called,

@@ -28,6 +28,7 @@ use crate::files::Files;
 use crate::logs::Publishers;
 use crate::measure::Loads;
 use crate::network::Networks;
+use crate::publish::publish;
 use crate::reach::ContainerAccess;
 use crate::store::{KnownManagers, Store};
 use crate::task::{Lease, StatusBoard, TasksHandle};
@@ -104,7 +105,7 @@ impl Session {
         let mut dialer = Dialer::new(self.credentials.clone());
         let mut heartbeater =
             Heartbeater::start(mode, self.credentials.clone(), self.lease.clone());
-        let mut brief = 0;
+        let mut brief = 0_u8;
         let mut period = Duration::ZERO;
         loop {
             let addrs: Vec<String> = known.managers.iter().map(|m| m.addr.clone()).collect();
@@ -141,14 +142,10 @@ impl Session {
                 return;
             }
             // Sessions that end as soon as they begin lead to a backoff.
-            brief = if start.elapsed() < BRIEF {
-                brief + 1
-            } else {
-                0
-            };
+            let is_brief = start.elapsed() < BRIEF;
+            brief = if is_brief { brief.saturating_add(1) } else { 0 };
             if brief > 1 {
-                let wait = BRIEF_WAIT * u32::from(u8::try_from(brief).unwrap_or(u8::MAX));
-                tokio::time::sleep(wait.min(BRIEF)).await;
+                tokio::time::sleep((BRIEF_WAIT * u32::from(brief)).min(BRIEF)).await;
             }
         }
     }
@@ -161,16 +158,8 @@ impl Session {
             state.kept.clone_from(&known.kept);
             changed
         });
-        self.managers.send_if_modified(|managers| {
-            let changed = *managers != known.managers;
-            managers.clone_from(&known.managers);
-            changed
-        });
-        self.removed.send_if_modified(|removed| {
-            let changed = *removed != known.removed;
-            removed.clone_from(&known.removed);
-            changed
-        });
+        publish(&self.managers, known.managers.clone());
+        publish(&self.removed, known.removed.clone());
     }
 }
 

@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 use super::Session;
 use super::claim::DUPLICATE;
 use super::dialer::Dialer;
-use super::heartbeat::{Heartbeater, Target};
+use super::heartbeat::Heartbeater;
 use super::leader_search::{LeaderSearch, SessionRefusal};
 use super::restored::{update_kept_tasks, with_placements};
 use crate::clock::uptime_ns;
@@ -46,7 +46,7 @@ const LEADER_HINT: &str = "skep-leader";
 /// Metadata key of a leader's retry-after time, in milliseconds.
 const BUSY_HINT: &str = "skep-back-in-ms";
 /// Heartbeat period if the leader sets none.
-const HEARTBEAT_DEFAULT_NS: i64 = 500_000_000;
+const HEARTBEAT_DEFAULT: Duration = Duration::from_millis(500);
 
 /// Open session, after the leader's welcome.
 pub struct OpenSession {
@@ -66,11 +66,10 @@ pub struct OpenSession {
 impl OpenSession {
     /// Returns the heartbeat period that the leader asks for.
     pub fn period(&self) -> Duration {
-        let period_ns = match self.welcome.heartbeat_period_ns {
-            ..=0 => HEARTBEAT_DEFAULT_NS,
-            period_ns => period_ns,
-        };
-        Duration::from_nanos(period_ns.unsigned_abs())
+        match self.welcome.heartbeat_period_ns {
+            ..=0 => HEARTBEAT_DEFAULT,
+            period_ns => Duration::from_nanos(period_ns.unsigned_abs()),
+        }
     }
 }
 
@@ -204,20 +203,15 @@ impl Session {
     }
 
     async fn handshake(&self, channel: Channel, addr: &str) -> Result<OpenSession, HandshakeError> {
-        let refused = |status: tonic::Status| HandshakeError {
-            hint: status
-                .metadata()
-                .get(LEADER_HINT)
-                .and_then(|addr| addr.to_str().ok())
-                .filter(|addr| !addr.is_empty())
-                .map(str::to_owned),
-            back_in: status
-                .metadata()
-                .get(BUSY_HINT)
-                .and_then(|millis| millis.to_str().ok()?.parse().ok())
-                .map(Duration::from_millis),
-            is_silent: false,
-            error: status.into(),
+        let refused = |status: tonic::Status| {
+            let hint = metadata_text(&status, LEADER_HINT).filter(|addr| !addr.is_empty());
+            let millis = metadata_text(&status, BUSY_HINT).and_then(|millis| millis.parse().ok());
+            HandshakeError {
+                hint: hint.map(str::to_owned),
+                back_in: millis.map(Duration::from_millis),
+                is_silent: false,
+                error: status.into(),
+            }
         };
         let silence =
             || tonic::Status::unavailable("the manager closed the session without a reason");
@@ -231,11 +225,8 @@ impl Session {
             term: self.state.borrow().term,
             ..self.claim.hello()
         };
-        let _ = up
-            .send(WorkerMessage {
-                message: Some(Up::Hello(hello)),
-            })
-            .await;
+        let message = Some(Up::Hello(hello));
+        let _ = up.send(WorkerMessage { message }).await;
         let mut client = DispatchClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let late = |timeout: Duration| HandshakeError {
             error: Error::new(Code::Timeout, format!("no response within {timeout:?}")),
@@ -301,7 +292,7 @@ impl Session {
             known.removed = managers.removed;
         }
         self.save_managers(known);
-        heartbeater.set_target(Target::new(&addr, period));
+        heartbeater.set_target(&addr, period);
         if *self.description.borrow_and_update() != description {
             self.description.mark_changed();
         }
@@ -321,9 +312,7 @@ impl Session {
                         Ok(Some(message)) => message,
                         Ok(None) => return format!("manager {addr} ended the session"),
                         Err(status) => {
-                            if let Some(hint) = status.metadata().get(LEADER_HINT)
-                                && let Ok(hint) = hint.to_str()
-                            {
+                            if let Some(hint) = metadata_text(&status, LEADER_HINT) {
                                 hint.clone_into(&mut known.leader);
                             }
                             return format!("manager {addr}: {}", Error::from(status));
@@ -393,7 +382,7 @@ impl Session {
                 }
                 Ok(()) = holding.changed() => {
                     let held = holding.borrow_and_update().clone();
-                    // Load readings are dropped if the queue is full; new ones follow soon.
+                    // The report is dropped if the queue is full; a new one follows soon.
                     let _ = up.try_send(WorkerMessage { message: Some(Up::Held(held)) });
                 }
                 () = self.leaving.cancelled() => {
@@ -469,6 +458,10 @@ impl Session {
         // If the queue is full the notice is dropped, because the next session repeats it.
         let _ = self.notices.try_send(notice);
     }
+}
+
+fn metadata_text<'a>(status: &'a tonic::Status, key: &str) -> Option<&'a str> {
+    status.metadata().get(key)?.to_str().ok()
 }
 
 /// Waits for task statuses to send and for room in the queue; `None` if the connection is closed.

@@ -25,19 +25,12 @@ pub fn create_folders(folder: &Path) -> io::Result<()> {
 
 fn task_path(folder: &Path, task_id: &str) -> io::Result<PathBuf> {
     // The task id becomes a file name, so path traversal must be prevented.
-    let sound = !task_id.is_empty()
-        && task_id.len() <= 128
-        && task_id
-            .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
-    if sound {
-        Ok(folder.join(TASKS).join(task_id))
-    } else {
-        Err(io::Error::new(
-            ErrorKind::InvalidInput,
-            format!("invalid task id \"{task_id}\""),
-        ))
+    let is_safe = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
+    if !(1..=128).contains(&task_id.len()) || !task_id.bytes().all(is_safe) {
+        let why = format!("invalid task id \"{task_id}\"");
+        return Err(io::Error::new(ErrorKind::InvalidInput, why));
     }
+    Ok(folder.join(TASKS).join(task_id))
 }
 
 /// Reads all task files; moves damaged ones aside.
@@ -48,27 +41,16 @@ pub fn read_tasks(folder: &Path) -> io::Result<Vec<StoredTask>> {
         .collect();
     entries.sort();
     for path in entries {
-        let name = path
-            .file_name()
-            .and_then(|n| n.to_str())
-            .unwrap_or_default();
+        let name = path.file_name().and_then(|name| name.to_str());
+        let name = name.unwrap_or_default();
         if name.ends_with(TEMPORARY) {
             let _ = fs::remove_file(&path);
             continue;
         }
-        let stored = read(&path).and_then(|bytes| {
-            StoredTask::decode(bytes.as_slice())
-                .map_err(|e| io::Error::new(ErrorKind::InvalidData, e))
-        });
-        match stored {
-            Ok(stored)
-                if stored
-                    .assignment
-                    .as_ref()
-                    .is_some_and(|a| a.task_id == name) =>
-            {
-                tasks.push(stored);
-            }
+        let is_its =
+            |task: &StoredTask| task.assignment.as_ref().is_some_and(|a| a.task_id == name);
+        match read::<StoredTask>(&path) {
+            Ok(stored) if is_its(&stored) => tasks.push(stored),
             Ok(_) => quarantine(folder, &path, "the file belongs to another task"),
             Err(error) => quarantine(folder, &path, &error.to_string()),
         }
@@ -79,18 +61,12 @@ pub fn read_tasks(folder: &Path) -> io::Result<Vec<StoredTask>> {
 /// Reads the file of known managers; returns the default if it cannot be read.
 pub fn read_managers(folder: &Path) -> KnownManagers {
     let path = folder.join(KNOWN);
-    let known = read(&path).and_then(|bytes| {
-        KnownManagers::decode(bytes.as_slice())
-            .map_err(|e| io::Error::new(ErrorKind::InvalidData, e))
-    });
-    match known {
-        Ok(known) => known,
-        Err(error) if error.kind() == ErrorKind::NotFound => KnownManagers::default(),
-        Err(error) => {
+    read(&path).unwrap_or_else(|error| {
+        if error.kind() != ErrorKind::NotFound {
             quarantine(folder, &path, &error.to_string());
-            KnownManagers::default()
         }
-    }
+        KnownManagers::default()
+    })
 }
 
 /// Replaces a task's file atomically.
@@ -105,32 +81,30 @@ pub fn write_managers(folder: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Removes a task's file. Idempotent.
 pub fn remove_task(folder: &Path, task_id: &str) -> io::Result<()> {
-    match fs::remove_file(task_path(folder, task_id)?) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    ignore_missing(fs::remove_file(task_path(folder, task_id)?))
 }
 
 /// Removes all files of the worker from its folder.
 pub fn destroy(folder: &Path) -> io::Result<()> {
-    for part in [TASKS, DAMAGED] {
-        match fs::remove_dir_all(folder.join(part)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-    }
-    match fs::remove_file(folder.join(KNOWN)) {
+    ignore_missing(fs::remove_dir_all(folder.join(TASKS)))?;
+    ignore_missing(fs::remove_dir_all(folder.join(DAMAGED)))?;
+    ignore_missing(fs::remove_file(folder.join(KNOWN)))
+}
+
+/// Treats the removal of a file or folder that does not exist as a success.
+pub(crate) fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-fn read(path: &Path) -> io::Result<Vec<u8>> {
+fn read<M: Message + Default>(path: &Path) -> io::Result<M> {
     let bytes = fs::read(path)?;
     let damaged = || io::Error::new(ErrorKind::InvalidData, "the file is truncated or corrupt");
     let (sum, message) = bytes.split_first_chunk::<8>().ok_or_else(damaged)?;
     if u64::from_le_bytes(*sum) == checksum(message) {
-        Ok(message.to_vec())
+        M::decode(message).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
     } else {
         Err(damaged())
     }

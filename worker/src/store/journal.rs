@@ -3,19 +3,19 @@
 //! a snapshot replaces the file.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message;
 use skep_proto::host;
 use skep_proto::v1::NetworkTables;
 use tokio::sync::Notify;
 
-use super::files::checksum;
+use super::files::{checksum, ignore_missing};
 
 const FILE: &str = "networks";
 /// Maximum bytes of queued messages; beyond that a snapshot of the network tables replaces them.
@@ -30,7 +30,7 @@ const RETRY: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 struct PendingWrites {
     /// Encoded messages, in the order received.
-    words: Vec<Vec<u8>>,
+    messages: Vec<Vec<u8>>,
     bytes: usize,
     /// Whether the first message has the full network tables, which start a new file.
     is_full: bool,
@@ -52,12 +52,11 @@ impl Journal {
         let path = folder.join(FILE);
         let bytes = fs::read(&path).unwrap_or_default();
         let mut rest = bytes.as_slice();
-        let mut said = Vec::new();
-        while let Some((message, next)) = split_message(rest) {
-            let Ok(tables) = NetworkTables::decode(message) else {
-                break;
-            };
-            said.push(tables);
+        let mut changes = Vec::new();
+        while let Some((message, next)) = split_message(rest)
+            && let Ok(tables) = NetworkTables::decode(message)
+        {
+            changes.push(tables);
             rest = next;
         }
         let journal = Self {
@@ -67,32 +66,24 @@ impl Journal {
         };
         if !rest.is_empty() {
             // Messages appended after the damage could not be read, so a snapshot is written first.
-            journal.lock().is_whole = !said.is_empty();
+            journal.waiting.lock().is_whole = !changes.is_empty();
         }
-        (journal, said)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PendingWrites> {
-        self.waiting.lock()
+        (journal, changes)
     }
 
     /// Queues a leader's change of the network tables for writing.
-    pub fn enqueue(&self, said: &NetworkTables) {
-        let word = said.encode_to_vec();
-        let mut waiting = self.lock();
-        if said.full {
-            *waiting = PendingWrites {
-                is_full: true,
-                ..PendingWrites::default()
-            };
+    pub fn enqueue(&self, change: &NetworkTables) {
+        let message = change.encode_to_vec();
+        let mut waiting = self.waiting.lock();
+        if change.full {
+            *waiting = PendingWrites::default();
+            waiting.is_full = true;
         }
-        waiting.bytes += word.len();
-        waiting.words.push(word);
-        if waiting.bytes > WAITING_BYTES_MAX && !said.full {
-            *waiting = PendingWrites {
-                is_whole: true,
-                ..PendingWrites::default()
-            };
+        waiting.bytes += message.len();
+        waiting.messages.push(message);
+        if waiting.bytes > WAITING_BYTES_MAX && !change.full {
+            *waiting = PendingWrites::default();
+            waiting.is_whole = true;
         }
         drop(waiting);
         self.changed.notify_one();
@@ -120,7 +111,7 @@ impl Journal {
                             "cannot save the network tables to disk: after a daemon restart, name \
                              resolution will wait for a leader");
                     }
-                    self.lock().is_whole = true;
+                    self.waiting.lock().is_whole = true;
                     tokio::time::sleep(RETRY).await;
                     self.changed.notify_one();
                 }
@@ -136,24 +127,24 @@ impl Journal {
         snapshot: impl Fn() -> NetworkTables,
         (beginning, changes): (usize, usize),
     ) -> io::Result<(usize, usize)> {
-        let mut waiting = std::mem::take(&mut *self.lock());
+        let mut waiting = std::mem::take(&mut *self.waiting.lock());
         let is_long = changes + waiting.bytes > CHANGES_BYTES_MIN.max(beginning * 4);
         if waiting.is_whole || (is_long && !waiting.is_full) {
             // The snapshot has messages queued in the meantime; replaying them is idempotent.
             let all = snapshot().encode_to_vec();
             waiting = PendingWrites {
                 bytes: all.len(),
-                words: vec![all],
+                messages: vec![all],
                 is_full: true,
                 is_whole: false,
             };
         }
-        let mut bytes = Vec::with_capacity(waiting.bytes + waiting.words.len() * HEADER_BYTES);
-        for word in &waiting.words {
-            let length = u32::try_from(word.len()).map_err(io::Error::other)?;
+        let mut bytes = Vec::with_capacity(waiting.bytes + waiting.messages.len() * HEADER_BYTES);
+        for message in &waiting.messages {
+            let length = u32::try_from(message.len()).map_err(io::Error::other)?;
             bytes.extend(length.to_le_bytes());
-            bytes.extend(checksum(word).to_le_bytes());
-            bytes.extend(word);
+            bytes.extend(checksum(message).to_le_bytes());
+            bytes.extend(message);
         }
         let mut options = OpenOptions::new();
         options.create(true).mode(0o600);
@@ -173,10 +164,7 @@ impl Journal {
 
 /// Removes the journal file. Idempotent.
 pub fn destroy(folder: &Path) -> io::Result<()> {
-    match fs::remove_file(folder.join(FILE)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    ignore_missing(fs::remove_file(folder.join(FILE)))
 }
 
 /// Splits off the journal's first message; `None` if it is damaged or incomplete.
@@ -184,9 +172,8 @@ fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let (sum, rest) = rest.split_first_chunk::<8>()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
-    let message = rest.get(..length)?;
-    let is_whole = u64::from_le_bytes(*sum) == checksum(message);
-    is_whole.then_some((message, rest.get(length..)?))
+    let (message, rest) = rest.split_at_checked(length)?;
+    (u64::from_le_bytes(*sum) == checksum(message)).then_some((message, rest))
 }
 
 #[cfg(test)]

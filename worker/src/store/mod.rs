@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message;
 use skep_proto::Error;
 use skep_proto::format::{self, Format};
@@ -25,6 +25,7 @@ use skep_proto::host;
 use skep_proto::v1::{Assignment, ManagerPeer, TaskPlace, TaskSpec, TaskStatus};
 use tokio::sync::Notify;
 
+pub(crate) use self::files::ignore_missing;
 pub use self::journal::Journal;
 
 /// Format of the folder. Format 1: a file for each task in `tasks`, `managers` and `networks`.
@@ -108,9 +109,8 @@ impl Store {
         let mut pending = PendingChanges::default();
         for task in &stored {
             if let Some(assignment) = &task.assignment {
-                pending
-                    .last
-                    .insert(assignment.task_id.clone(), task.clone());
+                let task_id = assignment.task_id.clone();
+                pending.last.insert(task_id, task.clone());
             }
         }
         let store = Self {
@@ -121,10 +121,6 @@ impl Store {
         Ok((store, stored, known))
     }
 
-    fn lock(&self) -> MutexGuard<'_, PendingChanges> {
-        self.pending.lock()
-    }
-
     /// Queues the state of a task for writing.
     pub fn put_task(&self, assignment: &Assignment, status: &TaskStatus) {
         let mut kept = assignment.clone();
@@ -132,7 +128,7 @@ impl Store {
         let auth: String = containers
             .map(|c| std::mem::take(&mut c.registry_auth))
             .collect();
-        let mut pending = self.lock();
+        let mut pending = self.pending.lock();
         let last = pending.last.get(&assignment.task_id);
         // The assignment is from disk, and the leader has not yet resent it with credentials.
         let withheld = !auth.is_empty()
@@ -154,7 +150,7 @@ impl Store {
 
     /// Returns the service, slot and addresses in the last assignment of a task.
     pub fn placement(&self, task_id: &str) -> Option<TaskPlace> {
-        let pending = self.lock();
+        let pending = self.pending.lock();
         let assignment = pending.last.get(task_id)?.assignment.as_ref()?;
         Some(TaskPlace {
             service_id: assignment.service_id.clone(),
@@ -166,7 +162,7 @@ impl Store {
 
     /// Queues the removal of a task's state.
     pub fn remove_task(&self, task_id: &str) {
-        let mut pending = self.lock();
+        let mut pending = self.pending.lock();
         pending.last.remove(task_id);
         pending.tasks.insert(task_id.to_owned(), None);
         drop(pending);
@@ -175,7 +171,7 @@ impl Store {
 
     /// Queues the state about the managers for writing.
     pub fn put_managers(&self, known: KnownManagers) {
-        self.lock().known = Some(known);
+        self.pending.lock().known = Some(known);
         self.changed.notify_one();
     }
 
@@ -195,7 +191,7 @@ impl Store {
     /// Writes all queued changes. Keeps those that fail for the next attempt and returns `false`.
     pub fn flush(&self) -> bool {
         let (tasks, known) = {
-            let mut pending = self.lock();
+            let mut pending = self.pending.lock();
             (std::mem::take(&mut pending.tasks), pending.known.take())
         };
         let mut failed = None;
@@ -206,16 +202,16 @@ impl Store {
             };
             if let Err(error) = written {
                 failed = Some(error);
-                self.lock().tasks.entry(task_id).or_insert(stored);
+                self.pending.lock().tasks.entry(task_id).or_insert(stored);
             }
         }
         if let Some(known) = known
             && let Err(error) = files::write_managers(&self.folder, &known.encode_to_vec())
         {
             failed = Some(error);
-            self.lock().known.get_or_insert(known);
+            self.pending.lock().known.get_or_insert(known);
         }
-        let is_new = !std::mem::replace(&mut self.lock().is_failing, failed.is_some());
+        let is_new = !std::mem::replace(&mut self.pending.lock().is_failing, failed.is_some());
         if let Some(error) = &failed
             && is_new
         {
@@ -229,7 +225,7 @@ impl Store {
 
     /// Removes all persisted state, because this host has left the swarm.
     pub fn destroy(&self) -> std::io::Result<()> {
-        *self.lock() = PendingChanges::default();
+        *self.pending.lock() = PendingChanges::default();
         journal::destroy(&self.folder)?;
         // Most workers have none, and one that stays has lapsed soon.
         let _ = std::fs::remove_file(self.folder.join(LEASE));
