@@ -66,7 +66,6 @@ impl Labels {
 
     /// Returns a task's names.
     pub fn names_for(&self, task_id: &str) -> Option<Arc<Named>> {
-        let held = self.0.read();
-        held.get(task_id).cloned()
+        self.0.read().get(task_id).cloned()
     }
 }

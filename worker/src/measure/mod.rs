@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message;
 use skep_proto::companions;
 use skep_proto::v1::{ConnectionCount, LoadBatch, LoadReading, TaskLoad, TaskReport, TaskState};
@@ -74,10 +74,8 @@ impl Default for Loads {
 impl Loads {
     /// Sets the interval between load readings from the heartbeat period that the leader asks for.
     pub fn follow(&self, heartbeat_period: Duration) {
-        let interval = heartbeat_period
-            .saturating_mul(HEARTBEATS)
-            .max(INTERVAL_MIN);
-        self.interval.send_replace(interval);
+        let interval = heartbeat_period.saturating_mul(HEARTBEATS);
+        self.interval.send_replace(interval.max(INTERVAL_MIN));
     }
 
     /// Subscribes to new load readings.
@@ -87,14 +85,14 @@ impl Loads {
 
     /// Returns the newest load reading.
     pub fn newest(&self) -> Option<Arc<LoadReading>> {
-        self.lock_readings().back().cloned()
+        self.kept.lock().back().cloned()
     }
 
     /// Returns the readings after number `sent`, as far as they are kept and fit into one message,
     /// and the number of the newest.
     pub fn since(&self, sent: u64) -> Option<(LoadBatch, u64)> {
         let now_ns = self.now_ns();
-        let kept = self.lock_readings();
+        let kept = self.kept.lock();
         let taken = *self.taken.borrow();
         let count = usize::try_from(taken.saturating_sub(sent)).unwrap_or(usize::MAX);
         let (mut readings, mut bytes) = (Vec::new(), 0);
@@ -113,7 +111,7 @@ impl Loads {
     }
 
     fn push_reading(&self, reading: LoadReading) {
-        let mut kept = self.lock_readings();
+        let mut kept = self.kept.lock();
         kept.push_back(Arc::new(reading));
         let mut tasks: usize = kept.iter().map(|reading| reading.tasks.len()).sum();
         while kept.len() > READINGS_MAX || (tasks > TASKS_MAX && kept.len() > 1) {
@@ -125,10 +123,6 @@ impl Loads {
 
     fn now_ns(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
-    }
-
-    fn lock_readings(&self) -> MutexGuard<'_, VecDeque<Arc<LoadReading>>> {
-        self.kept.lock()
     }
 }
 
@@ -194,18 +188,15 @@ pub struct RunningContainer {
 
 fn running_containers(reports: Vec<TaskReport>) -> Vec<RunningContainer> {
     let mut running = Vec::new();
-    for TaskReport {
-        task_id, status, ..
-    } in reports
-    {
-        let Some(status) = status.filter(|s| s.state() == TaskState::Running) else {
+    for report in reports {
+        let Some(status) = report.status.filter(|s| s.state() == TaskState::Running) else {
             continue;
         };
         let others = status.companions.into_iter().map(|c| (c.name, c.container));
         for (name, container) in std::iter::once((String::new(), status.container)).chain(others) {
             let container = container.filter(|container| container.pid > 0);
             running.extend(container.map(|container| RunningContainer {
-                task_id: companions::reference(&task_id, &name),
+                task_id: companions::reference(&report.task_id, &name),
                 container_id: container.container_id,
                 pid: container.pid,
             }));
@@ -216,10 +207,8 @@ fn running_containers(reports: Vec<TaskReport>) -> Vec<RunningContainer> {
 
 impl SimulatedMeter {
     fn read(self, running: &[RunningContainer], passed: Duration) -> LoadReading {
-        let tasks = running.iter();
-        let tasks: Vec<TaskLoad> = tasks
-            .map(|task| synthetic::task_load(self.seed, &task.task_id, passed))
-            .collect();
+        let load = |task: &RunningContainer| synthetic::task_load(self.seed, &task.task_id, passed);
+        let tasks: Vec<TaskLoad> = running.iter().map(load).collect();
         LoadReading {
             host: Some(synthetic::host_load(self.cpus, self.memory_bytes, &tasks)),
             tasks,
@@ -229,7 +218,7 @@ impl SimulatedMeter {
 }
 
 /// Reads the kernel's counters, and caches the cgroups of tasks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct KernelMeter {
     folder: PathBuf,
     mounts: Mounts,
@@ -243,10 +232,7 @@ impl KernelMeter {
     fn new(folder: PathBuf) -> Self {
         Self {
             folder,
-            mounts: Mounts::default(),
-            files: FileReader::default(),
-            cgroups: BTreeMap::new(),
-            traffic: TrafficMeter::default(),
+            ..Self::default()
         }
     }
 
@@ -260,8 +246,7 @@ impl KernelMeter {
         let mut tasks = Vec::with_capacity(running.len());
         for task in running {
             let known = before.remove(&task.task_id);
-            let known = known.filter(|(pid, _)| *pid == task.pid);
-            let known = known.map(|(_, cgroup)| cgroup);
+            let known = known.and_then(|(pid, cgroup)| (pid == task.pid).then_some(cgroup));
             let Some(cgroup) = known.or_else(|| self.find_cgroup(task)) else {
                 continue;
             };

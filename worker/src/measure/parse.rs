@@ -9,14 +9,8 @@ const LIMIT_NONE: u64 = 1 << 60;
 
 /// Returns the number after `key` in a file with lines of the form `key value`.
 pub fn value(text: &str, key: &str) -> Option<u64> {
-    let mut lines = text.lines();
-    lines.find_map(|line| {
-        line.strip_prefix(key)?
-            .strip_prefix(' ')?
-            .trim()
-            .parse()
-            .ok()
-    })
+    text.lines()
+        .find_map(|line| number(line.strip_prefix(key)?.strip_prefix(' ')?))
 }
 
 /// Parses a file that contains a single number.
@@ -26,9 +20,7 @@ pub fn number(text: &str) -> Option<u64> {
 
 /// Returns a limit in bytes; 0 if there is none.
 pub fn limit(text: &str) -> u64 {
-    number(text)
-        .filter(|limit| *limit < LIMIT_NONE)
-        .unwrap_or(0)
+    number(text).filter(|n| *n < LIMIT_NONE).unwrap_or(0)
 }
 
 /// Returns the bytes read and written, over all devices, from `io.stat` of cgroup v2.
@@ -100,9 +92,7 @@ pub fn meminfo(text: &str, host: &mut HostLoad) {
 
 /// Fills in the load averages from `/proc/loadavg`.
 pub fn loadavg(text: &str, host: &mut HostLoad) {
-    let averages = text
-        .split(' ')
-        .map(|word| word.parse::<f64>().unwrap_or(0.0));
+    let averages = text.split(' ').map(|n| n.parse::<f64>().unwrap_or(0.0));
     let mut milli = averages.map(|average| (average * 1000.0).round() as u32);
     host.load1_milli = milli.next().unwrap_or(0);
     host.load5_milli = milli.next().unwrap_or(0);

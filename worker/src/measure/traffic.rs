@@ -7,13 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use skep_proto::v1::{ConnectionCount, PortProtocol, TrafficLoad};
+use skep_proto::v1::{ConnectionCount, TrafficLoad};
 
 use crate::network::tables::Tables;
-use crate::network::{Asked, attribute, each_connection};
+use crate::network::{Asked, each_connection, nested_attribute, protocol_number, reply_source};
 
 /// Netlink attribute types of a connection (`linux/netfilter/nfnetlink_conntrack.h`).
-const REPLY: u16 = 2;
 const PROTOCOL_STATE: u16 = 4;
 const RECEIVED: u16 = 9;
 const SENT: u16 = 10;
@@ -22,10 +21,6 @@ const ID: u16 = 12;
 const TCP: u16 = 1;
 const TCP_STATE: u16 = 1;
 const BYTES: u16 = 2;
-/// Netlink attribute types within `REPLY`.
-const ADDRESSES: u16 = 1;
-const SOURCE_V4: u16 = 1;
-const SOURCE_V6: u16 = 3;
 /// First TCP state in which both sides have closed the connection.
 const TCP_TIME_WAIT: u8 = 7;
 
@@ -48,34 +43,29 @@ struct ServiceAddresses {
 
 impl ServiceAddresses {
     fn from_tables(tables: &Tables) -> Self {
-        let mut places = Self::default();
+        let mut addresses = Self::default();
         for ((network_id, service_id), group) in &tables.backends {
             let virtual_addrs = &group.service.virtual_addrs;
             let addrs = virtual_addrs.iter().filter_map(|addr| addr.parse().ok());
             let addrs = addrs.map(|addr: IpAddr| (addr, service_id.clone()));
-            places.virtual_addrs.extend(addrs);
+            addresses.virtual_addrs.extend(addrs);
             if group.service.hold_ns > 0 {
                 let addrs = group.tasks.values().flat_map(|task| &task.addrs);
                 let addrs = addrs.filter_map(|addr| Some((addr.parse().ok()?, service_id.clone())));
-                places.tasks.extend(addrs);
+                addresses.tasks.extend(addrs);
             }
             let is_ingress = |id| tables.networks.get(id).is_some_and(|n| n.ingress);
             if is_ingress(network_id) {
                 let own = group.tasks.values().flat_map(|task| &task.ports);
                 let ports = group.service.ports.iter().chain(own).filter_map(|port| {
-                    let number = match port.protocol() {
-                        PortProtocol::Tcp => 6,
-                        PortProtocol::Udp => 17,
-                        PortProtocol::Sctp => 132,
-                    };
+                    let number = u8::try_from(protocol_number(port)).ok()?;
                     Some((number, u16::try_from(port.published_port).ok()?))
                 });
-                places
-                    .published
-                    .extend(ports.map(|port| (port, service_id.clone())));
+                let ports = ports.map(|port| (port, service_id.clone()));
+                addresses.published.extend(ports);
             }
         }
-        places
+        addresses
     }
 
     fn is_empty(&self) -> bool {
@@ -120,9 +110,6 @@ struct Connection {
 impl Connection {
     fn parse(attributes: &[u8]) -> Option<Self> {
         let asked = Asked::parse(attributes)?;
-        let source = |family| nested_attribute(attributes, &[REPLY, ADDRESSES, family]);
-        let v4 = source(SOURCE_V4).and_then(|addr| Some(IpAddr::from(*addr.first_chunk::<4>()?)));
-        let v6 = || Some(IpAddr::from(*source(SOURCE_V6)?.first_chunk::<16>()?));
         let state = nested_attribute(attributes, &[PROTOCOL_STATE, TCP, TCP_STATE]);
         let state = state.and_then(|state| state.first());
         let bytes = |counters| {
@@ -130,22 +117,16 @@ impl Connection {
             Some(u64::from_be_bytes(*bytes.first_chunk()?))
         };
         Some(Self {
-            id: u32::from_be_bytes(*attribute(attributes, ID)?.1.first_chunk()?),
+            id: u32::from_be_bytes(*nested_attribute(attributes, &[ID])?.first_chunk()?),
             to: asked.server.ip(),
             protocol: asked.protocol,
             port: asked.server.port(),
             is_translated: asked.is_translated,
-            answering: v4.or_else(v6),
+            answering: reply_source(attributes),
             is_open: state.is_none_or(|state| *state < TCP_TIME_WAIT),
             bytes: (bytes(RECEIVED).unwrap_or(0), bytes(SENT).unwrap_or(0)),
         })
     }
-}
-
-/// Returns the content of a nested netlink attribute, by the types that lead to it.
-fn nested_attribute<'a>(attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
-    let inner = |content, kind: &u16| Some(attribute(content, *kind)?.1);
-    path.iter().try_fold(attributes, inner)
 }
 
 /// Traffic counters by service and port. Pure.
@@ -163,7 +144,7 @@ impl TrafficCounters {
     /// may have begun long before.
     fn count(
         &mut self,
-        places: &ServiceAddresses,
+        addresses: &ServiceAddresses,
         connections: impl IntoIterator<Item = Connection>,
     ) {
         for counters in self.counters.values_mut() {
@@ -174,14 +155,14 @@ impl TrafficCounters {
         let mut seen = HashMap::with_capacity(before.len());
         let mut used = BTreeSet::new();
         for connection in connections {
-            let Some(service_id) = places.service_for(&connection) else {
+            let Some(service_id) = addresses.service_for(&connection) else {
                 continue;
             };
             seen.insert(connection.id, connection.bytes);
             if connection.is_open || !before.contains_key(&connection.id) {
                 used.insert(service_id);
             }
-            let Some((_, port)) = places.find(&connection) else {
+            let Some((_, port)) = addresses.find(&connection) else {
                 continue;
             };
             let key = (service_id.to_owned(), port);
@@ -205,11 +186,8 @@ impl TrafficCounters {
         }
         self.used = used.into_iter().map(str::to_owned).collect();
         self.seen = Some(seen);
-        let served = places
-            .virtual_addrs
-            .values()
-            .chain(places.published.values());
-        let served: HashSet<&String> = served.collect();
+        let served = addresses.virtual_addrs.values();
+        let served: HashSet<_> = served.chain(addresses.published.values()).collect();
         self.counters
             .retain(|(id, _), load| load.open > 0 || served.contains(id));
     }
@@ -218,8 +196,8 @@ impl TrafficCounters {
 /// Measures the traffic to services.
 #[derive(Debug, Default)]
 pub struct TrafficMeter {
-    places: ServiceAddresses,
-    /// Revision of the network tables that `places` is from.
+    addresses: ServiceAddresses,
+    /// Revision of the network tables that `addresses` is from.
     revision: u64,
     tally: TrafficCounters,
     rest_until: Option<Instant>,
@@ -245,10 +223,10 @@ impl TrafficMeter {
     pub fn read(&mut self, tables: &Tables, is_applied: bool) -> Vec<TrafficLoad> {
         let start = Instant::now();
         if self.revision != tables.revision {
-            self.places = ServiceAddresses::from_tables(tables);
+            self.addresses = ServiceAddresses::from_tables(tables);
             self.revision = tables.revision;
         }
-        if self.places.is_empty() {
+        if self.addresses.is_empty() {
             self.tally = TrafficCounters::default();
             self.record_count(start, tables, is_applied);
             return Vec::new();
@@ -263,11 +241,11 @@ impl TrafficMeter {
             let mut connections = Vec::new();
             let listed = each_connection(|all| {
                 let connection = Connection::parse(all);
-                connections.extend(connection.filter(|c| self.places.service_for(c).is_some()));
+                connections.extend(connection.filter(|c| self.addresses.service_for(c).is_some()));
             });
             match listed {
                 Ok(()) => {
-                    self.tally.count(&self.places, connections);
+                    self.tally.count(&self.addresses, connections);
                     self.record_count(start, tables, is_applied);
                 }
                 Err(error) => tracing::debug!(%error, "cannot list tracked connections"),
@@ -310,6 +288,10 @@ mod tests {
     use skep_proto::v1::{Backends, BackendsKey, Endpoint, HostNetwork, NetworkTables, PortConfig};
 
     use super::*;
+
+    const REPLY: u16 = 2;
+    const ADDRESSES: u16 = 1;
+    const SOURCE_V4: u16 = 1;
 
     fn tables() -> Tables {
         let backends = |network: &str, addr: &str, port| Backends {

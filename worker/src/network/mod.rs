@@ -43,8 +43,9 @@ pub use kernel::own_addrs::{is_of_engine, own_addresses};
 pub use reconciler::{follow, leave};
 pub use wireguard::Keys;
 
-pub(crate) use self::kernel::conntrack::dump;
+pub(crate) use self::kernel::conntrack::{dump, nested_attribute, reply_source};
 pub(crate) use self::kernel::namespace;
+pub(crate) use self::plan::service::protocol_number;
 
 use self::kernel::ipv6;
 use self::names::relay::Containers;
@@ -58,7 +59,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Network state of this host: the leader's network tables, and how far the kernel has applied
 /// them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Networks {
     node_id: String,
     held: Held,
@@ -93,29 +94,17 @@ impl Networks {
     /// Creates the state of the host `node_id`. Without keys it takes no part in encrypted
     /// networks.
     pub fn new(node_id: &str, keys: Option<Keys>) -> Arc<Self> {
-        let told = keys.as_ref().map(Keys::public_keys);
+        let public = keys.as_ref().map(Keys::public_keys);
         Arc::new(Self {
             node_id: node_id.to_owned(),
-            held: Held::default(),
-            journal: OnceLock::new(),
-            report: watch::Sender::default(),
-            nameservers: Arc::default(),
-            attached: watch::Sender::default(),
-            containers: Arc::default(),
-            engine_fault: watch::Sender::default(),
-            unanswered: watch::Sender::default(),
-            unmade: watch::Sender::default(),
-            unheard: watch::Sender::default(),
-            tunnel: watch::Sender::default(),
-            waiting: watch::Sender::default(),
-            encryption: watch::Sender::new(told.filter(|told| !told.key.is_empty())),
+            encryption: watch::Sender::new(public.filter(|public| !public.key.is_empty())),
             keys: Mutex::new(keys),
+            ..Self::default()
         })
     }
 
     fn wireguard(&self) -> wireguard::Wireguard {
-        let keys = self.keys.lock();
-        let keys = { keys }.take();
+        let keys = self.keys.lock().take();
         wireguard::Wireguard::new(&self.node_id, keys, self.encryption.clone())
     }
 
@@ -138,20 +127,19 @@ impl Networks {
         for service in holding.filter(|_| !hold::log::is_supported()) {
             service.hold_ns = 0;
         }
-        let journal = self.journal.get();
-        let said = journal.map(|journal| (journal, change.clone()));
+        let journalled = self.journal.get().map(|journal| (journal, change.clone()));
         self.held.apply_change(change)?;
-        if let Some((journal, said)) = said {
-            journal.enqueue(&said);
+        if let Some((journal, change)) = journalled {
+            journal.enqueue(&change);
         }
         Ok(())
     }
 
     /// Restores the network tables that an earlier run of the agent journalled, and journals
     /// further changes.
-    pub fn remember(&self, journal: Arc<Journal>, said: Vec<NetworkTables>) {
-        for word in said {
-            if let Err(why) = self.held.apply_change(word) {
+    pub fn remember(&self, journal: Arc<Journal>, changes: Vec<NetworkTables>) {
+        for change in changes {
+            if let Err(why) = self.held.apply_change(change) {
                 tracing::warn!(%why, "ignored invalid network tables from the journal");
             }
         }
@@ -205,8 +193,8 @@ impl Networks {
     /// its containers from others.
     async fn wait_until_ready(&self, network_id: &str) -> Result<Arc<HostNetwork>, String> {
         let mut tables = self.tables();
-        let told = tables.wait_for(|tables| tables.networks.contains_key(network_id));
-        let (network, revision) = match tokio::time::timeout(READY_TIMEOUT, told).await {
+        let listed = tables.wait_for(|tables| tables.networks.contains_key(network_id));
+        let (network, revision) = match tokio::time::timeout(READY_TIMEOUT, listed).await {
             Ok(Ok(tables)) => (tables.networks.get(network_id).cloned(), tables.revision),
             _ => (None, 0),
         };
@@ -217,15 +205,11 @@ impl Networks {
         let done = report.wait_for(|report| report.revision >= revision);
         if let Ok(Ok(_)) = tokio::time::timeout(READY_TIMEOUT, done).await {
             let encryption = self.encryption.borrow().clone().unwrap_or_default();
-            return match wireguard::unsupported_reason(&network, &encryption) {
-                Some(why) => Err(why),
-                None => Ok(network),
-            };
+            let fault = wireguard::unsupported_reason(&network, &encryption);
+            return fault.map_or(Ok(network), Err);
         }
-        let why = match self.report.borrow().faults.first() {
-            Some(fault) => fault.clone(),
-            None => "this host is busy".to_owned(),
-        };
+        let fault = self.report.borrow().faults.first().cloned();
+        let why = fault.as_deref().unwrap_or("this host is busy");
         Err(format!("network {} is not ready: {why}", network.name))
     }
 }

@@ -17,12 +17,14 @@ use tokio::net::UdpSocket;
 use tokio::time::Instant;
 
 use crate::network::Networks;
+use crate::network::kernel::{MTU_DEFAULT, VXLAN_BYTES};
 use crate::network::plan::Planner;
 use crate::network::plan::chains::LINKS_PORT;
 use crate::network::plan::family::Family;
 use crate::network::plan::routes::TUNNEL;
 use crate::network::plan::tunnel_addr::source_addr;
 use crate::network::tables::Tables;
+use crate::publish::publish;
 
 /// Interval between probes of a host, and timeout of its answers.
 const ROUND: Duration = Duration::from_secs(2);
@@ -32,10 +34,7 @@ const MISSES_MAX: u32 = 3;
 const ASKED_MAX: usize = 256;
 /// Interval after which a host that has answered is probed again.
 const AGAIN: Duration = Duration::from_secs(600);
-/// Payload of the large probe by family, in bytes: the largest that containers can send at the
-/// default MTU.
-const WHOLE_BYTES: [(Family, usize); 2] =
-    [(Family::V4, 1450 - 20 - 8), (Family::V6, 1430 - 40 - 8)];
+const UDP_HEADER_BYTES: u32 = 8;
 const SMALL_BYTES: usize = 32;
 const QUESTION: u8 = 1;
 const ANSWER: u8 = 2;
@@ -78,9 +77,9 @@ pub async fn run(networks: Arc<Networks>) {
 /// Sends and answers probes; fails if the socket cannot be set up.
 async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
     let own = SocketAddr::from((source_addr(here), LINKS_PORT));
-    let mut sizes = WHOLE_BYTES.into_iter();
-    let whole = sizes.find(|(family, _)| *family == Family::from_addr(&here));
-    let whole = whole.map_or(SMALL_BYTES, |(_, bytes)| bytes);
+    // The largest payload that containers can send at the default MTU.
+    let headers = 2 * Family::from_addr(&here).header_bytes() + VXLAN_BYTES + UDP_HEADER_BYTES;
+    let whole = (MTU_DEFAULT - headers) as usize;
     let socket = Socket::new(Domain::for_address(own), Type::DGRAM, Some(Protocol::UDP))?;
     socket.bind_device(Some(TUNNEL.as_bytes()))?;
     socket.bind(&own.into())?;
@@ -128,18 +127,13 @@ async fn exchange_probes(networks: &Networks, here: IpAddr) -> io::Result<()> {
                 for (addr, (_, link)) in open.take(ASKED_MAX) {
                     link.record_probe();
                     for bytes in [SMALL_BYTES, whole] {
-                        let mut question = vec![0; bytes];
-                        question.fill(QUESTION);
+                        let question = vec![QUESTION; bytes];
                         // A failure to send counts as a missing answer.
                         let _ = socket.send_to(&question, (*addr, LINKS_PORT)).await;
                     }
                 }
                 let unheard: Vec<Unheard> = links.values().filter_map(failure_report).collect();
-                networks.unheard.send_if_modified(|said| {
-                    let is_new = *said != unheard;
-                    *said = unheard;
-                    is_new
-                });
+                publish(&networks.unheard, unheard);
                 round_at = Instant::now() + ROUND;
                 if links.values().all(|(_, link)| !link.is_open()) {
                     // No host is due for a probe until the network tables change or `AGAIN` has

@@ -23,6 +23,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::network::Networks;
+use crate::network::hold::packet::octets;
 use crate::network::kernel::ipv6;
 use crate::network::plan::balance::sticky_task_index;
 use crate::network::plan::chains::ANNOUNCER_PORT;
@@ -225,19 +226,14 @@ fn encode_header(version: u32, client: SocketAddr, asked: SocketAddr) -> Vec<u8>
             format!("PROXY {family} {from} {to} {port} {asked}\r\n").into_bytes()
         }
         _ => {
-            let (family, addrs) = match (from, to) {
-                (IpAddr::V4(from), IpAddr::V4(to)) => (0x11, [from.octets(), to.octets()].concat()),
-                (IpAddr::V6(from), IpAddr::V6(to)) => (0x21, [from.octets(), to.octets()].concat()),
-                // Both addresses of a connection always have the same family.
-                _ => (0, Vec::new()),
-            };
+            // Both addresses of a connection always have the same family.
+            let family = if from.is_ipv4() { 0x11 } else { 0x21 };
             let ports = [client.port().to_be_bytes(), asked.port().to_be_bytes()].concat();
-            let length = u16::try_from(addrs.len() + ports.len()).unwrap_or(0);
+            let body = [octets(from), octets(to), ports].concat();
             let mut header = b"\r\n\r\n\0\r\nQUIT\n\x21".to_vec();
             header.push(family);
-            header.extend(length.to_be_bytes());
-            header.extend(addrs);
-            header.extend(ports);
+            header.extend(u16::try_from(body.len()).unwrap_or(0).to_be_bytes());
+            header.extend(body);
             header
         }
     }

@@ -11,15 +11,14 @@ use tokio::time::Instant;
 
 use super::requirements::check_nft_version;
 use crate::network::kernel::conntrack::{self, StaleFilter};
-use crate::network::kernel::firewall;
-use crate::network::kernel::ipv6;
 use crate::network::kernel::notifications::ChangeMonitor;
-use crate::network::kernel::{self, ObservedState};
+use crate::network::kernel::{self, ObservedState, firewall, ipv6};
 use crate::network::plan::items::bridge_name;
 use crate::network::plan::routes::TUNNEL;
 use crate::network::plan::{KernelState, Marks, Planner};
 use crate::network::tables::Tables;
 use crate::network::{Bridges, Networks, hold, probes, proxy_protocol, wireguard};
+use crate::publish::publish;
 
 /// Interval between full reconciliations when no notification arrives.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
@@ -70,12 +69,10 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
         is_in_use: false,
     };
     let mut tables = networks.tables();
-    let mut notices = ChangeMonitor::open()
-        .inspect_err(|error| {
-            tracing::warn!(%error,
-            "kernel change notifications are unavailable; polling instead")
-        })
-        .ok();
+    let notices = ChangeMonitor::open().inspect_err(|error| {
+        tracing::warn!(%error, "kernel change notifications are unavailable; polling instead");
+    });
+    let mut notices = notices.ok();
     let (mut looked_at, mut look_at) = (Instant::now(), Instant::now());
     let mut unheard = networks.unheard.subscribe();
     let mut unanswered = networks.unanswered.subscribe();
@@ -97,12 +94,10 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
             },
             () = tokio::time::sleep_until(look_at) => true,
             () = keeper.wireguard.wait_for_exit() => true,
-            told = wait_for_external_change(notices.as_ref()) => {
-                if let Err(error) = told {
-                    tracing::warn!(
-                        %error,
-                        "lost the kernel's change notifications; polling instead"
-                    );
+            noticed = wait_for_external_change(notices.as_ref()) => {
+                if let Err(error) = noticed {
+                    tracing::warn!(%error,
+                        "lost the kernel's change notifications; polling instead");
                     notices = None;
                 }
                 look_at = look_at.min(next_check_time(looked_at));
@@ -132,12 +127,8 @@ pub(in crate::network) async fn reconcile_loop(networks: &Arc<Networks>) {
         let (is_done, was_disturbed) = run_watching_changes(notices.as_ref(), step).await;
         if is_look || !is_done {
             looked_at = Instant::now();
-            look_at = looked_at
-                + match is_done {
-                    false => RETRY_INTERVAL,
-                    true if notices.is_none() => BLIND_INTERVAL,
-                    true => LOOK_INTERVAL,
-                };
+            let interval = notices.as_ref().map_or(BLIND_INTERVAL, |_| LOOK_INTERVAL);
+            look_at = looked_at + if is_done { interval } else { RETRY_INTERVAL };
         }
         if was_disturbed {
             look_at = look_at.min(next_check_time(looked_at));
@@ -167,8 +158,8 @@ async fn run_watching_changes<T>(
     loop {
         tokio::select! {
             done = &mut work => return (done, was_disturbed),
-            told = wait_for_external_change(notices), if !is_deaf => {
-                is_deaf = told.is_err();
+            noticed = wait_for_external_change(notices), if !is_deaf => {
+                is_deaf = noticed.is_err();
                 was_disturbed = true;
             }
         }
@@ -245,9 +236,8 @@ impl Reconciler {
                      comparison"
                 );
             } else {
-                self.stale
-                    .gone
-                    .extend(&old.task_addrs() - &new.task_addrs());
+                let gone = &old.task_addrs() - &new.task_addrs();
+                self.stale.gone.extend(gone);
                 self.is_untidy = true;
             }
         }
@@ -288,11 +278,7 @@ impl Reconciler {
             repaired: u64::try_from(self.repaired).unwrap_or(u64::MAX),
             unheard: self.networks.unheard.borrow().clone(),
         };
-        self.networks.report.send_if_modified(|said| {
-            let is_new = *said != report;
-            *said = report;
-            is_new
-        });
+        publish(&self.networks.report, report);
     }
 
     /// Reads the whole kernel state, and corrects what differs from `now`.
@@ -307,16 +293,13 @@ impl Reconciler {
         if !self.is_in_use {
             return Ok(());
         }
-        if self.planner.marks.is_empty() {
-            self.planner.marks = found
-                .rules
-                .as_ref()
-                .map(Marks::from_ruleset)
-                .unwrap_or_default();
+        if self.planner.marks.is_empty()
+            && let Some(rules) = &found.rules
+        {
+            self.planner.marks = Marks::from_ruleset(rules);
         }
-        found
-            .configure_devices(&self.planner.local_host(now))
-            .await?;
+        let here = self.planner.local_host(now);
+        found.configure_devices(&here).await?;
         let mut want = self.planner.full_state(now);
         ipv6::drop_missing_bridges(&mut want);
         let are_there = found.rules.is_some();
@@ -336,9 +319,8 @@ impl Reconciler {
         let ingress = ingress.map(|network| bridge_name(&network.id));
         let admitted = firewall::add_exceptions(ingress.as_deref()).await;
         if is_news {
-            self.stale
-                .gone
-                .extend(&has.task_addrs() - &want.task_addrs());
+            let gone = &has.task_addrs() - &want.task_addrs();
+            self.stale.gone.extend(gone);
         } else if changes > 0 && (!self.is_untidy || !are_there) {
             self.repaired += changes;
             tracing::warn!(
@@ -347,12 +329,7 @@ impl Reconciler {
             );
         }
         self.is_untidy = false;
-        let tunnel = if_nametoindex(TUNNEL).unwrap_or(0);
-        self.networks.tunnel.send_if_modified(|known| {
-            let is_new = *known != tunnel;
-            *known = tunnel;
-            is_new
-        });
+        publish(&self.networks.tunnel, if_nametoindex(TUNNEL).unwrap_or(0));
         self.hairpin_fault = admitted?;
         Ok(())
     }

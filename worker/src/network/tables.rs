@@ -118,17 +118,14 @@ impl Tables {
     }
 
     fn put(&mut self, mut service: Backends) -> Result<(), String> {
-        let name = service.service_name.clone();
-        let key = service
-            .key
-            .clone()
-            .ok_or_else(|| format!("no network specified for the tasks of service {name}"))?;
-        let key = to_key(key);
-        let before = self.remove(&key);
-        let mut tasks = match (service.partial, before) {
-            (false, _) => OrdMap::new(),
-            (true, before) => before.map(|group| group.tasks).unwrap_or_default(),
+        let Some(key) = service.key.clone().map(to_key) else {
+            let name = &service.service_name;
+            return Err(format!(
+                "no network specified for the tasks of service {name}"
+            ));
         };
+        let before = self.remove(&key).filter(|_| service.partial);
+        let mut tasks = before.map(|group| group.tasks).unwrap_or_default();
         for task_id in std::mem::take(&mut service.remove_endpoints) {
             tasks.remove(&task_id);
         }
@@ -158,7 +155,7 @@ fn to_key(key: BackendsKey) -> Key {
 pub struct Held(watch::Sender<Tables>);
 
 impl Held {
-    /// Applies a leader's change to the network tables; see [`Tables::tell`].
+    /// Applies a leader's change to the network tables; see [`Tables::apply_change`].
     pub fn apply_change(&self, change: NetworkTables) -> Result<(), String> {
         let mut answer = Ok(());
         self.0.send_if_modified(|tables| {

@@ -3,35 +3,33 @@
 //! them, reports them to the leader, and disconnects them from networks that they may not join.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem::replace;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::models::{
-    ContainerInspectResponse, EventMessage, EventMessageTypeEnum, NetworkDisconnectRequest,
-};
-use bollard::query_parameters::{
-    EventsOptionsBuilder, InspectContainerOptions, ListContainersOptionsBuilder,
-};
+use bollard::models::{ContainerInspectResponse, EventMessage, EventMessageTypeEnum};
+use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
 use futures_util::StreamExt;
 use ipnet::IpNet;
 use skep_proto::v1::{AttachedContainer, AttachedContainers, NodeDescription};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::network::Networks;
 use crate::network::docker::members::RunningContainer;
-use crate::network::docker::{Bridges, LABEL_CLUSTER, LABEL_NETWORK, TIMEOUT};
+use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
 use crate::network::names::relay::RelayCandidate;
 use crate::network::plan::items::unsupported_reason;
 use crate::network::requirements::rootless_fault;
 use crate::network::tables::Tables;
-use crate::network::{Networks, kernel};
+use crate::publish::publish;
 use crate::runtime::{Result, RuntimeError};
 
 /// Interval between full scans of the containers, because events may be missed.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 /// Retry interval after the connection to the engine was lost.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for the start event of a container that joined a network. Without one it was
 /// running before.
 const STARTS_WITHIN: Duration = Duration::from_millis(500);
@@ -41,11 +39,8 @@ pub async fn describe(networks: Arc<Networks>, description: watch::Sender<NodeDe
     let mut found = networks.attached.subscribe();
     loop {
         let now = found.borrow_and_update().clone();
-        description.send_if_modified(|said| {
-            let is_new = said.attached != now;
-            said.attached = now;
-            is_new
-        });
+        let update = |node: &mut NodeDescription| replace(&mut node.attached, now) != node.attached;
+        description.send_if_modified(update);
         if found.changed().await.is_err() {
             return;
         }
@@ -125,12 +120,6 @@ impl Inventory {
         self.running.remove(container);
         self.tasks.remove(container);
     }
-
-    fn attached_containers(&self) -> AttachedContainers {
-        AttachedContainers {
-            containers: self.containers.values().cloned().collect(),
-        }
-    }
 }
 
 impl Bridges {
@@ -158,13 +147,8 @@ impl Bridges {
         if let Err(error) = self.recreate_outdated().await {
             tracing::warn!(%error, "cannot update all of the engine's networks; retrying");
         }
-        let filters = HashMap::from([
-            ("type", vec!["container", "network"]),
-            (
-                "event",
-                vec!["start", "die", "connect", "disconnect", "destroy"],
-            ),
-        ]);
+        let actions = vec!["start", "die", "connect", "disconnect", "destroy"];
+        let filters = HashMap::from([("type", vec!["container", "network"]), ("event", actions)]);
         // Starts one second early, because the engine opens the stream only when it is first read.
         let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;
         let options = EventsOptionsBuilder::default()
@@ -177,12 +161,9 @@ impl Bridges {
         self.scan_containers(&mut seen).await?;
         let mut look_at = Instant::now() + LOOK_INTERVAL;
         loop {
-            let all = seen.attached_containers();
-            self.networks.attached.send_if_modified(|said| {
-                let is_new = said.as_ref() != Some(&all);
-                *said = Some(all);
-                is_new
-            });
+            let containers = seen.containers.values().cloned().collect();
+            let attached = AttachedContainers { containers };
+            publish(&self.networks.attached, Some(attached));
             self.publish_members(&seen);
             let late = seen.joining.iter().min_by_key(|(_, until)| **until);
             let late = late.map(|(id, until)| (id.clone(), *until));
@@ -226,15 +207,7 @@ impl Bridges {
             let member = container.to_member(seen.running.values(), |id| seen.swarm_id(id))?;
             Some((container.process.clone(), member))
         });
-        let members: BTreeMap<_, _> = members.collect();
-        self.networks
-            .containers
-            .standalone
-            .send_if_modified(|known| {
-                let is_new = *known != members;
-                *known = members;
-                is_new
-            });
+        publish(&self.networks.containers.standalone, members.collect());
     }
 
     /// Notes a running container for DNS relays.
@@ -296,12 +269,12 @@ impl Bridges {
     async fn scan_containers(&self, seen: &mut Inventory) -> Result<()> {
         let ours = self.swarm_network_ids().await?;
         seen.networks = ours
-            .iter()
-            .map(|(id, ours)| (id.clone(), Some(ours.clone())))
+            .into_iter()
+            .map(|(id, ours)| (id, Some(ours)))
             .collect();
         seen.containers.clear();
         seen.running.clear();
-        if ours.is_empty() {
+        if seen.networks.is_empty() {
             return Ok(());
         }
         // Containers on other networks may be neighbours of attached ones.
@@ -319,24 +292,14 @@ impl Bridges {
 
     /// Returns the swarm's networks that the engine has: the swarm's ids by the engine's.
     async fn swarm_network_ids(&self) -> Result<HashMap<String, String>> {
-        let label = HashMap::from([("label", vec![LABEL_NETWORK.to_owned()])]);
-        let listed = self.list(label).await?;
+        let listed = self.list_ours().await?;
         Ok(listed.into_iter().map(|n| (n.engine_id, n.id)).collect())
     }
 
     async fn inspect(&self, seen: &mut Inventory, id: &str) -> Result<()> {
-        let inspect = |docker: bollard::Docker| async move {
-            docker
-                .inspect_container(id, None::<InspectContainerOptions>)
-                .await
-        };
-        let found = match self.client.call(TIMEOUT, inspect).await {
-            Ok(found) => found,
-            Err(RuntimeError::NotFound(_)) => {
-                seen.remove_container(id);
-                return Ok(());
-            }
-            Err(error) => return Err(error),
+        let Some(found) = self.find_container(id).await? else {
+            seen.remove_container(id);
+            return Ok(());
         };
         let is_new = |id: &String| !seen.networks.contains_key(id);
         if networks_of(&found).any(is_new) {
@@ -359,18 +322,13 @@ impl Bridges {
                 self.evict_container(&network, &place).await?;
             }
         }
-        let servers = found
-            .host_config
-            .and_then(|host| host.dns)
-            .unwrap_or_default();
+        let servers = found.host_config.and_then(|host| host.dns);
         let has_come = !stay.is_empty();
-        self.networks
-            .nameservers
-            .set_for_container(id, &servers, has_come);
+        let nameservers = &self.networks.nameservers;
+        nameservers.set_for_container(id, &servers.unwrap_or_default(), has_come);
         seen.set_attachments(id, stay);
         if has_come {
-            let settled = kernel::configure_new_ports().await;
-            settled.map_err(RuntimeError::Unavailable)?;
+            self.started().await?;
         }
         Ok(())
     }
@@ -382,14 +340,7 @@ impl Bridges {
             "disconnecting a container from a swarm network: the network is not attachable, or \
              the address is not allocated to this host; run it without --ip"
         );
-        let request = NetworkDisconnectRequest {
-            container: place.id.clone(),
-            force: Some(true),
-        };
-        let disconnect = |docker: bollard::Docker| async move {
-            docker.disconnect_network(network, request).await
-        };
-        match self.client.call(TIMEOUT, disconnect).await {
+        match self.disconnect(network, &place.id).await {
             // The container has left the network by itself, or has ended.
             Err(RuntimeError::Refused(_) | RuntimeError::NotFound(_)) | Ok(()) => Ok(()),
             Err(error) => Err(error),
@@ -410,12 +361,11 @@ impl Bridges {
             if ours.values().any(|id| *id == network.id) {
                 continue;
             }
-            let ready = self.networks.wait_until_ready(&network.id).await;
-            let made = match ready {
+            let created = match self.networks.wait_until_ready(&network.id).await {
                 Ok(network) => self.ensure_network(&network).await.map(|_| ()),
                 Err(why) => Err(RuntimeError::Unavailable(why)),
             };
-            if let Err(error) = made {
+            if let Err(error) = created {
                 tracing::warn!(
                     %error,
                     network = network.name,
@@ -441,10 +391,7 @@ fn attachments_of(
     networks: &HashMap<String, Option<String>>,
 ) -> Vec<(String, AttachedContainer)> {
     let is_running = found.state.as_ref().and_then(|state| state.running) == Some(true);
-    let labels = found
-        .config
-        .as_ref()
-        .and_then(|config| config.labels.as_ref());
+    let labels = found.config.as_ref().and_then(|c| c.labels.as_ref());
     if !is_running || labels.is_some_and(|labels| labels.contains_key(LABEL_CLUSTER)) {
         return Vec::new();
     }
@@ -485,11 +432,8 @@ fn has_allowed_addrs(tables: &Tables, place: &AttachedContainer) -> bool {
     let Some(network) = tables.networks.get(&place.network_id) else {
         return true;
     };
-    let parts = network
-        .containers
-        .iter()
-        .filter_map(|p| p.parse::<IpNet>().ok());
-    let parts: Vec<IpNet> = parts.collect();
+    let parts = network.containers.iter();
+    let parts: Vec<IpNet> = parts.filter_map(|part| part.parse().ok()).collect();
     let mut addrs = place.addrs.iter().map(|addr| addr.parse::<IpAddr>());
     addrs.all(|addr| addr.is_ok_and(|addr| parts.iter().any(|part| part.contains(&addr))))
 }

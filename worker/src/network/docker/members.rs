@@ -11,6 +11,7 @@ use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuild
 use futures_util::StreamExt;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::network::docker::attached::RETRY_INTERVAL;
 use crate::network::docker::{Bridges, LABEL_CLUSTER, TIMEOUT};
 use crate::network::names::relay::{Containers, NetworkMember, RelayCandidate};
 use crate::network::namespace::Process;
@@ -28,8 +29,6 @@ const START_WITHIN: Duration = Duration::from_secs(60);
 const START_POLL: Duration = Duration::from_millis(5);
 /// Maximum containers that are expected to start.
 const EXPECTED_MAX: usize = 256;
-/// Retry interval after the connection to the engine was lost.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running container.
 #[derive(Debug)]
@@ -153,9 +152,8 @@ impl Bridges {
         let attachable: Vec<_> = networks.values().filter(|n| n.attachable).collect();
         // The engine's name ends with the id if the plain name was taken.
         let is_attachable = |name: &str| {
-            attachable
-                .iter()
-                .any(|n| n.name == name || name.ends_with(&n.id))
+            let mut networks = attachable.iter();
+            networks.any(|n| n.name == name || name.ends_with(&n.id))
         };
         if attachable.is_empty() || joined.is_some_and(|name| !is_attachable(name)) {
             return Ok(false);

@@ -10,11 +10,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bollard::Docker;
 use bollard::models::{
-    EndpointIpamConfig, EndpointSettings, Ipam, IpamConfig, NetworkConnectRequest,
-    NetworkCreateRequest,
+    ContainerInspectResponse, EndpointIpamConfig, EndpointSettings, Ipam, IpamConfig,
+    NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest,
 };
-use bollard::query_parameters::ListNetworksOptionsBuilder;
+use bollard::query_parameters::{InspectContainerOptions, ListNetworksOptionsBuilder};
 use ipnet::IpNet;
 use skep_proto::names::{NETWORK_KIND_LABEL, NETWORK_NAME_LABEL};
 use skep_proto::v1::{Assignment, HostNetwork};
@@ -25,14 +26,15 @@ use crate::network::docker::recreate::{KNOWS_UNPROTECTED, LABEL_API, parse_api_l
 use crate::network::plan::family::Family;
 use crate::network::plan::items::{bridge_name, unsupported_reason};
 use crate::network::{Networks, kernel};
+use crate::publish::publish_fault;
 use crate::runtime::{Owner, Result, RuntimeError};
 
 /// Label of an engine's network with the id of the swarm's network.
-pub(in crate::network) const LABEL_NETWORK: &str = "io.skep.network";
+const LABEL_NETWORK: &str = "io.skep.network";
 /// Label with the cluster's id. Containers of the swarm's tasks have it as well.
-pub(in crate::network) const LABEL_CLUSTER: &str = "io.skep.cluster";
+const LABEL_CLUSTER: &str = "io.skep.cluster";
 /// Timeout of one call to the engine.
-pub(in crate::network) const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry interval for networks that cannot be removed or created yet.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// API version from which engines forward no DNS queries of containers that are on internal
@@ -55,15 +57,15 @@ pub struct Joined {
 /// Networks of an engine that belong to the swarm.
 #[derive(Debug)]
 pub struct Bridges {
-    pub(in crate::network) client: Arc<Client>,
-    pub(in crate::network) networks: Arc<Networks>,
+    client: Arc<Client>,
+    networks: Arc<Networks>,
     owner: Owner,
     /// Serializes creation and removal, because two containers may need the same network at once.
     making: Mutex<()>,
     /// Containers to reconnect when a network has been recreated, by the swarm's network id.
-    pub(in crate::network) waiting: Mutex<BTreeMap<String, Vec<(String, EndpointSettings)>>>,
+    waiting: Mutex<BTreeMap<String, Vec<(String, EndpointSettings)>>>,
     /// Signals that a network that should exist may have been removed.
-    pub(in crate::network) missing: Notify,
+    missing: Notify,
 }
 
 impl Bridges {
@@ -109,14 +111,11 @@ impl Bridges {
                 },
                 ..EndpointSettings::default()
             };
+            let gateway = network.subnets.first().map(|subnet| subnet.gateway.clone());
             joined.push(Joined {
                 network: self.ensure_network(&network).await?,
                 settings,
-                gateway: network
-                    .subnets
-                    .first()
-                    .map(|subnet| subnet.gateway.clone())
-                    .unwrap_or_default(),
+                gateway: gateway.unwrap_or_default(),
             });
         }
         Ok(joined)
@@ -126,38 +125,53 @@ impl Bridges {
     /// as they are.
     pub async fn join(&self, container: &str, networks: Vec<Joined>) -> Result<()> {
         for joined in networks {
-            let Joined {
-                network, settings, ..
-            } = joined;
-            let request = NetworkConnectRequest {
-                container: container.to_owned(),
-                endpoint_config: Some(settings),
-            };
-            let connect = |docker: bollard::Docker| async move {
-                docker.connect_network(&network, request).await
-            };
-            self.client.call(TIMEOUT, connect).await?;
+            self.connect(&joined.network, container, joined.settings)
+                .await?;
         }
         Ok(())
     }
 
+    async fn connect(&self, network: &str, id: &str, settings: EndpointSettings) -> Result<()> {
+        let request = NetworkConnectRequest {
+            container: id.to_owned(),
+            endpoint_config: Some(settings),
+        };
+        let connect =
+            |docker: Docker| async move { docker.connect_network(network, request).await };
+        self.client.call(TIMEOUT, connect).await
+    }
+
+    async fn disconnect(&self, network: &str, id: &str) -> Result<()> {
+        let request = NetworkDisconnectRequest {
+            container: id.to_owned(),
+            force: Some(true),
+        };
+        let disconnect =
+            |docker: Docker| async move { docker.disconnect_network(network, request).await };
+        self.client.call(TIMEOUT, disconnect).await
+    }
+
+    /// Inspects a container; `None` if it is gone.
+    async fn find_container(&self, id: &str) -> Result<Option<ContainerInspectResponse>> {
+        let options = None::<InspectContainerOptions>;
+        let inspect = |docker: Docker| async move { docker.inspect_container(id, options).await };
+        match self.client.call(TIMEOUT, inspect).await {
+            Err(RuntimeError::NotFound(_)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
     /// Returns the engine's name for a network, which is created if it is missing. The reason of a
     /// failure is among this host's faults until creation succeeds.
-    pub(in crate::network) async fn ensure_network(&self, network: &HostNetwork) -> Result<String> {
-        let made = self.create_if_missing(network).await;
-        let why = match &made {
+    async fn ensure_network(&self, network: &HostNetwork) -> Result<String> {
+        let created = self.create_if_missing(network).await;
+        let why = match &created {
             Ok(_) => None,
-            Err(RuntimeError::Unavailable(_)) => return made,
+            Err(RuntimeError::Unavailable(_)) => return created,
             Err(error) => Some(error.to_string()),
         };
-        self.networks.unmade.send_if_modified(|unmade| {
-            let before = match why.clone() {
-                Some(why) => unmade.insert(network.id.clone(), why),
-                None => unmade.remove(&network.id),
-            };
-            before != why
-        });
-        made
+        publish_fault(&self.networks.unmade, network.id.clone(), why.as_ref());
+        created
     }
 
     async fn create_if_missing(&self, network: &HostNetwork) -> Result<String> {
@@ -203,7 +217,7 @@ impl Bridges {
         Ok(name)
     }
 
-    pub(in crate::network) async fn api_version(&self) -> Result<(usize, usize)> {
+    async fn api_version(&self) -> Result<(usize, usize)> {
         let version = self.client.docker().await?.client_version();
         Ok((version.major_version, version.minor_version))
     }
@@ -250,13 +264,10 @@ impl Bridges {
         let shown: Vec<&str> = subnets.iter().filter_map(|s| s.subnet.as_deref()).collect();
         let shown = shown.join(", ");
         let mtu = match network.mtu {
-            0 => self
-                .networks
-                .mtu(network)
-                .await
-                .map_err(RuntimeError::Unavailable)?,
-            mtu => mtu,
+            0 => self.networks.mtu(network).await,
+            mtu => Ok(mtu),
         };
+        let mtu = mtu.map_err(RuntimeError::Unavailable)?;
         let api = self.api_version().await?;
         let words = |pairs: Vec<(String, String)>| Some(HashMap::from_iter(pairs));
         let kind = match (network.ingress, network.internal) {
@@ -284,9 +295,9 @@ impl Bridges {
             ]),
             ..NetworkCreateRequest::default()
         };
-        let create = |docker: bollard::Docker| async move { docker.create_network(request).await };
-        let made = self.client.call(TIMEOUT, create).await;
-        made.map(|_| ()).map_err(|error| match error {
+        let create = |docker: Docker| async move { docker.create_network(request).await };
+        let created = self.client.call(TIMEOUT, create).await;
+        created.map(drop).map_err(|error| match error {
             RuntimeError::Refused(why) => RuntimeError::Refused(format!(
                 "cannot create network {name} ({shown}) on {}: {why}",
                 self.owner.hostname()
@@ -305,8 +316,7 @@ impl Bridges {
             let now = tables.borrow_and_update().clone();
             let is_clean = clean.as_ref() == Some(&now.networks);
             if now.revision > 0 && !is_clean {
-                let is_told = |id: &str| now.networks.contains_key(id);
-                let removed = self.remove(|id| !is_told(id)).await;
+                let removed = self.remove(|id| !now.networks.contains_key(id)).await;
                 let opened = self.create_attachable(&now).await;
                 clean = matches!((removed, opened), (Ok(true), Ok(true))).then_some(now.networks);
             }
@@ -325,36 +335,36 @@ impl Bridges {
 
     async fn remove(&self, is_gone: impl Fn(&str) -> bool) -> Result<bool> {
         let _making = self.making.lock().await;
-        let label = HashMap::from([("label", vec![LABEL_NETWORK.to_owned()])]);
         let mut is_clean = true;
-        for found in self.list(label).await? {
-            if is_gone(&found.id) {
-                let name = found.engine_id;
-                let remove =
-                    |docker: bollard::Docker| async move { docker.remove_network(&name).await };
-                let removed = self.client.call(TIMEOUT, remove).await;
-                if let Err(error) = removed {
-                    tracing::debug!(
-                        %error,
-                        network = %found.name,
-                        "cannot remove a network from the engine yet; retrying"
-                    );
-                    is_clean = false;
-                }
+        for found in self.list_ours().await? {
+            if is_gone(&found.id)
+                && let Err(error) = self.remove_network(&found).await
+            {
+                tracing::debug!(%error, network = %found.name,
+                    "cannot remove a network from the engine yet; retrying");
+                is_clean = false;
             }
         }
         Ok(is_clean)
     }
 
-    pub(in crate::network) async fn list(
-        &self,
-        filters: HashMap<&str, Vec<String>>,
-    ) -> Result<Vec<EngineNetwork>> {
+    async fn remove_network(&self, network: &EngineNetwork) -> Result<()> {
+        let remove =
+            |docker: Docker| async move { docker.remove_network(&network.engine_id).await };
+        self.client.call(TIMEOUT, remove).await
+    }
+
+    /// Lists the engine's networks that belong to a swarm.
+    async fn list_ours(&self) -> Result<Vec<EngineNetwork>> {
+        let label = HashMap::from([("label", vec![LABEL_NETWORK.to_owned()])]);
+        self.list(label).await
+    }
+
+    async fn list(&self, filters: HashMap<&str, Vec<String>>) -> Result<Vec<EngineNetwork>> {
         let options = ListNetworksOptionsBuilder::default()
             .filters(&filters)
             .build();
-        let list =
-            |docker: bollard::Docker| async move { docker.list_networks(Some(options)).await };
+        let list = |docker: Docker| async move { docker.list_networks(Some(options)).await };
         let listed = self.client.call(TIMEOUT, list).await?;
         let found = listed.into_iter().map(|network| {
             let mut labels = network.labels.unwrap_or_default();
@@ -362,9 +372,7 @@ impl Bridges {
                 name: network.name.unwrap_or_default(),
                 engine_id: network.id.unwrap_or_default(),
                 id: labels.remove(LABEL_NETWORK).unwrap_or_default(),
-                made_by: labels
-                    .get(LABEL_API)
-                    .and_then(|label| parse_api_label(label)),
+                created_by: labels.get(LABEL_API).and_then(|api| parse_api_label(api)),
             }
         });
         Ok(found.collect())
@@ -412,33 +420,27 @@ fn engine_network_name(api: (usize, usize), network: &HostNetwork) -> String {
 
 /// Returns the address range of one family that the engine may assign to non-task containers.
 fn assignable_range(network: &HostNetwork, family: Family) -> Option<IpNet> {
-    let mut parts = network
-        .containers
-        .iter()
-        .filter_map(|part| part.parse().ok());
+    let mut parts = network.containers.iter().filter_map(|p| p.parse().ok());
     parts.find(|part: &IpNet| Family::from_addr(&part.addr()) == family)
 }
 
 /// Returns the reserved addresses within the subnet `part`, which the engine must not assign.
 fn reserved_addrs(network: &HostNetwork, part: IpNet) -> HashMap<String, String> {
     let reserved = network.subnets.iter().flat_map(|subnet| &subnet.reserved);
-    let within = |addr: &String| {
-        addr.parse::<IpAddr>()
-            .is_ok_and(|addr| part.contains(&addr))
-    };
+    let within = |addr: &String| addr.parse::<IpAddr>().is_ok_and(|ip| part.contains(&ip));
     let own = reserved.filter(|(_, addr)| within(addr));
     own.map(|(name, addr)| (name.clone(), addr.clone()))
         .collect()
 }
 
 /// A network of the engine.
-pub(in crate::network) struct EngineNetwork {
-    pub(in crate::network) name: String,
-    pub(in crate::network) engine_id: String,
+struct EngineNetwork {
+    name: String,
+    engine_id: String,
     /// Swarm's id of the network; empty: the network is not Skep's.
-    pub(in crate::network) id: String,
+    id: String,
     /// API version that created the network, if its label says so.
-    pub(in crate::network) made_by: Option<(usize, usize)>,
+    created_by: Option<(usize, usize)>,
 }
 
 #[cfg(test)]

@@ -6,13 +6,11 @@
 
 use std::collections::HashMap;
 
-use bollard::models::{
-    EndpointIpamConfig, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest,
-};
-use bollard::query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder};
+use bollard::models::{EndpointIpamConfig, EndpointSettings};
+use bollard::query_parameters::ListContainersOptionsBuilder;
 use skep_proto::v1::HostNetwork;
 
-use crate::network::docker::{Bridges, EngineNetwork, LABEL_NETWORK, TIMEOUT};
+use crate::network::docker::{Bridges, EngineNetwork, TIMEOUT};
 use crate::network::kernel;
 use crate::network::plan::items::bridge_name;
 use crate::runtime::{Result, RuntimeError};
@@ -32,14 +30,14 @@ pub fn parse_api_label(label: &str) -> Option<(usize, usize)> {
 /// bridge. `rules`: the engine's chain for bridges, as `iptables -S` prints it.
 fn blocks_remote_traffic(
     api: (usize, usize),
-    made_by: Option<(usize, usize)>,
+    created_by: Option<(usize, usize)>,
     bridge: &str,
     rules: &str,
 ) -> bool {
     let drops = format!("-A DOCKER ! -i {bridge} -o {bridge} -j DROP");
     api >= KNOWS_UNPROTECTED
-        && match made_by {
-            Some(made_by) => made_by < KNOWS_UNPROTECTED,
+        && match created_by {
+            Some(created_by) => created_by < KNOWS_UNPROTECTED,
             None => rules.lines().any(|rule| rule == drops),
         }
 }
@@ -47,10 +45,9 @@ fn blocks_remote_traffic(
 impl Bridges {
     /// Checks all networks after a connection to the engine was opened, because its version may
     /// have changed.
-    pub(in crate::network) async fn recreate_outdated(&self) -> Result<()> {
-        let label = HashMap::from([("label", vec![LABEL_NETWORK.to_owned()])]);
+    pub(super) async fn recreate_outdated(&self) -> Result<()> {
         let tables = self.networks.tables().borrow().clone();
-        for found in self.list(label).await? {
+        for found in self.list_ours().await? {
             if let Some(network) = tables.networks.get(&found.id) {
                 self.ensure_network(network).await?;
             }
@@ -59,24 +56,20 @@ impl Bridges {
     }
 
     /// Whether a network of the engine has to be recreated.
-    pub(in crate::network) async fn must_recreate(&self, found: &EngineNetwork) -> Result<bool> {
+    pub(super) async fn must_recreate(&self, found: &EngineNetwork) -> Result<bool> {
         let api = self.api_version().await?;
-        if api < KNOWS_UNPROTECTED || found.made_by.is_some_and(|by| by >= KNOWS_UNPROTECTED) {
+        if api < KNOWS_UNPROTECTED || found.created_by.is_some_and(|by| by >= KNOWS_UNPROTECTED) {
             return Ok(false);
         }
         // Without the `iptables` program the engine has no such rules.
         let rules = kernel::run("iptables", &["-w", "5", "-S", "DOCKER"], "").await;
-        let bridge = bridge_name(&found.id);
-        Ok(blocks_remote_traffic(
-            api,
-            found.made_by,
-            &bridge,
-            &rules.unwrap_or_default(),
-        ))
+        let (bridge, rules) = (bridge_name(&found.id), rules.unwrap_or_default());
+        let created_by = found.created_by;
+        Ok(blocks_remote_traffic(api, created_by, &bridge, &rules))
     }
 
     /// Removes a network of the engine, and remembers its containers for [`Self::reconnect_containers`].
-    pub(in crate::network) async fn tear_down(&self, found: &EngineNetwork) -> Result<()> {
+    pub(super) async fn tear_down(&self, found: &EngineNetwork) -> Result<()> {
         let on_it = HashMap::from([("network", vec![found.engine_id.clone()])]);
         let options = ListContainersOptionsBuilder::default()
             .all(true)
@@ -91,38 +84,23 @@ impl Bridges {
             "the upgraded engine blocks traffic from other hosts on this network: recreating it"
         );
         for id in containers.into_iter().filter_map(|container| container.id) {
-            let inspected = id.clone();
-            let inspect = |docker: bollard::Docker| async move {
-                let options = None::<InspectContainerOptions>;
-                docker.inspect_container(&inspected, options).await
-            };
-            let inspected = match self.client.call(TIMEOUT, inspect).await {
-                Err(RuntimeError::NotFound(_)) => continue,
-                inspected => inspected?,
+            let Some(inspected) = self.find_container(&id).await? else {
+                continue;
             };
             let networks = inspected.network_settings.and_then(|s| s.networks);
             let place = networks.and_then(|mut networks| networks.remove(&found.name));
-            let request = NetworkDisconnectRequest {
-                container: id.clone(),
-                force: Some(true),
-            };
             if let Some(place) = place {
                 let mut waiting = self.waiting.lock().await;
                 let of_network = waiting.entry(found.id.clone()).or_default();
-                of_network.push((id, reconnect_settings(place)));
+                of_network.push((id.clone(), reconnect_settings(place)));
             }
-            let disconnect = |docker: bollard::Docker| async move {
-                docker.disconnect_network(&found.engine_id, request).await
-            };
-            self.client.call(TIMEOUT, disconnect).await?;
+            self.disconnect(&found.engine_id, &id).await?;
         }
-        let remove =
-            |docker: bollard::Docker| async move { docker.remove_network(&found.engine_id).await };
-        self.client.call(TIMEOUT, remove).await
+        self.remove_network(found).await
     }
 
     /// Reconnects the containers that were on a network before it was removed.
-    pub(in crate::network) async fn reconnect_containers(
+    pub(super) async fn reconnect_containers(
         &self,
         network: &HostNetwork,
         name: &str,
@@ -132,23 +110,11 @@ impl Bridges {
             return Ok(());
         };
         while let Some((container, settings)) = waiting.last().cloned() {
-            let request = NetworkConnectRequest {
-                container,
-                endpoint_config: Some(settings),
-            };
-            let connect = |docker: bollard::Docker| async move {
-                docker.connect_network(name, request).await
-            };
-            match self.client.call(TIMEOUT, connect).await {
+            match self.connect(name, &container, settings).await {
                 Err(error @ RuntimeError::Unavailable(_)) => return Err(error),
                 // The container is gone, or already connected to the network.
-                Err(error) => {
-                    tracing::warn!(
-                        %error,
-                        network = name,
-                        "cannot reconnect a container to its network"
-                    )
-                }
+                Err(error) => tracing::warn!(%error, network = name,
+                    "cannot reconnect a container to its network"),
                 Ok(()) => {}
             }
             waiting.pop();

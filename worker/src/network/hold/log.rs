@@ -13,7 +13,7 @@ use nix::sys::socket::{
 };
 use tokio::net::UnixDatagram;
 
-use crate::network::kernel::conntrack::{attribute, split_message};
+use crate::network::kernel::conntrack::{attribute, build_message, split_message};
 use crate::network::plan::service::{LOG_GROUP, LOG_PACKET_BYTES, log_statement};
 
 /// Size of the buffer for one read from the netlink socket; larger than any message.
@@ -40,11 +40,9 @@ const COPY_PACKETS: u8 = 2;
 /// in the same script. Checked once, by a dry run.
 pub fn is_supported() -> bool {
     *ANSWER.get_or_init(|| {
-        let answer = check_support();
-        if let Err(why) = &answer {
-            tracing::warn!(%why, "{FAULT}");
-        }
-        answer.is_ok()
+        check_support()
+            .inspect_err(|why| tracing::warn!(%why, "{FAULT}"))
+            .is_ok()
     })
 }
 
@@ -70,10 +68,8 @@ fn check_support() -> Result<(), String> {
     let script = format!(
         "add table ip skep-check\nadd chain ip skep-check x\nadd rule ip skep-check x {rule}\n"
     );
-    let written = check
-        .stdin
-        .take()
-        .map(|mut i| i.write_all(script.as_bytes()));
+    let stdin = check.stdin.take();
+    let written = stdin.map(|mut stdin| stdin.write_all(script.as_bytes()));
     let output = check.wait_with_output();
     let output = output.map_err(|error| format!("nft: {error}"))?;
     match (written, output.status.success()) {
@@ -98,24 +94,16 @@ pub struct PacketLog(UnixDatagram);
 impl PacketLog {
     /// Subscribes to logged packets in this thread's network namespace.
     pub fn open() -> io::Result<Self> {
-        let netlink = socket(
-            AddressFamily::Netlink,
-            SockType::Raw,
-            SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK,
-            SockProtocol::NetlinkNetFilter,
-        )?;
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        let protocol = SockProtocol::NetlinkNetFilter;
+        let netlink = socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?;
         let fd = netlink.as_raw_fd();
         bind(fd, &NetlinkAddr::new(0, 0))?;
         let mode = [&LOG_PACKET_BYTES.to_be_bytes()[..], &[COPY_PACKETS, 0]].concat();
-        for attributes in [
-            encode_attribute(COMMAND, &[BIND]),
-            // The kernel sends each packet at once, instead of many together.
-            [
-                encode_attribute(MODE, &mode),
-                encode_attribute(THRESHOLD, &1_u32.to_be_bytes()),
-            ]
-            .concat(),
-        ] {
+        // The kernel sends each packet at once, instead of many together.
+        let threshold = encode_attribute(THRESHOLD, &1_u32.to_be_bytes());
+        let settings = [encode_attribute(MODE, &mode), threshold].concat();
+        for attributes in [encode_attribute(COMMAND, &[BIND]), settings] {
             send(fd, &config_request(&attributes), MsgFlags::empty())?;
             // The kernel's reply is there as soon as the request is sent.
             let mut answer = [0; 64];
@@ -160,16 +148,7 @@ fn encode_attribute(kind: u16, content: &[u8]) -> Vec<u8> {
 }
 
 fn config_request(attributes: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(20 + attributes.len()).unwrap_or(0);
-    let mut message = length.to_ne_bytes().to_vec();
-    message.extend(CONFIGURE.to_ne_bytes());
-    message.extend(REQUEST.to_ne_bytes());
-    // Rest of the headers: sequence number and port id; then family and version.
-    message.extend([0; 8]);
-    message.extend([0, 0]);
-    message.extend(LOG_GROUP.to_be_bytes());
-    message.extend(attributes);
-    message
+    build_message(CONFIGURE, REQUEST, 0, LOG_GROUP, attributes)
 }
 
 fn parse(mut messages: &[u8]) -> Vec<LoggedPacket> {

@@ -34,10 +34,7 @@ const RAW: i32 = 255;
 /// Holds connections to services without a ready task, until the Tokio task is aborted.
 pub async fn run(networks: Arc<Networks>) {
     let mut tables = networks.tables();
-    let is_used = |tables: &Tables| {
-        let mut services = tables.backends.values();
-        services.any(|group| group.service.hold_ns > 0)
-    };
+    let is_used = |tables: &Tables| tables.backends.values().any(|g| g.service.hold_ns > 0);
     if tables.wait_for(is_used).await.is_err() {
         return;
     }
@@ -63,7 +60,7 @@ async fn hold_connections(
     let mut report = networks.report();
     let mut tick = tokio::time::interval(INTERVAL);
     loop {
-        let is_told = tokio::select! {
+        let is_reported = tokio::select! {
             logged = log.next() => {
                 let now = Instant::now();
                 let before = queue.services().len();
@@ -91,7 +88,7 @@ async fn hold_connections(
         for key in queue.services() {
             is_served |= release_or_expire(queue, &key, &tables, is_applied);
         }
-        if !is_told || is_served {
+        if !is_reported || is_served {
             let services = queue.report(Instant::now());
             networks.waiting.send_replace(HeldConnections { services });
         }
@@ -158,10 +155,7 @@ fn send_all(packets: impl Iterator<Item = (IpAddr, Vec<u8>)>) {
             IpAddr::V4(_) => (v4, Domain::IPV4),
             IpAddr::V6(_) => (v6, Domain::IPV6),
         };
-        let opened = match socket.take() {
-            Some(socket) => Ok(socket),
-            None => open_raw_socket(domain),
-        };
+        let opened = socket.take().map_or_else(|| open_raw_socket(domain), Ok);
         let sent = opened.and_then(|open| {
             let open = socket.insert(open);
             open.send_to(&packet, &SocketAddr::new(to, 0).into())

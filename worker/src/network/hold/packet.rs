@@ -6,9 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 /// Lengths of headers: IPv4 without options, IPv6, and TCP without options.
-const HEADER_V4: usize = 20;
+const HEADER_V4: u8 = 20;
 const HEADER_V6: usize = 40;
-const HEADER_TCP: usize = 20;
+const HEADER_TCP: u8 = 20;
 /// TCP flags of the answer that refuses a connection: RST and ACK.
 const REFUSED: u8 = 0x14;
 /// Hop limit of the answer that refuses a connection.
@@ -94,7 +94,7 @@ impl Packet {
         let sequence = *self.bytes.get(self.header + 4..)?.first_chunk()?;
         let expected = u32::from_be_bytes(sequence).wrapping_add(1);
         let (from, to) = (self.server, self.client);
-        let mut segment = Vec::with_capacity(HEADER_TCP);
+        let mut segment = Vec::with_capacity(HEADER_TCP.into());
         segment.extend(from.port().to_be_bytes());
         segment.extend(to.port().to_be_bytes());
         segment.extend([0; 4]);
@@ -103,46 +103,29 @@ impl Packet {
         segment.extend([5 << 4, REFUSED, 0, 0, 0, 0, 0, 0]);
         let sum = checksum(from.ip(), to.ip(), TCP, &segment);
         segment.get_mut(16..18)?.copy_from_slice(&sum.to_be_bytes());
-        let mut packet = match (from.ip(), to.ip()) {
-            (IpAddr::V4(from), IpAddr::V4(to)) => {
-                let length = u16::try_from(HEADER_V4 + HEADER_TCP).ok()?;
-                let mut header = vec![0x45, 0];
-                header.extend(length.to_be_bytes());
-                // The checksum stays 0, because the kernel fills it in.
-                header.extend([0, 0, 0x40, 0, HOPS, TCP, 0, 0]);
-                header.extend(from.octets());
-                header.extend(to.octets());
-                header
-            }
-            (IpAddr::V6(from), IpAddr::V6(to)) => {
-                let length = u16::try_from(HEADER_TCP).ok()?;
-                let mut header = vec![0x60, 0, 0, 0];
-                header.extend(length.to_be_bytes());
-                header.extend([TCP, HOPS]);
-                header.extend(from.octets());
-                header.extend(to.octets());
-                header
-            }
-            _ => return None,
+        let length = HEADER_V4 + HEADER_TCP;
+        let header = match from {
+            // The checksum stays 0, because the kernel fills it in.
+            SocketAddr::V4(_) => vec![0x45, 0, 0, length, 0, 0, 0x40, 0, HOPS, TCP, 0, 0],
+            SocketAddr::V6(_) => vec![0x60, 0, 0, 0, 0, HEADER_TCP, TCP, HOPS],
         };
-        packet.extend(segment);
-        Some(packet)
+        Some([header, octets(from.ip()), octets(to.ip()), segment].concat())
+    }
+}
+
+/// Returns an address in network byte order.
+pub fn octets(addr: IpAddr) -> Vec<u8> {
+    match addr {
+        IpAddr::V4(addr) => addr.octets().to_vec(),
+        IpAddr::V6(addr) => addr.octets().to_vec(),
     }
 }
 
 /// Returns the Internet checksum of a segment with its pseudo-header (RFC 9293, RFC 8200).
 fn checksum(from: IpAddr, to: IpAddr, protocol: u8, segment: &[u8]) -> u16 {
-    let octets = |addr| match addr {
-        IpAddr::V4(addr) => addr.octets().to_vec(),
-        IpAddr::V6(addr) => addr.octets().to_vec(),
-    };
     let length = u32::try_from(segment.len()).unwrap_or(0).to_be_bytes();
-    let pseudo = [
-        octets(from),
-        octets(to),
-        length.to_vec(),
-        vec![0, 0, 0, protocol],
-    ];
+    let rest = [length, [0, 0, 0, protocol]].concat();
+    let pseudo = [octets(from), octets(to), rest];
     let words = |bytes: &[u8]| -> u64 {
         let pairs = bytes.chunks(2);
         let word = |pair: &[u8]| match pair {

@@ -12,7 +12,7 @@ use crate::network::tables::Key;
 /// Maximum connections held on this host. Clients of further ones retransmit by themselves.
 const CONNECTIONS_MAX: usize = 4096;
 /// How long the waiting time of released connections is reported to the leader.
-const SAID_FOR: Duration = Duration::from_secs(5);
+const REPORTED_FOR: Duration = Duration::from_secs(5);
 
 /// All held connections, by the service whose first task they wait for.
 #[derive(Debug, Default)]
@@ -81,9 +81,8 @@ impl Queue {
             return Vec::new();
         };
         let is_over = |since: Instant| now.saturating_duration_since(since) >= limit;
-        let over = waiting
-            .connections
-            .extract_if(.., |_, (since, _)| is_over(*since));
+        let connections = &mut waiting.connections;
+        let over = connections.extract_if(.., |_, (since, _)| is_over(*since));
         let over: Vec<Packet> = over.map(|(_, (_, packet))| packet).collect();
         self.connections -= over.len();
         if waiting.connections.is_empty() {
@@ -94,7 +93,7 @@ impl Queue {
 
     /// Returns the reports for the leader: on held and on recently released connections.
     pub fn report(&mut self, now: Instant) -> Vec<HeldService> {
-        let is_new = |at: Instant| now.saturating_duration_since(at) < SAID_FOR;
+        let is_new = |at: Instant| now.saturating_duration_since(at) < REPORTED_FOR;
         self.served.retain(|(at, _)| is_new(*at));
         let held = self.services.iter();
         let held = held.map(|(key, waiting)| waiting.report(key));

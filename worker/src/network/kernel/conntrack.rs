@@ -50,8 +50,8 @@ const INET: u8 = 2;
 const INET6: u8 = 10;
 /// Size of the receive buffer in bytes; larger than any part of a reply.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Receive timeout in seconds; the kernel answers at once or not at all.
-const TIMEOUT_S: i64 = 5;
+/// Receive timeout; the kernel answers at once or not at all.
+const TIMEOUT: TimeVal = TimeVal::new(5, 0);
 
 /// Selects the tracked connections that keep clients from a service.
 #[derive(Debug, Default)]
@@ -72,14 +72,12 @@ impl StaleFilter {
     /// Whether a connection is selected. `answering` is the address that answers its client, and
     /// `own` are this host's addresses.
     fn matches(&self, connection: &[u8], answering: IpAddr, own: &BTreeSet<IpAddr>) -> bool {
+        let opened = &self.opened;
         let bypasses = |asked: Asked| {
-            !asked.is_translated
-                && self
-                    .opened
-                    .reaches_service(asked.protocol, asked.server, own)
+            !asked.is_translated && opened.reaches_service(asked.protocol, asked.server, own)
         };
         self.gone.contains(&answering)
-            || (!self.opened.is_empty() && Asked::parse(connection).is_some_and(bypasses))
+            || (!opened.is_empty() && Asked::parse(connection).is_some_and(bypasses))
     }
 }
 
@@ -99,11 +97,7 @@ impl Asked {
     pub fn parse(connection: &[u8]) -> Option<Self> {
         let status = attribute(connection, STATUS)?.1.first_chunk()?;
         let original = attribute(connection, ORIGINAL)?.1;
-        let addresses = attribute(original, ADDRESSES)?.1;
-        let to = match attribute(addresses, TO_V4) {
-            Some((_, to)) => IpAddr::from(*to.first_chunk::<4>()?),
-            None => IpAddr::from(*attribute(addresses, TO_V6)?.1.first_chunk::<16>()?),
-        };
+        let to = tuple_addr(original, TO_V4, TO_V6)?;
         let ports = attribute(original, PORTS)?.1;
         let port = u16::from_be_bytes(*attribute(ports, TO_PORT)?.1.first_chunk()?);
         Some(Self {
@@ -112,6 +106,20 @@ impl Asked {
             is_translated: u32::from_be_bytes(*status) & IS_TRANSLATED != 0,
         })
     }
+}
+
+/// Returns the address that answers the client of a tracked connection.
+pub(crate) fn reply_source(connection: &[u8]) -> Option<IpAddr> {
+    tuple_addr(attribute(connection, REPLY)?.1, SOURCE_V4, SOURCE_V6)
+}
+
+/// Returns an address of one direction of a connection, by its attribute type in each family.
+fn tuple_addr(tuple: &[u8], v4: u16, v6: u16) -> Option<IpAddr> {
+    let addr = |kind: u16| nested_attribute(tuple, &[ADDRESSES, kind]);
+    Some(match addr(v4) {
+        Some(octets) => IpAddr::from(*octets.first_chunk::<4>()?),
+        None => IpAddr::from(*addr(v6)?.first_chunk::<16>()?),
+    })
 }
 
 /// Deletes every tracked connection that `stale` selects; returns their number.
@@ -137,7 +145,7 @@ pub fn each_connection(look: impl FnMut(&[u8])) -> io::Result<()> {
 }
 
 fn dump_connections(look: impl FnMut(&[u8])) -> io::Result<OwnedFd> {
-    let request = build_message(GET, REQUEST | DUMP, 0, &[]);
+    let request = build_message(GET, REQUEST | DUMP, 0, 0, &[]);
     dump(SockProtocol::NetlinkNetFilter, &request, look)
 }
 
@@ -147,13 +155,9 @@ pub(crate) fn dump(
     request: &[u8],
     mut look: impl FnMut(&[u8]),
 ) -> io::Result<OwnedFd> {
-    let netlink = socket(
-        AddressFamily::Netlink,
-        SockType::Raw,
-        SockFlag::SOCK_CLOEXEC,
-        protocol,
-    )?;
-    setsockopt(&netlink, ReceiveTimeout, &TimeVal::new(TIMEOUT_S, 0))?;
+    let flags = SockFlag::SOCK_CLOEXEC;
+    let netlink = socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?;
+    setsockopt(&netlink, ReceiveTimeout, &TIMEOUT)?;
     let fd = netlink.as_raw_fd();
     send(fd, request, MsgFlags::empty())?;
     let mut buffer = vec![0; BUFFER_BYTES];
@@ -183,7 +187,8 @@ pub fn split_message(messages: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     (length >= 16).then_some((kind, body, next.unwrap_or_default()))
 }
 
-fn build_message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
+/// Builds a netfilter request about an address family and a resource, such as a log group.
+pub fn build_message(kind: u16, flags: u16, family: u8, id: u16, attributes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(HEADERS + attributes.len()).unwrap_or(0);
     let mut message = Vec::with_capacity(HEADERS + attributes.len());
     message.extend(length.to_ne_bytes());
@@ -191,7 +196,8 @@ fn build_message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8
     message.extend(flags.to_ne_bytes());
     // Rest of the headers: sequence number and port id; then family, version and resource id.
     message.extend([0; 8]);
-    message.extend([family, 0, 0, 0]);
+    message.extend([family, 0]);
+    message.extend(id.to_be_bytes());
     message.extend(attributes);
     message
 }
@@ -202,22 +208,21 @@ fn delete_request(
     stale: &StaleFilter,
     own: &BTreeSet<IpAddr>,
 ) -> Option<Vec<u8>> {
-    let reply = attribute(connection, REPLY)?;
-    let addresses = attribute(reply.1, ADDRESSES)?.1;
-    let (family, source) = match attribute(addresses, SOURCE_V4) {
-        Some((_, source)) => (INET, IpAddr::from(*source.first_chunk::<4>()?)),
-        None => {
-            let (_, source) = attribute(addresses, SOURCE_V6)?;
-            (INET6, IpAddr::from(*source.first_chunk::<16>()?))
-        }
-    };
+    let source = reply_source(connection)?;
+    let family = if source.is_ipv4() { INET } else { INET6 };
     if !stale.matches(connection, source, own) {
         return None;
     }
     let named = [ORIGINAL, ZONE, ID];
     let parts = named.iter().filter_map(|kind| attribute(connection, *kind));
     let attributes: Vec<u8> = parts.flat_map(|(whole, _)| whole.to_vec()).collect();
-    Some(build_message(DELETE, REQUEST, family, &attributes))
+    Some(build_message(DELETE, REQUEST, family, 0, &attributes))
+}
+
+/// Returns the content of a nested netlink attribute, by the types that lead to it.
+pub(crate) fn nested_attribute<'a>(attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
+    let inner = |content, kind: &u16| Some(attribute(content, *kind)?.1);
+    path.iter().try_fold(attributes, inner)
 }
 
 /// Finds a netlink attribute by type; returns it with its header, and its content alone.

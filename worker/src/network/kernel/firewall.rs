@@ -51,12 +51,8 @@ pub async fn add_exceptions(ingress: Option<&str>) -> Result<Option<String>, Str
 /// Inserts the missing rules, and returns the list of all rules.
 async fn add_exceptions_with(program: &str) -> Result<String, String> {
     // A host without iptables has no rules that could drop our traffic.
-    let list = || async {
-        run(program, &["-w", "5", "-S"], "")
-            .await
-            .unwrap_or_default()
-    };
-    let listed = list().await;
+    let list = || run(program, &["-w", "5", "-S"], "");
+    let listed = list().await.unwrap_or_default();
     let missing = missing_rules(&listed);
     for rule in &missing {
         let args = format!("-w 5 -I {rule}");
@@ -65,7 +61,7 @@ async fn add_exceptions_with(program: &str) -> Result<String, String> {
     if missing.is_empty() {
         Ok(listed)
     } else {
-        Ok(list().await)
+        Ok(list().await.unwrap_or_default())
     }
 }
 
@@ -116,18 +112,16 @@ pub async fn add_to_firewalld_zone() -> Result<(), String> {
     let devices = std::fs::read_dir("/proc/sys/net/ipv4/conf");
     let devices = devices.into_iter().flatten().flatten();
     let names = devices.filter_map(|device| device.file_name().into_string().ok());
+    let missing = names.filter(|name| is_ours(name) && !listed.contains(&format!("\"{name}\"")));
     let mut args = vec![ZONE.to_owned()];
-    args.extend(
-        names
-            .filter(|name| is_ours(name) && !listed.contains(&format!("\"{name}\"")))
-            .map(|name| format!("--change-interface={name}")),
-    );
+    args.extend(missing.map(|name| format!("--change-interface={name}")));
     if args.len() == 1 {
         return Ok(());
     }
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let told = run("firewall-cmd", &args, "").await;
-    told.map(drop)
+    let added = run("firewall-cmd", &args, "").await;
+    added
+        .map(drop)
         .map_err(|why| format!("cannot allow swarm network traffic in firewalld: {why}"))
 }
 

@@ -43,10 +43,8 @@ fn trace_chain<'a>(
     let depth = depth.checked_sub(1)?;
     let prefix = format!("-A {chain} ");
     for line in listed.lines() {
-        match line
-            .strip_prefix(&prefix)
-            .and_then(|r| matching_target(r, packet))
-        {
+        let rule = line.strip_prefix(&prefix);
+        match rule.and_then(|rule| matching_target(rule, packet)) {
             None => {}
             Some("ACCEPT") => return Some(Ok(())),
             Some("DROP" | "REJECT") => return Some(Err(line)),

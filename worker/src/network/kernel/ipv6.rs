@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use skep_proto::v1::{Endpoint, NetworkTables};
 
-use crate::network::kernel::str_field;
+use crate::network::kernel::{addr_infos, str_field};
 use crate::network::plan::KernelState;
 use crate::network::plan::routes::{EntryKey, SEALED, TUNNEL};
 
@@ -37,13 +37,9 @@ pub fn strip_addresses(change: &mut NetworkTables) {
 /// bridge.
 pub fn drop_missing_bridges(wanted: &mut KernelState) {
     let mut known = BTreeMap::new();
-    let mut is_there = |bridge: &String| match known.get(bridge) {
-        Some(is_there) => *is_there,
-        None => {
-            let is_there = Path::new(SETTINGS).join("conf").join(bridge).exists();
-            known.insert(bridge.clone(), is_there);
-            is_there
-        }
+    let mut is_there = |bridge: &String| {
+        let exists = || Path::new(SETTINGS).join("conf").join(bridge).exists();
+        *known.entry(bridge.clone()).or_insert_with(exists)
     };
     let paths = &mut wanted.paths;
     paths.retain(|place, bridge| !matches!(place, EntryKey::ProxyNeighbour(_)) || is_there(bridge));
@@ -75,16 +71,13 @@ pub fn sysctls(device: &str) -> Vec<(PathBuf, &'static str)> {
 /// kernel neither answers for the addresses nor asks for a neighbour; but the leader assigns each
 /// address only once.
 pub fn nodad_commands(bridge: &str, link: &Value) -> String {
-    let addrs = link.get("addr_info").and_then(Value::as_array);
-    let addrs = addrs.into_iter().flatten();
-    let questioned =
-        addrs.filter(|addr| addr.get("tentative").and_then(Value::as_bool) == Some(true));
-    let anew = questioned.filter_map(|addr| {
+    let tentative = addr_infos(link).filter(|addr| has_flag(addr, "tentative"));
+    let commands = tentative.filter_map(|addr| {
         let length = addr.get("prefixlen")?.as_u64()?;
         let addr = format!("{}/{length} dev {bridge}", str_field(addr, "local")?);
         Some(format!("addr del {addr}\naddr add {addr} nodad\n"))
     });
-    anew.collect()
+    commands.collect()
 }
 
 /// Lets devices that have their address from router advertisements keep accepting them. With
@@ -93,10 +86,7 @@ pub fn nodad_commands(bridge: &str, link: &Value) -> String {
 pub fn keep_accepting_ra(links: &[Value]) -> io::Result<()> {
     for link in links {
         let name = str_field(link, "ifname").unwrap_or_default();
-        let accepts = Path::new(SETTINGS)
-            .join("conf")
-            .join(name)
-            .join("accept_ra");
+        let accepts = format!("{SETTINGS}/conf/{name}/accept_ra");
         if !has_slaac_addr(link) || std::fs::read_to_string(&accepts)?.trim() != "1" {
             continue;
         }
@@ -111,14 +101,15 @@ pub fn keep_accepting_ra(links: &[Value]) -> io::Result<()> {
 
 /// Whether a device has an address from router advertisements.
 fn has_slaac_addr(link: &Value) -> bool {
-    let addrs = link.get("addr_info").and_then(Value::as_array);
-    let mut addrs = addrs.into_iter().flatten();
-    addrs.any(|addr| {
-        let is = |key: &str| addr.get(key).and_then(Value::as_bool) == Some(true);
+    addr_infos(link).any(|addr| {
         str_field(addr, "family") == Some("inet6")
             && str_field(addr, "scope") == Some("global")
-            && is("dynamic")
+            && has_flag(addr, "dynamic")
     })
+}
+
+fn has_flag(addr: &Value, flag: &str) -> bool {
+    addr.get(flag).and_then(Value::as_bool) == Some(true)
 }
 
 #[cfg(test)]

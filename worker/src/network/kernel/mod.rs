@@ -22,13 +22,14 @@ use crate::network::plan::KernelState;
 use crate::network::plan::chains::{BRIDGE_MAC, BRIDGE_PREFIX, LocalHost, TUNNEL_ID};
 use crate::network::plan::family::Family;
 use crate::network::plan::nftables::{Ruleset, Table, removal_script};
+pub use crate::network::plan::routes::str_field;
 use crate::network::plan::routes::{self, CommandBatches, TUNNEL, is_encrypted_route};
 use crate::network::plan::tunnel_addr::{mac_of, source_addr};
 
 /// Timeout for one run of `ip`, `nft` or another tool.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Overhead of a packet in the tunnel, in bytes, by the address family between hosts.
-pub const TUNNEL_BYTES: [(Family, u32); 2] = [(Family::V4, 50), (Family::V6, 70)];
+/// Overhead of a packet in the tunnel without the outer IP header, in bytes.
+pub const VXLAN_BYTES: u32 = 30;
 /// Assumed MTU of the path between hosts. A larger one is only used on request, because other hosts
 /// may have a smaller one.
 pub const MTU_DEFAULT: u32 = 1500;
@@ -59,12 +60,9 @@ impl ObservedState {
                 return (Some(Ruleset::default()), Ok::<_, String>(Vec::new()));
             }
             let args = ["-6", "-force", "-j", "-d", "-batch", "-"];
-            let rows = async {
-                Ok(parse_json_rows(
-                    &run_for_output("ip", &args, &questions6).await?.stdout,
-                ))
-            };
-            tokio::join!(table(Table::Ip6), rows)
+            let (rules, rows) =
+                tokio::join!(table(Table::Ip6), run_for_output("ip", &args, &questions6));
+            (rules, rows.map(|output| parse_json_rows(&output.stdout)))
         };
         let (bridge, ip, rows, frames, (ip6, rows6)) = tokio::join!(
             table(Table::Bridge),
@@ -104,8 +102,7 @@ impl ObservedState {
     /// Returns the MTU of containers, whose packets have to fit through the tunnel.
     pub fn mtu(&self, here: &LocalHost, with_ipv6: bool) -> u32 {
         let carrier = here.addr.and_then(|addr| self.underlay_device(addr));
-        let mtu = carrier.and_then(|link| link.get("mtu")?.as_u64());
-        let mtu = mtu.and_then(|mtu| u32::try_from(mtu).ok());
+        let mtu = carrier.and_then(link_mtu);
         mtu.unwrap_or(MTU_DEFAULT)
             .min(MTU_DEFAULT)
             .saturating_sub(tunnel_overhead(here))
@@ -117,11 +114,10 @@ impl ObservedState {
     fn tunnel_commands(&self, here: &LocalHost) -> Option<(String, bool)> {
         let addr = here.addr?;
         let carrier = self.underlay_device(addr);
-        let room = carrier.and_then(|link| link.get("mtu")?.as_u64());
-        let mtu = room
-            .unwrap_or(MTU_DEFAULT.into())
-            .saturating_sub(tunnel_overhead(here).into())
-            .max(if here.ipv6 { ipv6::MTU_MIN.into() } else { 0 });
+        let underlay_mtu = carrier.and_then(link_mtu).unwrap_or(MTU_DEFAULT);
+        let least = if here.ipv6 { ipv6::MTU_MIN } else { 0 };
+        let mtu = underlay_mtu.saturating_sub(tunnel_overhead(here));
+        let mtu = mtu.max(least);
         let (mac, port) = (mac_of(addr), here.port);
         // Omits an address that this host does not have itself, because NAT sets it on the way. An
         // IPv6 address is kept, or the tunnel would use IPv4.
@@ -141,7 +137,7 @@ impl ObservedState {
                 && data.and_then(|data| str_field(data, "local").or(str_field(data, "local6")))
                     == local.as_deref()
             {
-                let is_as_set = link.get("mtu").and_then(Value::as_u64) == Some(mtu)
+                let is_as_set = link_mtu(link) == Some(mtu)
                     && str_field(link, "address") == Some(&mac)
                     && is_up(link)
                     && (speaker == addr || has_addr(link, speaker));
@@ -149,9 +145,7 @@ impl ObservedState {
             }
             lines = format!("link del dev {TUNNEL}\n");
         }
-        let local = local
-            .map(|addr| format!("local {addr} "))
-            .unwrap_or_default();
+        let local = local.map_or_else(String::new, |addr| format!("local {addr} "));
         lines.push_str(&format!(
             "link add {TUNNEL} type vxlan id {TUNNEL_ID} dstport {port} {local}nolearning\n"
         ));
@@ -161,7 +155,7 @@ impl ObservedState {
     /// Configures the tunnel devices and the networks' bridges.
     pub async fn configure_devices(&mut self, here: &LocalHost) -> Result<(), String> {
         if let Some((lines, is_new)) = self.tunnel_commands(here) {
-            run("ip", &["-batch", "-"], &lines).await?;
+            run_ip_batch(&lines).await?;
             // These routes and neighbours were removed with the tunnel's old device.
             self.paths
                 .retain(|place, way| !is_new || place.outlives_tunnel() || is_encrypted_route(way));
@@ -186,9 +180,7 @@ impl ObservedState {
 
 fn has_addr(link: &Value, addr: IpAddr) -> bool {
     let addr = addr.to_string();
-    let all = link.get("addr_info").and_then(Value::as_array);
-    let mut all = all.into_iter().flatten();
-    all.any(|info| str_field(info, "local") == Some(&addr))
+    addr_infos(link).any(|info| str_field(info, "local") == Some(&addr))
 }
 
 /// Enables hairpin mode on bridge ports, because a container's packets to its own service may
@@ -199,23 +191,17 @@ async fn enable_hairpin(links: &[Value]) -> Result<(), String> {
         let returns = link.pointer("/linkinfo/info_slave_data/hairpin");
         bridge.starts_with(BRIDGE_PREFIX) && returns.and_then(Value::as_bool) != Some(true)
     });
-    let lines: Vec<String> = ports
+    let lines: String = ports
         .filter_map(|port| str_field(port, "ifname"))
         .map(|port| format!("link set dev {port} type bridge_slave hairpin on\n"))
         .collect();
-    if !lines.is_empty() {
-        run("ip", &["-force", "-batch", "-"], &lines.concat()).await?;
-    }
-    Ok(())
+    run_script("ip", &["-force", "-batch", "-"], &lines).await
 }
 
 /// Returns the overhead of a packet in this host's tunnel, in bytes.
 fn tunnel_overhead(here: &LocalHost) -> u32 {
-    let family = here
-        .addr
-        .map_or(Family::V4, |addr| Family::from_addr(&addr));
-    let [(_, less), (_, more)] = TUNNEL_BYTES;
-    if family == Family::V4 { less } else { more }
+    let family = here.addr.as_ref().map_or(Family::V4, Family::from_addr);
+    VXLAN_BYTES + family.header_bytes()
 }
 
 /// Configures the bridge ports of containers that were just started.
@@ -239,10 +225,7 @@ async fn configure_bridge(name: &str, link: &Value) -> Result<(), String> {
         lines.push_str(&format!("link set dev {name} address {BRIDGE_MAC}\n"));
     }
     apply_sysctls(name, true)?;
-    if !lines.is_empty() {
-        run("ip", &["-batch", "-"], &lines).await?;
-    }
-    Ok(())
+    run_ip_batch(&lines).await
 }
 
 /// Applies the kernel settings of one device.
@@ -284,10 +267,7 @@ pub fn apply_sysctls(device: &str, is_bridge: bool) -> Result<(), String> {
 /// connections use them, and old ones until none does.
 pub async fn apply_diff(old: &KernelState, new: &KernelState) -> Result<(), String> {
     run_batches(routes::add_commands(&old.paths, &new.paths)).await?;
-    let script = old.rules.diff_script(&new.rules);
-    if !script.is_empty() {
-        run("nft", &["-f", "-"], &script).await?;
-    }
+    run_nft(&old.rules.diff_script(&new.rules)).await?;
     run_batches(routes::remove_commands(&old.paths, &new.paths)).await
 }
 
@@ -302,20 +282,12 @@ pub async fn replace(old: &KernelState, new: &KernelState) -> Result<(), String>
 /// Removes all our rules, routes and devices from the kernel.
 pub async fn clear() -> Result<(), String> {
     let found = ObservedState::read().await?;
-    run(
-        "nft",
-        &["-f", "-"],
-        &(removal_script(Table::Bridge) + &removal_script(Table::Ip)),
-    )
-    .await?;
+    run_nft(&(removal_script(Table::Bridge) + &removal_script(Table::Ip))).await?;
     if ipv6::has_ipv6() {
-        run("nft", &["-f", "-"], &removal_script(Table::Ip6)).await?;
+        run_nft(&removal_script(Table::Ip6)).await?;
     }
-    run_batches(routes::remove_commands(
-        &found.paths,
-        &routes::Entries::new(),
-    ))
-    .await?;
+    let none = routes::Entries::new();
+    run_batches(routes::remove_commands(&found.paths, &none)).await?;
     if found.link(TUNNEL).is_some() {
         run("ip", &["link", "del", "dev", TUNNEL], "").await?;
     }
@@ -336,15 +308,24 @@ pub async fn remove_wireguard() -> Result<(), String> {
 
 async fn run_batches(lines: CommandBatches) -> Result<(), String> {
     // IPv6 neighbours come first, because IPv4 routes may lead through them.
-    for (program, family, lines) in [
-        ("ip", Some("-6"), lines.ip6),
-        ("ip", Some("-4"), lines.ip),
-        ("bridge", None, lines.bridge),
-    ] {
-        if !lines.is_empty() {
-            let args = family.into_iter().chain(["-force", "-batch", "-"]);
-            run(program, &args.collect::<Vec<_>>(), &lines).await?;
-        }
+    run_script("ip", &["-6", "-force", "-batch", "-"], &lines.ip6).await?;
+    run_script("ip", &["-4", "-force", "-batch", "-"], &lines.ip).await?;
+    run_script("bridge", &["-force", "-batch", "-"], &lines.bridge).await
+}
+
+/// Runs `ip` commands, one per line, up to the first that fails.
+pub async fn run_ip_batch(lines: &str) -> Result<(), String> {
+    run_script("ip", &["-batch", "-"], lines).await
+}
+
+async fn run_nft(script: &str) -> Result<(), String> {
+    run_script("nft", &["-f", "-"], script).await
+}
+
+/// Feeds a script to a program, unless it is empty.
+pub async fn run_script(program: &str, args: &[&str], script: &str) -> Result<(), String> {
+    if !script.is_empty() {
+        run(program, args, script).await?;
     }
     Ok(())
 }
@@ -360,12 +341,8 @@ pub async fn run(program: &str, args: &[&str], input: &str) -> Result<String, St
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!(
-        "{program} {}: {}",
-        args.join(" "),
-        first_error(&said)
-    ))
+    let why = first_error(&String::from_utf8_lossy(&output.stderr));
+    Err(format!("{program} {}: {why}", args.join(" ")))
 }
 
 /// Returns the first error that a program has printed. nft names a line of its input by number, which
@@ -401,14 +378,10 @@ pub async fn run_for_output(program: &str, args: &[&str], input: &str) -> Result
         };
         tokio::join!(write, child.wait_with_output()).1
     };
-    match tokio::time::timeout(TIMEOUT, run).await {
-        Ok(Ok(output)) => Ok(output),
-        Ok(Err(error))
-            if matches!(
-                error.kind(),
-                ErrorKind::NotFound | ErrorKind::PermissionDenied
-            ) =>
-        {
+    let output = tokio::time::timeout(TIMEOUT, run).await;
+    let output = output.map_err(|_| format!("{program} timed out after {TIMEOUT:?}"))?;
+    output.map_err(|error: std::io::Error| match error.kind() {
+        ErrorKind::NotFound | ErrorKind::PermissionDenied => {
             let package = match program {
                 "nft" => "nftables",
                 "nsenter" => "util-linux",
@@ -416,13 +389,10 @@ pub async fn run_for_output(program: &str, args: &[&str], input: &str) -> Result
                 "ip" | "bridge" => "iproute2",
                 other => other,
             };
-            Err(format!(
-                "{program} not found on this host: install {package}"
-            ))
+            format!("{program} not found on this host: install {package}")
         }
-        Ok(Err(error)) => Err(format!("cannot run {program}: {error}")),
-        Err(_) => Err(format!("{program} timed out after {TIMEOUT:?}")),
-    }
+        _ => format!("cannot run {program}: {error}"),
+    })
 }
 
 /// Parses the entries of all JSON arrays in a program's output.
@@ -437,9 +407,15 @@ pub fn is_up(link: &Value) -> bool {
     flags.is_some_and(|flags| flags.iter().any(|flag| flag == "UP"))
 }
 
-/// Returns a string field of a JSON object.
-pub fn str_field<'a>(value: &'a Value, key: &str) -> Option<&'a str> {
-    value.get(key)?.as_str()
+/// Returns the addresses of a device, as `ip -j` shows them.
+pub fn addr_infos(link: &Value) -> impl Iterator<Item = &Value> {
+    let infos = link.get("addr_info").and_then(Value::as_array);
+    infos.into_iter().flatten()
+}
+
+/// Returns the MTU of a device, as `ip -j` shows it.
+pub fn link_mtu(link: &Value) -> Option<u32> {
+    link.get("mtu")?.as_u64()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -76,11 +76,8 @@ impl Namespace {
 
     /// Redirects queries for the engine's resolver to [`RELAY`]. Idempotent.
     pub async fn redirect_dns(&self) -> io::Result<()> {
-        let net = format!(
-            "--net=/proc/{}/fd/{}",
-            std::process::id(),
-            self.0.as_raw_fd()
-        );
+        let (pid, fd) = (std::process::id(), self.0.as_raw_fd());
+        let net = format!("--net=/proc/{pid}/fd/{fd}");
         let applied = run("nsenter", &[&net, "nft", "-f", "-"], &redirect_script()).await;
         applied.map_err(io::Error::other)?;
         // Clients that keep their socket, as nginx does, would stay with the engine's resolver.
@@ -88,9 +85,8 @@ impl Namespace {
             gone: [ENGINE_RESOLVER.ip()].into(),
             ..StaleFilter::default()
         };
-        self.enter(move || conntrack::delete_stale(&stale))
-            .await
-            .map(drop)
+        self.enter(move || conntrack::delete_stale(&stale)).await?;
+        Ok(())
     }
 }
 

@@ -58,11 +58,6 @@ pub fn record_own_process(process: u32) {
     causes.push_back(process);
 }
 
-fn is_own_process(process: u32) -> bool {
-    let causes = CAUSES.lock();
-    causes.contains(&process)
-}
-
 /// Subscription to kernel notifications. The netlink sockets are held as `UnixDatagram`, because
 /// waiting and reading work the same on any datagram socket.
 #[derive(Debug)]
@@ -132,7 +127,7 @@ fn read(netlink: &UnixDatagram, is_ours: fn(u16, &[u8]) -> bool) -> io::Result<R
         while let Some((notice, next)) = split_message(rest) {
             heard.count += 1;
             heard.is_foreign |=
-                is_ours(notice.kind, notice.body) && !is_own_process(notice.process);
+                is_ours(notice.kind, notice.body) && !CAUSES.lock().contains(&notice.process);
             rest = next;
         }
     }
@@ -169,15 +164,11 @@ fn is_routing_change(kind: u16, body: &[u8]) -> bool {
         NEW_LINK | DELETE_LINK => content(16, 3).map(|name| {
             let name = strip_nul(name);
             let is_up = read_u32(body, 8).is_some_and(|flags| flags & 1 != 0);
-            name == TUNNEL.as_bytes()
-                || ([&b"skep-"[..], b"skepwg", SEALED.as_bytes()]
-                    .iter()
-                    .any(|n| name.starts_with(n))
-                    && (kind == DELETE_LINK || !is_up))
+            let prefixes = [&b"skep-"[..], b"skepwg", SEALED.as_bytes()];
+            let is_ours = prefixes.iter().any(|prefix| name.starts_with(prefix));
+            name == TUNNEL.as_bytes() || (is_ours && (kind == DELETE_LINK || !is_up))
         }),
-        DELETE_ROUTE => body
-            .get(5)
-            .map(|protocol| PROTOCOL.parse() == Ok(*protocol)),
+        DELETE_ROUTE => body.get(5).map(|byte| PROTOCOL.parse() == Ok(*byte)),
         DELETE_RULE => content(12, 6)
             .and_then(|priority| read_u32(priority, 0))
             .map(|priority| (GUARDED..=OTHERS).contains(&priority)),

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use imbl::ordmap::DiffItem;
 use ipnet::IpNet;
 use skep_proto::v1::{Backends, Endpoint, HostNetwork};
 
+use crate::network::plan::differences;
 use crate::network::tables::{Group, Key, Tables};
 
 /// Prefix that selects the addresses of the tasks, even if the service has a virtual address.
@@ -88,24 +88,17 @@ impl NameIndex {
         let before = std::mem::replace(&mut self.tables, tables);
         let now = self.tables.clone();
         let none = Group::default();
-        for change in before.backends.diff(&now.backends) {
-            let (key, old, new) = match change {
-                DiffItem::Add(key, new) => (key, &none, new),
-                DiffItem::Remove(key, old) => (key, old, &none),
-                DiffItem::Update {
-                    old: (_, old),
-                    new: (key, new),
-                } => (key, old, new),
-            };
+        for (key, old, new) in differences(&before.backends, &now.backends) {
+            let (old, new) = (old.unwrap_or(&none), new.unwrap_or(&none));
             if old.service != new.service {
                 self.remove_record(key, NameRecord::for_service(&old.service));
                 self.add_record(key, NameRecord::for_service(&new.service));
             }
-            for change in old.tasks.diff(&new.tasks) {
-                if let DiffItem::Remove(_, old) | DiffItem::Update { old: (_, old), .. } = &change {
+            for (_, old, new) in differences(&old.tasks, &new.tasks) {
+                if let Some(old) = old {
                     self.remove_record(key, NameRecord::for_task(old));
                 }
-                if let DiffItem::Add(_, new) | DiffItem::Update { new: (_, new), .. } = &change {
+                if let Some(new) = new {
                     self.add_record(key, NameRecord::for_task(new));
                 }
             }
@@ -171,10 +164,8 @@ impl NameIndex {
 
     /// Whether the client is in a subnet of the network whose gateway received the query.
     pub fn is_known_client(&self, asker: QuerySource<'_>) -> bool {
-        self.tables
-            .networks
-            .get(asker.network)
-            .is_some_and(|network| contains_addr(network, asker.addr))
+        let network = self.tables.networks.get(asker.network);
+        network.is_some_and(|network| contains_addr(network, asker.addr))
     }
 
     /// Whether the client is a container that has just started, which the network tables do not
@@ -205,11 +196,16 @@ impl NameIndex {
         (!owner.task_id.is_empty()).then_some(owner.task_id.as_str())
     }
 
+    fn group(&self, network_id: &str, service_id: &str) -> Option<&Group> {
+        let key = (network_id.to_owned(), service_id.to_owned());
+        self.tables.backends.get(&key)
+    }
+
     /// Returns the stack of the task that sent the DNS query, if it has one.
     fn client_stack(&self, asker: QuerySource<'_>) -> Option<&str> {
         let sender = self.networks.get(asker.network)?.owners.get(&asker.addr)?;
-        let key = (asker.network.to_owned(), sender.service_id.clone());
-        let stack = self.tables.backends.get(&key)?.service.owner.as_str();
+        let group = self.group(asker.network, &sender.service_id)?;
+        let stack = group.service.owner.as_str();
         (!stack.is_empty()).then_some(stack)
     }
 
@@ -218,13 +214,9 @@ impl NameIndex {
         &'a self,
         asker: QuerySource<'a>,
     ) -> impl Iterator<Item = &'a Arc<HostNetwork>> {
-        let others = self
-            .client_task(asker)
-            .and_then(|task_id| self.tasks.get(task_id))
-            .into_iter()
-            .flatten()
-            .map(String::as_str)
-            .filter(move |id| *id != asker.network);
+        let networks = self.client_task(asker).and_then(|id| self.tasks.get(id));
+        let networks = networks.into_iter().flatten().map(String::as_str);
+        let others = networks.filter(move |id| *id != asker.network);
         std::iter::once(asker.network)
             .chain(others)
             .filter_map(|id| self.tables.networks.get(id))
@@ -233,16 +225,13 @@ impl NameIndex {
     /// Returns the addresses of `name` for the client; `None` if the name is unknown here. `name`
     /// is in lower case and has no trailing dot.
     pub fn find(&self, asker: QuerySource<'_>, name: &str) -> Option<Vec<IpAddr>> {
-        let named: Vec<_> = self
-            .client_networks(asker)
-            .filter(|network| !network.ingress)
-            .collect();
+        let networks = self.client_networks(asker);
+        let named: Vec<_> = networks.filter(|network| !network.ingress).collect();
         // No other stack on a shared network can take over the names of the client's own.
         let mut stacks = self.client_stack(asker).map(Some).into_iter().chain([None]);
         let on_any = |stack| {
-            named
-                .iter()
-                .find_map(|network| self.find_on_network(&network.id, name, stack))
+            let mut networks = named.iter();
+            networks.find_map(|network| self.find_on_network(&network.id, name, stack))
         };
         if let Some(found) = stacks.find_map(on_any) {
             return Some(found);
@@ -254,12 +243,8 @@ impl NameIndex {
         let (name, last) = in_cluster.unwrap_or(name).rsplit_once('.')?;
         let is_called = |network: &&&Arc<HostNetwork>| {
             let known = network.name.as_str();
-            let stack = known.len().checked_sub(OF_STACKS.len());
-            let stack = stack.and_then(|length| known.split_at_checked(length));
-            known.eq_ignore_ascii_case(last)
-                || stack.is_some_and(|(stack, rest)| {
-                    rest == OF_STACKS && stack.eq_ignore_ascii_case(last)
-                })
+            let stack = known.strip_suffix(OF_STACKS);
+            known.eq_ignore_ascii_case(last) || stack.is_some_and(|s| s.eq_ignore_ascii_case(last))
         };
         let mut called = named.iter().filter(is_called);
         called.find_map(|network| {
@@ -276,8 +261,7 @@ impl NameIndex {
         let slot = index.parse::<u64>().ok()?.checked_add(1)?;
         let services = self.networks.get(network_id)?.services.get(service)?;
         services.keys().find_map(|service_id| {
-            let key = (network_id.to_owned(), service_id.clone());
-            let group = self.tables.backends.get(&key)?;
+            let group = self.group(network_id, service_id)?;
             // Services of the namespace `default` are in no stack.
             let names = [
                 format!("{stack}_{workload}.{slot}"),
@@ -296,10 +280,8 @@ impl NameIndex {
     ) -> Option<Vec<IpAddr>> {
         let names = self.networks.get(network_id)?;
         let called = |name: &str| {
-            let groups = names.services.get(name)?.keys().filter_map(|service_id| {
-                let key = (network_id.to_owned(), service_id.clone());
-                self.tables.backends.get(&key)
-            });
+            let service_ids = names.services.get(name)?.keys();
+            let groups = service_ids.filter_map(|id| self.group(network_id, id));
             let groups =
                 groups.filter(|group| stack.is_none_or(|stack| group.service.owner == stack));
             Some(groups.collect::<Vec<&Group>>()).filter(|groups| !groups.is_empty())
@@ -314,12 +296,8 @@ impl NameIndex {
         let alias = format!("{TASKS}{}", bare.unwrap_or(name));
         for name in [Some(alias.as_str()), bare].into_iter().flatten() {
             if let Some(groups) = called(name) {
-                return Some(
-                    groups
-                        .iter()
-                        .flat_map(|g| ready_task_addrs(g, name))
-                        .collect(),
-                );
+                let addrs = groups.iter().flat_map(|g| ready_task_addrs(g, name));
+                return Some(addrs.collect());
             }
         }
         let (service, _) = name.split_once('.')?;
@@ -336,8 +314,7 @@ impl NameIndex {
             .find(|network| contains_addr(network, addr))?;
         let name = || {
             let owner = self.networks.get(&network.id)?.owners.get(&addr)?;
-            let key = (network.id.clone(), owner.service_id.clone());
-            let group = self.tables.backends.get(&key)?;
+            let group = self.group(&network.id, &owner.service_id)?;
             if owner.task_id.is_empty() {
                 return Some(format!("{}.{}", group.service.service_name, network.name));
             }
@@ -390,13 +367,11 @@ fn ready_task_addrs(group: &Group, name: &str) -> Vec<IpAddr> {
 /// have to find each other before any of them is healthy.
 fn task_addrs(group: &Group, name: &str) -> Option<Vec<IpAddr>> {
     let is_called = |task: &&Arc<Endpoint>| {
-        let rest = name.get(task.name.len()..).filter(|_| {
-            name.get(..task.name.len())
-                .is_some_and(|start| start.eq_ignore_ascii_case(&task.name))
-        });
-        rest.is_some_and(|rest| {
-            rest.is_empty() || rest.strip_prefix('.') == Some(task.task_id.as_str())
-        })
+        name.split_at_checked(task.name.len())
+            .is_some_and(|(start, rest)| {
+                start.eq_ignore_ascii_case(&task.name)
+                    && (rest.is_empty() || rest.strip_prefix('.') == Some(task.task_id.as_str()))
+            })
     };
     let tasks: Vec<&Arc<Endpoint>> = group.tasks.values().filter(is_called).collect();
     let addrs = |ready: bool| -> Vec<IpAddr> {

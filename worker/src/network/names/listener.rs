@@ -1,21 +1,20 @@
 //! UDP and TCP sockets of one gateway address.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{MutexGuard, RwLockReadGuard};
 use simple_dns::RCODE;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use super::index::{NameIndex, QuerySource};
+use super::index::QuerySource;
 use super::response::{Reply, error_response, handle_query};
 use super::upstream::{read_message, write_message};
 use super::{Faults, Shared};
+use crate::publish::publish_fault;
 
 /// Interval between attempts to listen on an address.
 const RETRY: Duration = Duration::from_secs(2);
@@ -69,14 +68,14 @@ impl Listener {
         shared: Arc<Shared>,
         faults: watch::Sender<Faults>,
     ) -> Self {
-        let desk = Arc::new(NetworkResolver::new(network, shared));
+        let resolver = Arc::new(NetworkResolver::new(network, shared));
         let mut both = JoinSet::new();
         both.spawn({
-            let (desk, faults) = (desk.clone(), faults.clone());
+            let (resolver, faults) = (resolver.clone(), faults.clone());
             async move {
                 let socket = bind_with_retry((addr, UDP), &faults).await;
                 match UdpSocket::from_std(socket.into()) {
-                    Ok(socket) => serve_udp(desk, Arc::new(socket)).await,
+                    Ok(socket) => serve_udp(resolver, Arc::new(socket)).await,
                     Err(error) => report_fault(&faults, (addr, UDP), Some(&error)),
                 }
             }
@@ -84,7 +83,7 @@ impl Listener {
         both.spawn(async move {
             let socket = bind_with_retry((addr, TCP), &faults).await;
             match TcpListener::from_std(socket.into()) {
-                Ok(listener) => serve_tcp(desk, listener).await,
+                Ok(listener) => serve_tcp(resolver, listener).await,
                 Err(error) => report_fault(&faults, (addr, TCP), Some(&error)),
             }
         });
@@ -196,17 +195,9 @@ impl NetworkResolver {
         }
     }
 
-    fn read_index(&self) -> RwLockReadGuard<'_, NameIndex> {
-        self.shared.book.read()
-    }
-
     pub fn reply(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Reply {
-        handle_query(
-            &self.read_index(),
-            self.query_source(from),
-            question,
-            is_udp,
-        )
+        let index = self.shared.index.read();
+        handle_query(&index, self.query_source(from), question, is_udp)
     }
 
     /// Waits until the network tables list the client and the kernel has the routes for the answer,
@@ -218,46 +209,44 @@ impl NetworkResolver {
         let mut news = self.shared.news.subscribe();
         let mut report = self.shared.report.clone();
         let heard = async {
-            while self.read_index().is_pending_client(self.query_source(from)) {
+            while self.is_pending_client(from) {
                 if news.changed().await.is_err() {
                     return;
                 }
             }
-            let revision = self.read_index().revision();
+            let revision = self.shared.index.read().revision();
             let _ = report.wait_for(|report| report.revision >= revision).await;
         };
         // Without a leader there are no updates, so the network tables are used as they are.
-        if tokio::time::timeout(INTRODUCTION_TIMEOUT, heard)
-            .await
-            .is_err()
-        {
-            self.timed_out_clients().insert(from);
+        let heard = tokio::time::timeout(INTRODUCTION_TIMEOUT, heard).await;
+        if heard.is_err() {
+            self.shared.timed_out.lock().insert(from);
         }
+    }
+
+    fn is_pending_client(&self, from: IpAddr) -> bool {
+        let index = self.shared.index.read();
+        index.is_pending_client(self.query_source(from))
     }
 
     fn is_new_client(&self, from: IpAddr) -> bool {
-        self.read_index().is_pending_client(self.query_source(from))
-            && !self.timed_out_clients().contains(&from)
-    }
-
-    fn timed_out_clients(&self) -> MutexGuard<'_, BTreeSet<IpAddr>> {
-        self.shared.in_vain.lock()
+        self.is_pending_client(from) && !self.shared.timed_out.lock().contains(&from)
     }
 
     async fn forward(&self, from: IpAddr, question: &[u8], is_udp: bool) -> Option<Vec<u8>> {
+        let client = self.query_source(from);
         let task_id = self
-            .read_index()
-            .client_task(self.query_source(from))
+            .shared
+            .index
+            .read()
+            .client_task(client)
             .map(str::to_owned);
         let theirs = self.shared.nameservers.servers_for(task_id.as_deref());
         let answer = self.shared.upstream.forward(question, is_udp, theirs).await;
-        if answer.is_some() {
-            return answer;
-        }
-        match error_response(question, RCODE::ServerFailure) {
+        answer.or_else(|| match error_response(question, RCODE::ServerFailure) {
             Reply::Answer(answer) => Some(answer),
             _ => None,
-        }
+        })
     }
 }
 
@@ -304,17 +293,11 @@ fn report_fault(
     at: (SocketAddr, &'static str),
     error: Option<&std::io::Error>,
 ) {
-    faults.send_if_modified(|faults| {
-        let Some(error) = error else {
-            return faults.remove(&at).is_some();
-        };
-        let (addr, protocol) = at;
-        let words = format!("cannot serve DNS on {addr} over {protocol}: {error}");
-        if faults.get(&at) == Some(&words) {
-            return false;
-        }
-        tracing::warn!("{words}; is another DNS server listening on all of this host's addresses?");
-        faults.insert(at, words);
-        true
-    });
+    let (addr, protocol) = at;
+    let fault = error.map(|error| format!("cannot serve DNS on {addr} over {protocol}: {error}"));
+    if publish_fault(faults, at, fault.as_ref())
+        && let Some(fault) = fault
+    {
+        tracing::warn!("{fault}; is another DNS server listening on all of this host's addresses?");
+    }
 }

@@ -1,8 +1,8 @@
 //! DNS server for the swarm's networks. It listens on the gateway address of every network on this
 //! host, to which the engine's resolver in containers forwards the queries that it cannot answer.
 //!
-//! - `book`: index of names and addresses, from the leader's network tables.
-//! - `answer`: answers a query, or leaves it to `upstream`.
+//! - `index`: index of names and addresses, from the leader's network tables.
+//! - `response`: answers a query, or leaves it to `upstream`.
 //! - `upstream`: forwards queries to the resolvers of this host, or to those that a task names
 //!   (`nameservers`).
 //! - `listener`: sockets of one gateway address.
@@ -39,12 +39,12 @@ const PORT: u16 = 53;
 /// State shared by all DNS listeners.
 #[derive(Debug)]
 struct Shared {
-    book: RwLock<NameIndex>,
+    index: RwLock<NameIndex>,
     /// Notifies of changes of the index of names.
     news: watch::Sender<()>,
     /// Clients that waited for their entry in the index until the timeout. They do not wait again
     /// until the network tables change.
-    in_vain: Mutex<BTreeSet<IpAddr>>,
+    timed_out: Mutex<BTreeSet<IpAddr>>,
     /// Which revision of the network tables the kernel's state has reached.
     report: watch::Receiver<NetworkReport>,
     upstream: Upstream,
@@ -75,9 +75,9 @@ async fn serve(
     port: u16,
 ) {
     let shared = Arc::new(Shared {
-        book: RwLock::default(),
+        index: RwLock::default(),
         news: watch::Sender::default(),
-        in_vain: Mutex::default(),
+        timed_out: Mutex::default(),
         report,
         upstream,
         nameservers,
@@ -98,8 +98,8 @@ async fn serve_gateways(
     loop {
         let now = tables.borrow_and_update().clone();
         let wanted = gateways(&now, port);
-        shared.book.write().update(now);
-        shared.in_vain.lock().clear();
+        shared.index.write().update(now);
+        shared.timed_out.lock().clear();
         shared.news.send_replace(());
         // Old listeners stop first, because another network may have the same address.
         listeners.retain(|at, _| wanted.contains(at));
@@ -122,17 +122,15 @@ async fn serve_gateways(
 /// Returns the IPv4 gateway addresses of all networks; they are the same on every host. The
 /// engine's resolvers query them for both address families.
 fn gateways(tables: &Tables, port: u16) -> Vec<(String, SocketAddr)> {
-    let of = |network: &skep_proto::v1::HostNetwork| {
-        let id = network.id.clone();
-        network
-            .subnets
-            .iter()
-            .filter_map(|subnet| subnet.gateway.parse::<IpAddr>().ok())
-            .filter(IpAddr::is_ipv4)
-            .map(move |gateway| (id.clone(), SocketAddr::new(gateway, port)))
-            .collect::<Vec<_>>()
-    };
-    tables.networks.values().flat_map(|n| of(n)).collect()
+    let mut gateways = Vec::new();
+    for network in tables.networks.values() {
+        for subnet in &network.subnets {
+            if let Ok(gateway @ IpAddr::V4(_)) = subnet.gateway.parse::<IpAddr>() {
+                gateways.push((network.id.clone(), SocketAddr::new(gateway, port)));
+            }
+        }
+    }
+    gateways
 }
 
 #[cfg(test)]

@@ -40,10 +40,7 @@ impl Nameservers {
 
     /// Sets the DNS servers of a container that is no task; removes them once it is on no network.
     pub fn set_for_container(&self, id: &str, servers: &[String], is_there: bool) {
-        let servers: Vec<SocketAddr> = servers
-            .iter()
-            .filter_map(|text| parse_server(text))
-            .collect();
+        let servers: Vec<SocketAddr> = servers.iter().filter_map(|s| parse_server(s)).collect();
         let mut held = self.containers.write();
         if servers.is_empty() || !is_there {
             held.remove(id)
@@ -54,11 +51,8 @@ impl Nameservers {
 
     /// Returns the DNS servers of a task or another container; empty: use the host's.
     pub(super) fn servers_for(&self, id: Option<&str>) -> Vec<SocketAddr> {
-        let found = |held: &RwLock<HashMap<String, Vec<SocketAddr>>>| {
-            let held = held.read();
-            held.get(id?).cloned()
-        };
-        let found = found(&self.tasks).or_else(|| found(&self.containers));
+        let task = id.and_then(|id| self.tasks.read().get(id).cloned());
+        let found = task.or_else(|| self.containers.read().get(id?).cloned());
         found.unwrap_or_default()
     }
 }

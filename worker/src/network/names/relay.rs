@@ -23,6 +23,7 @@ use super::listener::{NetworkResolver, Resolver, serve_tcp, serve_udp};
 use super::response::{PROBE, Reply, queried_name};
 use super::upstream::{exchange_udp, read_message, write_message};
 use crate::network::namespace::{BYPASS, ENGINE_RESOLVER, Namespace, Process, RELAY};
+use crate::publish::publish_fault;
 
 /// Maximum containers that wait to be looked at.
 const ARRIVALS_MAX: usize = 4096;
@@ -92,17 +93,11 @@ impl Containers {
     }
 
     fn report_fault(&self, process: &Process, fault: Option<String>) {
-        self.faults.send_if_modified(|faults| {
-            let before = match fault.clone() {
-                Some(fault) => faults.insert(process.clone(), fault),
-                None => faults.remove(process),
-            };
-            let is_new = before != fault;
-            if let Some(fault) = fault.as_ref().filter(|_| is_new) {
-                tracing::warn!("{fault}");
-            }
-            is_new
-        });
+        if publish_fault(&self.faults, process.clone(), fault.as_ref())
+            && let Some(fault) = fault
+        {
+            tracing::warn!("{fault}");
+        }
     }
 }
 
@@ -172,11 +167,7 @@ impl Client {
 
 /// Keeps a container's relay working until the container ends, and reports when it does not.
 async fn supervise_relay(client: Client, shared: Arc<Shared>) {
-    let Client {
-        process,
-        containers,
-        ..
-    } = &client;
+    let (process, containers) = (&client.process, &client.containers);
     if client.task.is_some() && !engine_withholds_queries(process).await {
         return;
     }
@@ -308,9 +299,9 @@ impl Relay {
         if queried_name(question).is_some_and(|name| member.neighbours.contains(&name)) {
             return None;
         }
-        let desk = NetworkResolver::new(member.network_id, self.shared.clone());
-        desk.wait_for_client(member.addr).await;
-        let Reply::Answer(answer) = desk.reply(member.addr, question, is_udp) else {
+        let resolver = NetworkResolver::new(member.network_id, self.shared.clone());
+        resolver.wait_for_client(member.addr).await;
+        let Reply::Answer(answer) = resolver.reply(member.addr, question, is_udp) else {
             return None;
         };
         match header_buffer::rcode(&answer) {

@@ -44,7 +44,7 @@ enum LookupResult {
 /// Processes one DNS message. Over UDP, an answer that is too long for the client is truncated and
 /// flagged as such.
 pub fn handle_query(
-    book: &NameIndex,
+    index: &NameIndex,
     asker: QuerySource<'_>,
     question: &[u8],
     is_udp: bool,
@@ -52,13 +52,13 @@ pub fn handle_query(
     if header_buffer::has_flags(question, PacketFlag::RESPONSE) != Ok(false) {
         return Reply::Nothing;
     }
-    if !book.is_known_client(asker) {
+    if !index.is_known_client(asker) {
         return error_response(question, RCODE::Refused);
     }
     let request = match Packet::parse(question) {
         Ok(request) => request,
         // A record type that is unknown here may be known upstream.
-        Err(SimpleDnsError::InvalidQType(_)) if book.may_forward(asker) => return Reply::Forward,
+        Err(SimpleDnsError::InvalidQType(_)) if index.may_forward(asker) => return Reply::Forward,
         Err(_) => return error_response(question, RCODE::FormatError),
     };
     if request.opcode() != OPCODE::StandardQuery {
@@ -67,9 +67,9 @@ pub fn handle_query(
     let [asked] = request.questions.as_slice() else {
         return error_response(question, RCODE::FormatError);
     };
-    let found = match look_up(book, asker, asked) {
+    let found = match look_up(index, asker, asked) {
         Some(found) => found,
-        None if book.may_forward(asker) => return Reply::Forward,
+        None if index.may_forward(asker) => return Reply::Forward,
         None => LookupResult::Nobody,
     };
     let mut answer = Packet::new_reply(request.id());
@@ -92,10 +92,7 @@ pub fn handle_query(
         },
         LookupResult::Nobody => *answer.rcode_mut() = RCODE::NameError,
     }
-    let mut bytes_max = u16::MAX;
-    if is_udp {
-        bytes_max = PLAIN_BYTES_MAX;
-    }
+    let mut bytes_max = if is_udp { PLAIN_BYTES_MAX } else { u16::MAX };
     if let Some(asked) = request.opt() {
         *answer.opt_mut() = Some(OPT {
             opt_codes: Vec::new(),
@@ -113,7 +110,11 @@ pub fn handle_query(
 }
 
 /// Looks up the name or address of a query; `None` if the index is not authoritative for it.
-fn look_up(book: &NameIndex, asker: QuerySource<'_>, asked: &Question<'_>) -> Option<LookupResult> {
+fn look_up(
+    index: &NameIndex,
+    asker: QuerySource<'_>,
+    asked: &Question<'_>,
+) -> Option<LookupResult> {
     if asked.qclass != QCLASS::CLASS(CLASS::IN) {
         return None;
     }
@@ -124,12 +125,12 @@ fn look_up(book: &NameIndex, asker: QuerySource<'_>, asked: &Question<'_>) -> Op
     if asked.qtype == QTYPE::TYPE(TYPE::PTR)
         && let Some(addr) = parse_reverse_name(&labels)
     {
-        return Some(match book.reverse_lookup(asker, addr)? {
-            Some(name) => LookupResult::Name(name),
-            None => LookupResult::Nobody,
-        });
+        let name = index.reverse_lookup(asker, addr)?;
+        return Some(name.map_or(LookupResult::Nobody, LookupResult::Name));
     }
-    book.find(asker, &labels.join(".")).map(LookupResult::Addrs)
+    index
+        .find(asker, &labels.join("."))
+        .map(LookupResult::Addrs)
 }
 
 fn name_labels(asked: &Question<'_>) -> Vec<String> {
@@ -150,8 +151,7 @@ fn parse_reverse_name(labels: &[String]) -> Option<IpAddr> {
     let [reversed @ .., family, arpa] = labels else {
         return None;
     };
-    let mut parts: Vec<&str> = reversed.iter().map(String::as_str).collect();
-    parts.reverse();
+    let parts: Vec<&str> = reversed.iter().rev().map(String::as_str).collect();
     match (family.as_str(), arpa.as_str(), parts.len()) {
         ("in-addr", "arpa", 4) => parts.join(".").parse::<Ipv4Addr>().ok().map(IpAddr::V4),
         ("ip6", "arpa", 32) => {

@@ -89,9 +89,8 @@ impl Upstream {
 
     /// Returns the resolvers; reloads resolv.conf if it has changed.
     fn servers(&self) -> Vec<SocketAddr> {
-        let changed = std::fs::metadata(&self.path)
-            .and_then(|m| m.modified())
-            .ok();
+        let metadata = std::fs::metadata(&self.path);
+        let changed = metadata.and_then(|metadata| metadata.modified()).ok();
         let mut read = self.read.lock();
         if read.1.is_empty() || read.0 != changed {
             *read = (changed, read_nameservers(&self.path));
@@ -128,10 +127,7 @@ fn with_transaction_id(message: &[u8], number: [u8; 2]) -> Vec<u8> {
 }
 
 fn transaction_id(message: &[u8]) -> [u8; 2] {
-    match message {
-        [high, low, ..] => [*high, *low],
-        _ => [0, 0],
-    }
+    message.first_chunk().copied().unwrap_or_default()
 }
 
 async fn query_udp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
-use ring::digest::{SHA256, digest};
-
 use crate::network::plan::family::Family;
+use crate::network::plan::hash64;
 
 /// Number of hash buckets into which clients of sticky services are divided.
 const PARTS: u32 = 1024;
@@ -74,7 +73,7 @@ pub fn port_offset_map(ports: impl Iterator<Item = u32>, offset: i64) -> String 
 pub fn sticky_task_index(client: u32, tasks: &[&str]) -> Option<usize> {
     let part = u64::from(client % PARTS);
     let scored = tasks.iter().enumerate();
-    let best = scored.max_by_key(|(_, task)| mix(seed(task) ^ part));
+    let best = scored.max_by_key(|(_, task)| mix(hash64(task.as_bytes()) ^ part));
     best.map(|(at, _)| at)
 }
 
@@ -96,7 +95,8 @@ fn write_map_entries<'a>(
 /// Assigns each bucket to the task that scores highest for it (rendezvous hashing), so that adding
 /// or removing a task moves only its own clients.
 fn assign_buckets<'a>(targets: &[&'a Target]) -> Vec<(String, &'a Target)> {
-    let seeds: Vec<u64> = targets.iter().map(|t| seed(&t.task_id)).collect();
+    let seed = |target: &&Target| hash64(target.task_id.as_bytes());
+    let seeds: Vec<u64> = targets.iter().map(seed).collect();
     let mut ranges: Vec<(u32, u32, &Target)> = Vec::new();
     for part in 0..PARTS {
         let scored = seeds.iter().zip(targets);
@@ -107,23 +107,14 @@ fn assign_buckets<'a>(targets: &[&'a Target]) -> Vec<(String, &'a Target)> {
             _ => ranges.push((part, part, target)),
         }
     }
-    let key = |first, last| {
+    let entries = ranges.into_iter().map(|(first, last, target)| {
         if first == last {
-            format!("{first}")
+            (first.to_string(), target)
         } else {
-            format!("{first}-{last}")
+            (format!("{first}-{last}"), target)
         }
-    };
-    let named = ranges.into_iter();
-    named
-        .map(|(first, last, target)| (key(first, last), target))
-        .collect()
-}
-
-fn seed(task_id: &str) -> u64 {
-    let digest = digest(&SHA256, task_id.as_bytes());
-    let bytes = digest.as_ref().iter().take(8);
-    bytes.fold(0, |seed, byte| seed << 8 | u64::from(*byte))
+    });
+    entries.collect()
 }
 
 /// Returns the hash of a number (the finalizer of SplitMix64).

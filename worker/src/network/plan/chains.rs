@@ -70,11 +70,8 @@ pub fn base_chains(here: &LocalHost) -> Ruleset {
         // Neighbour discovery stays on its own link.
         lifted.insert(0, format!("icmpv6 type {NEIGHBOURS} accept"));
     }
-    rules.add_chain(
-        Table::Bridge,
-        "lift",
-        Chain::with_hook("type filter hook prerouting priority -300;", lifted),
-    );
+    let chain = Chain::with_hook("type filter hook prerouting priority -300;", lifted);
+    rules.add_chain(Table::Bridge, "lift", chain);
     for family in here.families() {
         add_family_chains(&mut rules, here, family);
     }
@@ -86,18 +83,18 @@ const NEIGHBOURS: &str = "{ nd-neighbor-solicit, nd-neighbor-advert }";
 
 fn add_family_chains(rules: &mut Ruleset, here: &LocalHost, family: Family) {
     let (ip, tunnels) = (family.keyword(), tunnel_set());
-    let mut chain = |name: &str, hook, lines: Vec<String>| {
-        rules.add_chain(family.table(), name, Chain::with_hook(hook, lines));
+    let port = here.port;
+    let mut chain = |name: &str, (kind, hook, priority): (&str, &str, i32), lines: Vec<String>| {
+        let hook = format!("type {kind} hook {hook} priority {priority};");
+        rules.add_chain(family.table(), name, Chain::with_hook(&hook, lines));
     };
     let mut foreign = vec![format!(
         "iifname != \"lo\" iifname != \"skep*\" {ip} saddr @subnets drop"
     )];
     if family == Family::V4 {
         // The kernel itself drops IPv6 packets to the loopback address.
-        foreign.insert(
-            0,
-            format!("iifname \"{BRIDGE_PREFIX}*\" ip daddr 127.0.0.0/8 drop"),
-        );
+        let loopback = format!("iifname \"{BRIDGE_PREFIX}*\" ip daddr 127.0.0.0/8 drop");
+        foreign.insert(0, loopback);
     }
     // Marks replies, which routes them through the host at which their connection arrived. Runs
     // last, because firewalld drops IPv6 packets whose source is not routed the way they came.
@@ -115,32 +112,16 @@ fn add_family_chains(rules: &mut Ruleset, here: &LocalHost, family: Family) {
             "iifname {tunnels} meta mark & {MARKS_MASK:#x} == {MARKS:#x} meta mark set 0"
         ));
     }
-    chain(
-        "onward",
-        "type filter hook prerouting priority 300;",
-        onward,
+    chain("onward", ("filter", "prerouting", 300), onward);
+    chain("foreign", ("filter", "prerouting", -300), foreign);
+    let remember = format!(
+        "iifname {tunnels} {ip} daddr @ingress ct state new ct mark set ether saddr map @peers"
     );
-    chain(
-        "foreign",
-        "type filter hook prerouting priority -300;",
-        foreign,
-    );
-    chain(
-        "remember",
-        "type filter hook prerouting priority -150;",
-        vec![format!(
-            "iifname {tunnels} {ip} daddr @ingress ct state new \
-             ct mark set ether saddr map @peers"
-        )],
-    );
+    chain("remember", ("filter", "prerouting", -150), vec![remember]);
     // The tunnel's outer packets must not be routed by the firewall mark of the packets in them.
-    chain(
-        "forget",
-        "type filter hook postrouting priority -150;",
-        vec![format!(
-            "oifname {tunnels} meta mark & {MARKS_MASK:#x} == {MARKS:#x} meta mark set 0"
-        )],
-    );
+    let forget =
+        format!("oifname {tunnels} meta mark & {MARKS_MASK:#x} == {MARKS:#x} meta mark set 0");
+    chain("forget", ("filter", "postrouting", -150), vec![forget]);
     let published = [
         "fib daddr type != local accept".to_owned(),
         // Tasks ask the gateway of their network for names, even if a service publishes this port.
@@ -158,15 +139,9 @@ fn add_family_chains(rules: &mut Ruleset, here: &LocalHost, family: Family) {
         "iifname \"{BRIDGE_PREFIX}*\" {ip} saddr @askers {ip} daddr != @subnets \
          meta l4proto {{ 6, 17 }} th dport 53 redirect"
     );
-    chain(
-        "arriving",
-        "type nat hook prerouting priority -100;",
-        [
-            &[format!("{ip} daddr vmap @services"), asked][..],
-            &published,
-        ]
-        .concat(),
-    );
+    let mut arriving = vec![format!("{ip} daddr vmap @services"), asked];
+    arriving.extend_from_slice(&published);
+    chain("arriving", ("nat", "prerouting", -100), arriving);
     let [local, names, bound, _, all] = published;
     // Held packets that this host sends again are its only ones to virtual addresses.
     let again = format!("meta mark {SENT_AGAIN:#x} {ip} daddr vmap @services");
@@ -175,64 +150,44 @@ fn add_family_chains(rules: &mut Ruleset, here: &LocalHost, family: Family) {
         // Connections to ::1 are not redirected, because packets from ::1 cannot leave the host,
         // even with source NAT. The connection is refused, and the client falls back to 127.0.0.1.
         own.insert(0, "ip6 daddr ::1 accept".to_owned());
-        chain(
-            "redirecting",
-            "type filter hook output priority 0;",
-            // Drops redirects, because containers reach each other only through the host.
-            vec![format!(
-                "oifname \"{BRIDGE_PREFIX}*\" icmpv6 type nd-redirect drop"
-            )],
-        );
+        // Drops redirects, because containers reach each other only through the host.
+        let rule = format!("oifname \"{BRIDGE_PREFIX}*\" icmpv6 type nd-redirect drop");
+        chain("redirecting", ("filter", "output", 0), vec![rule]);
     }
-    chain("own", "type nat hook output priority -100;", own);
+    chain("own", ("nat", "output", -100), own);
     let speakers = match family {
         Family::V4 => "@hosts",
         Family::V6 => SUBNET_WITHIN,
     };
-    chain(
-        "host",
-        "type filter hook input priority 0;",
-        vec![
-            format!(
-                "udp dport {} @th,96,24 {TUNNEL_ID:#x} {ip} saddr != @hosts drop",
-                here.port
-            ),
-            format!("iifname \"{BRIDGE_PREFIX}*\" tcp dport {SWARM_PORTS} reject with tcp reset"),
-            "iifname @internal goto isolated".to_owned(),
-            format!("iifname \"{TUNNEL}\" {ip} saddr {speakers} udp dport {LINKS_PORT} accept"),
-            format!("iifname {tunnels} ct state new drop"),
-        ],
-    );
-    chain(
-        "passing",
-        "type filter hook forward priority 0;",
-        vec![
-            "ct state established,related accept".to_owned(),
-            format!(
-                "iifname \"{BRIDGE_PREFIX}*\" {ip} daddr @hosts tcp dport {SWARM_PORTS} \
+    let host = vec![
+        format!("udp dport {port} @th,96,24 {TUNNEL_ID:#x} {ip} saddr != @hosts drop"),
+        format!("iifname \"{BRIDGE_PREFIX}*\" tcp dport {SWARM_PORTS} reject with tcp reset"),
+        "iifname @internal goto isolated".to_owned(),
+        format!("iifname \"{TUNNEL}\" {ip} saddr {speakers} udp dport {LINKS_PORT} accept"),
+        format!("iifname {tunnels} ct state new drop"),
+    ];
+    chain("host", ("filter", "input", 0), host);
+    let passing = vec![
+        "ct state established,related accept".to_owned(),
+        format!(
+            "iifname \"{BRIDGE_PREFIX}*\" {ip} daddr @hosts tcp dport {SWARM_PORTS} \
                  reject with tcp reset"
-            ),
-            format!(
-                "iifname \"{BRIDGE_PREFIX}*\" {ip} daddr @hosts udp dport {} drop",
-                here.port
-            ),
-            // Drops forged tunnel packets here, because containers outside our networks send with
-            // their host's address, which other hosts accept.
-            format!(
-                "{ip} saddr != @hosts {ip} daddr @hosts udp dport {} @th,96,24 {TUNNEL_ID:#x} drop",
-                here.port
-            ),
-            "iifname vmap @leaving".to_owned(),
-            format!("oifname {tunnels} ct status dnat accept"),
-            format!("oifname {tunnels} drop"),
-            "oifname vmap @entering".to_owned(),
-        ],
-    );
-    chain(
-        "outward",
-        "type nat hook postrouting priority 100;",
-        snat_rules(here, family),
-    );
+        ),
+        format!("iifname \"{BRIDGE_PREFIX}*\" {ip} daddr @hosts udp dport {port} drop"),
+        // Drops forged tunnel packets here, because containers outside our networks send with
+        // their host's address, which other hosts accept.
+        format!(
+            "{ip} saddr != @hosts {ip} daddr @hosts udp dport {port} \
+             @th,96,24 {TUNNEL_ID:#x} drop"
+        ),
+        "iifname vmap @leaving".to_owned(),
+        format!("oifname {tunnels} ct status dnat accept"),
+        format!("oifname {tunnels} drop"),
+        "oifname vmap @entering".to_owned(),
+    ];
+    chain("passing", ("filter", "forward", 0), passing);
+    let outward = snat_rules(here, family);
+    chain("outward", ("nat", "postrouting", 100), outward);
     rules.add_chain(family.table(), "isolated", isolation_chain(family));
 }
 
@@ -274,10 +229,9 @@ fn snat_rules(here: &LocalHost, family: Family) -> Vec<String> {
         let tunnels = tunnel_set();
         rules.extend(masked.map(|who| format!("oifname {tunnels} {who} snat to {own}")));
     }
-    rules.extend(
-        lost.iter()
-            .map(|who| format!("oifname \"{BRIDGE_PREFIX}*\" {who} masquerade")),
-    );
+    for who in &lost {
+        rules.push(format!("oifname \"{BRIDGE_PREFIX}*\" {who} masquerade"));
+    }
     rules.push("oifname \"skep*\" accept".to_owned());
     let (first, last) = TASK_SOURCE_PORTS.into_inner();
     let leaving = format!("oifname != \"lo\" {ip} saddr @subnets");

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use ipnet::IpNet;
+use ipnet::{IpAdd, IpNet};
 use skep_proto::v1::HostNetwork;
 
 use crate::network::plan::nftables::Table;
@@ -67,6 +67,14 @@ impl Family {
         }
     }
 
+    /// Returns the length of an IP header in bytes.
+    pub const fn header_bytes(self) -> u32 {
+        match self {
+            Self::V4 => 20,
+            Self::V6 => 40,
+        }
+    }
+
     /// Returns the first of these addresses that is of this address family.
     pub fn first_addr(self, addrs: &[String]) -> Option<IpAddr> {
         let mut parsed = addrs.iter().filter_map(|addr| addr.parse().ok());
@@ -80,13 +88,9 @@ impl Family {
             if Self::from_addr(&net.addr()) != self {
                 return None;
             }
-            let first: IpAddr = match net.addr() {
-                IpAddr::V4(addr) => {
-                    std::net::Ipv4Addr::from(u32::from(addr).saturating_add(1)).into()
-                }
-                IpAddr::V6(addr) => {
-                    std::net::Ipv6Addr::from(u128::from(addr).saturating_add(1)).into()
-                }
+            let first = match net.addr() {
+                IpAddr::V4(addr) => IpAddr::V4(addr.saturating_add(1_u32)),
+                IpAddr::V6(addr) => IpAddr::V6(addr.saturating_add(1_u128)),
             };
             Some((net.to_string(), subnet.gateway.parse().unwrap_or(first)))
         })

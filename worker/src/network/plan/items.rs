@@ -62,20 +62,13 @@ pub fn network_state(network: &HostNetwork) -> KernelState {
         if network.ingress {
             rules.add_to_set(table, "ingress", subnet.clone());
         }
-        let own = network
-            .containers
-            .iter()
-            .filter(|part| part.contains(':') == (family == Family::V6));
-        for part in own {
+        let own = network.containers.iter();
+        for part in own.filter(|part| Family::from_subnet(part) == family) {
             rules.add_to_set(table, "askers", part.clone());
         }
-        for (map, chain) in [
-            ("leaving", chains::outbound_chain(kind, family, &subnet)),
-            (
-                "entering",
-                chains::inbound_chain(kind, family, &subnet, network.encrypted),
-            ),
-        ] {
+        let leaving = chains::outbound_chain(kind, family, &subnet);
+        let entering = chains::inbound_chain(kind, family, &subnet, network.encrypted);
+        for (map, chain) in [("leaving", leaving), ("entering", entering)] {
             let name = format!("{map}_{}", short_digest(&network.id));
             rules.add_to_map(table, map, bridge.clone(), format!("goto {name}"));
             rules.add_chain(table, name, chain);
@@ -92,16 +85,12 @@ pub fn network_state(network: &HostNetwork) -> KernelState {
 
 /// Returns the nftables set element, FDB entry and neighbour entries for reaching another host.
 pub fn host_state(addr: IpAddr) -> KernelState {
+    let (table, mac) = (Family::from_addr(&addr).table(), mac_of(addr));
     let mut wanted = KernelState::default();
-    wanted
-        .rules
-        .add_to_set(Family::from_addr(&addr).table(), "hosts", addr.to_string());
-    let mac = mac_of(addr);
-    wanted
-        .paths
-        .insert(EntryKey::FdbEntry(mac.clone()), addr.to_string());
-    let ends = neighbour_addrs(addr).map(|end| (EntryKey::Neighbour(end), mac.clone()));
-    wanted.paths.extend(ends);
+    wanted.rules.add_to_set(table, "hosts", addr.to_string());
+    let paths = &mut wanted.paths;
+    paths.insert(EntryKey::FdbEntry(mac.clone()), addr.to_string());
+    paths.extend(neighbour_addrs(addr).map(|end| (EntryKey::Neighbour(end), mac.clone())));
     wanted
 }
 
@@ -174,10 +163,9 @@ impl<'a> ServiceView<'a> {
         }
         let alike = group_by_ports(self.group, Family::V4, node_id);
         let ports = || {
-            let each = alike.iter().flat_map(|(published, tasks)| {
-                let published = published.iter();
-                published.map(move |port| (port, tasks))
-            });
+            let each = alike
+                .iter()
+                .flat_map(|(ports, tasks)| ports.iter().map(move |port| (port, tasks)));
             each.filter(|(port, _)| port.protocol() == PortProtocol::Tcp)
         };
         // Determined first, because other ports may be many, and need no list of tasks.

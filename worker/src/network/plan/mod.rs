@@ -16,6 +16,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use ring::digest::{SHA256, digest};
 use skep_proto::v1::{Endpoint, Peer};
 
 use crate::network::plan::chains::LocalHost;
@@ -96,11 +97,8 @@ impl Marks {
     /// Restores the firewall marks from the rules found in the kernel.
     pub fn from_ruleset(rules: &Ruleset) -> Self {
         let found = rules.elements_of(Table::Ip, "peers");
-        Self(
-            found
-                .filter_map(|(mac, mark)| Some((mac.to_owned(), mark.parse().ok()?)))
-                .collect(),
-        )
+        let marks = found.filter_map(|(mac, mark)| Some((mac.to_owned(), mark.parse().ok()?)));
+        Self(marks.collect())
     }
 
     /// Whether no host has a firewall mark yet.
@@ -156,12 +154,10 @@ impl Planner {
     pub fn local_host(&self, tables: &Tables) -> LocalHost {
         let port = u16::try_from(tables.data_path_port).unwrap_or(0);
         let mut networks = tables.networks.values();
+        let own = tables.peers.get(&self.node_id);
         LocalHost {
             seals_ingress: networks.any(|n| n.ingress && n.encrypted),
-            addr: tables
-                .peers
-                .get(&self.node_id)
-                .and_then(|peer| peer.addr.parse().ok()),
+            addr: own.and_then(|peer| peer.addr.parse().ok()),
             port: if port == 0 { PORT_DEFAULT } else { port },
             ipv6: self.ipv6,
         }
@@ -169,11 +165,8 @@ impl Planner {
 
     /// Returns the reasons why this host cannot apply parts of the network tables.
     pub fn faults(&self, tables: &Tables) -> Vec<String> {
-        let mut faults: Vec<String> = tables
-            .networks
-            .values()
-            .filter_map(|n| unsupported_reason(n))
-            .collect();
+        let networks = tables.networks.values();
+        let mut faults: Vec<String> = networks.filter_map(|n| unsupported_reason(n)).collect();
         let Some(peer) = tables.peers.get(&self.node_id) else {
             return faults;
         };
@@ -200,8 +193,7 @@ impl Planner {
 
     /// Returns the complete desired kernel state of the host.
     pub fn full_state(&mut self, tables: &Tables) -> KernelState {
-        let nothing = Tables::default();
-        self.changes(&nothing, tables).1
+        self.changes(&Tables::default(), tables).1
     }
 
     /// Returns the old and the new entries that differ between two tables. `before` must be the
@@ -216,38 +208,30 @@ impl Planner {
             }
             new.rules.extend(chains::base_chains(&here));
             for family in here.families() {
-                new.paths
-                    .insert(EntryKey::UnencryptedRule(family), String::new());
-                new.paths
-                    .insert(EntryKey::UnmarkedRule(family), String::new());
-                new.paths
-                    .insert(EntryKey::UnmarkedTarget(family), String::new());
+                new.paths.extend([
+                    (EntryKey::UnencryptedRule(family), String::new()),
+                    (EntryKey::UnmarkedRule(family), String::new()),
+                    (EntryKey::UnmarkedTarget(family), String::new()),
+                ]);
             }
         }
         let mut keys = BTreeSet::<&Key>::new();
         for (id, was, is) in differences(&before.networks, &after.networks) {
             // Entries of services and tasks depend on the network's subnet.
-            keys.extend(
-                before
-                    .services_on(id)
-                    .chain(after.services_on(id))
-                    .map(|(key, _)| key),
-            );
+            let services = before.services_on(id).chain(after.services_on(id));
+            keys.extend(services.map(|(key, _)| key));
             old.extend(was.map(|n| network_state(n)).unwrap_or_default());
             new.extend(is.map(|n| network_state(n)).unwrap_or_default());
         }
         let changed = differences(&before.backends, &after.backends);
         keys.extend(changed.into_iter().map(|(key, ..)| key));
         for key in keys {
-            let (was, is) = (
-                ServiceView::from_tables(before, key),
-                ServiceView::from_tables(after, key),
-            );
+            let was = ServiceView::from_tables(before, key);
+            let is = ServiceView::from_tables(after, key);
             for (all, served) in [(&mut old, &was), (&mut new, &is)] {
-                let service = served
-                    .as_ref()
-                    .map(|served| served.service_state(&self.node_id));
-                all.extend(service.unwrap_or_default());
+                if let Some(served) = served {
+                    all.extend(served.service_state(&self.node_id));
+                }
             }
             let (left, came) = self.task_changes(was.as_ref(), is.as_ref());
             old.extend(left);
@@ -256,11 +240,9 @@ impl Planner {
         for (_, was, is) in differences(&before.peers, &after.peers) {
             // A host that rejoined as another node has the same address under both ids.
             let stays = |was: &Peer| after.peers.values().any(|peer| peer.addr == was.addr);
-            let was = was.filter(|peer| !stays(peer));
-            old.extend(
-                was.map(|p| self.peer_state(p, &was_here))
-                    .unwrap_or_default(),
-            );
+            if let Some(peer) = was.filter(|peer| !stays(peer)) {
+                old.extend(self.peer_state(peer, &was_here));
+            }
             new.extend(is.map(|p| self.peer_state(p, &here)).unwrap_or_default());
         }
         if before.revision == 0 {
@@ -310,10 +292,7 @@ impl Planner {
                 }
             }
         };
-        if was
-            .zip(is)
-            .is_some_and(|(was, is)| was.has_same_task_rules(is))
-        {
+        if matches!((was, is), (Some(was), Some(is)) if was.has_same_task_rules(is)) {
             for (_, left, came) in differences(before, after) {
                 put(left, came);
             }
@@ -343,16 +322,21 @@ impl Planner {
         for family in here.families() {
             let rules = &mut wanted.rules;
             rules.add_to_map(family.table(), "peers", mac.clone(), mark.to_string());
+            let hop = next_hop(&gateway_for(addr, family), here.seals_ingress);
             wanted.paths.extend([
-                (
-                    EntryKey::MarkRoute(family, mark),
-                    next_hop(&gateway_for(addr, family), here.seals_ingress),
-                ),
+                (EntryKey::MarkRoute(family, mark), hop),
                 (EntryKey::MarkRule(family, mark), String::new()),
             ]);
         }
         wanted
     }
+}
+
+/// Returns the first 64 bits of the SHA-256 of `bytes`.
+pub fn hash64(bytes: &[u8]) -> u64 {
+    let digest = digest(&SHA256, bytes);
+    let first = digest.as_ref().first_chunk();
+    first.map_or(0, |first| u64::from_be_bytes(*first))
 }
 
 /// Returns the keys whose values differ between two maps, with both values.

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use ring::digest::{SHA256, digest};
 use serde_json::Value;
+
+use crate::network::plan::hash64;
 
 /// An nftables table of ours. All are called `skep`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,7 +91,7 @@ const LAYOUT: &str = "layout-3";
 #[derive(Debug, Clone, Default)]
 pub struct Chain {
     /// Kernel hook of a base chain; empty: reached from other chains only.
-    hook: &'static str,
+    hook: String,
     rules: Vec<String>,
     /// Fingerprint in the comment of each rule; equal for chains with equal rules.
     print: String,
@@ -103,7 +104,8 @@ impl Chain {
     }
 
     /// Creates a base chain on `hook`, such as `type filter hook input priority 0;`.
-    pub fn with_hook(hook: &'static str, rules: Vec<String>) -> Self {
+    pub fn with_hook(hook: &str, rules: Vec<String>) -> Self {
+        let hook = hook.to_owned();
         let print = match rules.len() {
             0 => String::new(),
             count => format!("{count}-{}", short_digest(&rules.join("\n"))),
@@ -120,11 +122,7 @@ impl PartialEq for Chain {
 
 /// Returns the first 16 hex digits of the text's SHA-256, in practice unique.
 pub fn short_digest(text: &str) -> String {
-    let mut short = String::new();
-    for byte in digest(&SHA256, text.as_bytes()).as_ref().iter().take(8) {
-        let _ = write!(short, "{byte:02x}");
-    }
-    short
+    format!("{:016x}", hash64(text.as_bytes()))
 }
 
 /// Contents of our nftables tables, or a part of them.
@@ -199,8 +197,8 @@ impl Ruleset {
     pub fn count_differences(&self, other: &Self) -> usize {
         let places: BTreeSet<_> = self.sets.keys().chain(other.sets.keys()).collect();
         let sets = places.into_iter().map(|place| {
-            let of = |all: &'_ Self| all.sets.get(place).cloned().unwrap_or_default();
-            count_differing(&of(self), &of(other))
+            let keys = |all: &Self| all.sets.get(place).cloned().unwrap_or_default();
+            count_differing(&keys(self), &keys(other))
         });
         sets.sum::<usize>() + count_differing(&self.chains, &other.chains)
     }
@@ -211,7 +209,7 @@ impl Ruleset {
         let mut script = Script::default();
         for (place, chain) in &want.chains {
             match self.chains.get(place) {
-                None => script.chain("add", place, chain.hook),
+                None => script.chain("add", place, &chain.hook),
                 Some(has) if has != chain => script.chain("flush", place, ""),
                 Some(_) => {}
             }
@@ -266,8 +264,7 @@ impl Ruleset {
         let mut found = Self::default();
         let mut is_current = false;
         let objects = listed.get("nftables")?.as_array()?;
-        for object in objects.iter().filter_map(Value::as_object).flatten() {
-            let (kind, object) = object;
+        for (kind, object) in objects.iter().filter_map(Value::as_object).flatten() {
             let name = object.get("name").and_then(Value::as_str);
             match (kind.as_str(), name) {
                 ("chain", Some(LAYOUT)) => is_current = true,
@@ -399,11 +396,10 @@ fn value_text(value: &Value) -> Option<String> {
     }
     let (kind, inner) = value.as_object()?.iter().next()?;
     match kind.as_str() {
-        "prefix" => Some(format!(
-            "{}/{}",
-            value_text(inner.get("addr")?)?,
-            inner.get("len")?
-        )),
+        "prefix" => {
+            let addr = value_text(inner.get("addr")?)?;
+            Some(format!("{addr}/{}", inner.get("len")?))
+        }
         "concat" => {
             let parts: Option<Vec<String>> = inner.as_array()?.iter().map(value_text).collect();
             Some(parts?.join(" . "))

@@ -90,25 +90,18 @@ impl EntryKey {
 /// Routes, rules, neighbour and FDB entries; values: an address, MAC, next hop, bridge, or nothing.
 pub type Entries = BTreeMap<EntryKey, String>;
 
-/// Program that runs a batch command.
-#[derive(Debug, Clone, Copy)]
-enum Tool {
-    Ip(Family),
-    Bridge,
-}
-
 /// Returns the commands that add or replace the entries of `want` that `has` lacks.
 pub fn add_commands(has: &Entries, want: &Entries) -> CommandBatches {
     let new = want
         .iter()
         .filter(|(place, value)| has.get(*place) != Some(value));
-    CommandBatches::from_commands(new.map(|(place, value)| set_command(place, value)))
+    CommandBatches::new(new, set_command)
 }
 
 /// Returns the commands that remove the entries of `has` that `want` lacks.
 pub fn remove_commands(has: &Entries, want: &Entries) -> CommandBatches {
     let gone = has.iter().filter(|(place, _)| !want.contains_key(*place));
-    CommandBatches::from_commands(gone.map(remove_command))
+    CommandBatches::new(gone, remove_command)
 }
 
 /// Batch commands by program, one per line.
@@ -123,15 +116,18 @@ pub struct CommandBatches {
 }
 
 impl CommandBatches {
-    fn from_commands(all: impl Iterator<Item = (Tool, String)>) -> Self {
+    fn new<'a>(
+        entries: impl Iterator<Item = (&'a EntryKey, &'a String)>,
+        command: fn(&EntryKey, &str) -> String,
+    ) -> Self {
         let mut lines = Self::default();
-        for (tool, line) in all {
-            let text = match tool {
-                Tool::Ip(Family::V4) => &mut lines.ip,
-                Tool::Ip(Family::V6) => &mut lines.ip6,
-                Tool::Bridge => &mut lines.bridge,
+        for (place, value) in entries {
+            let text = match (place, place.family()) {
+                (EntryKey::FdbEntry(_), _) => &mut lines.bridge,
+                (_, Family::V4) => &mut lines.ip,
+                (_, Family::V6) => &mut lines.ip6,
             };
-            text.push_str(&line);
+            text.push_str(&command(place, value));
             text.push('\n');
         }
         lines
@@ -150,11 +146,10 @@ const BARRED: u32 = MARKS;
 /// Metric of the [`EntryKey::Unreachable`] routes; any other route to the subnet has precedence.
 const KEPT_METRIC: u32 = 4_000_000;
 
-fn set_command(place: &EntryKey, value: &str) -> (Tool, String) {
-    let line = match place {
+fn set_command(place: &EntryKey, value: &str) -> String {
+    match place {
         EntryKey::FdbEntry(mac) => {
-            let line = format!("fdb replace {mac} dev {TUNNEL} dst {value} self permanent");
-            return (Tool::Bridge, line);
+            format!("fdb replace {mac} dev {TUNNEL} dst {value} self permanent")
         }
         EntryKey::Neighbour(addr) => {
             format!("neigh replace {addr} lladdr {value} dev {TUNNEL} nud permanent")
@@ -171,14 +166,13 @@ fn set_command(place: &EntryKey, value: &str) -> (Tool, String) {
             format!("route replace {}", reject_route(place))
         }
         _ => format!("rule add {}", rule_spec(place)),
-    };
-    (Tool::Ip(place.family()), line)
+    }
 }
 
-fn remove_command((place, value): (&EntryKey, &String)) -> (Tool, String) {
-    let line = match place {
+fn remove_command(place: &EntryKey, value: &str) -> String {
+    match place {
         EntryKey::FdbEntry(mac) => {
-            return (Tool::Bridge, format!("fdb del {mac} dev {TUNNEL} self"));
+            format!("fdb del {mac} dev {TUNNEL} self")
         }
         EntryKey::Neighbour(addr) => format!("neigh del {addr} dev {TUNNEL}"),
         EntryKey::MarkRoute(_, mark) => {
@@ -193,8 +187,7 @@ fn remove_command((place, value): (&EntryKey, &String)) -> (Tool, String) {
             format!("route del {}", reject_route(place))
         }
         _ => format!("rule del {}", rule_spec(place)),
-    };
-    (Tool::Ip(place.family()), line)
+    }
 }
 
 fn reject_route(place: &EntryKey) -> String {
@@ -238,10 +231,8 @@ pub fn parse_entries(rows: &[Value], family: Family) -> Entries {
         let addr = str_field(row, "dst").and_then(|addr| addr.parse::<IpAddr>().ok());
         let table = str_field(row, "table").map(str::parse::<u32>);
         if let Some(mac) = str_field(row, "mac") {
-            return Some((
-                EntryKey::FdbEntry(mac.to_owned()),
-                str_field(row, "dst")?.to_owned(),
-            ));
+            let host = str_field(row, "dst")?;
+            return Some((EntryKey::FdbEntry(mac.to_owned()), host.to_owned()));
         }
         if let Some(mac) = str_field(row, "lladdr") {
             return Some((EntryKey::Neighbour(addr?), mac.to_owned()));
@@ -265,9 +256,8 @@ pub fn parse_entries(rows: &[Value], family: Family) -> Entries {
         let via = str_field(row, "gateway").map(str::to_owned);
         if let Some(via) = via.or_else(|| Some(format!("inet6 {}", other?))) {
             // The query for IPv4 lists the routes of both address families.
-            let family = via
-                .parse::<IpAddr>()
-                .map_or(family, |via| Family::from_addr(&via));
+            let hop = via.parse::<IpAddr>();
+            let family = hop.map_or(family, |hop| Family::from_addr(&hop));
             let via = format!("{via} dev {}", str_field(row, "dev").unwrap_or_default());
             // `ip` shows the main routing table by its name, or not at all.
             return match (table, addr) {
@@ -291,7 +281,8 @@ pub fn parse_entries(rows: &[Value], family: Family) -> Entries {
     found.collect()
 }
 
-fn str_field<'a>(entry: &'a Value, key: &str) -> Option<&'a str> {
+/// Returns a string field of a JSON object.
+pub fn str_field<'a>(entry: &'a Value, key: &str) -> Option<&'a str> {
     entry.get(key)?.as_str()
 }
 

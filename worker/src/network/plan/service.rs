@@ -84,12 +84,7 @@ pub fn balance_virtual_addr(
     rules.add_to_set(table, "virtual", addr.to_string());
     let ready = ready_tasks(group, family, node_id);
     let mut targets: Vec<Target> = ready.iter().map(|task| to_target(task, None)).collect();
-    let held = || {
-        Some(format!(
-            "meta l4proto {{ 6, 17 }} {}",
-            hold_statement(group)?
-        ))
-    };
+    let held = || hold_statement(group).map(|held| format!("meta l4proto {{ 6, 17 }} {held}"));
     let Some(others) = dnat_statement(None, &targets, sticky).or_else(held) else {
         return;
     };
@@ -99,9 +94,8 @@ pub fn balance_virtual_addr(
     let mut translated = BTreeMap::<(u32, u16), Vec<String>>::new();
     for port in &group.service.ports {
         if let Ok(target_port) = u16::try_from(port.target_port) {
-            let ports = translated
-                .entry((protocol_number(port), target_port))
-                .or_default();
+            let key = (protocol_number(port), target_port);
+            let ports = translated.entry(key).or_default();
             ports.push(port.published_port.to_string());
         }
     }
@@ -189,10 +183,8 @@ pub fn balance_published_ports(rules: &mut Ruleset, group: &Group, family: Famil
             let targets: Vec<Target> = to
                 .flat_map(|(tasks, port)| tasks.iter().map(move |task| to_target(task, port)))
                 .collect();
-            match (
-                dnat_statement(Some(protocol), &targets, group.service.sticky),
-                &held,
-            ) {
+            let dnat = dnat_statement(Some(protocol), &targets, group.service.sticky);
+            match (dnat, &held) {
                 (Some(translation), _) => {
                     translation + &port_offset_map(ports.iter().map(|(port, _)| *port), way.offset)
                 }
@@ -234,13 +226,7 @@ fn ports_by_destination<'a>(
     alike: &[PortGroup<'a>],
     is_held: bool,
 ) -> BTreeMap<(u32, PortDestination), Vec<BoundPort<'a>>> {
-    let at = |port: &'a PortConfig| {
-        (
-            protocol_number(port),
-            port.published_port,
-            port.bind.as_str(),
-        )
-    };
+    let at = |p: &'a PortConfig| (protocol_number(p), p.published_port, p.bind.as_str());
     let mut published = BTreeMap::<(u32, u32, &str), PortDestination>::new();
     for (index, (ports, _)) in alike.iter().enumerate() {
         for port in *ports {
@@ -280,10 +266,8 @@ fn route_ports(
     (protocol, ports): (u32, &[BoundPort<'_>]),
     chain: Chain,
 ) {
-    let places = ports
-        .iter()
-        .filter_map(|port| port_map_entry(family, protocol, *port));
-    let places: Vec<_> = places.collect();
+    let entry = |port: &BoundPort<'_>| port_map_entry(family, protocol, *port);
+    let places: Vec<_> = ports.iter().filter_map(entry).collect();
     let Some((_, _, shared)) = places.first() else {
         return;
     };
@@ -307,10 +291,8 @@ fn port_map_entry(
     protocol: u32,
     (port, bind): BoundPort<'_>,
 ) -> Option<(&'static str, String, String)> {
-    let (key, name) = (
-        format!("{protocol} . {port}"),
-        format!("port_{protocol}_{port}"),
-    );
+    let key = format!("{protocol} . {port}");
+    let name = format!("port_{protocol}_{port}");
     if bind.is_empty() {
         return Some(("published", key, name));
     }

@@ -3,9 +3,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ring::digest::{SHA256, digest};
-
 use crate::network::plan::family::Family;
+use crate::network::plan::hash64;
 
 /// Prefix of hosts' IPv6 addresses within the tunnel: a unique local one (RFC 4193), which no
 /// packet leaves a host with.
@@ -21,8 +20,7 @@ pub fn mac_of(host: IpAddr) -> String {
             format!("02:5e:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
         }
         IpAddr::V6(addr) => {
-            let number = short_hash(addr);
-            let [.., a, b, c, d, e] = number.to_be_bytes();
+            let [.., a, b, c, d, e] = short_hash(addr).to_be_bytes();
             format!("06:{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}")
         }
     }
@@ -71,9 +69,7 @@ pub fn gateway_for(host: IpAddr, family: Family) -> String {
 
 /// Returns a 40-bit hash of an address, in practice unique within a swarm.
 fn short_hash(addr: Ipv6Addr) -> u64 {
-    let digest = digest(&SHA256, &addr.octets());
-    let bytes = digest.as_ref().iter().take(5);
-    bytes.fold(0, |short, byte| (short << 8) | u64::from(*byte))
+    hash64(&addr.octets()) >> 24
 }
 
 #[cfg(test)]

@@ -9,15 +9,14 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use imbl::OrdMap;
-use ring::digest::{SHA256, digest};
 use skep_proto::v1::{Encryption, Peer};
 
 use super::keys::Key;
 use crate::network::plan::chains::LocalHost;
-use crate::network::plan::family::Family;
+use crate::network::plan::hash64;
 
-/// Overhead of a packet in WireGuard, with its UDP and IP headers, by the family between hosts.
-pub const DEVICE_BYTES: [(Family, u32); 2] = [(Family::V4, 60), (Family::V6, 80)];
+/// Overhead of a packet in WireGuard, with its UDP header and without the IP header.
+pub const DEVICE_BYTES: u32 = 40;
 /// Overhead of a packet in the VXLAN tunnel on the device, with its UDP and IPv6 headers.
 pub const TUNNEL_BYTES: u32 = 70;
 
@@ -96,22 +95,13 @@ impl Config {
 
 /// Returns a host's WireGuard public keys, the one in use first.
 fn keys_of(encryption: &Encryption) -> impl Iterator<Item = Key> {
-    let keys = [&encryption.key, &encryption.next_key];
-    keys.into_iter()
-        .filter_map(|key| Key::try_from(key.as_slice()).ok())
-        .collect::<Vec<_>>()
-        .into_iter()
+    let keys = [&encryption.key, &encryption.next_key].into_iter();
+    keys.filter_map(|key| Key::try_from(key.as_slice()).ok())
 }
 
 /// Returns the link-local address of a key, which every host can derive and no other key has.
 pub fn address_of(key: &Key) -> Ipv6Addr {
-    let mut octets = [0; 16];
-    octets[..2].copy_from_slice(&[0xfe, 0x80]);
-    let digest = digest(&SHA256, key);
-    for (octet, byte) in octets[8..].iter_mut().zip(digest.as_ref()) {
-        *octet = *byte;
-    }
-    octets.into()
+    Ipv6Addr::from((0xfe80_u128 << 112) | u128::from(hash64(key)))
 }
 
 #[cfg(test)]

@@ -15,7 +15,8 @@ use super::keys::{Key, Keys};
 use crate::network::kernel::firewall;
 use crate::network::kernel::ipv6::MTU_MIN;
 use crate::network::kernel::{
-    MTU_DEFAULT, apply_sysctls, is_up, parse_json_rows, run, run_for_output, str_field,
+    MTU_DEFAULT, addr_infos, apply_sysctls, is_up, link_mtu, parse_json_rows, run, run_for_output,
+    run_ip_batch, run_script, str_field,
 };
 use crate::network::plan::chains::{LocalHost, TUNNEL_ID};
 use crate::network::plan::family::Family;
@@ -72,10 +73,7 @@ impl DeviceState {
             match str_field(&row, "ifname") {
                 Some(WIREGUARD) => found.device = Some(row),
                 Some(SEALED) => found.tunnel = Some(row),
-                Some(_) => {
-                    let mtu = row.get("mtu").and_then(Value::as_u64);
-                    found.room = mtu.and_then(|mtu| mtu.try_into().ok());
-                }
+                Some(_) => found.room = link_mtu(&row),
                 None if row.get("mac").is_some() => {
                     found.frames.insert(word("mac"), word("dst"));
                 }
@@ -91,11 +89,9 @@ impl DeviceState {
 
     /// Returns the link-local addresses of the WireGuard device.
     fn addresses(&self) -> Vec<Ipv6Addr> {
-        let infos = self.device.as_ref().and_then(|d| d.get("addr_info"));
-        let infos = infos.and_then(Value::as_array).into_iter().flatten();
-        infos
-            .filter_map(|info| str_field(info, "local")?.parse().ok())
-            .collect()
+        let infos = self.device.iter().flat_map(addr_infos);
+        let addrs = infos.filter_map(|info| str_field(info, "local")?.parse().ok());
+        addrs.collect()
     }
 
     /// Returns the `ip` commands that bring the encrypted tunnel to its desired state.
@@ -121,9 +117,8 @@ impl DeviceState {
         if str_field(&data, "local6") != Some(&own.to_string()) {
             lines = format!("link set dev {SEALED} type vxlan {ends}\n");
         }
-        let is_set = number(link, "mtu") == Some(mtu.into())
-            && str_field(link, "address") == Some(&mac)
-            && is_up(link);
+        let is_set =
+            link_mtu(link) == Some(mtu) && str_field(link, "address") == Some(&mac) && is_up(link);
         if !is_set {
             lines.push_str(&set);
         }
@@ -169,15 +164,11 @@ pub async fn configure(
         return Err(format!("wg cannot query {WIREGUARD}"));
     };
     let room = found.room.unwrap_or(MTU_DEFAULT);
-    let around = DEVICE_BYTES
-        .into_iter()
-        .find(|(of, _)| *of == Family::from_addr(&addr));
-    let mtu = room.saturating_sub(around.map_or(0, |(_, bytes)| bytes));
+    let mtu = room.saturating_sub(DEVICE_BYTES + Family::from_addr(&addr).header_bytes());
 
     let mut lines = String::new();
     let device = found.device.as_ref();
-    let has_mtu = device.and_then(|d| d.get("mtu")?.as_u64()) == Some(mtu.into());
-    if !has_mtu || !device.is_some_and(is_up) {
+    if device.and_then(link_mtu) != Some(mtu) || !device.is_some_and(is_up) {
         lines = format!("link set dev {WIREGUARD} mtu {mtu} up\n");
     }
     let addresses = found.addresses();
@@ -198,9 +189,7 @@ pub async fn configure(
         let allowed = wireguard.peers.get(&STANDARD.encode(key));
         known != Some(end) || allowed != Some(&format!("{}/128", end.addr))
     }));
-    if !lines.is_empty() {
-        run("wg", &["addconf", WIREGUARD, "/dev/stdin"], &lines).await?;
-    }
+    run_script("wg", &["addconf", WIREGUARD, "/dev/stdin"], &lines).await?;
 
     let tunnel_mtu = mtu.saturating_sub(TUNNEL_BYTES).max(MTU_MIN);
     let lines = found.tunnel_commands(addr, here.port, *own, tunnel_mtu);
@@ -213,11 +202,8 @@ pub async fn configure(
     sync_neighbours(want, &found).await?;
 
     let is_gone = |key: &&String| {
-        let key = STANDARD
-            .decode(key)
-            .ok()
-            .and_then(|k| Key::try_from(k).ok());
-        !key.is_some_and(|key| want.peers.contains_key(&key))
+        let key = Key::try_from(STANDARD.decode(key).unwrap_or_default());
+        !key.is_ok_and(|key| want.peers.contains_key(&key))
     };
     let gone: Vec<&String> = wireguard.peers.keys().filter(is_gone).collect();
     // The chunks are small, so that the keys fit into one command line.
@@ -227,9 +213,8 @@ pub async fn configure(
         run("wg", &args, "").await?;
     }
     let old = addresses.iter().filter(|addr| !want.own.contains(addr));
-    let lines: Vec<String> = old
-        .map(|addr| format!("addr del {addr}/64 dev {WIREGUARD}\n"))
-        .collect();
+    let lines = old.map(|addr| format!("addr del {addr}/64 dev {WIREGUARD}\n"));
+    let lines: Vec<String> = lines.collect();
     run_ip_batch(&lines.concat()).await?;
     Ok(is_new)
 }
@@ -261,9 +246,7 @@ async fn sync_neighbours(want: &Config, found: &DeviceState) -> Result<(), Strin
     for end in found.neighbours.keys().filter(|end| !met.contains(*end)) {
         neighbours.push_str(&format!("neigh del {end} dev {SEALED}\n"));
     }
-    if !frames.is_empty() {
-        run("bridge", &["-force", "-batch", "-"], &frames).await?;
-    }
+    run_script("bridge", &["-force", "-batch", "-"], &frames).await?;
     run_ip_batch(&neighbours).await
 }
 
@@ -278,11 +261,9 @@ async fn recreate_device(is_there: bool) -> Result<(), String> {
         run_wireguard_go(WIREGUARD).await?;
     }
     for (name, value) in [("disable_ipv6", "0"), ("addr_gen_mode", "1")] {
-        let path = Path::new("/proc/sys/net/ipv6/conf")
-            .join(WIREGUARD)
-            .join(name);
+        let path = format!("/proc/sys/net/ipv6/conf/{WIREGUARD}/{name}");
         std::fs::write(&path, value)
-            .map_err(|error| format!("cannot set {} to {value}: {error}", path.display()))?;
+            .map_err(|error| format!("cannot set {path} to {value}: {error}"))?;
     }
     Ok(())
 }
@@ -306,9 +287,8 @@ pub async fn check_support() -> Result<(), String> {
     run("wg", &["--version"], "").await?;
     let add = ["link", "add", PROBE, "type", "wireguard"];
     if run("ip", &add, "").await.is_ok() {
-        return run("ip", &["link", "del", "dev", PROBE], "")
-            .await
-            .map(drop);
+        run("ip", &["link", "del", "dev", PROBE], "").await?;
+        return Ok(());
     }
     run_wireguard_go("--version").await?;
     if Path::new("/dev/net/tun").exists() {
@@ -316,13 +296,6 @@ pub async fn check_support() -> Result<(), String> {
     } else {
         Err("/dev/net/tun not found on this host: load the tun module".to_owned())
     }
-}
-
-async fn run_ip_batch(lines: &str) -> Result<(), String> {
-    if lines.is_empty() {
-        return Ok(());
-    }
-    run("ip", &["-batch", "-"], lines).await.map(drop)
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub struct Keys {
     /// Key pair in use, then its successor, if there is one.
     pairs: Vec<WgKeyPair>,
     /// Time at which managers were first seen to announce the successor.
-    told_at: Option<Instant>,
+    announced_at: Option<Instant>,
 }
 
 impl std::fmt::Debug for Keys {
@@ -53,28 +53,22 @@ impl Keys {
     /// replaced.
     pub fn open(folder: &Path, credentials: Credentials) -> Self {
         let path = folder.join(FILE);
-        let pairs = match std::fs::read_to_string(&path) {
-            Ok(text) => text.lines().map_while(WgKeyPair::parse).collect(),
-            Err(_) => Vec::new(),
-        };
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let pairs = text.lines().map_while(WgKeyPair::parse).collect();
         Self {
             path,
             credentials,
             pairs,
-            told_at: None,
+            announced_at: None,
         }
     }
 
     /// Returns the WireGuard public keys, for other hosts.
     pub fn public_keys(&self) -> Encryption {
-        let public = |n| {
-            self.pairs
-                .get(n)
-                .map(|pair: &WgKeyPair| pair.public.to_vec())
-        };
+        let mut public = self.pairs.iter().map(|pair| pair.public.to_vec());
         Encryption {
-            key: public(0).unwrap_or_default(),
-            next_key: public(1).unwrap_or_default(),
+            key: public.next().unwrap_or_default(),
+            next_key: public.next().unwrap_or_default(),
             error: String::new(),
         }
     }
@@ -83,15 +77,17 @@ impl Keys {
     pub fn interface(&self) -> Option<(Key, String)> {
         let pair = self.pairs.first()?;
         let private = STANDARD.encode(pair.private);
-        Some((
-            pair.public,
-            format!("[Interface]\nPrivateKey = {private}\n"),
-        ))
+        let section = format!("[Interface]\nPrivateKey = {private}\n");
+        Some((pair.public, section))
     }
 
-    /// Generates a new key pair, or switches to it, when that is due. `told`: what managers
+    /// Generates a new key pair, or switches to it, when that is due. `announced`: what managers
     /// announce about this host.
-    pub async fn renew(&mut self, told: Option<&Encryption>, now: Instant) -> Result<(), String> {
+    pub async fn renew(
+        &mut self,
+        announced: Option<&Encryption>,
+        now: Instant,
+    ) -> Result<(), String> {
         let certificate = short_digest(&String::from_utf8_lossy(&self.credentials.cert_pem()));
         match self.pairs.as_slice() {
             [] => self.save_pairs(vec![WgKeyPair::generate(certificate).await?]),
@@ -99,8 +95,8 @@ impl Keys {
                 let next = WgKeyPair::generate(certificate).await?;
                 self.save_pairs(vec![used.clone(), next])
             }
-            [_, next, ..] if told.is_some_and(|told| told.next_key == next.public) => {
-                let since = *self.told_at.get_or_insert(now);
+            [_, next, ..] if announced.is_some_and(|keys| keys.next_key == next.public) => {
+                let since = *self.announced_at.get_or_insert(now);
                 if now.duration_since(since) < OVERLAP {
                     return Ok(());
                 }
@@ -108,7 +104,7 @@ impl Keys {
                 self.save_pairs(vec![next.clone()])
             }
             _ => {
-                self.told_at = None;
+                self.announced_at = None;
                 Ok(())
             }
         }
@@ -118,7 +114,7 @@ impl Keys {
         let text: String = pairs.iter().map(WgKeyPair::to_line).collect();
         replace(&self.path, text.as_bytes(), KEY_MODE).map_err(|error| error.to_string())?;
         self.pairs = pairs;
-        self.told_at = None;
+        self.announced_at = None;
         Ok(())
     }
 }

@@ -21,14 +21,14 @@ use tokio::sync::watch;
 pub use keys::{Keys, delete_keys};
 
 use self::config::Config;
-use crate::network::kernel::remove_wireguard;
+use crate::network::kernel::{VXLAN_BYTES, remove_wireguard};
 use crate::network::plan::chains::LocalHost;
 use crate::network::tables::Tables;
+use crate::publish::publish;
 
 /// Difference between the MTUs of unencrypted and encrypted networks, in bytes. Where hosts reach
 /// each other by IPv6, both MTUs are smaller by the same amount.
-pub const BYTES: u32 =
-    config::DEVICE_BYTES[0].1 + config::TUNNEL_BYTES - crate::network::kernel::TUNNEL_BYTES[0].1;
+pub const BYTES: u32 = config::DEVICE_BYTES + config::TUNNEL_BYTES - VXLAN_BYTES;
 
 /// Returns the reason why this host cannot join an encrypted network; `None` if it can.
 pub fn unsupported_reason(network: &HostNetwork, encryption: &Encryption) -> Option<String> {
@@ -40,11 +40,12 @@ pub fn unsupported_reason(network: &HostNetwork, encryption: &Encryption) -> Opt
 }
 
 /// Manages the keys, WireGuard device and tunnel of one host.
+#[derive(Default)]
 pub struct Wireguard {
     node_id: String,
     keys: Option<Keys>,
     /// Public keys that this host announces, or the reason why it cannot encrypt.
-    said: watch::Sender<Option<Encryption>>,
+    status: watch::Sender<Option<Encryption>>,
     applied: Option<AppliedConfig>,
     /// Connection to the userspace WireGuard process, where the kernel has no WireGuard; it closes
     /// when the process ends.
@@ -62,14 +63,16 @@ struct AppliedConfig {
 
 impl Wireguard {
     /// Creates the state of the host `node_id`. Without keys it sets up no tunnel.
-    pub fn new(node_id: &str, keys: Option<Keys>, said: watch::Sender<Option<Encryption>>) -> Self {
+    pub fn new(
+        node_id: &str,
+        keys: Option<Keys>,
+        status: watch::Sender<Option<Encryption>>,
+    ) -> Self {
         Self {
             node_id: node_id.to_owned(),
             keys,
-            said,
-            applied: None,
-            life: None,
-            is_able: false,
+            status,
+            ..Self::default()
         }
     }
 
@@ -100,7 +103,7 @@ impl Wireguard {
             }
             None => !is_wanted,
         };
-        if is_known && !look && self.said.borrow().is_some() {
+        if is_known && !look && self.status.borrow().is_some() {
             return false;
         }
         let was_up = self.is_up();
@@ -114,30 +117,22 @@ impl Wireguard {
             self.applied = None;
             self.life = None;
         }
-        let told = self.keys.as_ref().map(|keys| Encryption {
-            error: done.err().unwrap_or_default(),
+        let why = done.err().unwrap_or_default();
+        let encryption = self.keys.as_ref().map(|keys| Encryption {
+            error: why.clone(),
             ..keys.public_keys()
         });
-        self.said.send_if_modified(|said| {
-            let is_new = *said != told;
-            if let Some(told) = told
-                .as_ref()
-                .filter(|told| is_new && !told.error.is_empty())
-            {
-                let why = &told.error;
-                tracing::info!(%why, "encrypted networks are not available on this host");
-            }
-            *said = told;
-            is_new
-        });
+        if publish(&self.status, encryption) && !why.is_empty() {
+            tracing::info!(%why, "encrypted networks are not available on this host");
+        }
         was_up != self.is_up() || is_new
     }
 
     async fn renew_keys(&mut self, tables: &Tables) -> Result<(), String> {
-        let told = tables.peers.get(&self.node_id);
-        let told = told.and_then(|peer| peer.encryption.as_ref());
+        let own = tables.peers.get(&self.node_id);
+        let announced = own.and_then(|peer| peer.encryption.as_ref());
         match &mut self.keys {
-            Some(keys) => keys.renew(told, Instant::now()).await,
+            Some(keys) => keys.renew(announced, Instant::now()).await,
             None => Err("this host has no WireGuard keys".to_owned()),
         }
     }
