@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use skep_proto::id::TaskId;
 use skep_proto::transport::Credentials;
 use skep_proto::v1::LogSubscription;
 use tokio_util::task::AbortOnDropHandle;
@@ -22,7 +23,7 @@ const SUBSCRIPTIONS_MAX: usize = 64;
 /// Tasks of one log subscription, and the Tokio tasks that send their logs.
 #[derive(Debug, Default)]
 struct ActiveSubscription {
-    tasks: BTreeSet<String>,
+    tasks: BTreeSet<TaskId>,
     publishers: Vec<AbortOnDropHandle<()>>,
 }
 
@@ -84,7 +85,7 @@ impl Publishers {
         let is_new = served.publishers.is_empty();
         subscription
             .task_ids
-            .retain(|task_id| served.tasks.insert(task_id.clone()));
+            .retain(|task_id| served.tasks.insert(task_id.into()));
         if is_new || !subscription.task_ids.is_empty() {
             served.publishers.retain(|p| !p.is_finished());
             served.publishers.push((self.start)(addr, subscription));

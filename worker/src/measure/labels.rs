@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use skep_proto::id::TaskId;
 use skep_proto::v1::{Assignment, Assignments};
 
 use crate::runtime::container_name;
@@ -43,13 +44,13 @@ impl From<&Assignment> for Named {
 
 /// Names of all tasks on this host, by task id.
 #[derive(Debug, Default)]
-pub struct Labels(RwLock<BTreeMap<String, Arc<Named>>>);
+pub struct Labels(RwLock<BTreeMap<TaskId, Arc<Named>>>);
 
 impl Labels {
     /// Adds the names of tasks that were restored after a restart.
     pub fn add_restored<'a>(&self, assignments: impl Iterator<Item = &'a Assignment>) {
         let mut held = self.0.write();
-        held.extend(assignments.map(|a| (a.task_id.clone(), Arc::new(a.into()))));
+        held.extend(assignments.map(|a| (TaskId::from(&a.task_id), Arc::new(a.into()))));
     }
 
     /// Updates the tasks' names from changed assignments.
@@ -59,9 +60,9 @@ impl Labels {
             held.clear();
         }
         for task_id in &change.remove {
-            held.remove(task_id);
+            held.remove(task_id.as_str());
         }
-        held.extend((change.put.iter()).map(|a| (a.task_id.clone(), Arc::new(a.into()))));
+        held.extend((change.put.iter()).map(|a| (TaskId::from(&a.task_id), Arc::new(a.into()))));
     }
 
     /// Returns a task's names.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use skep_proto::id::ServiceId;
 use skep_proto::v1::{ConnectionCount, TrafficLoad};
 
 use crate::network::tables::Tables;
@@ -35,16 +36,17 @@ type Port = Option<(u8, u16)>;
 /// Addresses and ports at which clients reach services through this host.
 #[derive(Debug, Default)]
 struct ServiceAddresses {
-    virtual_addrs: HashMap<IpAddr, String>,
-    published: HashMap<(u8, u16), String>,
+    virtual_addrs: HashMap<IpAddr, ServiceId>,
+    published: HashMap<(u8, u16), ServiceId>,
     /// Addresses of the tasks of services that scale to zero.
-    tasks: HashMap<IpAddr, String>,
+    tasks: HashMap<IpAddr, ServiceId>,
 }
 
 impl ServiceAddresses {
     fn from_tables(tables: &Tables) -> Self {
         let mut addresses = Self::default();
         for ((network_id, service_id), group) in &tables.backends {
+            let service_id = ServiceId::from(service_id);
             let virtual_addrs = &group.service.virtual_addrs;
             let addrs = virtual_addrs.iter().filter_map(|addr| addr.parse().ok());
             let addrs = addrs.map(|addr: IpAddr| (addr, service_id.clone()));
@@ -74,7 +76,11 @@ impl ServiceAddresses {
 
     /// Returns the service that a connection uses, by whichever way.
     fn service_for(&self, connection: &Connection) -> Option<&str> {
-        let direct = || self.tasks.get(&connection.answering?).map(String::as_str);
+        let direct = || {
+            self.tasks
+                .get(&connection.answering?)
+                .map(ServiceId::as_str)
+        };
         self.find(connection).map(|(id, _)| id).or_else(direct)
     }
 
@@ -84,11 +90,11 @@ impl ServiceAddresses {
             return None;
         }
         if let Some(service_id) = self.virtual_addrs.get(&connection.to) {
-            return Some((service_id, None));
+            return Some((service_id.as_str(), None));
         }
         let port = (connection.protocol, connection.port);
         let service_id = self.published.get(&port)?;
-        Some((service_id, Some(port)))
+        Some((service_id.as_str(), Some(port)))
     }
 }
 
@@ -132,7 +138,7 @@ impl Connection {
 /// Traffic counters by service and port. Pure.
 #[derive(Debug, Default)]
 struct TrafficCounters {
-    counters: BTreeMap<(String, Port), TrafficLoad>,
+    counters: BTreeMap<(ServiceId, Port), TrafficLoad>,
     /// Connections of the last count with their bytes, by connection id; `None` before the first.
     seen: Option<HashMap<u32, (u64, u64)>>,
     /// Services with a connection that was open or new in the last count.
@@ -165,7 +171,7 @@ impl TrafficCounters {
             let Some((_, port)) = addresses.find(&connection) else {
                 continue;
             };
-            let key = (service_id.to_owned(), port);
+            let key = (ServiceId::from(service_id), port);
             let counters = self.counters.entry(key).or_insert_with(|| {
                 let (protocol, number) = port.unwrap_or_default();
                 TrafficLoad {

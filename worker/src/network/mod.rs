@@ -29,6 +29,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use skep_proto::id::NodeId;
 use skep_proto::v1::{
     AttachedContainers, Encryption, HeldConnections, HostNetwork, NetworkReport, NetworkTables,
     Unheard,
@@ -61,7 +62,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// them.
 #[derive(Debug, Default)]
 pub struct Networks {
-    node_id: String,
+    node_id: NodeId,
     held: Held,
     journal: OnceLock<Arc<Journal>>,
     report: watch::Sender<NetworkReport>,
@@ -96,7 +97,7 @@ impl Networks {
     pub fn new(node_id: &str, keys: Option<Keys>) -> Arc<Self> {
         let public = keys.as_ref().map(Keys::public_keys);
         Arc::new(Self {
-            node_id: node_id.to_owned(),
+            node_id: node_id.into(),
             encryption: watch::Sender::new(public.filter(|public| !public.key.is_empty())),
             keys: Mutex::new(keys),
             ..Self::default()

@@ -22,6 +22,7 @@ use prost::Message;
 use skep_proto::Error;
 use skep_proto::format::{self, Format};
 use skep_proto::host;
+use skep_proto::id::TaskId;
 use skep_proto::v1::{Assignment, ManagerPeer, TaskPlace, TaskSpec, TaskStatus};
 use tokio::sync::Notify;
 
@@ -80,10 +81,10 @@ pub struct KnownManagers {
 #[derive(Debug, Default)]
 struct PendingChanges {
     /// Next content of each task's file; `None`: the file is to be deleted.
-    tasks: BTreeMap<String, Option<StoredTask>>,
+    tasks: BTreeMap<TaskId, Option<StoredTask>>,
     known: Option<KnownManagers>,
     /// Last state queued per task, to skip writes that change nothing.
-    last: BTreeMap<String, StoredTask>,
+    last: BTreeMap<TaskId, StoredTask>,
     /// Whether the last write failed, so that repeated failures are logged once.
     is_failing: bool,
 }
@@ -109,7 +110,7 @@ impl Store {
         let mut pending = PendingChanges::default();
         for task in &stored {
             if let Some(assignment) = &task.assignment {
-                let task_id = assignment.task_id.clone();
+                let task_id = TaskId::from(&assignment.task_id);
                 pending.last.insert(task_id, task.clone());
             }
         }
@@ -129,7 +130,7 @@ impl Store {
             .map(|c| std::mem::take(&mut c.registry_auth))
             .collect();
         let mut pending = self.pending.lock();
-        let last = pending.last.get(&assignment.task_id);
+        let last = pending.last.get(assignment.task_id.as_str());
         // The assignment is from disk, and the leader has not yet resent it with credentials.
         let withheld = !auth.is_empty()
             || last.is_some_and(|l| l.auth_withheld && l.assignment.as_ref() == Some(&kept));
@@ -141,7 +142,7 @@ impl Store {
         if last == Some(&stored) {
             return;
         }
-        let task_id = assignment.task_id.clone();
+        let task_id = TaskId::from(&assignment.task_id);
         pending.last.insert(task_id.clone(), stored.clone());
         pending.tasks.insert(task_id, Some(stored));
         drop(pending);
@@ -164,7 +165,7 @@ impl Store {
     pub fn remove_task(&self, task_id: &str) {
         let mut pending = self.pending.lock();
         pending.last.remove(task_id);
-        pending.tasks.insert(task_id.to_owned(), None);
+        pending.tasks.insert(task_id.into(), None);
         drop(pending);
         self.changed.notify_one();
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use skep_proto::id::{ServiceId, TaskId};
 use skep_proto::v1::{Backends, Endpoint, HostNetwork};
 
 use crate::network::plan::differences;
@@ -24,7 +25,7 @@ pub struct NameIndex {
     tables: Tables,
     networks: HashMap<String, NetworkNames>,
     /// Ids of the networks that each task is on, by task id.
-    tasks: HashMap<String, BTreeSet<String>>,
+    tasks: HashMap<TaskId, BTreeSet<String>>,
 }
 
 /// Names on one network.
@@ -32,16 +33,16 @@ pub struct NameIndex {
 struct NetworkNames {
     /// Ids of the services by name and by task alias, in lower case, each with the number of its
     /// records that have the name.
-    services: HashMap<String, BTreeMap<String, usize>>,
+    services: HashMap<String, BTreeMap<ServiceId, usize>>,
     owners: HashMap<IpAddr, AddressOwner>,
 }
 
 /// Service or task that an address belongs to.
 #[derive(Debug, Clone)]
 struct AddressOwner {
-    service_id: String,
+    service_id: ServiceId,
     /// Id of the task; empty if the address belongs to the service as a whole.
-    task_id: String,
+    task_id: TaskId,
 }
 
 /// Names and addresses of a service, or of one of its tasks.
@@ -109,17 +110,17 @@ impl NameIndex {
         let names = self.networks.entry(network_id.clone()).or_default();
         for name in named.names {
             let services = names.services.entry(name.to_lowercase()).or_default();
-            *services.entry(service_id.clone()).or_default() += 1;
+            *services.entry(service_id.into()).or_default() += 1;
         }
         for addr in parse_addrs(named.addrs) {
             let owner = AddressOwner {
-                service_id: service_id.clone(),
-                task_id: named.task_id.to_owned(),
+                service_id: service_id.into(),
+                task_id: named.task_id.into(),
             };
             names.owners.insert(addr, owner);
         }
         if !named.task_id.is_empty() {
-            let networks = self.tasks.entry(named.task_id.to_owned()).or_default();
+            let networks = self.tasks.entry(named.task_id.into()).or_default();
             networks.insert(network_id.clone());
         }
     }
@@ -131,10 +132,10 @@ impl NameIndex {
                 let Some(services) = names.services.get_mut(&name) else {
                     continue;
                 };
-                if let Some(bearers) = services.get_mut(service_id) {
+                if let Some(bearers) = services.get_mut(service_id.as_str()) {
                     *bearers -= 1;
                     if *bearers == 0 {
-                        services.remove(service_id);
+                        services.remove(service_id.as_str());
                     }
                 }
                 if services.is_empty() {
@@ -318,7 +319,7 @@ impl NameIndex {
             if owner.task_id.is_empty() {
                 return Some(format!("{}.{}", group.service.service_name, network.name));
             }
-            let task = group.tasks.get(&owner.task_id)?;
+            let task = group.tasks.get(owner.task_id.as_str())?;
             if group.service.service_name.is_empty() {
                 return Some(format!("{}.{}", task.name, network.name));
             }

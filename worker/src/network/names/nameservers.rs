@@ -4,12 +4,13 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
 use parking_lot::RwLock;
+use skep_proto::id::TaskId;
 use skep_proto::v1::{Assignment, Assignments};
 
 /// DNS servers by task id; tasks without any are absent.
 #[derive(Debug, Default)]
 pub struct Nameservers {
-    tasks: RwLock<HashMap<String, Vec<SocketAddr>>>,
+    tasks: RwLock<HashMap<TaskId, Vec<SocketAddr>>>,
     /// DNS servers of containers that are no tasks, by the engine's ids.
     containers: RwLock<HashMap<String, Vec<SocketAddr>>>,
 }
@@ -28,12 +29,12 @@ impl Nameservers {
             held.clear();
         }
         for task_id in &change.remove {
-            held.remove(task_id);
+            held.remove(task_id.as_str());
         }
         for assignment in &change.put {
             match task_servers(assignment) {
                 Some((task_id, servers)) => held.insert(task_id, servers),
-                None => held.remove(&assignment.task_id),
+                None => held.remove(assignment.task_id.as_str()),
             };
         }
     }
@@ -57,11 +58,11 @@ impl Nameservers {
     }
 }
 
-fn task_servers(assignment: &Assignment) -> Option<(String, Vec<SocketAddr>)> {
+fn task_servers(assignment: &Assignment) -> Option<(TaskId, Vec<SocketAddr>)> {
     let container = assignment.spec.as_ref()?.container.as_ref()?;
     let servers = container.dns.iter().flat_map(|dns| &dns.nameservers);
     let servers: Vec<SocketAddr> = servers.filter_map(|text| parse_server(text)).collect();
-    (!servers.is_empty()).then(|| (assignment.task_id.clone(), servers))
+    (!servers.is_empty()).then(|| (TaskId::from(&assignment.task_id), servers))
 }
 
 /// Parses a DNS server's address; accepts a port too, which Docker does not.

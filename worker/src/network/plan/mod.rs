@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use ring::digest::{SHA256, digest};
+use skep_proto::id::NodeId;
 use skep_proto::v1::{Endpoint, Peer};
 
 use crate::network::plan::chains::LocalHost;
@@ -126,7 +127,7 @@ impl Marks {
 /// Derives the desired kernel state of one host.
 #[derive(Debug)]
 pub struct Planner {
-    node_id: String,
+    node_id: NodeId,
     /// Whether the host's kernel supports IPv6.
     pub ipv6: bool,
     /// Firewall marks of the host's peers.
@@ -142,7 +143,7 @@ impl Planner {
     /// Creates the planner of the host `node_id`.
     pub fn new(node_id: &str) -> Self {
         Self {
-            node_id: node_id.to_owned(),
+            node_id: node_id.into(),
             ipv6: true,
             marks: Marks::default(),
             seals: false,
@@ -154,7 +155,7 @@ impl Planner {
     pub fn local_host(&self, tables: &Tables) -> LocalHost {
         let port = u16::try_from(tables.data_path_port).unwrap_or(0);
         let mut networks = tables.networks.values();
-        let own = tables.peers.get(&self.node_id);
+        let own = tables.peers.get(self.node_id.as_str());
         LocalHost {
             seals_ingress: networks.any(|n| n.ingress && n.encrypted),
             addr: own.and_then(|peer| peer.addr.parse().ok()),
@@ -167,7 +168,7 @@ impl Planner {
     pub fn faults(&self, tables: &Tables) -> Vec<String> {
         let networks = tables.networks.values();
         let mut faults: Vec<String> = networks.filter_map(|n| unsupported_reason(n)).collect();
-        let Some(peer) = tables.peers.get(&self.node_id) else {
+        let Some(peer) = tables.peers.get(self.node_id.as_str()) else {
             return faults;
         };
         let Some(here) = self.local_host(tables).addr else {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use imbl::OrdMap;
+use skep_proto::id::NodeId;
 use skep_proto::v1::{Encryption, HostNetwork, Peer};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -42,7 +43,7 @@ pub fn unsupported_reason(network: &HostNetwork, encryption: &Encryption) -> Opt
 /// Manages the keys, WireGuard device and tunnel of one host.
 #[derive(Default)]
 pub struct Wireguard {
-    node_id: String,
+    node_id: NodeId,
     keys: Option<Keys>,
     /// Public keys that this host announces, or the reason why it cannot encrypt.
     status: watch::Sender<Option<Encryption>>,
@@ -69,7 +70,7 @@ impl Wireguard {
         status: watch::Sender<Option<Encryption>>,
     ) -> Self {
         Self {
-            node_id: node_id.to_owned(),
+            node_id: node_id.into(),
             keys,
             status,
             ..Self::default()
@@ -129,7 +130,7 @@ impl Wireguard {
     }
 
     async fn renew_keys(&mut self, tables: &Tables) -> Result<(), String> {
-        let own = tables.peers.get(&self.node_id);
+        let own = tables.peers.get(self.node_id.as_str());
         let announced = own.and_then(|peer| peer.encryption.as_ref());
         match &mut self.keys {
             Some(keys) => keys.renew(announced, Instant::now()).await,
