@@ -17,14 +17,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message;
 use skep_proto::Error;
 use skep_proto::format::{self, Format};
 use skep_proto::host;
+use skep_proto::id::TaskId;
 use skep_proto::v1::{Assignment, ManagerPeer, TaskPlace, TaskSpec, TaskStatus};
 use tokio::sync::Notify;
 
+pub(crate) use self::files::ignore_missing;
 pub use self::journal::Journal;
 
 /// Format of the folder. Format 1: a file for each task in `tasks`, `managers` and `networks`.
@@ -79,10 +81,10 @@ pub struct KnownManagers {
 #[derive(Debug, Default)]
 struct PendingChanges {
     /// Next content of each task's file; `None`: the file is to be deleted.
-    tasks: BTreeMap<String, Option<StoredTask>>,
+    tasks: BTreeMap<TaskId, Option<StoredTask>>,
     known: Option<KnownManagers>,
     /// Last state queued per task, to skip writes that change nothing.
-    last: BTreeMap<String, StoredTask>,
+    last: BTreeMap<TaskId, StoredTask>,
     /// Whether the last write failed, so that repeated failures are logged once.
     is_failing: bool,
 }
@@ -108,9 +110,8 @@ impl Store {
         let mut pending = PendingChanges::default();
         for task in &stored {
             if let Some(assignment) = &task.assignment {
-                pending
-                    .last
-                    .insert(assignment.task_id.clone(), task.clone());
+                let task_id = TaskId::from(&assignment.task_id);
+                pending.last.insert(task_id, task.clone());
             }
         }
         let store = Self {
@@ -121,10 +122,6 @@ impl Store {
         Ok((store, stored, known))
     }
 
-    fn lock(&self) -> MutexGuard<'_, PendingChanges> {
-        self.pending.lock()
-    }
-
     /// Queues the state of a task for writing.
     pub fn put_task(&self, assignment: &Assignment, status: &TaskStatus) {
         let mut kept = assignment.clone();
@@ -132,8 +129,8 @@ impl Store {
         let auth: String = containers
             .map(|c| std::mem::take(&mut c.registry_auth))
             .collect();
-        let mut pending = self.lock();
-        let last = pending.last.get(&assignment.task_id);
+        let mut pending = self.pending.lock();
+        let last = pending.last.get(assignment.task_id.as_str());
         // The assignment is from disk, and the leader has not yet resent it with credentials.
         let withheld = !auth.is_empty()
             || last.is_some_and(|l| l.auth_withheld && l.assignment.as_ref() == Some(&kept));
@@ -145,7 +142,7 @@ impl Store {
         if last == Some(&stored) {
             return;
         }
-        let task_id = assignment.task_id.clone();
+        let task_id = TaskId::from(&assignment.task_id);
         pending.last.insert(task_id.clone(), stored.clone());
         pending.tasks.insert(task_id, Some(stored));
         drop(pending);
@@ -154,7 +151,7 @@ impl Store {
 
     /// Returns the service, slot and addresses in the last assignment of a task.
     pub fn placement(&self, task_id: &str) -> Option<TaskPlace> {
-        let pending = self.lock();
+        let pending = self.pending.lock();
         let assignment = pending.last.get(task_id)?.assignment.as_ref()?;
         Some(TaskPlace {
             service_id: assignment.service_id.clone(),
@@ -166,16 +163,16 @@ impl Store {
 
     /// Queues the removal of a task's state.
     pub fn remove_task(&self, task_id: &str) {
-        let mut pending = self.lock();
+        let mut pending = self.pending.lock();
         pending.last.remove(task_id);
-        pending.tasks.insert(task_id.to_owned(), None);
+        pending.tasks.insert(task_id.into(), None);
         drop(pending);
         self.changed.notify_one();
     }
 
     /// Queues the state about the managers for writing.
     pub fn put_managers(&self, known: KnownManagers) {
-        self.lock().known = Some(known);
+        self.pending.lock().known = Some(known);
         self.changed.notify_one();
     }
 
@@ -195,7 +192,7 @@ impl Store {
     /// Writes all queued changes. Keeps those that fail for the next attempt and returns `false`.
     pub fn flush(&self) -> bool {
         let (tasks, known) = {
-            let mut pending = self.lock();
+            let mut pending = self.pending.lock();
             (std::mem::take(&mut pending.tasks), pending.known.take())
         };
         let mut failed = None;
@@ -206,16 +203,16 @@ impl Store {
             };
             if let Err(error) = written {
                 failed = Some(error);
-                self.lock().tasks.entry(task_id).or_insert(stored);
+                self.pending.lock().tasks.entry(task_id).or_insert(stored);
             }
         }
         if let Some(known) = known
             && let Err(error) = files::write_managers(&self.folder, &known.encode_to_vec())
         {
             failed = Some(error);
-            self.lock().known.get_or_insert(known);
+            self.pending.lock().known.get_or_insert(known);
         }
-        let is_new = !std::mem::replace(&mut self.lock().is_failing, failed.is_some());
+        let is_new = !std::mem::replace(&mut self.pending.lock().is_failing, failed.is_some());
         if let Some(error) = &failed
             && is_new
         {
@@ -229,7 +226,7 @@ impl Store {
 
     /// Removes all persisted state, because this host has left the swarm.
     pub fn destroy(&self) -> std::io::Result<()> {
-        *self.lock() = PendingChanges::default();
+        *self.pending.lock() = PendingChanges::default();
         journal::destroy(&self.folder)?;
         // Most workers have none, and one that stays has lapsed soon.
         let _ = std::fs::remove_file(self.folder.join(LEASE));

@@ -4,12 +4,13 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
 use parking_lot::RwLock;
+use skep_proto::id::TaskId;
 use skep_proto::v1::{Assignment, Assignments};
 
 /// DNS servers by task id; tasks without any are absent.
 #[derive(Debug, Default)]
 pub struct Nameservers {
-    tasks: RwLock<HashMap<String, Vec<SocketAddr>>>,
+    tasks: RwLock<HashMap<TaskId, Vec<SocketAddr>>>,
     /// DNS servers of containers that are no tasks, by the engine's ids.
     containers: RwLock<HashMap<String, Vec<SocketAddr>>>,
 }
@@ -28,22 +29,19 @@ impl Nameservers {
             held.clear();
         }
         for task_id in &change.remove {
-            held.remove(task_id);
+            held.remove(task_id.as_str());
         }
         for assignment in &change.put {
             match task_servers(assignment) {
                 Some((task_id, servers)) => held.insert(task_id, servers),
-                None => held.remove(&assignment.task_id),
+                None => held.remove(assignment.task_id.as_str()),
             };
         }
     }
 
     /// Sets the DNS servers of a container that is no task; removes them once it is on no network.
     pub fn set_for_container(&self, id: &str, servers: &[String], is_there: bool) {
-        let servers: Vec<SocketAddr> = servers
-            .iter()
-            .filter_map(|text| parse_server(text))
-            .collect();
+        let servers: Vec<SocketAddr> = servers.iter().filter_map(|s| parse_server(s)).collect();
         let mut held = self.containers.write();
         if servers.is_empty() || !is_there {
             held.remove(id)
@@ -54,20 +52,17 @@ impl Nameservers {
 
     /// Returns the DNS servers of a task or another container; empty: use the host's.
     pub(super) fn servers_for(&self, id: Option<&str>) -> Vec<SocketAddr> {
-        let found = |held: &RwLock<HashMap<String, Vec<SocketAddr>>>| {
-            let held = held.read();
-            held.get(id?).cloned()
-        };
-        let found = found(&self.tasks).or_else(|| found(&self.containers));
+        let task = id.and_then(|id| self.tasks.read().get(id).cloned());
+        let found = task.or_else(|| self.containers.read().get(id?).cloned());
         found.unwrap_or_default()
     }
 }
 
-fn task_servers(assignment: &Assignment) -> Option<(String, Vec<SocketAddr>)> {
+fn task_servers(assignment: &Assignment) -> Option<(TaskId, Vec<SocketAddr>)> {
     let container = assignment.spec.as_ref()?.container.as_ref()?;
     let servers = container.dns.iter().flat_map(|dns| &dns.nameservers);
     let servers: Vec<SocketAddr> = servers.filter_map(|text| parse_server(text)).collect();
-    (!servers.is_empty()).then(|| (assignment.task_id.clone(), servers))
+    (!servers.is_empty()).then(|| (TaskId::from(&assignment.task_id), servers))
 }
 
 /// Parses a DNS server's address; accepts a port too, which Docker does not.
