@@ -1,17 +1,14 @@
 //! Clocks in nanoseconds, the unit of all messages.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use nix::sys::time::TimeValLike;
 use nix::time::ClockId;
 
 /// Returns Unix nanoseconds; 0 for a clock before 1970.
 pub fn now_ns() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .ok()
-        .and_then(|d| i64::try_from(d.as_nanos()).ok())
-        .unwrap_or(0)
+    let since_epoch = UNIX_EPOCH.elapsed().unwrap_or_default();
+    i64::try_from(since_epoch.as_nanos()).unwrap_or(0)
 }
 
 /// Returns the time since the host booted. It is never set, and goes on while the host is suspended.

@@ -7,6 +7,8 @@ use std::time::Duration;
 use skep_proto::transport::Credentials;
 use skep_proto::v1::GenericResource;
 
+use crate::runtime::Owner;
+
 /// Thread and connection from which a worker sends heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Heartbeats {
@@ -88,6 +90,15 @@ impl WorkerConfig {
             operations_max: 16,
             describe_interval: Duration::from_secs(20),
             reconcile_interval: Duration::from_secs(15),
+        }
+    }
+
+    /// Returns the cluster and node that this worker's containers belong to.
+    pub(crate) fn owner(&self) -> Owner {
+        Owner {
+            cluster_id: self.credentials.peer().cluster_id,
+            node_id: self.node_id.clone(),
+            hostname: self.hostname.clone(),
         }
     }
 }

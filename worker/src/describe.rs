@@ -1,6 +1,7 @@
 //! Description of this node for the scheduler and for users; refreshed periodically, and published
 //! when it changes.
 
+use std::mem::replace;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,11 +43,7 @@ pub async fn publish_encryption(
 ) {
     while known.changed().await.is_ok() {
         let new = known.borrow_and_update().clone();
-        description.send_if_modified(|held| {
-            let changed = held.encryption != new;
-            held.encryption = new;
-            changed
-        });
+        description.send_if_modified(|held| replace(&mut held.encryption, new) != held.encryption);
     }
 }
 
@@ -93,23 +90,21 @@ pub async fn run<R: Runtime>(
             (Ok(_), false) => interval,
         };
         description.send_if_modified(|held| {
-            let mut new = held.clone();
-            new.hostname = platform::hostname(&name);
-            new.ipv6 = network::has_ipv6();
-            new.addrs = network::own_addresses();
+            let old = held.clone();
+            held.hostname = platform::hostname(&name);
+            held.ipv6 = network::has_ipv6();
+            held.addrs = network::own_addresses();
             match answer {
                 Ok(facts) => {
-                    new.generic = gpus::with_detected(&declared, &facts, &places);
-                    new.engine = Some(facts.engine);
-                    new.resources = Some(facts.resources);
+                    held.generic = gpus::with_detected(&declared, &facts, &places);
+                    held.engine = Some(facts.engine);
+                    held.resources = Some(facts.resources);
                 }
                 Err(error) => {
-                    new.engine.get_or_insert_default().error = error;
+                    held.engine.get_or_insert_default().error = error;
                 }
             }
-            let changed = *held != new;
-            *held = new;
-            changed
+            *held != old
         });
         tokio::select! {
             () = tokio::time::sleep(wait) => {}

@@ -19,13 +19,9 @@ pub fn declared_resources(texts: &[String]) -> Result<Vec<GenericResource>> {
             .hint("use KIND=N for a count, or one KIND=NAME per named resource: SSD=3, GPU=uuid1")
     };
     if texts.len() > RESOURCES_MAX {
-        return Err(Error::invalid(
-            field,
-            format!(
-                "has {} entries; at most {RESOURCES_MAX} are allowed",
-                texts.len()
-            ),
-        ));
+        let count = texts.len();
+        let why = format!("has {count} entries; at most {RESOURCES_MAX} are allowed");
+        return Err(Error::invalid(field, why));
     }
     let mut all: Vec<GenericResource> = Vec::new();
     for text in texts {
@@ -35,10 +31,8 @@ pub fn declared_resources(texts: &[String]) -> Result<Vec<GenericResource>> {
         let (kind, value) = (kind.trim(), value.trim());
         let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if kind.is_empty() || kind.len() > 63 || !kind.chars().all(word) {
-            return Err(wrong(
-                text,
-                "kind must be 1 to 63 letters, digits, -, _ or .",
-            ));
+            let why = "kind must be 1 to 63 letters, digits, -, _ or .";
+            return Err(wrong(text, why));
         }
         let known = all.iter_mut().find(|r| r.kind == kind);
         if let Ok(count) = value.parse::<i64>() {
@@ -55,15 +49,10 @@ pub fn declared_resources(texts: &[String]) -> Result<Vec<GenericResource>> {
             });
             continue;
         }
-        if value.is_empty()
-            || value
-                .chars()
-                .any(|c| c == ',' || c.is_whitespace() || c.is_control())
-        {
-            return Err(wrong(
-                text,
-                "name must not be empty or contain commas or spaces",
-            ));
+        let is_separator = |c: char| c == ',' || c.is_whitespace() || c.is_control();
+        if value.is_empty() || value.contains(is_separator) {
+            let why = "name must not be empty or contain commas or spaces";
+            return Err(wrong(text, why));
         }
         match known {
             Some(known) if known.names.is_empty() => {
@@ -86,17 +75,14 @@ pub fn declared_resources(texts: &[String]) -> Result<Vec<GenericResource>> {
 /// Builds the environment variables for a task, one per kind, as Swarm does:
 /// `DOCKER_RESOURCE_GPU=uuid1,uuid2`.
 pub(crate) fn env_vars(given: &[GenericResource]) -> Vec<String> {
-    given
-        .iter()
-        .map(|resource| {
-            let value = if resource.names.is_empty() {
-                resource.count.to_string()
-            } else {
-                resource.names.join(",")
-            };
-            format!("DOCKER_RESOURCE_{}={value}", resource.kind.to_uppercase())
-        })
-        .collect()
+    let variable = |resource: &GenericResource| {
+        let value = match resource.names.as_slice() {
+            [] => resource.count.to_string(),
+            names => names.join(","),
+        };
+        format!("DOCKER_RESOURCE_{}={value}", resource.kind.to_uppercase())
+    };
+    given.iter().map(variable).collect()
 }
 
 #[cfg(test)]

@@ -55,16 +55,12 @@ pub fn with_detected(
 }
 
 fn detect_gpus(facts: &EngineFacts, places: &SearchPaths) -> Vec<String> {
-    let listed = facts.engine.cdi_devices.iter().cloned().collect();
-    let listed = dedup_devices(listed);
+    let listed = dedup_devices(facts.engine.cdi_devices.iter().cloned().collect());
     if !listed.is_empty() {
         return listed;
     }
     let folders = places.cdi.iter().filter(|_| facts.cdi);
-    let in_specs = folders
-        .flat_map(|folder| read_cdi_devices(folder))
-        .collect();
-    let in_specs = dedup_devices(in_specs);
+    let in_specs = dedup_devices(folders.flat_map(|dir| read_cdi_devices(dir)).collect());
     if !in_specs.is_empty() || !facts.nvidia {
         return in_specs;
     }
@@ -87,11 +83,8 @@ fn dedup_devices(names: BTreeSet<String>) -> Vec<String> {
     };
     let is_number = |device: &str| device.chars().all(|c| c.is_ascii_digit() || c == ':');
     let all: Vec<(String, String)> = names.iter().filter_map(|name| parts(name)).collect();
-    let numbered: BTreeSet<&String> = all
-        .iter()
-        .filter(|(_, device)| is_number(device))
-        .map(|(kind, _)| kind)
-        .collect();
+    let numbered = all.iter().filter(|(_, device)| is_number(device));
+    let numbered: BTreeSet<&String> = numbered.map(|(kind, _)| kind).collect();
     all.iter()
         .filter(|(kind, device)| is_number(device) || !numbered.contains(kind))
         .map(|(kind, device)| format!("{kind}={device}"))
@@ -104,10 +97,7 @@ fn read_cdi_devices(folder: &Path) -> Vec<String> {
     let files = std::fs::read_dir(folder).into_iter().flatten();
     files
         .filter_map(|file| Some(file.ok()?.path()))
-        .filter(|path| {
-            let size = std::fs::metadata(path).map_or(u64::MAX, |m| m.len());
-            size <= SPEC_BYTES_MAX
-        })
+        .filter(|path| std::fs::metadata(path).is_ok_and(|meta| meta.len() <= SPEC_BYTES_MAX))
         .filter_map(|path| {
             let text = std::fs::read_to_string(&path).ok()?;
             match path.extension()?.to_str()? {
@@ -165,9 +155,8 @@ fn parse_yaml_spec(text: &str) -> CdiSpec {
             _ => continue,
         };
         if let Some(name) = key.strip_prefix("name:") {
-            spec.devices.push(CdiDevice {
-                name: parse_scalar(name),
-            });
+            let name = parse_scalar(name);
+            spec.devices.push(CdiDevice { name });
         }
     }
     spec

@@ -35,10 +35,7 @@ pub async fn run(description: watch::Sender<NodeDescription>) {
         let is_lasting = |port: &u32| *port < EPHEMERAL_FIRST || earlier.udp_ports.contains(port);
         lasting.udp_ports.retain(is_lasting);
         earlier = now;
-        description.send_if_modified(|held| {
-            let old = held.host_use.replace(lasting);
-            old != held.host_use
-        });
+        description.send_if_modified(|held| held.host_use.replace(lasting) != held.host_use);
         tokio::time::sleep(INTERVAL).await;
     }
 }
@@ -51,10 +48,8 @@ fn read_host_use() -> HostUse {
     let tcp = [(AF_INET, "tcp"), (AF_INET6, "tcp6")].map(|(family, name)| {
         tcp_listeners(family).unwrap_or_else(|_| {
             // Listeners come first, before what may be a million connections.
-            let sockets = lines(name).skip(1);
-            sockets
-                .map_while(|line| parse_local_port(&line, LISTEN))
-                .collect()
+            let port = |line: String| parse_local_port(&line, LISTEN);
+            lines(name).skip(1).map_while(port).collect()
         })
     });
     let udp = ["udp", "udp6"].into_iter().flat_map(lines);
@@ -100,9 +95,8 @@ fn collect_bounded<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
 fn parse_local_port(line: &str, state: &str) -> Option<u32> {
     let mut words = line.split_whitespace();
     let (_, port) = words.nth(1)?.rsplit_once(':')?;
-    u32::from_str_radix(port, 16)
-        .ok()
-        .filter(|_| words.nth(1) == Some(state))
+    let port = u32::from_str_radix(port, 16).ok()?;
+    (words.nth(1) == Some(state)).then_some(port)
 }
 
 fn parse_ipv4_route(line: &str) -> Option<Vec<IpNet>> {
@@ -113,11 +107,8 @@ fn parse_ipv4_route(line: &str) -> Option<Vec<IpNet>> {
     let number = |hex: &str| u32::from_str_radix(hex, 16).ok();
     let addr = |hex: &str| Some(IpAddr::V4(Ipv4Addr::from(number(hex)?.to_ne_bytes())));
     let bits = u8::try_from(number(mask)?.count_ones()).ok()?;
-    route_networks(
-        device,
-        IpNet::new(addr(destination)?, bits).ok()?,
-        addr(router)?,
-    )
+    let destination = IpNet::new(addr(destination)?, bits).ok()?;
+    route_networks(device, destination, addr(router)?)
 }
 
 fn parse_ipv6_route(line: &str) -> Option<Vec<IpNet>> {

@@ -15,13 +15,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{WorkerConfig, WorkerStatus};
 use crate::docker::DockerRuntime;
+use crate::engine::Client;
 use crate::files::Files;
 use crate::images::{self, ClusterView, Images};
 use crate::logs::Publishers;
 use crate::measure::{self, Loads};
 use crate::network::{self, Bridges, Keys, Networks, names};
 use crate::reach::ContainerAccess;
-use crate::runtime::{Owner, Runtime};
+use crate::runtime::Runtime;
 use crate::session::{IdentityClaim, Session, SessionState};
 use crate::store::{Journal, Store};
 use crate::task::{Lease, StatusBoard, TaskLoop, TasksHandle};
@@ -74,29 +75,23 @@ impl Worker {
         config: WorkerConfig,
         task_socket: Option<PathBuf>,
     ) -> Result<Self> {
-        let owner = Owner {
-            cluster_id: config.credentials.peer().cluster_id,
-            node_id: config.node_id.clone(),
-            hostname: config.hostname.clone(),
-        };
+        let owner = config.owner();
         let mut runtime =
             DockerRuntime::new(&config.engine_socket, owner.clone(), config.operations_max);
         runtime.task_socket = task_socket;
         let remnants = remnants::run_cleanup(runtime.client(), owner);
         runtime.set_fallback_auth(config.registry_config.clone());
-        let images = match config.peer_addr {
-            Some(addr) => Some(open_images(&config, &mut runtime, addr)?),
-            None => None,
-        };
+        let open = |addr| open_images(&config, runtime.client(), addr);
+        let images = config.peer_addr.map(open).transpose()?;
         let peers = Arc::new(VolumePeers::new(config.credentials.clone()));
-        if images.is_some() {
-            runtime.set_volume_peers(peers.clone());
+        let mut port = 0;
+        if let Some((images, listener)) = &images {
+            runtime.images = Some(images.clone());
+            runtime.peers = Some(peers.clone());
+            port = listener.local_addr().map_or(0, |addr| addr.port());
         }
-        let port = images.as_ref().map_or(0, |(_, listener)| {
-            listener.local_addr().map_or(0, |addr| addr.port())
-        });
         let board = Arc::new(StatusBoard::default());
-        runtime.set_status_board(board.clone());
+        runtime.board = Some(board.clone());
         let client = runtime.client();
         let description = watch::Sender::new(NodeDescription {
             peer_port: port.into(),
@@ -114,17 +109,10 @@ impl Worker {
             networks.unanswered.clone(),
             networks.containers.clone(),
         );
-        let mut worker = Self::start_with(
-            config,
-            Arc::new(runtime),
-            networks.clone(),
-            board,
-            description,
-        )
-        .await?;
-        worker
-            .others
-            .spawn(network::follow(networks, bridges.clone()));
+        let runtime = Arc::new(runtime);
+        let follow = network::follow(networks.clone(), bridges.clone());
+        let mut worker = Self::start_with(config, runtime, networks, board, description).await?;
+        worker.others.spawn(follow);
         worker.others.spawn(names);
         worker.others.spawn(remnants);
         worker.others.spawn(volumes);
@@ -169,45 +157,25 @@ impl Worker {
             let opened = Store::open(&folder)?;
             std::io::Result::Ok((opened, Journal::open(&folder), Lease::open(&folder)))
         };
-        let opened = host::spawn_blocking(open).await;
-        let ((store, restored, known), (journal, said), lease) = match opened {
-            Ok(Ok(opened)) => opened,
-            Ok(Err(error)) => {
-                return Err(Error::precondition(format!(
-                    "cannot use the worker's folder {}: {error}",
-                    config.data_dir.display()
-                ))
-                .hint("specify a folder that the daemon can write to, or free some space"));
-            }
-            Err(error) => {
-                return Err(Error::internal(format!(
-                    "failed to load the worker's state: {error}"
-                )));
-            }
-        };
+        let opened = host::spawn_blocking(open).await.map_err(|error| {
+            Error::internal(format!("failed to load the worker's state: {error}"))
+        })?;
+        let ((store, restored, known), (journal, said), lease) = opened.map_err(|error| {
+            let folder = config.data_dir.display();
+            Error::precondition(format!("cannot use the worker's folder {folder}: {error}"))
+                .hint("specify a folder that the daemon can write to, or free some space")
+        })?;
         let store = Arc::new(store);
         let journal = Arc::new(journal);
         networks.remember(journal.clone(), said);
         let lease = Arc::new(lease);
-        let owner = Owner {
-            cluster_id: config.credentials.peer().cluster_id,
-            node_id: config.node_id.clone(),
-            hostname: config.hostname.clone(),
-        };
-        let with_containers = restored
-            .iter()
-            .filter_map(|stored| Some(stored.assignment.as_ref()?.task_id.clone()))
-            .collect();
-        let assignments = restored.iter().filter_map(|s| s.assignment.as_ref());
-        networks.nameservers.add_restored(assignments);
+        let owner = config.owner();
+        let assignments = || restored.iter().filter_map(|s| s.assignment.as_ref());
+        let task_ids = assignments().map(|a| a.task_id.clone()).collect();
+        networks.nameservers.add_restored(assignments());
         let loads = Arc::new(Loads::default());
-        let assignments = restored.iter().filter_map(|s| s.assignment.as_ref());
-        loads.labels.add_restored(assignments);
-        let files = Arc::new(Files::new(
-            config.files_dir.clone(),
-            owner,
-            &with_containers,
-        ));
+        loads.labels.add_restored(assignments());
+        let files = Arc::new(Files::new(config.files_dir.clone(), owner, &task_ids));
         let (tasks, handle, engine_error) = TaskLoop::new(
             runtime.clone(),
             board.clone(),
@@ -359,23 +327,15 @@ impl Worker {
     /// Stops the worker and leaves its containers running, so that the next worker on the same
     /// folder adopts them.
     pub async fn stop(mut self, deadline: Duration) -> Result<()> {
-        let Self {
-            conversation,
-            others,
-            store,
-            ..
-        } = &mut self;
         let ended = async {
-            conversation.shutdown().await;
-            others.shutdown().await;
-            let store = store.clone();
+            self.conversation.shutdown().await;
+            self.others.shutdown().await;
+            let store = self.store.clone();
             let _ = host::spawn_blocking(move || store.flush()).await;
         };
         tokio::time::timeout(deadline, ended).await.map_err(|_| {
-            Error::new(
-                Code::Timeout,
-                format!("the worker did not stop within {deadline:?}"),
-            )
+            let why = format!("the worker did not stop within {deadline:?}");
+            Error::new(Code::Timeout, why)
         })
     }
 
@@ -416,7 +376,7 @@ impl Worker {
 /// Opens the listener for other nodes, and creates the service for images behind it.
 fn open_images(
     config: &WorkerConfig,
-    runtime: &mut DockerRuntime,
+    client: Arc<Client>,
     addr: SocketAddr,
 ) -> Result<(Arc<Images>, TcpListener)> {
     let listener = images::bind(addr).map_err(|error| {
@@ -424,12 +384,11 @@ fn open_images(
             .at("peer-port")
     })?;
     let images = Images::new(
-        runtime.client(),
+        client,
         config.data_dir.join("images"),
         config.credentials.clone(),
         platform::hostname(&config.hostname),
         config.remove_images_after,
     );
-    runtime.set_image_source(images.clone());
     Ok((images, listener))
 }

@@ -50,17 +50,11 @@ pub fn security_options(privileges: Option<&Privileges>) -> Result<Option<Vec<St
     Ok((!options.is_empty()).then_some(options))
 }
 
-/// Devices of a container, by path and by CDI name.
-#[derive(Debug, Default)]
-pub struct Devices {
-    /// Devices by path.
-    pub mapped: Option<Vec<DeviceMapping>>,
-    /// Devices by CDI name.
-    pub requested: Option<Vec<DeviceRequest>>,
-}
-
-/// Converts the container's devices to the engine's API.
-pub fn devices(engine: Engine<'_>, container: &ContainerSpec) -> Result<Devices> {
+/// Converts the container's devices to the engine's API: those given by path, and by CDI name.
+pub fn devices(
+    engine: Engine<'_>,
+    container: &ContainerSpec,
+) -> Result<(Vec<DeviceMapping>, Option<DeviceRequest>)> {
     let is_path = |device: &&Device| device.source.starts_with('/');
     let (paths, names): (Vec<_>, Vec<_>) = container.devices.iter().partition(is_path);
     if let Some(name) = names.first() {
@@ -79,17 +73,12 @@ pub fn devices(engine: Engine<'_>, container: &ContainerSpec) -> Result<Devices>
         })
         .collect();
     let names: Vec<String> = names.iter().map(|device| device.source.clone()).collect();
-    let requested = (!names.is_empty()).then(|| {
-        vec![DeviceRequest {
-            driver: Some("cdi".to_owned()),
-            device_ids: Some(names),
-            ..DeviceRequest::default()
-        }]
+    let requested = (!names.is_empty()).then(|| DeviceRequest {
+        driver: Some("cdi".to_owned()),
+        device_ids: Some(names),
+        ..DeviceRequest::default()
     });
-    Ok(Devices {
-        mapped: (!mapped.is_empty()).then_some(mapped),
-        requested,
-    })
+    Ok((mapped, requested))
 }
 
 /// Returns the limit on memory and swap together, as the engine's API expects it.

@@ -12,8 +12,8 @@ use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, TYPE};
 use skep_proto::v1::{Way, WayTried, WaysTried};
 use socket2::{Domain, Protocol, Socket, Type};
-use tokio::sync::oneshot;
 
+use super::port::run_on_new_thread;
 use crate::runtime::{Result, RuntimeError};
 
 /// Timeout for one response. DNS queries and pings are sent twice.
@@ -32,15 +32,7 @@ pub async fn check_paths(pid: i64, ways: Vec<Way>) -> Result<WaysTried> {
             ways.len()
         )));
     }
-    let (done, tried) = oneshot::channel();
-    // A thread cannot leave a network namespace that it has entered, so it needs to be a new one.
-    let thread = std::thread::Builder::new().name("ways".to_owned());
-    let started = thread.spawn(move || {
-        let _ = done.send(check_all(pid, &ways));
-    });
-    started.map_err(|e| RuntimeError::Unavailable(format!("failed to spawn a thread: {e}")))?;
-    let tried = tried.await;
-    let tried = tried.unwrap_or_else(|_| Err(io::Error::other("the thread exited unexpectedly")));
+    let tried = run_on_new_thread("ways", move || check_all(pid, &ways)).await?;
     tried.map_err(|error| {
         RuntimeError::Refused(format!(
             "cannot probe from the container's network: {error}"
@@ -76,12 +68,10 @@ fn check_all(pid: i64, ways: &[Way]) -> io::Result<WaysTried> {
 
 fn check_path(way: &Way, resolver: Option<IpAddr>) -> WayTried {
     let start = Instant::now();
-    let found = match way.addr.parse::<IpAddr>() {
+    let text = &way.addr;
+    let found = match text.parse::<IpAddr>() {
         _ if !way.name.is_empty() => resolve(&way.name, resolver),
-        Err(_) => Err(io::Error::other(format!(
-            "{:?} is not an IP address",
-            way.addr
-        ))),
+        Err(_) => Err(io::Error::other(format!("{text:?} is not an IP address"))),
         Ok(addr) => match u16::try_from(way.port) {
             Ok(0) => ping(addr, usize::try_from(way.bytes).unwrap_or(0)),
             Ok(port) => TcpStream::connect_timeout(&(addr, port).into(), ANSWER_TIMEOUT).map(drop),
@@ -89,27 +79,25 @@ fn check_path(way: &Way, resolver: Option<IpAddr>) -> WayTried {
         }
         .map(|()| Vec::new()),
     };
-    let took_ns = i64::try_from(start.elapsed().as_nanos()).unwrap_or(i64::MAX);
+    let mut tried = WayTried {
+        took_ns: i64::try_from(start.elapsed().as_nanos()).unwrap_or(i64::MAX),
+        ..WayTried::default()
+    };
     match found {
-        Ok(addrs) => WayTried {
-            addrs,
-            took_ns,
-            ..WayTried::default()
-        },
-        Err(error) => WayTried {
-            refused: error.kind() == ErrorKind::ConnectionRefused,
-            error: match error.kind() {
+        Ok(addrs) => tried.addrs = addrs,
+        Err(error) => {
+            tried.refused = error.kind() == ErrorKind::ConnectionRefused;
+            tried.error = match error.kind() {
                 ErrorKind::TimedOut | ErrorKind::WouldBlock => "no response".to_owned(),
                 ErrorKind::ConnectionRefused => "refused".to_owned(),
                 ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
-                    "no route to host".to_owned()
+                    "no route to host".into()
                 }
                 _ => error.to_string(),
-            },
-            took_ns,
-            ..WayTried::default()
-        },
+            };
+        }
     }
+    tried
 }
 
 /// Returns the IPv4 addresses of a name; none if it does not exist.
@@ -133,14 +121,11 @@ fn resolve(name: &str, resolver: Option<IpAddr>) -> io::Result<Vec<String>> {
         }
     }
     let answer = answer.get(..length?).unwrap_or_default();
-    let answer = Packet::parse(answer).map_err(unclear)?;
-    let addrs = answer
-        .answers
-        .iter()
-        .filter_map(|record| match &record.rdata {
-            RData::A(a) => Some(Ipv4Addr::from(a.address).to_string()),
-            _ => None,
-        });
+    let records = Packet::parse(answer).map_err(unclear)?.answers;
+    let addrs = records.iter().filter_map(|record| match &record.rdata {
+        RData::A(a) => Some(Ipv4Addr::from(a.address).to_string()),
+        _ => None,
+    });
     Ok(addrs.collect())
 }
 

@@ -5,33 +5,19 @@
 //! containers survived the previous run (live restore), and reports when that was created. For
 //! an engine without this bridge the answer is always no.
 
-use std::time::Duration;
-
-use bollard::query_parameters::InspectNetworkOptions;
-
 use super::lines::parse_time;
-use crate::engine::Client;
+use crate::engine::{ASK_TIMEOUT, Client};
 
 const BRIDGE: &str = "bridge";
 
 /// Returns whether the engine was started after `finished_at`, when a container ended.
-pub async fn has_restarted_since(
-    client: &Client,
-    finished_at: Option<&str>,
-    timeout: Duration,
-) -> bool {
+pub async fn has_restarted_since(client: &Client, finished_at: Option<&str>) -> bool {
     let Some(finished_ns) = finished_at.and_then(parse_time) else {
         return false;
     };
-    let bridge = client
-        .call(timeout, |docker| async move {
-            let options = None::<InspectNetworkOptions>;
-            docker.inspect_network(BRIDGE, options).await
-        })
-        .await;
-    let made_at = bridge.ok().and_then(|network| network.created);
-    made_at
-        .as_deref()
-        .and_then(parse_time)
-        .is_some_and(|made_ns| finished_ns < made_ns)
+    let inspect =
+        |docker: bollard::Docker| async move { docker.inspect_network(BRIDGE, None).await };
+    let bridge = client.call(ASK_TIMEOUT, inspect).await.ok();
+    let created_ns = bridge.and_then(|network| parse_time(&network.created?));
+    created_ns.is_some_and(|created_ns| finished_ns < created_ns)
 }

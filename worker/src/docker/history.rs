@@ -23,9 +23,7 @@ impl DockerRuntime {
             .all(true)
             .filters(&HashMap::from([("volume", vec![volume])]))
             .build();
-        let list =
-            |docker: bollard::Docker| async move { docker.list_containers(Some(options)).await };
-        let mut users = self.client.call(ASK_TIMEOUT, list).await?;
+        let mut users = self.client.list_containers(ASK_TIMEOUT, options).await?;
         // The engine's filter also matches the targets of mounts.
         users.retain(|container| {
             let mut mounts = container.mounts.iter().flatten();

@@ -24,40 +24,26 @@ pub async fn read_logs(
         docker = docker.with_request_modifier(with_details);
     }
     let since_s = i32::try_from(options.since_ns / 1_000_000_000).unwrap_or(i32::MAX);
+    let tail = options.tail.map_or("all".to_owned(), |n| n.to_string());
     let asked = LogsOptionsBuilder::default()
         .follow(options.follow)
         .stdout(options.stdout)
         .stderr(options.stderr)
         .since(since_s)
         .timestamps(true)
-        .tail(
-            &options
-                .tail
-                .map_or_else(|| "all".to_owned(), |n| n.to_string()),
-        )
+        .tail(&tail)
         .build();
-    let (client, container) = (client.clone(), container.to_owned());
-    let stream = owned_log_stream(docker, container, asked).filter_map(move |output| {
-        let line = match output {
+    let client = client.clone();
+    let outputs = docker.logs(container, Some(asked));
+    let stream = outputs.filter_map(move |output| {
+        let line = match output.map(|output| parse_line(output, options.details)) {
             // The engine filters log lines by whole seconds only.
-            Ok(output) => Some(Ok(parse_line(output, options.details))).filter(|l| match l {
-                Ok(line) => line.at_ns == 0 || line.at_ns >= options.since_ns,
-                Err(_) => true,
-            }),
+            Ok(line) => (line.at_ns == 0 || line.at_ns >= options.since_ns).then_some(Ok(line)),
             Err(error) => Some(Err(client.convert_error(error))),
         };
         std::future::ready(line)
     });
     Ok(stream.boxed())
-}
-
-/// Returns the engine's log stream, which owns its client and borrows nothing.
-fn owned_log_stream(
-    docker: bollard::Docker,
-    container: String,
-    options: bollard::query_parameters::LogsOptions,
-) -> impl futures_util::Stream<Item = Result<LogOutput, bollard::errors::Error>> + Send + 'static {
-    docker.logs(&container, Some(options)).boxed()
 }
 
 /// Adds the parameter `details`, which bollard's log options lack.
@@ -96,11 +82,8 @@ fn split_time(message: Bytes) -> (i64, Bytes) {
     let Some(space) = message.iter().take(40).position(|b| *b == b' ') else {
         return (0, message);
     };
-    let at = message
-        .get(..space)
-        .and_then(|b| std::str::from_utf8(b).ok())
-        .and_then(parse_time);
-    match at {
+    let time = message.get(..space).and_then(|b| str::from_utf8(b).ok());
+    match time.and_then(parse_time) {
         Some(at_ns) => (at_ns, message.slice(space + 1..)),
         None => (0, message),
     }
@@ -131,8 +114,7 @@ fn split_details(message: Bytes) -> (BTreeMap<String, String>, Bytes) {
 /// nanoseconds.
 pub fn parse_time(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T')?;
-    let mut date = date.splitn(3, '-').map(str::parse::<i64>);
-    let (year, month, day) = (date.next()?.ok()?, date.next()?.ok()?, date.next()?.ok()?);
+    let (year, month, day) = parse_triple(date, '-')?;
     let (clock, offset_s) = match time.strip_suffix('Z') {
         Some(clock) => (clock, 0),
         None => {
@@ -140,23 +122,12 @@ pub fn parse_time(text: &str) -> Option<i64> {
             let (clock, offset) = time.split_at_checked(sign)?;
             let (hours, minutes) = offset.get(1..)?.split_once(':')?;
             let seconds = hours.parse::<i64>().ok()? * 3600 + minutes.parse::<i64>().ok()? * 60;
-            (
-                clock,
-                if offset.starts_with('-') {
-                    -seconds
-                } else {
-                    seconds
-                },
-            )
+            let direction = if offset.starts_with('-') { -1 } else { 1 };
+            (clock, direction * seconds)
         }
     };
     let (whole, decimals) = clock.split_once('.').unwrap_or((clock, ""));
-    let mut whole = whole.splitn(3, ':').map(str::parse::<i64>);
-    let (hour, minute, second) = (
-        whole.next()?.ok()?,
-        whole.next()?.ok()?,
-        whole.next()?.ok()?,
-    );
+    let (hour, minute, second) = parse_triple(whole, ':')?;
     let nanos: i64 = format!("{decimals:0<9}").get(..9)?.parse().ok()?;
     // Days since 1970 in the Gregorian calendar, with the year starting in March.
     let (y, m) = if month > 2 {
@@ -164,12 +135,15 @@ pub fn parse_time(text: &str) -> Option<i64> {
     } else {
         (year - 1, month + 9)
     };
-    let days =
-        365 * y + y.div_euclid(4) - y.div_euclid(100) + y.div_euclid(400) + (153 * m + 2) / 5 + day
-            - 1
-            - 719_468;
+    let leap_days = y.div_euclid(4) - y.div_euclid(100) + y.div_euclid(400);
+    let days = 365 * y + leap_days + (153 * m + 2) / 5 + day - 1 - 719_468;
     let seconds = days * 86_400 + hour * 3600 + minute * 60 + second - offset_s;
     seconds.checked_mul(1_000_000_000)?.checked_add(nanos)
+}
+
+fn parse_triple(text: &str, separator: char) -> Option<(i64, i64, i64)> {
+    let mut numbers = text.splitn(3, separator).map(|n| n.parse::<i64>().ok());
+    Some((numbers.next()??, numbers.next()??, numbers.next()??))
 }
 
 #[cfg(test)]

@@ -30,9 +30,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions,
-    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, StartContainerOptions,
-    StopContainerOptionsBuilder,
+    CreateContainerOptionsBuilder, EventsOptionsBuilder, ListContainersOptionsBuilder,
+    RemoveContainerOptionsBuilder, StopContainerOptionsBuilder,
 };
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -42,6 +41,7 @@ use tokio::sync::Semaphore;
 use tokio_stream::wrappers::BroadcastStream;
 
 use self::engine::Engine;
+use self::engine_restart::has_restarted_since;
 use self::events::convert_event;
 use self::host::Host;
 use self::pin::Pins;
@@ -53,13 +53,15 @@ use crate::network::{Bridges, Joined, Networks};
 use crate::runtime::reached::Contact;
 use crate::runtime::{
     Created, EngineFacts, Event, FileMount, Line, Listed, LogOptions, Owner, Phase, Progress,
-    Result, Runtime, RuntimeError, View, container_name,
+    Result, Runtime, RuntimeError, View, container_name, container_spec,
 };
 use crate::task::StatusBoard;
 use crate::volumes::VolumePeers;
 
 /// Engine's error text for an address that another container still holds.
 const IN_USE: &str = "Address already in use";
+/// Engine's error text for a bind mount whose source does not exist.
+const SOURCE_MISSING: &str = "bind source path does not exist: ";
 /// How long to wait for the engine to release the address of a container that has exited.
 const LET_GO_TIMEOUT: Duration = Duration::from_secs(5);
 const LET_GO_POLL: Duration = Duration::from_millis(100);
@@ -79,16 +81,16 @@ pub struct DockerRuntime {
     bridges: Option<Arc<Bridges>>,
     pulls: Pulls,
     /// Other nodes, which are asked for images before registries.
-    images: Option<Arc<Images>>,
+    pub(crate) images: Option<Arc<Images>>,
     /// Other nodes, to which volumes move.
-    peers: Option<Arc<VolumePeers>>,
+    pub(crate) peers: Option<Arc<VolumePeers>>,
     /// Limits concurrent creates, starts and removes of containers.
     acts: Semaphore,
     stops: Semaphore,
     /// Health checks that are made from outside the containers.
     probes: Probes,
-    /// Statuses of this node's tasks; `None`: unknown.
-    board: Option<Arc<StatusBoard>>,
+    /// Statuses of this node's tasks, so that ended ones are removed with a volume that they mount.
+    pub(crate) board: Option<Arc<StatusBoard>>,
     pins: Pins,
     /// Socket that tasks get in place of the engine's; `None`: they get the engine's.
     pub(crate) task_socket: Option<PathBuf>,
@@ -147,36 +149,11 @@ impl DockerRuntime {
         self.client.clone()
     }
 
-    /// Sets the source of images from other nodes, which is asked before registries.
-    pub(crate) fn set_image_source(&mut self, images: Arc<Images>) {
-        self.images = Some(images);
-    }
-
-    /// Lets volumes move to and from other nodes.
-    pub(crate) fn set_volume_peers(&mut self, peers: Arc<VolumePeers>) {
-        self.peers = Some(peers);
-    }
-
-    /// Lets the containers of ended tasks be removed with a volume that they mount.
-    pub(crate) fn set_status_board(&mut self, board: Arc<StatusBoard>) {
-        self.board = Some(board);
-    }
-
     fn filters(&self) -> HashMap<&'static str, Vec<String>> {
-        HashMap::from([(
-            "label",
-            vec![
-                format!("{LABEL_CLUSTER}={}", self.owner.cluster_id),
-                format!("{LABEL_NODE}={}", self.owner.node_id),
-            ],
-        )])
+        let cluster = format!("{LABEL_CLUSTER}={}", self.owner.cluster_id);
+        let node = format!("{LABEL_NODE}={}", self.owner.node_id);
+        HashMap::from([("label", vec![cluster, node])])
     }
-}
-
-/// Engine's error text for a bind mount whose source does not exist.
-const SOURCE_MISSING: &str = "bind source path does not exist: ";
-
-impl DockerRuntime {
     /// Refuses an image from a registry if the service is pinned to another one.
     async fn check_pinned_image(&self, container: &ContainerSpec) -> Result<()> {
         let (name, id) = (&container.image, &container.image_id);
@@ -212,10 +189,8 @@ impl DockerRuntime {
 
 /// Waits until the limit on concurrent engine operations allows another one.
 async fn acquire_permit(semaphore: &Semaphore) -> Result<tokio::sync::SemaphorePermit<'_>> {
-    semaphore
-        .acquire()
-        .await
-        .map_err(|_| RuntimeError::Unavailable("the worker is stopping".into()))
+    let stopping = |_| RuntimeError::Unavailable("the worker is stopping".into());
+    semaphore.acquire().await.map_err(stopping)
 }
 
 impl Runtime for DockerRuntime {
@@ -224,10 +199,7 @@ impl Runtime for DockerRuntime {
     }
 
     async fn describe(&self) -> Result<EngineFacts> {
-        let info = self
-            .client
-            .call(ASK_TIMEOUT, |docker| async move { docker.info().await })
-            .await?;
+        let info = self.client.info(ASK_TIMEOUT).await?;
         let version = self.client.docker().await?.client_version();
         let api = (version.major_version, version.minor_version);
         self.host.set_root(info.docker_root_dir);
@@ -271,10 +243,8 @@ impl Runtime for DockerRuntime {
     }
 
     async fn ping(&self) -> Result<()> {
-        self.client
-            .call(ASK_TIMEOUT, |docker| async move { docker.ping().await })
-            .await
-            .map(|_| ())
+        let ping = |docker: bollard::Docker| async move { docker.ping().await };
+        self.client.call(ASK_TIMEOUT, ping).await.map(drop)
     }
 
     async fn list(&self) -> Result<Vec<Listed>> {
@@ -282,89 +252,56 @@ impl Runtime for DockerRuntime {
             .all(true)
             .filters(&self.filters())
             .build();
-        let found = self
-            .client
-            .call(ASK_TIMEOUT, |docker| async move {
-                docker.list_containers(Some(options)).await
-            })
-            .await?;
+        let found = self.client.list_containers(ASK_TIMEOUT, options).await?;
         Ok(found.into_iter().filter_map(view::from_summary).collect())
     }
 
     async fn inspect(&self, container: &str) -> Result<Option<View>> {
-        let answer = self
-            .client
-            .call(ASK_TIMEOUT, |docker| async move {
-                docker
-                    .inspect_container(container, None::<InspectContainerOptions>)
-                    .await
-            })
-            .await;
-        match answer {
-            Ok(inspected) => {
-                let state = inspected.state.as_ref();
-                let finished_at = state.and_then(|s| s.finished_at.clone());
-                let labels = inspected.config.as_ref().and_then(|c| c.labels.as_ref());
-                let check = labels.and_then(|labels| labels.get(probe::LABEL_CHECK).cloned());
-                let is_paused = state.and_then(|s| s.paused) == Some(true);
-                let mut seen = view::from_inspected(inspected);
-                if let Some(view) = &mut seen {
-                    self.host.observe(view);
-                    self.probes.apply_to_view(view, check.as_deref(), is_paused);
-                }
-                if let Some(view) = seen.as_mut().filter(|v| v.phase == Phase::Exited) {
-                    let finished_at = finished_at.as_deref();
-                    view.with_engine =
-                        engine_restart::has_restarted_since(&self.client, finished_at, ASK_TIMEOUT)
-                            .await;
-                }
-                Ok(seen)
-            }
+        let inspected = match self.client.inspect_container(container).await {
             Err(RuntimeError::NotFound(_)) => {
                 self.pins.sweep(&self.client).await;
-                Ok(None)
+                return Ok(None);
             }
-            Err(error) => Err(error),
+            inspected => inspected?,
+        };
+        let state = inspected.state.as_ref();
+        let finished_at = state.and_then(|s| s.finished_at.clone());
+        let labels = inspected.config.as_ref().and_then(|c| c.labels.as_ref());
+        let check = labels.and_then(|labels| labels.get(probe::LABEL_CHECK).cloned());
+        let is_paused = state.and_then(|s| s.paused) == Some(true);
+        let mut seen = view::from_inspected(inspected);
+        if let Some(view) = &mut seen {
+            self.host.observe(view);
+            self.probes.apply_to_view(view, check.as_deref(), is_paused);
+            if view.phase == Phase::Exited {
+                view.with_engine = has_restarted_since(&self.client, finished_at.as_deref()).await;
+            }
         }
+        Ok(seen)
     }
 
     async fn pull(&self, assignment: &Assignment, progress: Progress) -> Result<()> {
-        let container = assignment
-            .spec
-            .as_ref()
-            .and_then(|s| s.container.as_ref())
+        let container = container_spec(assignment)
             .ok_or_else(|| RuntimeError::Refused("the task does not specify an image".into()))?;
+        let (image, auth) = (&container.image, &container.registry_auth);
         if let Some(images) = &self.images {
-            match images
-                .fetch_from_peers(&assignment.task_id, container, &progress)
-                .await
-            {
+            let fetch = images.fetch_from_peers(&assignment.task_id, container, &progress);
+            match fetch.await {
                 Ok(true) => {
-                    images.track_image(&container.image).await;
+                    images.track_image(image).await;
                     return Ok(());
                 }
                 Ok(false) => {}
                 Err(error @ RuntimeError::Unavailable(_)) => return Err(error),
-                Err(error) => {
-                    tracing::warn!(
-                        image = container.image,
-                        %error,
-                        "cannot fetch the image from other nodes: pulling it"
-                    );
-                }
+                Err(error) => tracing::warn!(
+                    image, %error, "cannot fetch the image from other nodes: pulling it"
+                ),
             }
         }
-        self.pulls
-            .pull(
-                &self.client,
-                &container.image,
-                &container.registry_auth,
-                progress,
-            )
-            .await?;
+        self.pulls.pull(&self.client, image, auth, progress).await?;
         self.check_pinned_image(container).await?;
         if let Some(images) = &self.images {
-            images.track_image(&container.image).await;
+            images.track_image(image).await;
         }
         Ok(())
     }
@@ -381,10 +318,8 @@ impl Runtime for DockerRuntime {
             api: (version.major_version, version.minor_version),
             hostname: &self.owner.hostname(),
         };
-        let spec::Request {
-            mut body,
-            mut notes,
-        } = spec::create_body(assignment, &self.owner, engine)?;
+        let request = spec::create_body(assignment, &self.owner, engine)?;
+        let (mut body, mut notes) = (request.body, request.notes);
         if let Some(swarm) = &self.task_socket {
             socket::EngineSocket::new(self.client.path()).replace(&mut body, swarm);
         }
@@ -395,10 +330,7 @@ impl Runtime for DockerRuntime {
             config.hide_ndots(&mut body);
         }
         spec::set_first_network(&mut body, &self.networks_for(assignment).await?);
-        if let (Some(images), Some(container)) = (
-            &self.images,
-            assignment.spec.as_ref().and_then(|s| s.container.as_ref()),
-        ) {
+        if let (Some(images), Some(container)) = (&self.images, container_spec(assignment)) {
             body.image = Some(images.reference(container).await?);
         }
         let rotated = settings.rotate_logs(&self.client, &self.owner.node_id, &mut body);
@@ -437,10 +369,8 @@ impl Runtime for DockerRuntime {
         let give_up_at = Instant::now() + LET_GO_TIMEOUT;
         loop {
             let _turn = acquire_permit(&self.acts).await?;
-            let start = |docker: bollard::Docker| async move {
-                let options = None::<StartContainerOptions>;
-                docker.start_container(id, options).await
-            };
+            let start =
+                |docker: bollard::Docker| async move { docker.start_container(id, None).await };
             match self.client.call(ACT_TIMEOUT, start).await {
                 // The previous task has ended, and the engine is about to release its IP address.
                 Err(RuntimeError::Refused(why))
@@ -475,11 +405,9 @@ impl Runtime for DockerRuntime {
             .build();
         let deadline = Duration::from_secs(grace_s.unsigned_abs()) + STOP_TIMEOUT_EXTRA;
         let _turn = acquire_permit(&self.stops).await?;
-        self.client
-            .call(deadline, |docker| async move {
-                docker.stop_container(id, Some(options)).await
-            })
-            .await
+        let stop =
+            |docker: bollard::Docker| async move { docker.stop_container(id, Some(options)).await };
+        self.client.call(deadline, stop).await
     }
 
     async fn remove(&self, id: &str) -> Result<()> {
@@ -488,12 +416,10 @@ impl Runtime for DockerRuntime {
             .v(true)
             .build();
         let _turn = acquire_permit(&self.acts).await?;
-        let answer = self
-            .client
-            .call(ACT_TIMEOUT, |docker| async move {
-                docker.remove_container(id, Some(options)).await
-            })
-            .await;
+        let remove = |docker: bollard::Docker| async move {
+            docker.remove_container(id, Some(options)).await
+        };
+        let answer = self.client.call(ACT_TIMEOUT, remove).await;
         self.pins.sweep(&self.client).await;
         match answer {
             Ok(()) | Err(RuntimeError::NotFound(_)) => Ok(()),
@@ -511,16 +437,8 @@ impl Runtime for DockerRuntime {
         let docker = self.client.docker().await?;
         let mut filters = self.filters();
         filters.insert("type", vec!["container".to_owned()]);
-        filters.insert(
-            "event",
-            ["die", "oom", "destroy", "health_status"]
-                .map(str::to_owned)
-                .to_vec(),
-        );
-        let filters: HashMap<String, Vec<String>> = filters
-            .into_iter()
-            .map(|(key, values)| (key.to_owned(), values))
-            .collect();
+        let actions = ["die", "oom", "destroy", "health_status"];
+        filters.insert("event", actions.map(str::to_owned).to_vec());
         // The request is sent when the stream is first read. `since` lies a second back, so
         // that events until then are included.
         let since_s = crate::clock::now_ns() / 1_000_000_000 - 1;

@@ -33,17 +33,13 @@ pub fn convert_mounts(
     let mut all = Mounts::default();
     for (index, spec) in container.mounts.iter().enumerate() {
         let one = MountPaths::expand(context, index, spec)?;
-        let options = format!("mounts[{index}]");
+        let at = format!("mounts[{index}]");
         match spec.r#type() {
             MountType::Bind if spec.create_mountpoint && !engine.supports(API_1_42) => {
-                all.binds
-                    .push(one.into_legacy_bind(&options, engine, spec)?);
+                all.binds.push(one.into_legacy_bind(&at, engine, spec)?);
             }
-            MountType::Bind => all.mounts.push(one.into_bind(&options, engine, spec)?),
-            MountType::Volume => {
-                let mount = one.into_volume(context, &options, spec)?;
-                all.mounts.push(mount);
-            }
+            MountType::Bind => all.mounts.push(one.into_bind(&at, engine, spec)?),
+            MountType::Volume => all.mounts.push(one.into_volume(context, &at, spec)?),
             MountType::Tmpfs if spec.tmpfs_options.is_empty() => {
                 all.mounts.push(one.into_tmpfs(spec))
             }
@@ -79,24 +75,22 @@ impl MountPaths {
     fn expand(context: Context<'_>, index: usize, spec: &MountSpec) -> Result<Self> {
         let source = expand(context, &format!("mounts[{index}].source"), &spec.source)?;
         let target = expand(context, &format!("mounts[{index}].target"), &spec.target)?;
-        let refused = |what: String| Err(RuntimeError::Refused(format!("mounts[{index}]: {what}")));
-        if !target.starts_with('/') {
-            return refused(format!(
-                "invalid mount target, must be an absolute path: {target}"
-            ));
-        }
-        match spec.r#type() {
-            MountType::Bind if !source.starts_with('/') => refused(format!(
-                "invalid bind mount source, must be an absolute path: {source}"
-            )),
-            MountType::Volume if source.starts_with('/') => refused(format!(
-                "invalid volume mount source, must not be an absolute path: {source}"
-            )),
-            MountType::Tmpfs if !source.is_empty() => refused(format!(
-                "invalid tmpfs source, source must be empty: {source}"
-            )),
-            _ => Ok(Self { source, target }),
-        }
+        let (what, path) = match spec.r#type() {
+            _ if !target.starts_with('/') => ("mount target, must be an absolute path", target),
+            MountType::Bind if !source.starts_with('/') => {
+                ("bind mount source, must be an absolute path", source)
+            }
+            MountType::Volume if source.starts_with('/') => {
+                ("volume mount source, must not be an absolute path", source)
+            }
+            MountType::Tmpfs if !source.is_empty() => {
+                ("tmpfs source, source must be empty", source)
+            }
+            _ => return Ok(Self { source, target }),
+        };
+        Err(RuntimeError::Refused(format!(
+            "mounts[{index}]: invalid {what}: {path}"
+        )))
     }
 
     fn into_mount(self, kind: EngineMount, spec: &MountSpec) -> Mount {
@@ -111,17 +105,11 @@ impl MountPaths {
     }
 
     fn into_bind(self, at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<Mount> {
-        for (set, words) in [
-            (spec.read_only_non_recursive, "bind-recursive=writable"),
-            (spec.read_only_force_recursive, "bind-recursive=readonly"),
-        ] {
-            if set {
-                engine.require(API_1_44, &format!("{at}: {words}"))?;
-            }
-        }
+        require_recursion_support(at, engine, spec)?;
+        let propagation = spec.propagation.parse::<Propagation>().ok();
         let some = |set: bool| set.then_some(true);
         let options = MountBindOptions {
-            propagation: parse_propagation(&spec.propagation),
+            propagation: propagation.filter(|mode| *mode != Propagation::EMPTY),
             non_recursive: some(spec.non_recursive),
             create_mountpoint: some(spec.create_mountpoint),
             read_only_non_recursive: some(spec.read_only_non_recursive),
@@ -137,25 +125,13 @@ impl MountPaths {
         if spec.non_recursive || self.source.contains(':') || self.target.contains(':') {
             engine.require(API_1_42, &format!("{at}: bind-create-src"))?;
         }
-        for (set, words) in [
-            (spec.read_only_non_recursive, "bind-recursive=writable"),
-            (spec.read_only_force_recursive, "bind-recursive=readonly"),
-        ] {
-            if set {
-                engine.require(API_1_44, &format!("{at}: {words}"))?;
-            }
-        }
-        let mut bind = format!("{}:{}", self.source, self.target);
-        let options: Vec<&str> = [
-            if spec.read_only { "ro" } else { "rw" },
-            spec.propagation.as_str(),
-        ]
-        .into_iter()
-        .filter(|option| !option.is_empty())
-        .collect();
-        bind.push(':');
-        bind.push_str(&options.join(","));
-        Ok(bind)
+        require_recursion_support(at, engine, spec)?;
+        let access = if spec.read_only { "ro" } else { "rw" };
+        let bind = format!("{}:{}:{access}", self.source, self.target);
+        Ok(match spec.propagation.as_str() {
+            "" => bind,
+            propagation => format!("{bind},{propagation}"),
+        })
     }
 
     fn into_volume(self, context: Context<'_>, at: &str, spec: &MountSpec) -> Result<Mount> {
@@ -196,6 +172,17 @@ impl MountPaths {
     }
 }
 
+/// Fails if a bind mount sets how its submounts are protected, and the engine is too old for that.
+fn require_recursion_support(at: &str, engine: Engine<'_>, spec: &MountSpec) -> Result<()> {
+    if spec.read_only_non_recursive {
+        engine.require(API_1_44, &format!("{at}: bind-recursive=writable"))?;
+    }
+    if spec.read_only_force_recursive {
+        engine.require(API_1_44, &format!("{at}: bind-recursive=readonly"))?;
+    }
+    Ok(())
+}
+
 fn tmpfs_option_string(spec: &MountSpec) -> String {
     let mut words = Vec::new();
     if spec.read_only {
@@ -209,16 +196,4 @@ fn tmpfs_option_string(spec: &MountSpec) -> String {
     }
     words.push(spec.tmpfs_options.clone());
     words.join(",")
-}
-
-fn parse_propagation(word: &str) -> Option<Propagation> {
-    match word {
-        "private" => Some(Propagation::PRIVATE),
-        "rprivate" => Some(Propagation::RPRIVATE),
-        "shared" => Some(Propagation::SHARED),
-        "rshared" => Some(Propagation::RSHARED),
-        "slave" => Some(Propagation::SLAVE),
-        "rslave" => Some(Propagation::RSLAVE),
-        _ => None,
-    }
 }

@@ -157,18 +157,11 @@ impl Pins {
         }
         self.mark_added();
         let options = ListContainersOptionsBuilder::default().all(true).build();
-        let list =
-            |docker: bollard::Docker| async move { docker.list_containers(Some(options)).await };
-        let Ok(containers) = client.call(ASK_TIMEOUT, list).await else {
+        let Ok(containers) = client.list_containers(ASK_TIMEOUT, options).await else {
             return;
         };
         // The pins of other engines on this host are not ours to release.
-        let info = |docker: bollard::Docker| async move { docker.info().await };
-        let Ok(Some(root)) = client
-            .call(ASK_TIMEOUT, info)
-            .await
-            .map(|i| i.docker_root_dir)
-        else {
+        let Ok(Some(root)) = client.info(ASK_TIMEOUT).await.map(|i| i.docker_root_dir) else {
             return;
         };
         let mounts = containers.into_iter().filter_map(|c| c.mounts).flatten();

@@ -136,10 +136,12 @@ impl CheckHistory {
         let patience = duration_from_ns(check.start_period_ns.saturating_add(patience));
         self.failures = if has_passed { 0 } else { self.failures + 1 };
         self.has_passed |= has_passed;
-        match self.has_passed {
-            true if self.failures < check.retries => Health::Healthy,
-            false if age < patience => Health::Starting,
-            _ => Health::Unhealthy,
+        if self.has_passed && self.failures < check.retries {
+            Health::Healthy
+        } else if !self.has_passed && age < patience {
+            Health::Starting
+        } else {
+            Health::Unhealthy
         }
     }
 
@@ -201,13 +203,8 @@ impl Probes {
         let latest = known.map(|probe| probe.latest.clone());
         let latest = latest.unwrap_or_else(|| {
             let latest = LatestResult::new(Mutex::new((Health::Starting, String::new())));
-            let work = run_checks(
-                check,
-                view.pid,
-                latest.clone(),
-                view.task_id.clone(),
-                self.changes.clone(),
-            );
+            let (task_id, changes) = (view.task_id.clone(), self.changes.clone());
+            let work = run_checks(check, view.pid, latest.clone(), task_id, changes);
             let probe = Probe {
                 pid: view.pid,
                 latest: latest.clone(),
@@ -239,10 +236,7 @@ async fn run_checks(
         let result = check.run_once(pid).await;
         let health = record.add(&check, result.is_ok(), start.elapsed());
         let now = (health, result.err().unwrap_or_default());
-        let old = {
-            let mut latest = latest.lock();
-            std::mem::replace(&mut *latest, now)
-        };
+        let old = std::mem::replace(&mut *latest.lock(), now);
         // An unhealthy one is told again, because it may have been paused.
         if old.0 != health || health == Health::Unhealthy {
             // Without a subscriber, the containers are inspected once there is one.

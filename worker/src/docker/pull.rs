@@ -43,10 +43,8 @@ impl Pulls {
     /// Starts without pulls. The registry credentials in Docker's configuration at `own` are the
     /// fallback.
     pub fn new(own: Option<PathBuf>) -> Self {
-        Self {
-            own,
-            ..Self::default()
-        }
+        let under_way = Arc::default();
+        Self { own, under_way }
     }
 
     /// Pulls `image`, or joins a pull of it that is in progress with the same credentials.
@@ -225,10 +223,8 @@ async fn pull_once(
                 return Err(failed(format!("timed out after {} s", PULL_MAX.as_secs())));
             }
             Err(_) => {
-                return Err(failed(format!(
-                    "no data received for {} s",
-                    STALL_MAX.as_secs()
-                )));
+                let seconds = STALL_MAX.as_secs();
+                return Err(failed(format!("no data received for {seconds} s")));
             }
         }
     }
@@ -299,9 +295,8 @@ impl LayerProgress {
 
     /// Returns the progress of all layers in percent; `None` if nothing is known yet.
     fn percent(&self) -> Option<i64> {
-        let (done, all) = self.bytes.values().fold((0_i64, 0_i64), |sum, layer| {
-            (sum.0 + layer.0, sum.1 + layer.1)
-        });
+        let done: i64 = self.bytes.values().map(|(done, _)| done).sum();
+        let all: i64 = self.bytes.values().map(|(_, total)| total).sum();
         (all > 0).then(|| done.saturating_mul(100) / all)
     }
 

@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{self, StreamExt};
 use hyper::Method;
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use serde_json::{Value, json};
 use skep_proto::v1::reach::What;
 use skep_proto::v1::{ExecCommand, TerminalSize};
-use tokio::io::{AsyncRead, AsyncWrite, duplex, split};
+use tokio::io::{duplex, split};
 
 use super::{connectivity, port};
 use crate::engine::{Client, raw_api};
-use crate::runtime::reached::{Contact, Piece};
+use crate::runtime::reached::Contact;
 use crate::runtime::{Result, RuntimeError};
 
 /// Longest wait for the exit of a command whose output has ended.
@@ -34,21 +35,14 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
         What::Attach(attach) => attach_streams(client, container, attach.stdin).await,
         What::ReadFiles(files) if files.stat => {
             let target = archive_url(container, &files.path);
-            let answer = client.request(Method::HEAD, &target);
-            let answer = match answer.await {
-                Ok(answer) => answer,
+            let answer = match client.request(Method::HEAD, &target).await {
                 // The path does not exist, so the answer is empty.
                 Err(RuntimeError::Refused(_)) => return Ok(Contact::from_output(stream::empty())),
-                Err(error) => return Err(error),
+                answer => answer?,
             };
             let stat = answer.headers().get(PATH_STAT);
             let stat = stat.and_then(|value| STANDARD.decode(value).ok());
-            let data = stat.unwrap_or_default().into();
-            let piece = Piece {
-                stderr: false,
-                data,
-            };
-            Ok(Contact::from_output(stream::iter([Ok(piece)])))
+            Ok(Contact::from_data(stat.unwrap_or_default().into()))
         }
         What::ReadFiles(files) => get(client, &archive_url(container, &files.path)).await,
         What::WriteFiles(files) => Ok(unpack(client, container, &files.path)),
@@ -68,19 +62,14 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
             let ports = state.pointer("/Config/ExposedPorts");
             let ports = ports.and_then(Value::as_object).into_iter().flatten();
             let lines: String = ports.map(|(port, _)| format!("{port}\n")).collect();
-            let piece = Piece {
-                stderr: false,
-                data: lines.into(),
-            };
-            Ok(Contact::from_output(stream::iter([Ok(piece)]).boxed()))
+            Ok(Contact::from_data(lines.into()))
         }
         What::Port(port) => {
             let number = u16::try_from(port.number).ok().filter(|port| *port > 0);
             let number = number
                 .ok_or_else(|| RuntimeError::Refused(format!("invalid port {}", port.number)))?;
             let pid = pid(client, container).await?;
-            let stream = port::connect(pid, number).await?;
-            let (from, to) = stream.into_split();
+            let (from, to) = port::connect(pid, number).await?.into_split();
             Ok(Contact {
                 input: Box::new(to),
                 ..Contact::from_output(raw_api::raw_output(from))
@@ -88,11 +77,7 @@ pub async fn open_connection(client: &Arc<Client>, container: &str, what: What) 
         }
         What::Ways(ways) => {
             let tried = connectivity::check_paths(pid(client, container).await?, ways.ways).await?;
-            let piece = Piece {
-                stderr: false,
-                data: tried.encode_to_vec().into(),
-            };
-            Ok(Contact::from_output(stream::iter([Ok(piece)])))
+            Ok(Contact::from_data(tried.encode_to_vec().into()))
         }
         What::Engine(_)
         | What::ListVolumes(_)
@@ -118,17 +103,13 @@ pub async fn connect_engine(client: &Client) -> Result<Contact> {
 }
 
 fn archive_url(container: &str, path: &str) -> String {
-    format!(
-        "/containers/{container}/archive?path={}",
-        raw_api::escape_query(path)
-    )
+    let path = raw_api::escape_query(path);
+    format!("/containers/{container}/archive?path={path}")
 }
 
 async fn get(client: &Client, target: &str) -> Result<Contact> {
-    let answer = client.request(Method::GET, target).await?;
-    Ok(Contact::from_output(raw_api::stream_body(
-        answer.into_body(),
-    )))
+    let body = client.request(Method::GET, target).await?.into_body();
+    Ok(Contact::from_output(raw_api::stream_body(body)))
 }
 
 /// Unpacks the tar archive that the client sends into the folder `path`.
@@ -166,18 +147,15 @@ async fn exec_command(client: &Arc<Client>, container: &str, exec: ExecCommand) 
     let id = made.get("Id").and_then(Value::as_str).unwrap_or_default();
     let start = json!({ "Detach": false, "Tty": tty });
     let line = client.upgrade(&format!("/exec/{id}/start"), start).await?;
-    let (from, to) = split(TokioIo::new(line));
     let resize = terminal_resizer(client, format!("/exec/{id}/resize"));
     if let Some(size) = exec.size {
         resize(size).await;
     }
     let (client, id) = (client.clone(), id.to_owned());
     Ok(Contact {
-        tty,
-        input: input_writer(exec.stdin, to),
-        output: output_stream(tty, from),
         resize,
         exit: Box::pin(async move { exec_exit_code(&client, &id).await }),
+        ..from_streams(line, tty, exec.stdin)
     })
 }
 
@@ -196,9 +174,8 @@ async fn exec_exit_code(client: &Client, id: &str) -> Result<i32> {
         }
     };
     // A command that closes its output but keeps running has not failed.
-    tokio::time::timeout(EXIT_TIMEOUT, ended)
-        .await
-        .unwrap_or(Ok(0))
+    let code = tokio::time::timeout(EXIT_TIMEOUT, ended).await;
+    code.unwrap_or(Ok(0))
 }
 
 async fn attach_streams(client: &Arc<Client>, container: &str, stdin: bool) -> Result<Contact> {
@@ -216,19 +193,17 @@ async fn attach_streams(client: &Arc<Client>, container: &str, stdin: bool) -> R
         "/containers/{container}/attach?stream=1&stdout=1&stderr=1&stdin={}",
         u8::from(stdin)
     );
-    let (from, to) = split(TokioIo::new(client.upgrade(&target, json!({})).await?));
+    let line = client.upgrade(&target, json!({})).await?;
     let resize = terminal_resizer(client, format!("/containers/{container}/resize"));
     let (client, container) = (client.clone(), container.to_owned());
     Ok(Contact {
-        tty,
-        input: input_writer(stdin, to),
-        output: output_stream(tty, from),
         resize,
         exit: Box::pin(async move {
             let state = inspect(&client, &container).await?;
             let code = state.pointer("/State/ExitCode").and_then(Value::as_i64);
             Ok(i32::try_from(code.unwrap_or_default()).unwrap_or(-1))
         }),
+        ..from_streams(line, tty, stdin)
     })
 }
 
@@ -244,55 +219,20 @@ async fn pid(client: &Client, container: &str) -> Result<i64> {
     Ok(pid.unwrap_or_default())
 }
 
-/// Returns the writer for the client's input. If none is wanted, the write half is still kept
-/// open, since the engine would take the connection for closed.
-fn input_writer(
-    wanted: bool,
-    to: impl AsyncWrite + Send + Unpin + 'static,
-) -> Box<dyn AsyncWrite + Send + Unpin> {
-    if wanted {
-        Box::new(to)
-    } else {
-        Box::new(DiscardInput(to))
-    }
-}
-
-/// Connection that discards all input, and stays open.
-struct DiscardInput<T>(#[allow(dead_code, reason = "held to keep the connection open")] T);
-
-impl<T: Unpin> AsyncWrite for DiscardInput<T> {
-    fn poll_write(
-        self: std::pin::Pin<&mut Self>,
-        _: &mut std::task::Context<'_>,
-        bytes: &[u8],
-    ) -> std::task::Poll<std::io::Result<usize>> {
-        std::task::Poll::Ready(Ok(bytes.len()))
-    }
-
-    fn poll_flush(
-        self: std::pin::Pin<&mut Self>,
-        _: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<std::io::Result<()>> {
-        std::task::Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(
-        self: std::pin::Pin<&mut Self>,
-        _: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<std::io::Result<()>> {
-        std::task::Poll::Ready(Ok(()))
-    }
-}
-
-fn output_stream(
-    tty: bool,
-    from: impl AsyncRead + Send + Unpin + 'static,
-) -> BoxStream<'static, Result<Piece>> {
-    if tty {
+/// Returns the contact over an upgraded connection. Without `stdin` the client's input is discarded,
+/// and the write half is never shut down, since the engine would take the connection for closed.
+fn from_streams(line: Upgraded, tty: bool, stdin: bool) -> Contact {
+    let (from, to) = split(TokioIo::new(line));
+    let mut contact = Contact::from_output(if tty {
         raw_api::raw_output(from)
     } else {
         raw_api::multiplexed_output(from)
+    });
+    contact.tty = tty;
+    if stdin {
+        contact.input = Box::new(to);
     }
+    contact
 }
 
 type ResizeFn =

@@ -46,24 +46,21 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
         owner,
         architecture: engine.architecture,
     };
-    let limits = spec
-        .and_then(|s| s.resources.as_ref())
-        .and_then(|r| r.limits.as_ref());
+    let limits = spec.and_then(|s| s.resources.as_ref()?.limits.as_ref());
     let log = spec.and_then(|s| s.log_driver.as_ref());
     let (exposed, bindings) = convert_ports(assignment.endpoint.as_ref());
 
     let mut notes = Vec::new();
     let mounted = convert_mounts(context, engine, container)?;
-    let devices = devices(engine, container)?;
+    let (mapped, by_name) = devices(engine, container)?;
+    let mut requests = Vec::from_iter(by_name);
+    requests.extend(gpu_requests(engine, assignment)?);
     let host = HostConfig {
         mounts: Some(mounted.mounts),
         binds: (!mounted.binds.is_empty()).then_some(mounted.binds),
         tmpfs: (!mounted.tmpfs.is_empty()).then_some(mounted.tmpfs),
-        devices: devices.mapped,
-        device_requests: merge_device_requests(
-            devices.requested,
-            gpu_requests(engine, assignment)?,
-        ),
+        devices: (!mapped.is_empty()).then_some(mapped),
+        device_requests: (!requests.is_empty()).then_some(requests),
         log_config: log.map(|driver| HostConfigLogConfig {
             typ: non_empty(&driver.name),
             config: Some(driver.options.clone().into_iter().collect()),
@@ -71,31 +68,22 @@ pub fn create_body(assignment: &Assignment, owner: &Owner, engine: Engine<'_>) -
         port_bindings: bindings,
         ..host_config(container, limits)?
     };
+    let hostname = template::hostname(context, &container.hostname, &mut notes)?;
+    let mut env = environment(context, &container.env)?;
+    env.extend(generic::env_vars(&assignment.generic));
+    let health = container.health.as_ref();
     let body = ContainerCreateBody {
-        hostname: non_empty(&template::hostname(
-            context,
-            &container.hostname,
-            &mut notes,
-        )?),
+        hostname: non_empty(&hostname),
         domainname: non_empty(&container.domainname),
         user: non_empty(&container.user),
         exposed_ports: exposed,
         tty: Some(container.tty),
         open_stdin: Some(container.open_stdin),
         stdin_once: Some(container.labels.contains_key(INPUT_ONCE_LABEL)),
-        env: Some(
-            [
-                environment(context, &container.env)?,
-                generic::env_vars(&assignment.generic),
-            ]
-            .concat(),
-        ),
+        env: Some(env),
         cmd: non_empty_list(&container.args),
         entrypoint: non_empty_list(&container.command),
-        healthcheck: container
-            .health
-            .as_ref()
-            .map(|check| health_config(check, engine, &mut notes)),
+        healthcheck: health.map(|check| health_config(check, engine, &mut notes)),
         image: Some(container.image.clone()),
         working_dir: non_empty(&container.dir),
         labels: Some(labels(assignment, owner, container)),
@@ -125,18 +113,12 @@ pub fn engine_networks(assignment: &Assignment) -> impl Iterator<Item = Joined> 
 
 /// Connects the container to the first of its networks; it joins the others before it starts.
 pub fn set_first_network(body: &mut ContainerCreateBody, joined: &[Joined]) {
-    let Some(Joined {
-        network,
-        settings,
-        gateway,
-    }) = joined.first()
-    else {
-        return;
-    };
+    let Some(first) = joined.first() else { return };
+    let (network, settings) = (&first.network, &first.settings);
     let host = body.host_config.get_or_insert_default();
-    if !gateway.is_empty() {
+    if !first.gateway.is_empty() {
         // The worker's DNS server listens on the network's gateway address.
-        host.dns = Some(vec![gateway.clone()]);
+        host.dns = Some(vec![first.gateway.clone()]);
     }
     host.network_mode = Some(network.clone());
     if joined.len() > 1 {
@@ -201,29 +183,19 @@ fn labels(
 
 /// Expands the placeholders in the values of variables, but not in their names.
 fn environment(context: Context<'_>, env: &[String]) -> Result<Vec<String>> {
-    env.iter()
-        .map(|entry| match entry.split_once('=') {
-            Some((name, value)) => Ok(format!(
-                "{name}={}",
-                expand(context, &format!("env {name}"), value)?
-            )),
-            None => Ok(entry.clone()),
-        })
-        .collect()
-}
-
-fn merge_device_requests(
-    one: Option<Vec<DeviceRequest>>,
-    other: Option<Vec<DeviceRequest>>,
-) -> Option<Vec<DeviceRequest>> {
-    let all: Vec<DeviceRequest> = one.into_iter().chain(other).flatten().collect();
-    (!all.is_empty()).then_some(all)
+    let expand_value = |entry: &String| {
+        let Some((name, value)) = entry.split_once('=') else {
+            return Ok(entry.clone());
+        };
+        expand(context, &format!("env {name}"), value).map(|value| format!("{name}={value}"))
+    };
+    env.iter().map(expand_value).collect()
 }
 
 /// Returns the engine's device requests for the GPUs assigned to the task.
-fn gpu_requests(engine: Engine<'_>, assignment: &Assignment) -> Result<Option<Vec<DeviceRequest>>> {
+fn gpu_requests(engine: Engine<'_>, assignment: &Assignment) -> Result<Vec<DeviceRequest>> {
     if assignment.spec.as_ref().is_none_or(|s| s.gpus.is_none()) {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let given = assignment.generic.iter().filter(|g| g.kind == GPU_KIND);
     let names = given.flat_map(|g| g.names.clone());
@@ -242,7 +214,7 @@ fn gpu_requests(engine: Engine<'_>, assignment: &Assignment) -> Result<Option<Ve
     if !numbers.is_empty() {
         requests.push(request("nvidia", numbers));
     }
-    Ok((!requests.is_empty()).then_some(requests))
+    Ok(requests)
 }
 
 fn health_config(check: &HealthCheck, engine: Engine<'_>, notes: &mut Vec<String>) -> HealthConfig {
@@ -308,50 +280,39 @@ fn host_config(container: &ContainerSpec, limits: Option<&ResourceLimits>) -> Re
 
 /// Converts `IP name…` lines to the engine's `name:IP`; only the first name is used.
 fn convert_hosts(lines: &[String]) -> Result<Vec<String>> {
-    lines
-        .iter()
-        .map(|line| {
-            let mut words = line.split_whitespace();
-            match (words.next(), words.next()) {
-                (Some(address), Some(name)) => Ok(format!("{name}:{address}")),
-                _ => Err(RuntimeError::Refused(format!(
-                    "hosts: expected \"IP NAME\", got \"{line}\""
-                ))),
-            }
-        })
-        .collect()
+    let convert = |line: &String| {
+        let mut words = line.split_whitespace();
+        match (words.next(), words.next()) {
+            (Some(address), Some(name)) => Ok(format!("{name}:{address}")),
+            _ => Err(RuntimeError::Refused(format!(
+                "hosts: expected \"IP NAME\", got \"{line}\""
+            ))),
+        }
+    };
+    lines.iter().map(convert).collect()
 }
 
 /// Returns the exposed ports and their bindings. The engine publishes only ports in host mode.
 fn convert_ports(endpoint: Option<&EndpointSpec>) -> (Option<Vec<String>>, Option<PortMap>) {
     let mut exposed = Vec::new();
     let mut bindings = PortMap::new();
-    for port in host_ports(endpoint) {
+    let ports = endpoint.into_iter().flat_map(|e| &e.ports);
+    for port in ports.filter(|p| p.mode() == PortMode::Host) {
         let key = format!("{}/{}", port.target_port, port.protocol().word());
         let host_port = match port.published_port {
             0 => String::new(),
             published => published.to_string(),
         };
         exposed.push(key.clone());
-        bindings
-            .entry(key)
-            .or_default()
-            .get_or_insert_default()
-            .push(PortBinding {
-                host_ip: (!port.bind.is_empty()).then(|| port.bind.clone()),
-                host_port: Some(host_port),
-            });
+        let bound = bindings.entry(key).or_default().get_or_insert_default();
+        bound.push(PortBinding {
+            host_ip: non_empty(&port.bind),
+            host_port: Some(host_port),
+        });
     }
     exposed.dedup();
     let any = !exposed.is_empty();
     (any.then_some(exposed), any.then_some(bindings))
-}
-
-fn host_ports(endpoint: Option<&EndpointSpec>) -> impl Iterator<Item = &PortConfig> {
-    endpoint
-        .into_iter()
-        .flat_map(|e| e.ports.iter())
-        .filter(|p| p.mode() == PortMode::Host)
 }
 
 #[cfg(test)]

@@ -10,15 +10,14 @@ use bollard::models::{
     ContainerCreateBody, HostConfig, Mount, MountType, MountVolumeOptions, Volume,
     VolumeCreateRequest,
 };
-use bollard::query_parameters::InspectContainerOptions;
 use skep_proto::v1::Assignment;
 
 use super::engine::{API_1_45, Engine};
 use super::pin::{self, Placeholder};
 use super::{DockerRuntime, access, mounts, named_volumes};
-use crate::engine::{ACT_TIMEOUT, ASK_TIMEOUT, Client, HIDDEN};
+use crate::engine::{ACT_TIMEOUT, Client, HIDDEN};
 use crate::runtime::template::Context;
-use crate::runtime::{Result, RuntimeError, container_name};
+use crate::runtime::{Result, RuntimeError, container_name, container_spec};
 use crate::volumes::engine;
 
 /// Paths that engines before 26 mask by default. A container's own list replaces this one.
@@ -172,16 +171,12 @@ impl DockerRuntime {
     /// Creates and pins the folders of a container that is about to start. The volume's content may
     /// have been replaced since the container was created.
     pub(super) async fn pin_subpaths(&self, id: &str, assignment: &Assignment) -> Result<()> {
-        let spec = assignment.spec.as_ref().and_then(|s| s.container.as_ref());
-        let Some(spec) = spec.filter(|c| c.mounts.iter().any(|m| !m.volume_subpath.is_empty()))
+        let has_subpath = |mount: &skep_proto::v1::Mount| !mount.volume_subpath.is_empty();
+        let Some(spec) = container_spec(assignment).filter(|c| c.mounts.iter().any(has_subpath))
         else {
             return Ok(());
         };
-        let inspect = |docker: bollard::Docker| async move {
-            let options = None::<InspectContainerOptions>;
-            docker.inspect_container(id, options).await
-        };
-        let container = self.client.call(ASK_TIMEOUT, inspect).await?;
+        let container = self.client.inspect_container(id).await?;
         let created = container.host_config.and_then(|host| host.mounts);
         let created = created.unwrap_or_default();
         let context = Context {
@@ -193,10 +188,8 @@ impl DockerRuntime {
             let is_it = |mount: &Mount| mount.target.as_ref() == Some(&target);
             let index = created.iter().position(is_it);
             let volume = engine::inspect(&self.client, &name).await?;
-            let found = volume.zip(index);
-            let found =
-                found.and_then(|(v, index)| Subpath::for_volume(&v, &path, assignment, index));
-            let Some(subpath) = found else {
+            let locate = |(volume, index)| Subpath::for_volume(&volume, &path, assignment, index);
+            let Some(subpath) = volume.zip(index).and_then(locate) else {
                 continue;
             };
             let is_bound = |mount: &Mount| mount.source.as_deref() == subpath.pin.to_str();

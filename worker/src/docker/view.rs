@@ -22,6 +22,7 @@ pub fn from_inspected(inspected: ContainerInspectResponse) -> Option<View> {
     let phase = phase(&state)?;
     let mut labels = inspected.config.and_then(|c| c.labels).unwrap_or_default();
     let (health, health_output) = health(&state);
+    let bindings = inspected.network_settings.and_then(|n| n.ports);
     Some(View {
         id: inspected.id.unwrap_or_default(),
         task_id: task_of(&mut labels).unwrap_or_default(),
@@ -29,20 +30,12 @@ pub fn from_inspected(inspected: ContainerInspectResponse) -> Option<View> {
         health,
         health_output,
         pid: state.pid.unwrap_or_default(),
-        exit_code: state
-            .exit_code
-            .and_then(|code| i32::try_from(code).ok())
-            .unwrap_or_default(),
+        exit_code: i32::try_from(state.exit_code.unwrap_or_default()).unwrap_or_default(),
         oom_killed: state.oom_killed.unwrap_or_default(),
         error: state.error.unwrap_or_default(),
         last_line: String::new(),
         with_engine: false,
-        ports: ports(
-            inspected
-                .network_settings
-                .and_then(|n| n.ports)
-                .unwrap_or_default(),
-        ),
+        ports: ports(bindings.unwrap_or_default()),
     })
 }
 
@@ -91,22 +84,11 @@ fn health(state: &ContainerState) -> (Health, String) {
         Some(HealthStatusEnum::UNHEALTHY) => Health::Unhealthy,
     };
     let failed = |probe: &&bollard::models::HealthcheckResult| probe.exit_code != Some(0);
-    let mut output = health
-        .log
-        .iter()
-        .flatten()
-        .rev()
-        .find(failed)
-        .and_then(|probe| probe.output.clone())
-        .unwrap_or_default()
-        .trim()
-        .to_owned();
+    let last_failed = health.log.iter().flatten().rfind(failed);
+    let output = last_failed.and_then(|probe| probe.output.as_deref());
+    let mut output = output.unwrap_or_default().trim().to_owned();
     if output.len() > HEALTH_OUTPUT_BYTES_MAX {
-        let mut cut = HEALTH_OUTPUT_BYTES_MAX;
-        while !output.is_char_boundary(cut) {
-            cut -= 1;
-        }
-        output.truncate(cut);
+        output.truncate(output.floor_char_boundary(HEALTH_OUTPUT_BYTES_MAX));
         output.push('…');
     }
     (known, output)

@@ -1,11 +1,12 @@
 //! Connection to a Docker Engine: opened on demand, reopened after the engine went away, and
 //! with a timeout on every call.
 
-use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bollard::models::{ContainerInspectResponse, ContainerSummary, SystemInfo};
+use bollard::query_parameters::ListContainersOptions;
 use bollard::{API_DEFAULT_VERSION, Docker};
 use skep_proto::engine_socket::direct_path;
 use tokio::sync::Mutex;
@@ -81,12 +82,9 @@ impl Client {
             if let Some((_, docker)) = kept.as_ref().filter(|(known, _)| *known == path) {
                 return Ok(docker.clone());
             }
-            let docker = Docker::connect_with_unix(
-                &path.to_string_lossy(),
-                HEAD_TIMEOUT_S,
-                API_DEFAULT_VERSION,
-            )
-            .map_err(|e| self.convert_error(e))?;
+            let socket = path.to_string_lossy().into_owned();
+            let docker = Docker::connect_with_unix(&socket, HEAD_TIMEOUT_S, API_DEFAULT_VERSION)
+                .map_err(|e| self.convert_error(e))?;
             let docker = docker.negotiate_version().await;
             let docker = docker.map_err(|e| self.convert_error(e))?;
             *kept = Some((path, docker.clone()));
@@ -115,10 +113,13 @@ impl Client {
         deadline: Duration,
         answer: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        match tokio::time::timeout(deadline, answer).await {
-            Ok(answer) => answer,
-            Err(_) => Err(self.timeout_error(deadline)),
-        }
+        let answer = tokio::time::timeout(deadline, answer).await;
+        answer.unwrap_or_else(|_| {
+            let (name, waited) = (self.name(), deadline.as_secs());
+            Err(RuntimeError::Unavailable(format!(
+                "the {name} is not responding (waited {waited} s)"
+            )))
+        })
     }
 
     /// Drops the cached client, because the engine may come back with another version or other
@@ -141,73 +142,75 @@ impl Client {
         .await
     }
 
-    fn timeout_error(&self, deadline: Duration) -> RuntimeError {
-        RuntimeError::Unavailable(format!(
-            "the {} is not responding (waited {} s)",
-            self.name(),
-            deadline.as_secs()
-        ))
+    /// Returns the engine's description of itself.
+    pub async fn info(&self, deadline: Duration) -> Result<SystemInfo> {
+        let ask = |docker: Docker| async move { docker.info().await };
+        self.call(deadline, ask).await
+    }
+
+    /// Lists the containers that `options` select.
+    pub async fn list_containers(
+        &self,
+        deadline: Duration,
+        options: ListContainersOptions,
+    ) -> Result<Vec<ContainerSummary>> {
+        let ask = |docker: Docker| async move { docker.list_containers(Some(options)).await };
+        self.call(deadline, ask).await
+    }
+
+    /// Returns the engine's description of the container with this name or id.
+    pub async fn inspect_container(&self, container: &str) -> Result<ContainerInspectResponse> {
+        let ask = |docker: Docker| async move { docker.inspect_container(container, None).await };
+        self.call(ASK_TIMEOUT, ask).await
     }
 
     /// Converts an engine's error to its meaning for a task.
     pub fn convert_error(&self, error: bollard::errors::Error) -> RuntimeError {
         use bollard::errors::Error;
+        let name = self.name();
         match error {
             Error::DockerResponseServerError {
                 status_code,
                 message,
             } => self.status_error(status_code, message.trim().to_owned()),
             Error::SocketNotFoundError(_) => RuntimeError::Unavailable(format!(
-                "cannot find the {}: start it, or specify its socket",
-                self.name()
+                "cannot find the {name}: start it, or specify its socket"
             )),
             Error::DockerStreamError { error } => RuntimeError::Refused(error),
             // The response cannot be parsed, and a retry would return the same one.
-            Error::JsonDataError { message, .. } => RuntimeError::Refused(format!(
-                "the {} sent an unexpected response: {message}",
-                self.name()
-            )),
-            other => RuntimeError::Unavailable(format!(
-                "request to the {} failed: {}",
-                self.name(),
-                root_cause(&other)
-            )),
+            Error::JsonDataError { message, .. } => {
+                RuntimeError::Refused(format!("the {name} sent an unexpected response: {message}"))
+            }
+            other => self.transport_error(&root_cause(&other)),
         }
     }
 
     pub(super) fn status_error(&self, status: u16, message: String) -> RuntimeError {
+        let name = self.name();
+        let is_shutdown = ["shutting down", "context canceled", "transport is closing"]
+            .iter()
+            .any(|sign| message.contains(sign));
         match status {
             404 if message.contains("No such image") || message.contains("no such image") => {
                 RuntimeError::NoSuchImage(message)
             }
             404 if message.contains("container") => RuntimeError::NotFound(message),
             409 => RuntimeError::Conflict(message),
-            503 => {
-                RuntimeError::Unavailable(format!("the {} is not ready: {message}", self.name()))
-            }
+            503 => RuntimeError::Unavailable(format!("the {name} is not ready: {message}")),
             // The engine is shutting down or starting.
-            500 if ["shutting down", "context canceled", "transport is closing"]
-                .iter()
-                .any(|sign| message.contains(sign)) =>
-            {
-                RuntimeError::Unavailable(format!(
-                    "the {} is shutting down: {message}",
-                    self.name()
-                ))
+            500 if is_shutdown => {
+                RuntimeError::Unavailable(format!("the {name} is shutting down: {message}"))
             }
             _ => RuntimeError::Refused(message),
         }
     }
 }
 
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = error.to_string();
-        cause = error.source();
+fn root_cause(mut error: &dyn std::error::Error) -> String {
+    while let Some(cause) = error.source() {
+        error = cause;
     }
-    text
+    error.to_string()
 }
 
 #[cfg(test)]

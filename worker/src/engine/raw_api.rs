@@ -4,11 +4,10 @@
 use std::io;
 
 use bytes::Bytes;
-use futures_util::Stream;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Empty, Full, Limited};
-use hyper::body::Incoming;
+use http_body_util::{BodyExt, Empty, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderValue, UPGRADE};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, Response, StatusCode};
@@ -35,6 +34,11 @@ fn empty_body() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
+fn json_body(json: &Value) -> Body {
+    let body = Full::new(Bytes::from(json.to_string()));
+    body.map_err(|never| match never {}).boxed_unsync()
+}
+
 /// Escapes a value for a URL query.
 pub fn escape_query(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
@@ -44,27 +48,14 @@ impl Client {
     /// Sends a request without a body over a new connection; returns the response, or an error for a
     /// failure status.
     pub async fn request(&self, method: Method, target: &str) -> Result<Response<Incoming>> {
-        let answer = self.send_with_body(method, target, empty_body());
+        let answer = self.send(build_request(method, target, empty_body())?);
         self.with_timeout(self.answer_timeout, answer).await
     }
 
     /// Sends data, for as long as it takes: the engine answers once it has everything.
     pub async fn upload(&self, target: &str, data: Body) -> Result<()> {
-        self.send_with_body(Method::PUT, target, data)
-            .await
-            .map(drop)
-    }
-
-    async fn send_with_body(
-        &self,
-        method: Method,
-        target: &str,
-        body: Body,
-    ) -> Result<Response<Incoming>> {
-        let mut request = self.build_request(method, target, body)?;
-        let json = HeaderValue::from_static("application/json");
-        request.headers_mut().insert(CONTENT_TYPE, json);
-        self.send(request).await
+        let request = build_request(Method::PUT, target, data)?;
+        self.send(request).await.map(drop)
     }
 
     /// Sends one request over a new connection; returns the JSON of the response, null if it is
@@ -75,14 +66,10 @@ impl Client {
         target: &str,
         json: Option<Value>,
     ) -> Result<Value> {
-        let body = match json {
-            Some(json) => Full::new(Bytes::from(json.to_string()))
-                .map_err(|never| match never {})
-                .boxed_unsync(),
-            None => empty_body(),
-        };
+        let body = json.as_ref().map_or_else(empty_body, json_body);
+        let request = build_request(method, target, body)?;
         let answer = async {
-            let answer = self.send_with_body(method, target, body).await?;
+            let answer = self.send(request).await?;
             Ok(read_body(answer.into_body()).await)
         };
         let bytes = self.with_timeout(self.answer_timeout, answer).await?;
@@ -99,46 +86,27 @@ impl Client {
 
     /// Upgrades a new connection to a raw stream between the client and the container.
     pub async fn upgrade(&self, target: &str, json: Value) -> Result<Upgraded> {
-        let body = Full::new(Bytes::from(json.to_string()))
-            .map_err(|never| match never {})
-            .boxed_unsync();
-        let mut request = self.build_request(Method::POST, target, body)?;
+        let mut request = build_request(Method::POST, target, json_body(&json))?;
         let headers = request.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(UPGRADE, HeaderValue::from_static("tcp"));
         self.with_timeout(self.answer_timeout, async {
             let answer = self.send(request).await?;
             if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-                return Err(RuntimeError::Refused(format!(
-                    "the {} did not open the container's streams",
-                    self.name()
-                )));
+                let why = format!("the {} did not open the container's streams", self.name());
+                return Err(RuntimeError::Refused(why));
             }
-            hyper::upgrade::on(answer)
-                .await
-                .map_err(|e| self.transport_error(&e))
+            let upgraded = hyper::upgrade::on(answer).await;
+            upgraded.map_err(|e| self.transport_error(&e))
         })
         .await
-    }
-
-    fn build_request(&self, method: Method, target: &str, body: Body) -> Result<Request<Body>> {
-        Request::builder()
-            .method(method)
-            .uri(target)
-            .header(HOST, "docker")
-            .body(body)
-            .map_err(|error| {
-                RuntimeError::Refused(format!("invalid request for {target}: {error}"))
-            })
     }
 
     /// Opens a new connection to the engine.
     pub async fn connect(&self) -> Result<UnixStream> {
         let path = skep_proto::engine_socket::direct_path(self.path());
-        UnixStream::connect(path)
-            .await
-            .map_err(|e| self.transport_error(&e))
+        let stream = UnixStream::connect(path).await;
+        stream.map_err(|e| self.transport_error(&e))
     }
 
     async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>> {
@@ -152,19 +120,27 @@ impl Client {
         if said.is_empty() {
             return Err(self.status_error(status.as_u16(), status.to_string()));
         }
-        let message = match serde_json::from_slice::<Value>(&said) {
-            Ok(Value::Object(fields)) => match fields.get("message").and_then(Value::as_str) {
-                Some(message) => message.trim().to_owned(),
-                None => String::from_utf8_lossy(&said).into_owned(),
-            },
-            _ => String::from_utf8_lossy(&said).into_owned(),
+        let json = serde_json::from_slice::<Value>(&said).unwrap_or_default();
+        let message = match json.get("message").and_then(Value::as_str) {
+            Some(message) => message.trim().to_owned(),
+            None => String::from_utf8_lossy(&said).into_owned(),
         };
         Err(self.status_error(status.as_u16(), message))
     }
 
-    fn transport_error(&self, error: &dyn std::fmt::Display) -> RuntimeError {
+    pub(super) fn transport_error(&self, error: &dyn std::fmt::Display) -> RuntimeError {
         RuntimeError::Unavailable(format!("request to the {} failed: {error}", self.name()))
     }
+}
+
+fn build_request(method: Method, target: &str, body: Body) -> Result<Request<Body>> {
+    Request::builder()
+        .method(method)
+        .uri(target)
+        .header(HOST, "docker")
+        .header(CONTENT_TYPE, "application/json")
+        .body(body)
+        .map_err(|error| RuntimeError::Refused(format!("invalid request for {target}: {error}")))
 }
 
 /// Reads a whole response body; returns nothing if it exceeds the limit.
@@ -175,22 +151,10 @@ async fn read_body(body: Incoming) -> Bytes {
 
 /// Streams the body of a response.
 pub fn stream_body(body: Incoming) -> BoxStream<'static, Result<Piece>> {
-    stream::unfold(Some(body), |body| async move {
-        let mut body = body?;
-        loop {
-            match body.frame().await? {
-                Ok(frame) => {
-                    if let Ok(data) = frame.into_data() {
-                        let stderr = false;
-                        return Some((Ok(Piece { stderr, data }), Some(body)));
-                    }
-                }
-                Err(error) => {
-                    let error = RuntimeError::Unavailable(format!("connection lost: {error}"));
-                    return Some((Err(error), None));
-                }
-            }
-        }
+    stream::try_unfold(body.into_data_stream(), |mut chunks| async move {
+        let next = chunks.next().await.transpose();
+        next.map(|data| data.map(|data| (Piece::stdout(data), chunks)))
+            .map_err(|error| RuntimeError::Unavailable(format!("connection lost: {error}")))
     })
     .boxed()
 }
@@ -199,8 +163,7 @@ pub fn stream_body(body: Incoming) -> BoxStream<'static, Result<Piece>> {
 pub fn raw_output(
     from: impl AsyncRead + Send + Unpin + 'static,
 ) -> BoxStream<'static, Result<Piece>> {
-    let from = BufReader::with_capacity(PIECE_BYTES_MAX, from);
-    read_chunks(from, usize::MAX, false, false)
+    read_chunks(from, false)
 }
 
 /// Streams multiplexed standard output and standard error. Each frame has a header: the stream,
@@ -208,17 +171,16 @@ pub fn raw_output(
 pub fn multiplexed_output(
     from: impl AsyncRead + Send + Unpin + 'static,
 ) -> BoxStream<'static, Result<Piece>> {
-    let from = BufReader::with_capacity(PIECE_BYTES_MAX, from);
-    read_chunks(from, 0, false, true)
+    read_chunks(from, true)
 }
 
 fn read_chunks<R: AsyncRead + Send + Unpin + 'static>(
-    from: BufReader<R>,
-    left: usize,
-    stderr: bool,
+    from: R,
     frames: bool,
 ) -> BoxStream<'static, Result<Piece>> {
-    stream::unfold((from, left, stderr), move |state| async move {
+    let from = BufReader::with_capacity(PIECE_BYTES_MAX, from);
+    let left = if frames { 0 } else { usize::MAX };
+    stream::unfold((from, left, false), move |state| async move {
         let (mut from, mut left, mut stderr) = state;
         // An error also counts as the end of output, because the connection is closed either way.
         while frames && left == 0 {
@@ -247,16 +209,10 @@ const STDERR: u8 = 2;
 /// Returns a request body that streams what is written to the other end of a pipe.
 pub fn body_from_reader(from: impl AsyncRead + Send + Unpin + 'static) -> Body {
     let frames = raw_output(from).map(|piece| match piece {
-        Ok(piece) => Ok(hyper::body::Frame::data(piece.data)),
+        Ok(piece) => Ok(Frame::data(piece.data)),
         Err(error) => Err(io::Error::other(error)),
     });
-    body_from_frames(frames)
-}
-
-fn body_from_frames(
-    frames: impl Stream<Item = io::Result<hyper::body::Frame<Bytes>>> + Send + 'static,
-) -> Body {
-    http_body_util::StreamBody::new(frames).boxed_unsync()
+    StreamBody::new(frames).boxed_unsync()
 }
 
 #[cfg(test)]

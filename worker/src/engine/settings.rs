@@ -12,7 +12,7 @@ use bollard::models::{
 use bollard::query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder};
 use tokio::sync::OnceCell;
 
-use super::{ACT_TIMEOUT, ASK_TIMEOUT, Client};
+use super::{ACT_TIMEOUT, Client};
 use crate::runtime::{FileMount, RESOLV_CONF_NAME, Result, RuntimeError};
 
 /// The engine's default log driver, and the only one that fills a disk.
@@ -121,10 +121,9 @@ impl Settings {
 /// folder stays closed to all other users.
 fn remap_owner(file: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     let found = fs::metadata(file)?;
-    let shifted = uid
-        .checked_add(found.uid())
-        .zip(gid.checked_add(found.gid()));
-    let (owner, group) = shifted.ok_or_else(|| io::Error::other("its uid or gid is too large"))?;
+    let too_large = || io::Error::other("its uid or gid is too large");
+    let owner = uid.checked_add(found.uid()).ok_or_else(too_large)?;
+    let group = gid.checked_add(found.gid()).ok_or_else(too_large)?;
     chown(file, Some(owner), Some(group))?;
     let task = file.parent().ok_or(io::ErrorKind::InvalidInput)?;
     chown(task, Some(uid), Some(gid))?;
@@ -167,9 +166,7 @@ async fn has_default_log_limit(
     let create =
         |docker: bollard::Docker| async move { docker.create_container(Some(options), body).await };
     client.call(ACT_TIMEOUT, create).await?;
-    let inspect =
-        |docker: bollard::Docker| async move { docker.inspect_container(name, None).await };
-    let found = client.call(ASK_TIMEOUT, inspect).await;
+    let found = client.inspect_container(name).await;
     let _ = remove().await;
     let log = found?.host_config.and_then(|host| host.log_config);
     Ok(log.as_ref().is_some_and(has_limit))

@@ -8,7 +8,7 @@ use skep_proto::template;
 use skep_proto::v1::{File, FileReference, Kind};
 
 use crate::runtime::template::{Context, expand};
-use crate::runtime::{Result, RuntimeError};
+use crate::runtime::{Result, RuntimeError, container_spec};
 
 /// Secrets and configs received from the leader, by id.
 #[derive(Debug, Default)]
@@ -27,20 +27,19 @@ impl Contents {
 
     /// Returns the requested secrets and configs, or describes the first one that is missing.
     pub fn get_all(&self, wanted: &[(Kind, &FileReference)]) -> Result<Vec<Arc<File>>, String> {
-        wanted
-            .iter()
-            .map(|(kind, reference)| {
-                let word = match kind {
-                    Kind::Secret => "secret",
-                    _ => "config",
-                };
-                self.0
-                    .get(&reference.id)
-                    .filter(|file| file.kind() == *kind)
-                    .cloned()
-                    .ok_or_else(|| format!("{word} {} ({})", reference.name, reference.id))
-            })
-            .collect()
+        let get = |(kind, reference): &(Kind, &FileReference)| {
+            let FileReference { id, name, .. } = reference;
+            let file = self.0.get(id).filter(|file| file.kind() == *kind).cloned();
+            file.ok_or_else(|| format!("{} {name} ({id})", kind_name(*kind)))
+        };
+        wanted.iter().map(get).collect()
+    }
+}
+
+fn kind_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Secret => "secret",
+        _ => "config",
     }
 }
 
@@ -91,11 +90,7 @@ pub fn expand_templates(
         if file.templating.is_empty() {
             return Ok(file.data.clone());
         }
-        let word = if *kind == Kind::Secret {
-            "secret"
-        } else {
-            "config"
-        };
+        let word = kind_name(*kind);
         template::expand_file(&file.data, &facts, task.clone())
             .map_err(|fault| RuntimeError::Refused(format!("{word} {}: {fault}", reference.name)))
     };
@@ -103,8 +98,7 @@ pub fn expand_templates(
 }
 
 fn task_environment(context: Context<'_>) -> Result<BTreeMap<String, String>> {
-    let spec = context.assignment.spec.as_ref();
-    let container = spec.and_then(|s| s.container.as_ref());
+    let container = container_spec(context.assignment);
     let env = container.map(|c| c.env.as_slice()).unwrap_or_default();
     env.iter()
         .filter_map(|variable| variable.split_once('='))

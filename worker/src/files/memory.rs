@@ -30,10 +30,8 @@ pub struct TmpfsDir {
 impl TmpfsDir {
     /// Creates nothing on disk until [`TmpfsDir::ensure_mounted`].
     pub fn new(folder: PathBuf) -> Self {
-        Self {
-            folder,
-            ready: Mutex::new(false),
-        }
+        let ready = Mutex::new(false);
+        Self { folder, ready }
     }
 
     /// Returns the folder's path.
@@ -47,24 +45,13 @@ impl TmpfsDir {
         if *ready {
             return Ok(());
         }
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.folder)?;
+        create_private_dir(&self.folder)?;
         if !is_tmpfs_mount(&self.folder)? {
-            let mut result = Ok(());
-            for options in OPTIONS {
-                result = mount(
-                    Some(TMPFS),
-                    &self.folder,
-                    Some(TMPFS),
-                    MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
-                    Some(options),
-                );
-                if result.is_ok() {
-                    break;
-                }
-            }
+            let (tmpfs, flags) = (Some(TMPFS), MsFlags::MS_NOSUID | MsFlags::MS_NODEV);
+            let mount_with =
+                |options: &str| mount(tmpfs, &self.folder, tmpfs, flags, Some(options));
+            let [preferred, fallback] = OPTIONS;
+            let result = mount_with(preferred).or_else(|_| mount_with(fallback));
             // Without the privilege to mount, a folder on an existing tmpfs suffices.
             if let Err(error) = result
                 && !is_in_memory(&self.folder)?
@@ -87,10 +74,7 @@ impl TmpfsDir {
         data: &[u8],
     ) -> io::Result<PathBuf> {
         let folder = self.task_dir(task_id)?;
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&folder)?;
+        create_private_dir(&folder)?;
         let path = folder.join(name);
         ignore_not_found(fs::remove_file(&path))?;
         let mut file: File = OpenOptions::new()
@@ -99,12 +83,8 @@ impl TmpfsDir {
             .mode(0o600)
             .open(&path)?;
         file.write_all(data)?;
-        let number = |text: &str| text.parse::<u32>().unwrap_or(0);
-        fchown(
-            &file,
-            Some(number(&reference.uid)),
-            Some(number(&reference.gid)),
-        )?;
+        let number = |text: &str| Some(text.parse::<u32>().unwrap_or(0));
+        fchown(&file, number(&reference.uid), number(&reference.gid))?;
         file.set_permissions(Permissions::from_mode(reference.mode))?;
         Ok(path)
     }
@@ -174,6 +154,10 @@ impl TmpfsDir {
             ))
         }
     }
+}
+
+fn create_private_dir(folder: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }
 
 fn is_in_memory(folder: &Path) -> io::Result<bool> {

@@ -8,14 +8,16 @@ mod memory;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skep_proto::files::FileRefCounts;
 use skep_proto::v1::{Assignment, Assignments, File, FileReference, Kind};
 
 use self::contents::Contents;
 use self::memory::TmpfsDir;
 use crate::runtime::template::Context;
-use crate::runtime::{FileMount, Owner, RESOLV_CONF, RESOLV_CONF_NAME, Result, RuntimeError};
+use crate::runtime::{
+    FileMount, Owner, RESOLV_CONF, RESOLV_CONF_NAME, Result, RuntimeError, container_spec,
+};
 
 /// All secrets and configs of this worker.
 #[derive(Debug)]
@@ -54,13 +56,9 @@ impl Files {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     /// Stores secrets and configs from a leader, for the assignments that follow.
     pub fn store_contents(&self, files: Vec<File>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         for file in files {
             inner.contents.put(file);
         }
@@ -68,7 +66,7 @@ impl Files {
 
     /// Applies changed assignments: drops secrets and configs that none needs any more.
     pub fn apply_assignments(&self, change: &Assignments) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         for id in inner.held.apply_assignments(change) {
             inner.contents.remove(&id);
         }
@@ -77,17 +75,15 @@ impl Files {
 
     /// Writes the secrets and configs that a task needs; returns where to mount them. Idempotent.
     pub fn write_task_files(&self, assignment: &Assignment) -> Result<Vec<FileMount>> {
-        let Some(container) = assignment.spec.as_ref().and_then(|s| s.container.as_ref()) else {
+        let Some(container) = container_spec(assignment).filter(|c| c.files().next().is_some())
+        else {
             return Ok(Vec::new());
         };
-        if container.files().next().is_none() {
-            return Ok(Vec::new());
-        }
         let secrets = container.secrets.iter().map(|f| (Kind::Secret, f));
         let configs = container.configs.iter().map(|f| (Kind::Config, f));
         let wanted: Vec<(Kind, &FileReference)> = secrets.chain(configs).collect();
         let (complete, contents) = {
-            let inner = self.lock();
+            let inner = self.inner.lock();
             (inner.complete, inner.contents.get_all(&wanted))
         };
         let contents = contents.map_err(|missing| {
@@ -143,21 +139,21 @@ impl Files {
             ))
         };
         self.memory.ensure_mounted().map_err(unusable)?;
-        self.lock().placed.insert(task_id.to_owned());
+        self.inner.lock().placed.insert(task_id.to_owned());
         let path = self.memory.write(task_id, name, reference, data);
         Ok(path.map_err(unusable)?.display().to_string())
     }
 
     /// Removes the secrets and configs of a task that has ended.
     pub fn release(&self, task_id: &str) {
-        if self.lock().placed.remove(task_id) {
+        if self.inner.lock().placed.remove(task_id) {
             self.memory.remove(task_id);
         }
     }
 
     /// Removes all secrets and configs from this host, because it leaves the swarm.
     pub fn destroy(&self) {
-        *self.lock() = Inner::default();
+        *self.inner.lock() = Inner::default();
         self.memory.unmount();
     }
 }

@@ -7,13 +7,14 @@ pub mod simulated;
 pub(crate) mod template;
 
 use std::collections::BTreeMap;
-use std::future::Future;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use skep_proto::companions;
 use skep_proto::v1::reach::What;
-use skep_proto::v1::{Assignment, EngineDescription, LogStream, PortConfig, Resources};
+use skep_proto::v1::{
+    Assignment, ContainerSpec, EngineDescription, LogStream, PortConfig, Resources,
+};
 
 pub use crate::compat::runtime::*;
 pub use simulated::Simulated;
@@ -337,6 +338,11 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Returns the runtime's name for messages: `Docker Engine on unix:///run/docker.sock`.
     fn name(&self) -> String;
+}
+
+/// Returns the spec of an assignment's container.
+pub(crate) fn container_spec(assignment: &Assignment) -> Option<&ContainerSpec> {
+    assignment.spec.as_ref()?.container.as_ref()
 }
 
 /// Returns `web.3.<task id>`, or `agent.<node id>.<task id>` for a global service. The name of a

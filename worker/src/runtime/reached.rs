@@ -23,6 +23,10 @@ pub struct Contact {
 }
 
 impl Contact {
+    /// Creates a connection whose whole output is `data`.
+    pub(crate) fn from_data(data: Bytes) -> Self {
+        Self::from_output(futures_util::stream::iter([Ok(Piece::stdout(data))]))
+    }
     /// Creates a connection that has only output, and exit code 0.
     pub fn from_output(output: impl Stream<Item = Result<Piece>> + Send + 'static) -> Self {
         Self {
@@ -48,4 +52,12 @@ pub struct Piece {
     pub stderr: bool,
     /// Output data, at most 64 KiB.
     pub data: Bytes,
+}
+
+impl Piece {
+    /// Creates a chunk of standard output.
+    pub(crate) fn stdout(data: Bytes) -> Self {
+        let stderr = false;
+        Self { stderr, data }
+    }
 }

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::BroadcastStream;
 use super::reached::Contact;
 use super::{
     Created, EngineFacts, Event, FileMount, Health, Line, Listed, LogOptions, Meter, Phase,
-    Progress, Result, Runtime, RuntimeError, View, container_name,
+    Progress, Result, Runtime, RuntimeError, View, container_name, container_spec,
 };
 
 /// Capacity of the event queue; a subscriber that misses events has to inspect every container.
@@ -70,6 +70,20 @@ struct Engine {
     created: u64,
 }
 
+impl Engine {
+    /// Returns the name and the state of the container with this name or id.
+    fn find(&mut self, reference: &str) -> Option<(String, &mut View)> {
+        let name = if self.containers.contains_key(reference) {
+            reference.to_owned()
+        } else {
+            let mut all = self.containers.iter();
+            all.find(|(_, view)| view.id == reference)?.0.clone()
+        };
+        let view = self.containers.get_mut(&name)?;
+        Some((name, view))
+    }
+}
+
 /// Simulated engine. Clones share its state.
 #[derive(Debug, Clone)]
 pub struct Simulated {
@@ -92,17 +106,17 @@ impl Simulated {
 
     /// Changes the simulated engine's timing and faults.
     pub fn set_behaviour(&self, change: impl FnOnce(&mut Behaviour)) {
-        change(&mut self.lock().behaviour);
+        change(&mut self.engine.lock().behaviour);
     }
 
     /// Returns the engine's containers by name.
     pub fn containers(&self) -> BTreeMap<String, View> {
-        self.lock().containers.clone()
+        self.engine.lock().containers.clone()
     }
 
     /// Returns the number of containers ever created.
     pub fn created(&self) -> u64 {
-        self.lock().created
+        self.engine.lock().created
     }
 
     /// Makes the task's container exit by itself.
@@ -121,13 +135,16 @@ impl Simulated {
 
     /// Removes the task's container, as if by hand.
     pub fn lose(&self, task_id: &str) {
-        self.lock().containers.retain(|_, v| v.task_id != task_id);
+        self.engine
+            .lock()
+            .containers
+            .retain(|_, v| v.task_id != task_id);
         let _ = self.events.send(Event::Touched(task_id.to_owned()));
     }
 
     /// Makes every container exit, as when a host reboots.
     pub fn kill_all(&self) {
-        for view in self.lock().containers.values_mut() {
+        for view in self.engine.lock().containers.values_mut() {
             view.phase = Phase::Exited;
             view.exit_code = 137;
             view.with_engine = true;
@@ -135,25 +152,18 @@ impl Simulated {
     }
 
     fn update_task_container(&self, task_id: &str, change: impl FnOnce(&mut View)) {
-        let mut engine = self.lock();
-        if let Some(view) = engine
-            .containers
-            .values_mut()
-            .find(|v| v.task_id == task_id)
-        {
+        let mut engine = self.engine.lock();
+        let mut views = engine.containers.values_mut();
+        if let Some(view) = views.find(|v| v.task_id == task_id) {
             change(view);
         }
         drop(engine);
         let _ = self.events.send(Event::Touched(task_id.to_owned()));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Engine> {
-        self.engine.lock()
-    }
-
     /// Returns the simulated engine's state, or an error if it is down.
     fn lock_if_up(&self) -> Result<MutexGuard<'_, Engine>> {
-        let engine = self.lock();
+        let engine = self.engine.lock();
         if engine.behaviour.is_down {
             return Err(RuntimeError::Unavailable(
                 "the simulated engine is not responding".into(),
@@ -164,28 +174,10 @@ impl Simulated {
 
     fn with_container<T>(&self, reference: &str, change: impl FnOnce(&mut View) -> T) -> Result<T> {
         let mut engine = self.lock_if_up()?;
-        let key = container_key(&engine, reference)?;
-        match engine.containers.get_mut(&key) {
-            Some(view) => Ok(change(view)),
-            None => Err(no_such_container(reference)),
-        }
+        let missing = || RuntimeError::NotFound(format!("no such container: {reference}"));
+        let (_, view) = engine.find(reference).ok_or_else(missing)?;
+        Ok(change(view))
     }
-}
-
-fn container_key(engine: &Engine, reference: &str) -> Result<String> {
-    if engine.containers.contains_key(reference) {
-        return Ok(reference.to_owned());
-    }
-    engine
-        .containers
-        .iter()
-        .find(|(_, view)| view.id == reference)
-        .map(|(name, _)| name.clone())
-        .ok_or_else(|| no_such_container(reference))
-}
-
-fn no_such_container(reference: &str) -> RuntimeError {
-    RuntimeError::NotFound(format!("no such container: {reference}"))
 }
 
 /// Load of a simulated runtime's containers.
@@ -263,10 +255,7 @@ impl Runtime for Simulated {
             ..View::default()
         };
         engine.containers.insert(name, view);
-        Ok(Created {
-            id,
-            notes: Vec::new(),
-        })
+        Ok(Created::from(id.as_str()))
     }
 
     async fn start(&self, id: &str, _assignment: &Assignment) -> Result<()> {
@@ -298,13 +287,10 @@ impl Runtime for Simulated {
 
     async fn remove(&self, id: &str) -> Result<()> {
         let mut engine = self.lock_if_up()?;
-        match container_key(&engine, id) {
-            Ok(key) => {
-                engine.containers.remove(&key);
-                Ok(())
-            }
-            Err(_) => Ok(()),
+        if let Some((name, _)) = engine.find(id) {
+            engine.containers.remove(&name);
         }
+        Ok(())
     }
 
     async fn events(&self) -> Result<BoxStream<'static, Event>> {
@@ -341,11 +327,11 @@ impl Runtime for Simulated {
 
     fn is_alive(&self, id: &str, _pid: i64) -> Option<bool> {
         let runs = |view: &View| view.id == id && view.phase == Phase::Running;
-        Some(self.lock().containers.values().any(runs))
+        Some(self.engine.lock().containers.values().any(runs))
     }
 
     fn kill(&self, id: &str, _pid: i64) {
-        let mut engine = self.lock();
+        let mut engine = self.engine.lock();
         for view in engine.containers.values_mut().filter(|view| view.id == id) {
             view.phase = Phase::Exited;
             view.exit_code = 137;
@@ -353,7 +339,7 @@ impl Runtime for Simulated {
     }
 
     fn meter(&self) -> Meter {
-        let behaviour = &self.lock().behaviour;
+        let behaviour = &self.engine.lock().behaviour;
         let whole = |number: i64| u64::try_from(number).unwrap_or(0);
         let cpus = whole(behaviour.resources.nano_cpus) / 1_000_000_000;
         Meter::Simulated(SimulatedMeter {
@@ -369,10 +355,5 @@ impl Runtime for Simulated {
 }
 
 fn image_name(assignment: &Assignment) -> String {
-    assignment
-        .spec
-        .as_ref()
-        .and_then(|s| s.container.as_ref())
-        .map(|c| c.image.clone())
-        .unwrap_or_default()
+    container_spec(assignment).map_or_else(String::new, |c| c.image.clone())
 }
